@@ -14,6 +14,7 @@ use super::bodies::memory::ResponseMemory;
 use super::protocol::RequiredProtocol;
 use super::reads::recount::CountCache;
 use super::reads::reduced::PlaceholderCache;
+use super::reads::turns::ScanTurns;
 use super::replies::Assembly;
 use super::routing::attached::Attached;
 use super::routing::limits::ServedLimits;
@@ -42,8 +43,7 @@ pub(super) struct ShardsState {
     pub response_memory: ResponseMemory,
     pub placeholders: PlaceholderCache,
     pub counts: Arc<CountCache>,
-    /// For searches, which get half of the cores.
-    pub scan_threads: Arc<Semaphore>,
+    pub scan_turns: ScanTurns,
     window_bytes_max: OnceLock<u64>,
     fork_bytes_max: OnceLock<u64>,
     command_bytes_max: OnceLock<usize>,
@@ -82,7 +82,7 @@ impl Shards {
             response_memory: ResponseMemory::new(request_timeout),
             placeholders: PlaceholderCache::new(),
             counts: Arc::new(CountCache::new()),
-            scan_threads: Arc::new(Semaphore::new(crate::workers::available_cores().div_ceil(2))),
+            scan_turns: ScanTurns::new(crate::workers::available_cores()),
             window_bytes_max: OnceLock::new(),
             fork_bytes_max: OnceLock::new(),
             command_bytes_max: OnceLock::new(),

@@ -68,6 +68,7 @@ async fn words_are_found_in_any_script_and_case() {
         ("abc", 1, "ＡＢＣ"),
         ("straße", 2, "STRASSE"),
         ("GRÖSSER", 2, "größer"),
+        ("grosser", 2, "größer"),
         ("%22ist+größer%22", 2, "ist größer"),
         ("istanbul", 3, "İSTANBUL"),
         ("IŞIK", 3, "ışık"),
@@ -82,7 +83,7 @@ async fn words_are_found_in_any_script_and_case() {
         let page = user.client.get(&format!("{id}/events?q={q}")).await.expect(200).json;
         assert_eq!((user.client.seqs(&page), &page["events"][0]["hit"]), (vec![seq], &hit));
     }
-    for q in ["u90e8", "grosser", "%22größer+ist%22", "role", "text"] {
+    for q in ["u90e8", "%22größer+ist%22", "role", "text"] {
         assert_eq!(user.names(&format!("q={q}")).await, "", "{q}");
     }
     let terms = |count| Vec::from_iter((0..count).map(|n: u32| n.to_string())).join("+");

@@ -2,6 +2,7 @@
 //! how long.
 
 use std::future::pending;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -103,6 +104,16 @@ impl Principal {
     /// The version whose transcript is all that a share token sees.
     pub(crate) fn snapshot(&self) -> Option<u64> {
         self.claims()?.at_version
+    }
+
+    /// Stands for the user of a search. A backend searches for many users, and only what it selects tells
+    /// them apart.
+    pub(crate) fn searcher(&self, selected: impl Hash) -> u64 {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        match self {
+            Principal::Token(token, _) => hasher.hash_one(token.user),
+            _ => hasher.hash_one(selected),
+        }
     }
 
     pub(super) fn follow_until_ms(&self) -> Option<u64> {

@@ -42,6 +42,9 @@ pub(crate) async fn read(
 ) -> Result<Response, ApiError> {
     let mut request = request.resolve_id(&scope, &id).await?;
     scope.confine(&mut request.query, &mut request.options)?;
+    if let Some(search) = &mut request.query.search {
+        search.searcher = scope.principal.searcher(&id);
+    }
     match (form, request.wait) {
         (EventsForm::Lines, _) => export::lines(&scope, id, request).await,
         (EventsForm::Page, Some(wait)) => poll(&scope, &id, request, wait, &cached).await,

@@ -36,7 +36,8 @@ pub(crate) async fn list(State(scope): State<Scope>, _: AcceptsJson, uri: Uri) -
             return respond(&scope, &ListPage::default());
         }
     }
-    let Some(search) = search else { return respond(&scope, &scope.app.shards.list(query).await?) };
+    let Some(mut search) = search else { return respond(&scope, &scope.app.shards.list(query).await?) };
+    search.searcher = scope.principal.searcher((&query.prefix, &query.metadata));
     let (order, metadata_keys) = (query.order, scope.principal.visible_metadata().map(<[String]>::to_vec));
     let page = scope.app.shards.search(&SearchQuery { list: query, search, metadata_keys, resume }).await?;
     respond_with_hits(&scope, order, page)

@@ -75,6 +75,7 @@ async fn find(
     mut cursor: Option<u64>,
     options: ReadOptions,
 ) -> Result<String, ApiError> {
+    let search = Search { searcher: scope.principal.searcher(id), ..search };
     let mut has_skipped_trimmed = false;
     for _ in 0..SCANS_MAX {
         let (words, search) = (search.text.clone(), Some(Box::new(search.clone())));

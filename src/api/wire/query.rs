@@ -104,7 +104,7 @@ impl<'a> Query<'a> {
             let message = format!("q must have 1 to {TERMS_MAX} terms, and at most {SEARCH_BYTES_MAX} bytes");
             return Err(ApiError::InvalidRequest(message));
         }
-        Ok(Some(Search { text: text.to_owned(), view, in_all, found: None }))
+        Ok(Some(Search { text: text.to_owned(), view, in_all, found: None, searcher: 0 }))
     }
 
     /// `copy`: the request reads or writes messages in order to copy a conversation.

@@ -113,7 +113,7 @@ impl View {
 
     /// What is visible of a stored message, again in the stored form. `None` if its event is hidden.
     pub fn message(self, body: &str) -> Option<Cow<'_, str>> {
-        if self == View::All || is_plain_text(body) {
+        if self == View::All || plain_text(body).is_some() {
             return Some(Cow::Borrowed(body));
         }
         let stored = Stored::read(body)?;
@@ -195,12 +195,12 @@ impl View {
     }
 }
 
-/// Whether a message is one text of user or assistant and nothing else, as most are.
-fn is_plain_text(body: &str) -> bool {
+/// The text of a message, as JSON, if it is one text of user or assistant and nothing else. Most are.
+pub(super) fn plain_text(body: &str) -> Option<&str> {
     let rest = [r#""role":"user""#, r#""role":"assistant""#].iter().find_map(|role| body.strip_prefix(role));
     let text = rest.and_then(|rest| rest.strip_prefix(r#","parts":[{"type":"text","text":"#));
     let text = text.and_then(|rest| rest.strip_suffix(r#"}],"metadata":{}"#));
-    text.is_some_and(|text| text.starts_with('"') && string_len(text.as_bytes()) == Some(text.len()))
+    text.filter(|text| text.starts_with('"') && string_len(text.as_bytes()) == Some(text.len()))
 }
 
 /// The list of parts in the view `text`. `None` if none of them shows anything.

@@ -16,5 +16,6 @@ mod scan;
 pub(super) mod search;
 mod sections;
 mod serve;
+pub(super) mod turns;
 pub(super) mod watcher;
 mod window;

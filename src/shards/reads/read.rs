@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::conversation::{ConversationId, Description, EventId};
 use crate::peer::{KNOWS_CHAT, KNOWS_SYNC};
@@ -114,7 +114,14 @@ impl Shards {
         if query.needs_protocol_10() {
             self.check_knows_trees()?;
         }
-        match self.ask(id, options, ReadRequest::Events(query)).await? {
+        let searcher = query.search.as_ref().map(|search| search.searcher);
+        let request = ReadRequest::Events(query);
+        let response = match searcher {
+            None => self.ask(id, options, request).await,
+            // Boxed, so that other reads take no memory for it.
+            Some(searcher) => Box::pin(self.ask_in_turn(searcher, id, options, request)).await,
+        };
+        match response? {
             Some(ReadResponse::Events(page)) => Ok(Some(page)),
             other => none(other),
         }
@@ -196,6 +203,21 @@ impl Shards {
         request: ReadRequest,
     ) -> Result<Option<ReadResponse>, ReadError> {
         self.ask_within(MIN_VERSION_WAIT, id, options, request).await
+    }
+
+    /// As [`Shards::ask`], for a scan, which first waits for its searcher's turn.
+    async fn ask_in_turn(
+        &self,
+        searcher: u64,
+        id: &ConversationId,
+        options: ReadOptions,
+        request: ReadRequest,
+    ) -> Result<Option<ReadResponse>, ReadError> {
+        let asking = async {
+            let _turn = self.0.scan_turns.of_searcher(searcher).await;
+            self.ask(id, options, request).await
+        };
+        timeout(self.0.request_timeout, asking).await.map_err(|_| Unavailable::SearchLate)?
     }
 
     /// As [`Shards::ask`], but waits for `min_version` up to `version_wait`.

@@ -1,18 +1,19 @@
 //! Searches the messages of one conversation, on a node that hosts it.
 //!
 //! A scan puts nothing into the caches, which belong to the chats that are in use. Only some of the cores
-//! scan at a time, and each call reads a limited amount, so searches take turns and appends go on.
+//! scan at a time, and each call reads a limited amount, so searches [take turns](super::turns) and appends
+//! go on.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use super::events::{PlannedPage, plan};
 use crate::conversation::{ConversationId, Location};
 use crate::formats::search::{TermSet, Terms};
 use crate::shards::blocking::run_blocking;
-use crate::shards::{EventPage, EventsQuery, ReadError, Scan, Search, StoredEvent, Unavailable};
+use crate::shards::{EventPage, EventsQuery, ReadError, Scan, Search, Shards, StoredEvent, Unavailable};
 use crate::store::{GroupStore, Reading};
 
 /// Most events and about the most bytes that one call reads.
@@ -22,15 +23,17 @@ const BYTES_MAX: u64 = 8 << 20;
 const FIRST_READ_BYTES: u32 = 4 << 10;
 const READ_BYTES_MAX: u32 = 1 << 20;
 
+impl Shards {
 /// A page with the events that match.
 pub(super) async fn scan(
-    threads: &Arc<Semaphore>,
+    &self,
     store: &Arc<GroupStore>,
     id: &ConversationId,
     query: &EventsQuery,
     search: &Search,
 ) -> Result<Option<EventPage>, ReadError> {
-    let thread = threads.clone().acquire_owned().await.map_err(|_| Unavailable::Stopping)?;
+    let thread = timeout(self.0.request_timeout, self.0.scan_turns.of_thread()).await;
+    let thread = thread.map_err(|_| Unavailable::SearchLate)?;
     let (store, id, limit, search) = (store.clone(), id.clone(), query.limit, search.clone());
     let query =
         EventsQuery { skip_rewound: true, limit: EVENTS_MAX, limit_bytes: BYTES_MAX, ..query.clone() };
@@ -44,6 +47,7 @@ pub(super) async fn scan(
         planned.map(|planned| keep_matches(&store, &reading, planned, &search, limit)).transpose()
     })
     .await
+}
 }
 
 fn keep_matches(
@@ -67,7 +71,8 @@ fn keep_matches(
             Some(_) => has & !scan.found != 0 || has.count_ones() > most_terms,
             None => has == terms.all(),
         };
-        let text = std::str::from_utf8(&body).unwrap_or_default();
+        // Beyond ASCII, the standard library's check would take as long as the search.
+        let text = simdutf8::basic::from_utf8(&body).unwrap_or_default();
         let Some(found) = terms.in_message(text, search.view, search.in_all, is_wanted) else { continue };
         scan.found |= found.terms;
         let event = StoredEvent { hit: Some(found.snippet), ..event };

@@ -1,15 +1,19 @@
 //! Searches a list of conversations: lists them, and has each [scanned](super::scan) where it is hosted.
 //!
-//! A conversation matches if each term occurs in its transcript or its metadata. A page ends when it is full
-//! or has used up its budget, which may be inside a conversation.
+//! A conversation matches if each term occurs in its transcript or its metadata. A page ends when it is full,
+//! or has used up its bytes or its time. That may be inside a conversation.
+
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use tokio::time::{Instant, timeout, timeout_at};
 
+use super::turns::CONCURRENT;
 use crate::conversation::{ConversationId, Description};
 use crate::formats::search::{Snippet, TermSet, Terms};
 use crate::shards::{
     Consistency, EventPage, EventsQuery, ListPage, ListPosition, ListQuery, ReadError, ReadOptions, Search,
-    Shards,
+    Shards, Unavailable,
 };
 
 /// About how many bytes one page scans. Looking at a conversation and listing more of them count as the next
@@ -17,13 +21,13 @@ use crate::shards::{
 const PAGE_BYTES: u64 = 128 << 20;
 const CONVERSATION_BYTES: u64 = 16 << 10;
 const LISTING_BYTES: u64 = 1 << 20;
+/// Longest time for one page, unless half of the request timeout is shorter.
+const PAGE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Most scans of one conversation for one page.
 const SCANS_MAX: usize = 4;
 /// How many conversations are listed at a time: at first, since a common word is in all of them, and later.
 const FIRST_LISTED_MIN: usize = 32;
 const LISTED: usize = 1_000;
-/// How many conversations are scanned at a time, so that waits for other nodes overlap.
-const CONCURRENT: usize = 4;
 
 /// Asks for the conversations of a listing that match.
 #[derive(Debug, Clone)]
@@ -73,16 +77,25 @@ struct Searched {
 impl Shards {
     pub async fn search(&self, query: &SearchQuery) -> Result<SearchPage, ReadError> {
         self.check_knows_trees()?;
+        let deadline = Instant::now() + PAGE_TIME_MAX.min(self.0.request_timeout / 2);
+        let page = timeout(self.0.request_timeout, self.search_until(query, deadline)).await;
+        page.map_err(|_| Unavailable::SearchLate)?
+    }
+
+    /// The first listing and the first scan ignore the deadline, so that every page makes progress.
+    async fn search_until(&self, query: &SearchQuery, deadline: Instant) -> Result<SearchPage, ReadError> {
         let terms = Terms::parse(&query.search.text);
         let terms = terms.ok_or_else(|| ReadError::Internal("a search has no terms".into()))?;
         let mut list = ListQuery { limit: query.list.limit.max(FIRST_LISTED_MIN), ..query.list.clone() };
         let (mut page, mut bytes) = (SearchPage::default(), 0);
         while bytes < PAGE_BYTES {
-            let ListPage { conversations, next_cursor, order } = self.list(list.clone()).await?;
+            let is_first = bytes == 0;
+            let Some(listed) = until(deadline, is_first, self.list(list.clone())).await else { break };
+            let ListPage { conversations, next_cursor, order } = listed?;
             (list.limit, bytes) = (LISTED, bytes + LISTING_BYTES);
             let mut left = conversations.len();
-            let search = |(id, description)| self.search_one(query, &terms, id, description);
-            let mut results = stream::iter(conversations).map(search).buffered(CONCURRENT);
+            let search = |(at, (id, description))| self.search_one(query, &terms, deadline, is_first && at == 0, id, description);
+            let mut results = stream::iter(conversations).enumerate().map(search).buffered(CONCURRENT);
             while let Some(result) = results.next().await {
                 let (id, description, searched) = result?;
                 page.has_skipped_trimmed |= searched.has_skipped_trimmed;
@@ -91,7 +104,8 @@ impl Shards {
                 }
                 list.cursor = Some(order.position_of(&id, &description));
                 page.hits.extend(searched.hit.map(|hit| (id, description, hit)));
-                (left, bytes) = (left - 1, bytes + searched.bytes + CONVERSATION_BYTES);
+                left -= 1;
+                bytes += searched.bytes + CONVERSATION_BYTES;
                 if page.hits.len() == query.list.limit || bytes >= PAGE_BYTES {
                     let next = (left > 0 || next_cursor.is_some()).then_some((list.cursor, None));
                     return Ok(SearchPage { next, ..page });
@@ -107,6 +121,8 @@ impl Shards {
         &self,
         query: &SearchQuery,
         terms: &Terms,
+        deadline: Instant,
+        is_first: bool,
         id: ConversationId,
         description: Description,
     ) -> Result<(ConversationId, Description, Searched), ReadError> {
@@ -122,9 +138,11 @@ impl Shards {
             let search = Some(Box::new(Search { found: Some(at.found), ..query.search.clone() }));
             let events =
                 EventsQuery { cursor: Some(at.seq), descending: true, search, ..EventsQuery::default() };
-            let Some(EventPage { mut events, has_more, scan: Some(scan), .. }) =
-                self.scan_as_listed(&id, &description, events).await?
-            else {
+            let scanning = self.scan_as_listed(&id, &description, events);
+            let Some(page) = until(deadline, is_first && scans == 0, scanning).await else {
+                return Ok((id, description, Searched { resume: Some(at), ..searched }));
+            };
+            let Some(EventPage { mut events, has_more, scan: Some(scan), .. }) = page? else {
                 return Ok((id, description, Searched::default()));
             };
             searched.bytes += scan.bytes;
@@ -137,6 +155,7 @@ impl Shards {
             }
         }
         let metadata = std::str::from_utf8(&description.metadata).unwrap_or_default();
+        searched.bytes += metadata.len() as u64;
         // All conversations have the values of the filters, such as the ID of their user.
         let is_searched = |key: &str, value: &str| {
             query.metadata_keys.as_ref().is_none_or(|keys| keys.iter().any(|it| it == key))
@@ -166,4 +185,9 @@ impl Shards {
         }
         Ok(page.filter(|page| page.first_version == listed.first_version))
     }
+}
+
+/// `None` if the deadline comes first, unless the work `is_required`.
+async fn until<T>(deadline: Instant, is_required: bool, work: impl Future<Output = T>) -> Option<T> {
+    if is_required { Some(work.await) } else { timeout_at(deadline, work).await.ok() }
 }

@@ -7,7 +7,6 @@ use super::compared::compared;
 use super::edits::edits;
 use super::events::{changes, events, find};
 use super::fork::{bodies_from_source, fork};
-use super::scan::scan;
 use super::window::{usage, window};
 use crate::conversation::ConversationId;
 use crate::shards::bodies::BodyReader;
@@ -58,7 +57,7 @@ impl Shards {
             }
             ReadRequest::Harm(ref draft) => harm(bodies(), draft).await?,
             ReadRequest::Events(ref query @ EventsQuery { search: Some(ref search), .. }) => {
-                scan(&self.0.scan_threads, store, id, query, search).await?.map(ReadResponse::Events)
+                self.scan(store, id, query, search).await?.map(ReadResponse::Events)
             }
             ReadRequest::Events(ref query) => {
                 events(bodies().within(memory), query).await?.map(ReadResponse::Events)

@@ -6,8 +6,10 @@ use tokio::time::sleep;
 
 use super::fake::{CallFault, Cluster, FRESH, id};
 use crate::conversation::{Action, Put, field_texts};
+use crate::formats::view::View;
+use crate::peer::KNOWS_TREES;
 use crate::shards::remote::transport::Method;
-use crate::shards::{Consistency, ListOrder, ListQuery, ReadError, Shards};
+use crate::shards::{Consistency, ListOrder, ListQuery, ReadError, Search, SearchQuery, Shards, Unavailable};
 
 async fn all(shards: &Shards, query: &ListQuery) -> Vec<String> {
     let (mut query, mut ids) = (query.clone(), Vec::new());
@@ -176,4 +178,32 @@ async fn a_node_that_cannot_list_the_newest_is_not_taken_at_its_word() {
         cluster.net.faults.lock().push_back((Method::ListNewest, CallFault::Rejected));
     }
     check(&cluster, &names, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_ends_its_page_when_the_time_is_up_but_always_makes_progress() {
+    let cluster = Cluster::of_three();
+    for name in ["a", "b"] {
+        cluster.create(&id(name)).await;
+    }
+    let shards = cluster.node(1);
+    shards.protocol_is_required(KNOWS_TREES);
+    let search = Search { text: "word".into(), view: View::All, in_all: false, found: None, searcher: 7 };
+    let list = ListQuery { limit: 10, ..ListQuery::default() };
+    let query = SearchQuery { list, search, metadata_keys: None, resume: None };
+    let turn = || shards.0.scan_turns.of_searcher(7);
+
+    let mut others = vec![turn().await, turn().await, turn().await, turn().await];
+    assert!(matches!(shards.search(&query).await, Err(ReadError::Unavailable(Unavailable::SearchLate))));
+
+    // One turn becomes free after the page's time is up.
+    let frees_one = async {
+        sleep(shards.0.request_timeout * 3 / 4).await;
+        others.pop();
+    };
+    let (page, ()) = tokio::join!(shards.search(&query), frees_one);
+    let (cursor, resume) = page.unwrap().next.expect("b is left");
+    assert_eq!(cursor.as_ref().unwrap().id(), &id("a"));
+    let rest = SearchQuery { list: ListQuery { cursor, ..query.list.clone() }, resume, ..query };
+    assert!(shards.search(&rest).await.unwrap().next.is_none());
 }

@@ -122,6 +122,8 @@ pub enum Unavailable {
     TooManyLargeResponses,
     #[error("too many requests wait for other nodes")]
     TooManyForwarded,
+    #[error("the search was not served in time")]
+    SearchLate,
     #[error("the leader has too much to do")]
     LeaderBusy,
     #[error("the node asked has too many reads of other nodes")]

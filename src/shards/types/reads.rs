@@ -282,6 +282,9 @@ pub struct Search {
     /// If set, the terms may occur in different messages, and these have been found already. The scan ends
     /// when all are found, and its page has only the best match, without its body.
     pub found: Option<TermSet>,
+    /// Stands for the user, as far as the request tells. Searchers take turns.
+    #[serde(skip)]
+    pub searcher: u64,
 }
 
 /// How far a search has come in a conversation.

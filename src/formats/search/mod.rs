@@ -1,23 +1,26 @@
-//! Finds the words of a search in stored messages, as case-folded substrings. So it needs no index and no
-//! word boundaries, which Chinese and Japanese do not have.
+//! Finds the words of a search in stored messages, as substrings of their [folded](fold) text. So it needs no
+//! index and no word boundaries, which Chinese and Japanese do not have.
+
+mod fold;
 
 use std::borrow::Cow;
 use std::ops::Range;
 
-use memchr::memchr;
 use memchr::memmem::Finder;
 use serde::{Deserialize, Serialize};
 
+use self::fold::{Folded, Markup, is_markup};
 use super::files::without_files;
-use super::json::{fields_of, get_field, items, string, strings};
-use super::stored::kind;
-use super::view::View;
+use super::json::{Walk, fields_of, get_field, items, string, strings};
+use super::view::{View, plain_text};
 
 /// Most terms of one search.
 pub const TERMS_MAX: usize = 16;
 /// How many characters a snippet has before its first match, and in all unless that match is longer.
 const LEAD_CHARS: usize = 40;
 const SNIPPET_CHARS: usize = 160;
+/// A match may contain any amount of whitespace.
+const SNIPPET_CHARS_MAX: usize = 2_048;
 
 /// Phones replace the quotes that people type.
 const QUOTES: [char; 4] = ['"', '“', '”', '„'];
@@ -44,7 +47,11 @@ const NOT_TEXT: [&str; 12] = [
 pub type TermSet = u16;
 
 /// The words and phrases of a search.
-pub struct Terms(Vec<Finder<'static>>);
+pub struct Terms {
+    finders: Vec<Finder<'static>>,
+    /// Kept only for a search that has some itself, such as `**kwargs`.
+    markup: Markup,
+}
 
 /// Where a text matches. Nodes exchange it, so the names must not change.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -64,27 +71,23 @@ pub struct Match {
 impl Terms {
     /// Splits at whitespace, except between double quotes. `None` without a term, or with too many.
     pub fn parse(search: &str) -> Option<Terms> {
+        let has_markup = Folded::of(search, Markup::Kept).into_iter().any(is_markup);
+        let markup = if has_markup { Markup::Kept } else { Markup::Dropped };
         let pieces = search.split(QUOTES).enumerate();
-        let terms = pieces.flat_map(|(at, piece)| {
-            let words = piece.split_whitespace();
-            if at % 2 == 0 {
-                words.map(str::to_owned).collect()
-            } else {
-                vec![words.collect::<Vec<_>>().join(" ")]
-            }
-        });
-        let terms = terms.map(|term| folded(&term)).filter(|term| !term.is_empty());
-        let terms: Vec<_> = terms.map(|term| Finder::new(&term).into_owned()).collect();
-        (1..=TERMS_MAX).contains(&terms.len()).then_some(Terms(terms))
+        let terms = pieces
+            .flat_map(|(at, piece)| if at % 2 == 0 { piece.split_whitespace().collect() } else { vec![piece] });
+        let finders = terms.map(|term| Finder::new(Folded::of(term, markup).trim_ascii()).into_owned());
+        let finders: Vec<_> = finders.filter(|finder| !finder.needle().is_empty()).collect();
+        (1..=TERMS_MAX).contains(&finders.len()).then_some(Terms { finders, markup })
     }
 
-    /// Whether nothing was typed yet but spaces and quotes.
+    /// Whether nothing was typed yet but spaces, quotes and characters that are ignored.
     pub fn is_blank(search: &str) -> bool {
-        search.split(QUOTES).all(|piece| piece.trim().is_empty())
+        search.split(QUOTES).all(|piece| Folded::of(piece, Markup::Kept).trim_ascii().is_empty())
     }
 
     pub fn all(&self) -> TermSet {
-        TermSet::MAX >> (TermSet::BITS as usize - self.0.len())
+        TermSet::MAX >> (TermSet::BITS as usize - self.finders.len())
     }
 
     /// What a stored message has of the terms, as far as `view` shows it. Only what the user and the
@@ -96,21 +99,22 @@ impl Terms {
         in_all: bool,
         is_wanted: impl Fn(TermSet) -> bool,
     ) -> Option<Match> {
-        // Nearly all messages end here, without being parsed. Tools escape twice, which this would miss.
-        if !in_all && !is_wanted(self.within(&folded_json(body))) {
+        // Nearly all messages end here, before their strings are decoded and the view is applied.
+        if !in_all && !is_wanted(self.in_said(body)) {
             return None;
         }
         let shown = if in_all { view } else { View::Text }.message(body)?;
-        let parts = get_field(&shown, "parts")?;
+        let said = said(&shown);
+        let said_texts = said.iter().copied().filter_map(string);
+        // A page joins the parts. Claude begins a new one at each citation, in the middle of a sentence.
+        let joined = (said.len() > 1).then(|| Cow::Owned(said_texts.clone().collect()));
         let found = if in_all {
             let extra = fields_of(&shown).filter(|field| field.name.starts_with("reasoning"));
-            let without_files = without_files(parts);
+            let without_files = without_files(get_field(&shown, "parts")?);
             let all = [&*without_files].into_iter().chain(extra.map(|field| field.value));
-            self.in_texts(all.flat_map(readable).flat_map(unwrapped))
+            self.in_texts(all.flat_map(readable).flat_map(unwrapped).chain(joined))
         } else {
-            let said = items(parts).filter(|part| TEXT_PARTS.contains(&&*kind(part))).flat_map(strings);
-            let said = said.filter(|(name, _)| matches!(*name, "text" | "refusal"));
-            self.in_texts(said.filter_map(|(_, value)| string(value)))
+            self.in_texts(said_texts.chain(joined))
         };
         found.filter(|found| is_wanted(found.terms))
     }
@@ -130,11 +134,21 @@ impl Terms {
         found.reduce(|(key, first), (_, next)| (key, Match { terms: first.terms | next.terms, ..first }))
     }
 
+    /// The terms in the text parts of a stored message, whatever its role.
+    fn in_said(&self, body: &str) -> TermSet {
+        let mut folded = Folded::new(self.markup, body.len());
+        match plain_text(body) {
+            Some(json) => folded.push_json(json),
+            None => said(body).into_iter().for_each(|json| folded.push_json(json)),
+        }
+        self.within(&folded.bytes)
+    }
+
     /// The snippet is from the first text that has the most terms.
     fn in_texts<'t>(&self, texts: impl Iterator<Item = Cow<'t, str>>) -> Option<Match> {
         let (mut terms, mut best) = (0, (0, Cow::Borrowed("")));
         for text in texts {
-            let own = self.within(&folded(&text));
+            let own = self.within(&Folded::of(&text, self.markup));
             terms |= own;
             if own.count_ones() > best.0 {
                 best = (own.count_ones(), text);
@@ -144,25 +158,29 @@ impl Terms {
     }
 
     fn within(&self, folded: &[u8]) -> TermSet {
-        (0..).zip(&self.0).map(|(bit, term)| TermSet::from(term.find(folded).is_some()) << bit).sum()
+        (0..).zip(&self.finders).map(|(bit, term)| TermSet::from(term.find(folded).is_some()) << bit).sum()
     }
 
     fn snippet(&self, text: &str) -> Snippet {
-        let whole = folded(text);
+        let whole = Folded::of(text, self.markup);
         let places =
-            self.0.iter().filter_map(|term| term.find(&whole).map(|at| (at, at + term.needle().len())));
+            self.finders.iter().filter_map(|term| term.find(&whole).map(|at| (at, at + term.needle().len())));
         let (start, end) = places.min().unwrap_or_default();
-        let first = folded_ends(text).take_while(|ends| *ends <= start).count();
-        let after = folded_ends(text).take_while(|ends| *ends < end).count() + 1;
+        let (mut first, mut after) = (0_usize, 1);
+        for ends in Folded::ends(text, self.markup).take_while(|ends| *ends <= end) {
+            first += usize::from(ends <= start);
+            after += 1;
+        }
         let skipped = first.saturating_sub(LEAD_CHARS);
-        let text: String = text.chars().skip(skipped).take(SNIPPET_CHARS.max(after - skipped)).collect();
+        let length = (after - skipped).clamp(SNIPPET_CHARS, SNIPPET_CHARS_MAX);
+        let text: String = text.chars().skip(skipped).take(length).collect();
 
-        let (own, ends): (_, Vec<usize>) = (folded(&text), folded_ends(&text).collect());
+        let (own, ends) = (Folded::of(&text, self.markup), Vec::from_iter(Folded::ends(&text, self.markup)));
         let places =
-            self.0.iter().flat_map(|term| term.find_iter(&own).map(|at| (at, at + term.needle().len())));
-        let in_chars = |(start, end)| {
-            ends.partition_point(|ends| *ends <= start)..ends.partition_point(|ends| *ends < end) + 1
-        };
+            self.finders.iter().flat_map(|term| term.find_iter(&own).map(|at| (at, at + term.needle().len())));
+        let up_to = |at: usize| ends.partition_point(|ends| *ends <= at);
+        // A match may end within a character, such as ß, or before accents that belong to it.
+        let in_chars = |(start, end)| up_to(start)..up_to(end).max(up_to(end - 1) + 1);
         let mut matches: Vec<Range<usize>> = places.map(in_chars).collect();
         matches.sort_unstable_by_key(|found| found.start);
         matches.dedup_by(|next, found| {
@@ -172,6 +190,36 @@ impl Terms {
         });
         Snippet { text, matches }
     }
+}
+
+/// The texts of a stored message's text parts, as JSON. Every message that is scanned comes here, so this
+/// reads it only once.
+fn said(body: &str) -> Vec<&str> {
+    let (mut walk, mut texts) = (Walk::new(body), Vec::new());
+    while walk.name().is_some_and(|name| name != "parts") {
+        walk.value();
+    }
+    let has_parts = walk.enter(b'[');
+    while has_parts && walk.has_item() && walk.enter(b'{') {
+        let (before, mut is_text) = (texts.len(), false);
+        while let Some(name) = walk.name() {
+            let value = walk.value();
+            let text_of = |object| get_field(object, "text");
+            match &*name {
+                "type" => is_text = string(value).is_some_and(|kind| TEXT_PARTS.contains(&&*kind)),
+                "text" | "refusal" => texts.push(value),
+                "guardContent" => texts.extend(text_of(value).and_then(text_of)),
+                "citationsContent" => {
+                    texts.extend(get_field(value, "content").into_iter().flat_map(items).filter_map(text_of));
+                }
+                _ => {}
+            }
+        }
+        if !is_text {
+            texts.truncate(before);
+        }
+    }
+    texts
 }
 
 /// The strings in some JSON that people could read.
@@ -189,81 +237,6 @@ fn unwrapped(text: Cow<'_, str>) -> Vec<Cow<'_, str>> {
     let inner: Vec<_> =
         strings(&text).filter_map(|(_, value)| Some(string(value)?.into_owned().into())).collect();
     inner.into_iter().chain([text]).collect()
-}
-
-/// For each character of a text, where it ends once the text is folded.
-fn folded_ends(text: &str) -> impl Iterator<Item = usize> {
-    text.chars().scan((0, Vec::new()), |(end, own), character| {
-        own.clear();
-        fold_char(character, own);
-        *end += own.len();
-        Some(*end)
-    })
-}
-
-fn folded(text: &str) -> Vec<u8> {
-    let mut out = Vec::with_capacity(text.len());
-    fold(text, &mut out);
-    out
-}
-
-/// Folds JSON text with its escapes decoded. So it contains each of its strings, folded.
-fn folded_json(mut json: &str) -> Vec<u8> {
-    let mut out = Vec::with_capacity(json.len());
-    while let Some(at) = memchr(b'\\', json.as_bytes()) {
-        fold(&json[..at], &mut out);
-        json = &json[at..];
-        let unit = |at: usize| u16::from_str_radix(json.get(at..at + 6)?.strip_prefix("\\u")?, 16).ok();
-        let (character, len) = match (json.as_bytes().get(1), unit(0)) {
-            (_, Some(first)) => match char::decode_utf16([first].into_iter().chain(unit(6))).next() {
-                Some(Ok(character)) => (character, 6 * character.len_utf16()),
-                _ => (char::REPLACEMENT_CHARACTER, 6),
-            },
-            (Some(b'n' | b'r' | b't' | b'f'), _) => (' ', 2),
-            (Some(b'b'), _) => ('\u{8}', 2),
-            (Some(other @ (b'"' | b'/' | b'\\')), _) => (char::from(*other), 2),
-            _ => ('\\', 1),
-        };
-        fold_char(character, &mut out);
-        json = &json[len..];
-    }
-    fold(json, &mut out);
-    out
-}
-
-fn fold(mut text: &str, out: &mut Vec<u8>) {
-    while !text.is_empty() {
-        // Whole blocks are checked and folded with vector instructions.
-        let bytes = text.as_bytes();
-        let blocks = 16 * bytes.as_chunks::<16>().0.iter().take_while(|block| block.is_ascii()).count();
-        let ascii = blocks + bytes[blocks..].iter().take_while(|byte| byte.is_ascii()).count();
-        out.extend(bytes[..ascii].iter().map(|byte| fold_ascii(*byte)));
-        let others = bytes[ascii..].iter().take_while(|byte| !byte.is_ascii()).count();
-        text[ascii..ascii + others].chars().for_each(|character| fold_char(character, out));
-        text = &text[ascii + others..];
-    }
-}
-
-fn fold_ascii(byte: u8) -> u8 {
-    if matches!(byte, b'\t'..=b'\r') { b' ' } else { byte.to_ascii_lowercase() }
-}
-
-/// Beyond Unicode's case folding, all kinds of whitespace are alike, and so are the dotted and the dotless i
-/// of Turkish, and the two widths of Latin letters in Japanese and Chinese text.
-fn fold_char(character: char, out: &mut Vec<u8>) {
-    let mut push = |character: char| out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
-    match character {
-        // Most characters of Chinese, Japanese and Korean. They have no case.
-        '\u{3001}'..='\u{9fff}' | '\u{ac00}'..='\u{d7a3}' => push(character),
-        '\0'..='\x7f' => push(fold_ascii(character as u8).into()),
-        '！'..='～' => push(fold_ascii((character as u32 - '！' as u32) as u8 + b'!').into()),
-        _ if character.is_whitespace() => push(' '),
-        // By way of capitals, ß becomes ss, ς becomes σ and ı becomes i. İ leaves a combining dot.
-        _ => {
-            let capitals = character.to_lowercase().flat_map(char::to_uppercase);
-            capitals.flat_map(char::to_lowercase).filter(|small| *small != '\u{307}').for_each(push);
-        }
-    }
 }
 
 #[cfg(test)]
@@ -295,7 +268,7 @@ mod tests {
 
     #[test]
     fn words_of_many_scripts_are_found_in_any_case_and_escaping() {
-        let cases: [(&str, &str, &[&str]); 10] = [
+        let cases: [(&str, &str, &[&str]); _] = [
             ("部署", "如何部署到生产环境？", &["部署"]),
             ("ラーメン　東京", "東京でラーメンを食べた", &["東京", "ラーメン"]),
             ("STRASSE größe", "Die Straße hat GRÖSSE", &["Straße", "GRÖSSE"]),
@@ -306,6 +279,14 @@ mod tests {
             (r"c:\new a/b", r"C:\new and a/b", &[r"C:\new", "a/b"]),
             ("abc bcd", "abcd", &["abcd"]),
             ("\"open quote", "an open quote", &["open quote"]),
+            ("sao lodz viet", "São Łódź Việt", &["São", "Łódź", "Việt"]),
+            ("résumés 회의", "re\u{301}sume\u{301}s \u{1112}\u{116c}\u{110b}\u{1174}", &["re\u{301}sume\u{301}s", "\u{1112}\u{116c}\u{110b}\u{1174}"]),
+            ("ガス", "ｶﾞｽ", &["ｶﾞｽ"]),
+            ("ㅋㅋ", "ㅋㅋㅠㅠ", &["ㅋㅋ"]),
+            ("еще كتب", "ЕЩЁ كَتَب", &["ЕЩЁ", "كَتَب"]),
+            ("doesn't 9-5 office", "doesn’t 9–5 of\u{ad}ﬁce", &["doesn’t", "9–5", "of\u{ad}ﬁce"]),
+            ("\"is ninety days\"", "It is\n\n  **ninety** `days`.", &["is\n\n  **ninety** `days`"]),
+            ("**kwargs", "kwargs or **kwargs", &["**kwargs"]),
         ];
         for (search, text, expected) in cases {
             let body = message("user", json!([{"type": "text", "text": text}]));
@@ -317,6 +298,30 @@ mod tests {
         assert!(
             ["", " \"\" ", &"a ".repeat(TERMS_MAX + 1)].iter().all(|search| Terms::parse(search).is_none())
         );
+    }
+
+    #[test]
+    fn marks_that_make_another_letter_count() {
+        for (search, text) in [("하", "한"), ("か", "が"), ("か", "か\u{3099}"), ("कम", "काम"), ("a*b", "ab")] {
+            let body = message("user", json!([{"type": "text", "text": text}]));
+            assert_eq!(marked(search, &body, View::All, false), None, "{search}");
+        }
+    }
+
+    #[test]
+    fn a_phrase_may_span_the_parts_of_a_cited_reply() {
+        let text = |text| json!({"type": "text", "text": text});
+        let quoted = json!([{"sourceContent": [{"text": "quoted"}]}]);
+        let cited = json!({"citations": quoted, "content": [{"text": "ninety"}]});
+        for middle in [text("ninety"), json!({"type": "citationsContent", "citationsContent": cited})] {
+            let source = json!({"type": "source-url", "url": "https://example.com"});
+            let body = message("assistant", json!([text("It is "), middle, source, text(" days.")]));
+            for in_all in [false, true] {
+                let found = marked("\"is ninety days\"", &body, View::All, in_all);
+                assert_eq!(found.unwrap(), ["is ninety days"]);
+            }
+            assert_eq!(marked("quoted", &body, View::All, false), None);
+        }
     }
 
     #[test]
@@ -344,10 +349,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_substring_is_found_and_marked(before in "\\PC{0,300}", word in "[\\pL\\pN]{1,9}", after in "\\PC{0,300}") {
-            let body = escaped(&message("user", json!([{"type": "text", "text": format!("{before}{word}{after}")}])));
+        fn every_substring_is_found_and_marked(before in "\\PC{0,300}", word in "[[\\pL\\pN]--[\\p{Lm}\\p{Hangul}\\p{Arabic}]]{1,9}", after in "\\PC{0,300}") {
+            let body = escaped(&message("user", json!([{"type": "text", "text": format!("{before}{word}.{after}")}])));
             let marked = marked(&word, &body, View::Text, false).unwrap();
-            prop_assert!(Finder::new(&folded(&word)).find(&folded(&marked[0])).is_some(), "{marked:?}");
+            let [word, first] = [&word, &marked[0]].map(|text| Folded::of(text, Markup::Kept));
+            prop_assert!(Finder::new(&word).find(&first).is_some(), "{marked:?}");
         }
     }
 }
