@@ -12,7 +12,7 @@ use super::transport::body::Received;
 use super::wire::file_links::LinkedFile;
 use super::wire::request::BATCH_MAX;
 use crate::conversation::ConversationId;
-use crate::formats::files::{files, replaced, slots};
+use crate::formats::files::{find_file, replaced, slots};
 use crate::formats::json::{fields_of, get_field, integer, items};
 use crate::formats::redacted::is_erased;
 use crate::shards::{EventsQuery, ReadOptions, StoredEvent};
@@ -60,7 +60,7 @@ async fn linked(scope: &Scope, link: &LinkedFile, purpose: Purpose) -> Result<Op
     scope.principal.check_id(link.id.as_str())?;
     let body = read(scope, &link.id, link.seq).await?.map(|event| event.body).filter(|body| !is_erased(body));
     let stored = body.as_deref().and_then(|body| std::str::from_utf8(body).ok());
-    match stored.into_iter().flat_map(files).find(|file| file.digest() == link.digest) {
+    match stored.and_then(|stored| find_file(stored, link.digest)) {
         Some(file) => Ok(Some(file.json.to_owned())),
         None if purpose == Purpose::Sync && body.is_none() => Ok(None),
         None => Err(ApiError::InvalidRequest(format!(

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use prometheus::IntGauge;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
@@ -25,6 +26,9 @@ use crate::conversation::{ConversationId, Revision};
 use crate::metrics::{Counted, Metrics};
 use crate::shards::{ClusterControl, EventPage, EventsQuery, ListOrder, ReadOptions, Selection, Shards};
 use crate::tokens::Estimator;
+
+/// Most files that are read and decoded at a time. No other limit counts them until they are responses.
+const DECODED_FILES_MAX: usize = 16;
 
 /// What a handler gets: the node's state, the caller, and the dialect of the response.
 #[derive(Clone)]
@@ -101,6 +105,8 @@ pub(crate) struct AppState {
     pub limits: Limits,
     /// Memory for responses that are not sent yet.
     pub unsent: Arc<ResponseBudget>,
+    /// One for each file that is being read and decoded.
+    pub decoded_files: Arc<Semaphore>,
     pub bodies: Bodies,
     pub uploads: Uploads,
     /// Cancelled when the node shuts down: streams end, long polls return.
@@ -130,6 +136,7 @@ impl AppState {
             metrics,
             closing: CancellationToken::new(),
             unsent: ResponseBudget::new(),
+            decoded_files: Arc::new(Semaphore::new(DECODED_FILES_MAX)),
             bodies: Bodies::new(config.body_timeout, limits.piece_bytes),
             streams: Slots::new(limits.streams),
             reply_readers: Slots::new(limits.reply_connections),

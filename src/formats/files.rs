@@ -5,12 +5,13 @@
 //! putting the string back restores it byte for byte.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
 use super::json::{Token, string, tokens};
-use super::request::media::type_of_extension;
+use super::request::media::{extension_of_type, type_of_extension};
 use super::tokens::base64::Base64;
 use super::tokens::type_of_content;
 
@@ -30,6 +31,8 @@ const CONTENT: [&str; 12] = [
     "result",
 ];
 const MEDIA_TYPE: [&str; 4] = ["media_type", "mediaType", "mimeType", "mime_type"];
+/// Fields with the name of a file, the best first.
+const NAME: [&str; 5] = ["filename", "displayName", "display_name", "name", "title"];
 /// Fields with the arguments of a tool call. Whatever they hold is the model's text.
 const ARGUMENTS: [&str; 3] = ["input", "args", "arguments"];
 /// How much of a string tells whether it is a file.
@@ -43,12 +46,26 @@ pub struct Slot<'a> {
     pub json: &'a str,
     /// As its object or the one around that declares it.
     media_type: Option<Cow<'a, str>>,
+    /// As a JSON string, from the same objects.
+    name: Option<&'a str>,
+}
+
+/// The content of a file.
+#[derive(PartialEq, Eq, Debug)]
+pub struct File {
+    /// In lowercase, and without parameters.
+    pub media_type: Option<String>,
+    /// What its message calls it. A title gets the extension of the media type.
+    pub name: Option<String>,
+    pub bytes: Vec<u8>,
 }
 
 /// What is known of an object while its fields are read.
 #[derive(Default)]
 struct Object<'a> {
     media_type: Option<Cow<'a, str>>,
+    /// By their position in [`NAME`].
+    names: [Option<&'a str>; NAME.len()],
     /// Anthropic has the text of a document in `data`.
     is_text: bool,
     is_arguments: bool,
@@ -78,18 +95,23 @@ pub fn slots(json: &str) -> Vec<Slot<'_>> {
                     _ if MEDIA_TYPE.contains(&name) => object.media_type = string(json),
                     _ if CONTENT.contains(&name) => {
                         object.own.push(slots.len());
-                        slots.push(Slot { at, json, media_type: None });
+                        slots.push(Slot { at, json, media_type: None, name: None });
                     }
-                    _ => {}
+                    _ => {
+                        if let Some(rank) = NAME.iter().position(|known| *known == name) {
+                            object.names[rank] = Some(json);
+                        }
+                    }
                 }
             }
             (Token::String(_), _) => {}
             (Token::Close, _) => {
-                let Some(Object { media_type, own, nested, is_text: false, .. }) = open.pop() else {
+                let Some(Object { media_type, names, own, nested, is_text: false, .. }) = open.pop() else {
                     continue;
                 };
                 for at in own.iter().chain(&nested) {
                     slots[*at].media_type = slots[*at].media_type.take().or_else(|| media_type.clone());
+                    slots[*at].name = slots[*at].name.or_else(|| names.into_iter().flatten().next());
                 }
                 open.last_mut().into_iter().for_each(|around| around.nested.extend(&own));
             }
@@ -101,6 +123,26 @@ pub fn slots(json: &str) -> Vec<Slot<'_>> {
 /// The slots that hold a file.
 pub fn files(json: &str) -> impl Iterator<Item = Slot<'_>> {
     slots(json).into_iter().filter(Slot::is_file)
+}
+
+/// The files, each with the digest that names it within its message. Nobody can guess that without knowing
+/// the content.
+pub fn files_by_digest(json: &str) -> impl Iterator<Item = (u128, Slot<'_>)> {
+    let mut first_names = BTreeMap::new();
+    files(json).map(move |file| {
+        let media_type = file.media_type.as_deref().unwrap_or_default();
+        let mut digest = xxh3_128_with_seed(file.json.as_bytes(), xxh3_64(media_type.as_bytes()));
+        // The same content under a second name is another download.
+        if *first_names.entry(digest).or_insert(file.name) != file.name {
+            digest ^= xxh3_128(file.name.unwrap_or_default().as_bytes());
+        }
+        (digest, file)
+    })
+}
+
+/// The file of a stored message that has this digest.
+pub fn find_file(json: &str, digest: u128) -> Option<Slot<'_>> {
+    files_by_digest(json).find_map(|(own, file)| (own == digest).then_some(file))
 }
 
 /// The text with other JSON in some of its slots, which must be in order.
@@ -129,20 +171,23 @@ impl Slot<'_> {
         Base64::of_data_url(&head).is_some() || is_typed && !head.is_empty() && Base64::of(&head).is_some()
     }
 
-    /// Names the file within its message. Nobody can guess it without knowing the content.
-    pub fn digest(&self) -> u128 {
-        let media_type = self.media_type.as_deref().unwrap_or_default();
-        xxh3_128_with_seed(self.json.as_bytes(), xxh3_64(media_type.as_bytes()))
-    }
-
-    /// The media type, if it is known, and the bytes of a file.
-    pub fn decode(&self) -> (Option<String>, Vec<u8>) {
+    pub fn decode(&self) -> File {
         let text = string(self.json).unwrap_or_default();
         let (in_url, base64) = Base64::of_data_url(&text).unwrap_or(("", Base64(&text)));
         let declared = Some(in_url).filter(|in_url| !in_url.is_empty()).or(self.media_type.as_deref());
         let mut bytes = Vec::with_capacity(base64.decoded_len() as usize);
         base64.pieces(text.len() + 3, 0, |piece| bytes.extend_from_slice(piece));
-        (type_of_content(base64.0).or(declared).map(str::to_ascii_lowercase), bytes)
+        let media_type = type_of_content(base64.0).or(declared).and_then(|it| it.split(';').next());
+        let media_type = media_type.map(str::to_ascii_lowercase);
+        let name = self.name.and_then(string).filter(|name| !name.trim().is_empty()).map(|name| {
+            match media_type.as_deref().and_then(extension_of_type) {
+                Some(extension) if !name.contains('.') => {
+                    format!("{name}.{}", extension.replace("three_", "3"))
+                }
+                _ => name.into_owned(),
+            }
+        });
+        File { media_type, name, bytes }
     }
 }
 
@@ -168,7 +213,10 @@ mod tests {
         for part in parts {
             let body = format!(r#""role":"user","parts":[{part}],"metadata":{{}}"#);
             for body in [body.replace('/', "\\/"), body] {
-                let found: Vec<_> = files(&body).map(|file| file.decode()).collect();
+                let found: Vec<_> = files(&body)
+                    .map(|file| file.decode())
+                    .map(|file| (file.media_type, file.bytes))
+                    .collect();
                 assert_eq!(found, [(Some("text/csv".to_owned()), b"hi???".to_vec())], "{body}");
                 let (file, short) = (files(&body).next().unwrap(), without_files(&body));
                 assert_eq!(
@@ -177,6 +225,23 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn each_file_has_its_own_name() {
+        let (data, url) = ("aGk=", "data:text/csv;base64,aGk=");
+        let parts = json!([
+            {"type": "file", "url": url, "title": "Sales", "filename": "a.csv"},
+            {"type": "file", "file": {"file_data": url, "filename": "b.csv"}},
+            {"type": "document", "source": {"media_type": "text/csv", "data": data}, "title": "Title"},
+            {"document": {"source": {"bytes": data}, "format": "csv", "name": "d"}},
+            {"inlineData": {"data": data, "mimeType": "text/csv", "displayName": "e.tsv"}},
+            {"type": "file", "url": url},
+        ]);
+        let body = format!(r#""role":"user","name":"Ada","parts":{parts}"#);
+        let names = files_by_digest(&body).map(|(digest, _)| find_file(&body, digest).unwrap().decode().name);
+        let names = Vec::from_iter(names.map(Option::unwrap_or_default));
+        assert_eq!(names, ["a.csv", "b.csv", "Title.csv", "d.csv", "e.tsv", ""]);
     }
 
     #[test]

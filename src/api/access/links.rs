@@ -18,8 +18,10 @@ use crate::config::Config;
 
 /// The query parameter with the signature: `EXPIRY.KEY.TAG`.
 pub(crate) const PARAMETER: &str = "link";
-/// A link for a key lasts one to two of these. Within one, it stays the same, so that browsers can cache it.
+/// Links expire at multiples of this. So they stay the same for that long, and browsers can cache them.
 const PERIOD_SECONDS: u64 = 3_600;
+/// The links of a token that ends this soon end with it, since its backend wants access to be brief.
+const BRIEF_SECONDS_MAX: u64 = 60;
 
 /// The preferred key comes first.
 pub(super) fn signing_keys(config: &Config) -> Vec<Digest> {
@@ -33,7 +35,7 @@ pub(crate) struct Signer {
     signing_key: Digest,
     /// The name and the digest of the secret of the named key, if the caller has one.
     key: Option<(String, Digest)>,
-    /// When the caller's token ends, in seconds since 1970.
+    /// When the links of a token expire, in seconds since 1970. Those of a key last one to two periods.
     until: Option<u64>,
 }
 
@@ -63,7 +65,11 @@ impl Access {
     /// `None` if the node requires no key, so that links need no signature.
     pub(crate) fn signer(&self, caller: &Principal) -> Option<Signer> {
         let signing_key = self.link_keys.first().filter(|_| !self.is_open())?;
-        Some(Signer::new(*signing_key, caller.key(), caller.follow_until_ms().map(|ms| ms / 1_000)))
+        let until = caller.follow_until_ms().map(|ms| ms / 1_000).map(|until| {
+            let is_brief = until <= now_ms() / 1_000 + BRIEF_SECONDS_MAX;
+            if is_brief { until } else { until.next_multiple_of(PERIOD_SECONDS) }
+        });
+        Some(Signer::new(*signing_key, caller.key(), until))
     }
 
     /// The key on whose behalf a link reads its file. `None` if the query has no signature.

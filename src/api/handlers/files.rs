@@ -4,6 +4,8 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
+use percent_encoding::utf8_percent_encode;
+use tokio::time::timeout;
 
 use super::event::named;
 use crate::api::access::LINK_PARAMETER;
@@ -12,14 +14,26 @@ use crate::api::error::ApiError;
 use crate::api::extract::{EventName, Id};
 use crate::api::openapi::{Kind, Operation, describe};
 use crate::api::scope::Scope;
-use crate::api::wire::file_links::parse_digest;
+use crate::api::wire::file_links::{ENCODED, parse_digest};
 use crate::api::wire::query::Query;
-use crate::formats::files::files;
+use crate::formats::files::{File, find_file};
 use crate::formats::view::View;
 use crate::shards::ReadOptions;
 
 const BYTES: &str = "application/octet-stream";
 const PDF: &str = "application/pdf";
+/// Types besides those of vendors, such as spreadsheets, that a download keeps. Browsers run none of them.
+const DOWNLOADS: [&str; 7] = [
+    "text/csv",
+    "text/markdown",
+    "text/tab-separated-values",
+    "application/json",
+    "application/msword",
+    "application/rtf",
+    "application/zip",
+];
+/// Most characters of a name. Proxies reject long headers.
+const NAME_CHARS_MAX: usize = 200;
 /// Even a browser that opens the file as a page must run nothing of it, and give it no origin.
 const POLICY: &str = "sandbox; default-src 'none'; img-src 'self'; media-src 'self'";
 
@@ -34,11 +48,15 @@ pub(crate) async fn read(
     Query::new(uri.query()).text(LINK_PARAMETER)?;
     let digest = scope.param(uri.path(), "file").and_then(|digest| parse_digest(&digest));
     let digest = digest.ok_or(ApiError::NoSuchFile)?;
+    let permit =
+        timeout(scope.app.config.request_timeout, scope.app.decoded_files.clone().acquire_owned()).await;
+    let permit = permit.map_err(|_| ApiError::Unavailable("too many files are being read".into()))?;
     let (event, _) = named(&scope, &id, name, ReadOptions::default(), false).await?;
     let view = scope.principal.view();
     let respond = move || {
+        let _permit = permit;
         let body = std::str::from_utf8(&event.body).ok()?;
-        let file = files(body).find(|file| file.digest() == digest)?;
+        let file = find_file(body, digest)?;
         let is_shown = view == View::All || view.message(body)?.contains(file.json);
         is_shown.then(|| response(&headers, digest, || file.decode()))
     };
@@ -63,11 +81,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .fails(&[400, 404])
 }
 
-fn response(
-    request: &HeaderMap,
-    digest: u128,
-    decode: impl FnOnce() -> (Option<String>, Vec<u8>),
-) -> Response {
+fn response(request: &HeaderMap, digest: u128, decode: impl FnOnce() -> File) -> Response {
     let text = |name| request.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let etag = format!(r#""{digest:032x}""#);
     // Browsers ask each time, so that a redacted file is not shown again.
@@ -76,21 +90,21 @@ fn response(
     if text(header::IF_NONE_MATCH).is_some_and(|known| known.contains(&etag)) {
         return response.status(StatusCode::NOT_MODIFIED).body(Body::empty()).unwrap_or_default();
     }
-    let (media_type, bytes) = decode();
+    let File { media_type, name, bytes } = decode();
     let (media_type, disposition) = presentation(media_type.as_deref().unwrap_or(BYTES));
     let response = response
         .header(header::CONTENT_TYPE, media_type)
-        .header(header::CONTENT_DISPOSITION, disposition)
+        .header(header::CONTENT_DISPOSITION, with_name(disposition, name.as_deref()))
         // Chrome shows no PDF in a sandbox. Its viewer has one of its own.
         .header(header::CONTENT_SECURITY_POLICY, if media_type == PDF { "script-src 'none'" } else { POLICY })
         .header(header::X_CONTENT_TYPE_OPTIONS, "nosniff")
         .header(header::ACCEPT_RANGES, "bytes");
-    let bytes = bytes::Bytes::from(bytes);
     let response = match text(header::RANGE).and_then(|range| byte_range(range, bytes.len())) {
         Some((first, last)) => response
             .status(StatusCode::PARTIAL_CONTENT)
             .header(header::CONTENT_RANGE, format!("bytes {first}-{last}/{}", bytes.len()))
-            .body(bytes.slice(first..=last).into()),
+            // A slice would keep the whole file, while only its own size counts as unsent.
+            .body(bytes[first..=last].to_vec().into()),
         None => response.body(bytes.into()),
     };
     response.unwrap_or_default()
@@ -99,16 +113,31 @@ fn response(
 /// The media type to send, and whether browsers may show the file. The declared type is untrusted input.
 fn presentation(declared: &str) -> (&str, &'static str) {
     let is_name = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte));
-    match declared.split(';').next().unwrap_or_default().split_once('/') {
+    match declared.split_once('/') {
         // `<img>` needs the type, and runs no script.
-        Some(("image", "svg+xml")) => ("image/svg+xml", "attachment"),
-        Some((kind @ ("image" | "audio" | "video"), name)) if is_name(name) => {
-            (&declared[..kind.len() + 1 + name.len()], "inline")
-        }
+        Some(("image", "svg+xml")) => (declared, "attachment"),
+        Some(("image" | "audio" | "video", name)) if is_name(name) => (declared, "inline"),
         Some(("application", "pdf")) => (PDF, "inline"),
         Some(("text", "plain")) => ("text/plain; charset=utf-8", "inline"),
+        Some(("application", name)) if name.starts_with("vnd.") && is_name(name) => (declared, "attachment"),
+        _ if DOWNLOADS.contains(&declared) => (declared, "attachment"),
         _ => (BYTES, "attachment"),
     }
+}
+
+/// A `Content-Disposition` with the name of the file (RFC 6266). The name is untrusted input, too.
+fn with_name(disposition: &str, name: Option<&str>) -> String {
+    let Some(name) = name else { return disposition.to_owned() };
+    // Marks of direction can disguise an extension.
+    let is_safe = |it: char| {
+        !it.is_control() && !matches!(it, '/' | '\\' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
+    // The end is kept, since it has the extension.
+    let kept = name.chars().skip(name.chars().count().saturating_sub(NAME_CHARS_MAX));
+    let name: String = kept.map(|it| if is_safe(it) { it } else { '_' }).collect();
+    // curl reads only the form in ASCII.
+    let ascii = name.replace(|it: char| !it.is_ascii() || matches!(it, '"' | '%'), "_");
+    format!(r#"{disposition}; filename="{ascii}"; filename*=UTF-8''{}"#, utf8_percent_encode(&name, ENCODED))
 }
 
 /// The first and the last byte of a `Range`. Safari plays no video without one. `None` for several ranges or

@@ -9,11 +9,12 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 
 use crate::api::access::Signer;
 use crate::conversation::ConversationId;
-use crate::formats::files::{Slot, files, replaced};
+use crate::formats::files::{Slot, files_by_digest, replaced};
 use crate::formats::json::string;
 
 const CONVERSATIONS: &str = "/v1/conversations/";
-const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+/// All but the characters that URLs never escape.
+pub(crate) const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 /// No link is longer, even with the longest ID and a server's address before it.
 const LINK_BYTES_MAX: usize = 4 << 10;
 
@@ -27,13 +28,13 @@ pub(crate) struct FileLinks {
 impl FileLinks {
     /// A stored message with links instead of its files.
     pub(crate) fn put_into<'a>(&self, seq: u64, body: &'a str) -> Cow<'a, str> {
-        let link = |file: Slot<'_>| {
+        let link = |(digest, file): (u128, Slot<'_>)| {
             let id = utf8_percent_encode(self.id.as_str(), ENCODED);
-            let path = format!("{CONVERSATIONS}{id}/events/{seq}/files/{:032x}", file.digest());
+            let path = format!("{CONVERSATIONS}{id}/events/{seq}/files/{digest:032x}");
             let query = self.signer.as_ref().map(|signer| signer.query(&path)).unwrap_or_default();
             (file.at, format!(r#""{path}{query}""#))
         };
-        replaced(body, files(body).map(link))
+        replaced(body, files_by_digest(body).map(link))
     }
 }
 

@@ -101,6 +101,11 @@ pub(crate) fn type_of_extension(extension: &str) -> Option<&'static str> {
     TYPES.iter().find(|(known, _)| known.eq_ignore_ascii_case(extension)).map(|(_, mime)| *mime)
 }
 
+/// The extension of a media type, by Bedrock's name.
+pub(crate) fn extension_of_type(media_type: &str) -> Option<&'static str> {
+    TYPES.iter().find(|(_, mime)| *mime == media_type).map(|(extension, _)| *extension)
+}
+
 impl Media<'_> {
     /// Names the media, for example `[file: report.pdf]`.
     pub(crate) fn described(&self) -> String {
@@ -157,7 +162,7 @@ impl Media<'_> {
 
     /// Its usual file extension, which is also Bedrock's name for the format.
     pub(crate) fn extension(&self) -> Option<&'static str> {
-        TYPES.iter().find(|(_, mime)| *mime == self.mime).map(|(extension, _)| *extension)
+        extension_of_type(&self.mime)
     }
 
     /// Whether it is an image of a type that every provider reads.

@@ -146,9 +146,9 @@ impl Folded {
     /// Joins a character with the one before it, if they form a syllable. All of these take three bytes.
     fn push_composing(&mut self, character: char) {
         let before = match self.bytes[..] {
-            [.., first @ 0xe0..=0xef, second, third] => {
-                char::from_u32([first & 0xf, second, third].iter().fold(0, |code, byte| code << 6 | u32::from(byte & 0x3f)))
-            }
+            [.., first @ 0xe0..=0xef, second, third] => char::from_u32(
+                [first & 0xf, second, third].iter().fold(0, |code, byte| code << 6 | u32::from(byte & 0x3f)),
+            ),
             _ => None,
         };
         let syllable = before.and_then(|before| compose(before, character));

@@ -74,8 +74,10 @@ impl Terms {
         let has_markup = Folded::of(search, Markup::Kept).into_iter().any(is_markup);
         let markup = if has_markup { Markup::Kept } else { Markup::Dropped };
         let pieces = search.split(QUOTES).enumerate();
-        let terms = pieces
-            .flat_map(|(at, piece)| if at % 2 == 0 { piece.split_whitespace().collect() } else { vec![piece] });
+        let terms =
+            pieces.flat_map(
+                |(at, piece)| if at % 2 == 0 { piece.split_whitespace().collect() } else { vec![piece] },
+            );
         let finders = terms.map(|term| Finder::new(Folded::of(term, markup).trim_ascii()).into_owned());
         let finders: Vec<_> = finders.filter(|finder| !finder.needle().is_empty()).collect();
         (1..=TERMS_MAX).contains(&finders.len()).then_some(Terms { finders, markup })
@@ -176,8 +178,10 @@ impl Terms {
         let text: String = text.chars().skip(skipped).take(length).collect();
 
         let (own, ends) = (Folded::of(&text, self.markup), Vec::from_iter(Folded::ends(&text, self.markup)));
-        let places =
-            self.finders.iter().flat_map(|term| term.find_iter(&own).map(|at| (at, at + term.needle().len())));
+        let places = self
+            .finders
+            .iter()
+            .flat_map(|term| term.find_iter(&own).map(|at| (at, at + term.needle().len())));
         let up_to = |at: usize| ends.partition_point(|ends| *ends <= at);
         // A match may end within a character, such as ß, or before accents that belong to it.
         let in_chars = |(start, end)| up_to(start)..up_to(end).max(up_to(end - 1) + 1);
@@ -280,7 +284,11 @@ mod tests {
             ("abc bcd", "abcd", &["abcd"]),
             ("\"open quote", "an open quote", &["open quote"]),
             ("sao lodz viet", "São Łódź Việt", &["São", "Łódź", "Việt"]),
-            ("résumés 회의", "re\u{301}sume\u{301}s \u{1112}\u{116c}\u{110b}\u{1174}", &["re\u{301}sume\u{301}s", "\u{1112}\u{116c}\u{110b}\u{1174}"]),
+            (
+                "résumés 회의",
+                "re\u{301}sume\u{301}s \u{1112}\u{116c}\u{110b}\u{1174}",
+                &["re\u{301}sume\u{301}s", "\u{1112}\u{116c}\u{110b}\u{1174}"],
+            ),
             ("ガス", "ｶﾞｽ", &["ｶﾞｽ"]),
             ("ㅋㅋ", "ㅋㅋㅠㅠ", &["ㅋㅋ"]),
             ("еще كتب", "ЕЩЁ كَتَب", &["ЕЩЁ", "كَتَب"]),
@@ -302,7 +310,8 @@ mod tests {
 
     #[test]
     fn marks_that_make_another_letter_count() {
-        for (search, text) in [("하", "한"), ("か", "が"), ("か", "か\u{3099}"), ("कम", "काम"), ("a*b", "ab")] {
+        for (search, text) in [("하", "한"), ("か", "が"), ("か", "か\u{3099}"), ("कम", "काम"), ("a*b", "ab")]
+        {
             let body = message("user", json!([{"type": "text", "text": text}]));
             assert_eq!(marked(search, &body, View::All, false), None, "{search}");
         }

@@ -24,30 +24,30 @@ const FIRST_READ_BYTES: u32 = 4 << 10;
 const READ_BYTES_MAX: u32 = 1 << 20;
 
 impl Shards {
-/// A page with the events that match.
-pub(super) async fn scan(
-    &self,
-    store: &Arc<GroupStore>,
-    id: &ConversationId,
-    query: &EventsQuery,
-    search: &Search,
-) -> Result<Option<EventPage>, ReadError> {
-    let thread = timeout(self.0.request_timeout, self.0.scan_turns.of_thread()).await;
-    let thread = thread.map_err(|_| Unavailable::SearchLate)?;
-    let (store, id, limit, search) = (store.clone(), id.clone(), query.limit, search.clone());
-    let query =
-        EventsQuery { skip_rewound: true, limit: EVENTS_MAX, limit_bytes: BYTES_MAX, ..query.clone() };
-    run_blocking(move || {
-        let (_thread, reading) = (thread, store.reading());
-        let planned = store.peek(&id, |c, context| match c.copied_from() {
-            Some(_) => Err(ReadError::from(Unavailable::BeingCopied)),
-            None => Ok(plan(c, &id, context, &query)?),
-        })?;
-        let planned = planned.transpose()?.flatten();
-        planned.map(|planned| keep_matches(&store, &reading, planned, &search, limit)).transpose()
-    })
-    .await
-}
+    /// A page with the events that match.
+    pub(super) async fn scan(
+        &self,
+        store: &Arc<GroupStore>,
+        id: &ConversationId,
+        query: &EventsQuery,
+        search: &Search,
+    ) -> Result<Option<EventPage>, ReadError> {
+        let thread = timeout(self.0.request_timeout, self.0.scan_turns.of_thread()).await;
+        let thread = thread.map_err(|_| Unavailable::SearchLate)?;
+        let (store, id, limit, search) = (store.clone(), id.clone(), query.limit, search.clone());
+        let query =
+            EventsQuery { skip_rewound: true, limit: EVENTS_MAX, limit_bytes: BYTES_MAX, ..query.clone() };
+        run_blocking(move || {
+            let (_thread, reading) = (thread, store.reading());
+            let planned = store.peek(&id, |c, context| match c.copied_from() {
+                Some(_) => Err(ReadError::from(Unavailable::BeingCopied)),
+                None => Ok(plan(c, &id, context, &query)?),
+            })?;
+            let planned = planned.transpose()?.flatten();
+            planned.map(|planned| keep_matches(&store, &reading, planned, &search, limit)).transpose()
+        })
+        .await
+    }
 }
 
 fn keep_matches(

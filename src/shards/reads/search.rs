@@ -94,7 +94,9 @@ impl Shards {
             let ListPage { conversations, next_cursor, order } = listed?;
             (list.limit, bytes) = (LISTED, bytes + LISTING_BYTES);
             let mut left = conversations.len();
-            let search = |(at, (id, description))| self.search_one(query, &terms, deadline, is_first && at == 0, id, description);
+            let search = |(at, (id, description))| {
+                self.search_one(query, &terms, deadline, is_first && at == 0, id, description)
+            };
             let mut results = stream::iter(conversations).enumerate().map(search).buffered(CONCURRENT);
             while let Some(result) = results.next().await {
                 let (id, description, searched) = result?;

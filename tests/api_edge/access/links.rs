@@ -43,6 +43,10 @@ async fn a_file_is_served_as_data() {
         ("image/png", "image/png", "inline"),
         ("text/plain", "text/plain; charset=utf-8", "inline"),
         ("IMAGE/SVG+XML", "image/svg+xml", "attachment"),
+        ("text/csv", "text/csv", "attachment"),
+        ("application/vnd.ms-excel", "application/vnd.ms-excel", "attachment"),
+        ("application/vnd.a+xml", "application/octet-stream", "attachment"),
+        ("text/javascript", "application/octet-stream", "attachment"),
         ("text/html", "application/octet-stream", "attachment"),
         ("image/x+xml", "application/octet-stream", "attachment"),
     ];
@@ -62,6 +66,37 @@ async fn a_file_is_served_as_data() {
         let part = with("range", &format!("bytes={range}")).await.expect(206);
         assert_eq!((&*part.text, part.header("content-range")), (text, &*format!("bytes {served}/9")));
     }
+}
+
+#[tokio::test]
+async fn a_download_has_the_name_that_its_message_gives_it() {
+    let (backend, id) = (client(ROOT), fresh("files"));
+    let long = "x".repeat(300) + ".csv";
+    let names = [
+        ("report.csv", "report.csv", "report.csv"),
+        ("売上 1.csv", "__ 1.csv", "%E5%A3%B2%E4%B8%8A%201.csv"),
+        ("../a\"\r\n.csv", ".._a___.csv", ".._a%22__.csv"),
+        (&long[..], &long[104..], &long[104..]),
+    ];
+    let parts =
+        names.map(|(name, ..)| json!({"type": "file", "filename": name, "url": "data:text/csv;base64,YQ=="}));
+    backend.post(&id, json!({"create": {}, "event": {"role": "user", "parts": parts}})).await.expect(201);
+    let links = links(&backend, &id).await;
+    for (at, (_, ascii, encoded)) in names.into_iter().enumerate() {
+        let expected = format!(r#"attachment; filename="{ascii}"; filename*=UTF-8''{encoded}"#);
+        assert_eq!(get(&anybody(), &links[at]).await.expect(200).header("content-disposition"), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_new_token_gets_the_same_links() {
+    let id = upload(&client(ROOT), &["image/png"]).await;
+    let links_until =
+        async |exp: f64| links(&client(token("reader", json!({"conversation": id, "exp": exp}))), &id).await;
+    let [first, second, third] =
+        [links_until(after(600.0)).await, links_until(after(900.0)).await, links_until(after(1_200.0)).await];
+    assert!(first == second || second == third, "only one hour can have ended between them");
+    get(&anybody(), &second[0]).await.expect(200);
 }
 
 #[tokio::test]
