@@ -146,13 +146,17 @@ impl View {
 
     /// What is visible of a message's metadata.
     fn metadata(self, metadata: &str) -> String {
-        if self == View::Messages && !fields_of(metadata).any(|field| is_report(&field)) {
+        if self == View::Messages
+            && !fields_of(metadata).any(|field| is_report(&field) || field.name == "window")
+        {
             return metadata.to_owned();
         }
         let shown = fields_of(metadata).filter_map(|field| {
             let value = match self {
                 _ if is_report(&field) => self.report(field.value),
                 View::Text => picked(field.value, &below(["interrupted"].into_iter(), &field.name))?,
+                // The rest of it tells what the request cost.
+                View::Messages if field.name == "window" => picked(field.value, &["pinned"])?,
                 View::Messages | View::All => field.value.into(),
             };
             Some([&field.text[..field.text.len() - field.value.len()], &value].concat())

@@ -1,12 +1,17 @@
 //! Pages of the logs of conversations that are hosted here. A page is planned on the records first; then only
 //! its message bodies are fetched.
 
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use bytes::Bytes;
 
 use crate::conversation::{
     ApplyContext, Branch, Conversation, ConversationId, EventRange, EventRef, HistoryError, Location,
     Relations, RewoundSet, Status, changes_after, part_tokens, plan_events_without,
 };
+use crate::formats::json::fields_of;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
 use crate::shards::{ChangePage, EventPage, EventsQuery, FoundEvent, ReadError, Selection, StoredEvent};
@@ -26,11 +31,34 @@ pub(super) async fn events(
     let Some((mut page, locations)) = planned.transpose()?.flatten() else { return Ok(None) };
     let read =
         bodies.read(page.events.iter().map(|event| event.seq).zip(locations).collect::<Vec<_>>().into_iter());
-    page.events.iter_mut().zip(read.await?).for_each(|(event, body)| event.body = body);
+    page.events.iter_mut().zip(read.await?).for_each(|(event, body)| fill(event, body, query.selection));
     if query.tail_offset.is_some() {
         page.events.reverse();
     }
     Ok(Some(page))
+}
+
+/// Gives a planned event its body. A snapshot has no patched key: the new value is private, and the one that
+/// it has replaced or removed must not return.
+pub(super) fn fill(event: &mut StoredEvent, body: Bytes, selection: Option<Selection>) {
+    let is_snapshot = matches!(selection, Some(Selection::Snapshot(_)));
+    event.body = match event.patch.take_if(|_| is_snapshot) {
+        Some(patch) => without_keys(&String::from_utf8_lossy(&body), &String::from_utf8_lossy(&patch)).into(),
+        None => body,
+    };
+}
+
+/// A stored message whose metadata lacks the keys of `patch`.
+fn without_keys(body: &str, patch: &str) -> String {
+    let patched: BTreeSet<_> = fields_of(patch).map(|key| key.name).collect();
+    let fields = fields_of(body).map(|field| {
+        if field.name != "metadata" {
+            return Cow::Borrowed(field.text);
+        }
+        let kept = fields_of(field.value).filter(|key| !patched.contains(&key.name)).map(|key| key.text);
+        Cow::Owned(format!(r#""metadata":{{{}}}"#, kept.collect::<Vec<_>>().join(",")))
+    });
+    fields.collect::<Vec<_>>().join(",")
 }
 
 /// `None` if the query is for a snapshot that is no longer shared.
@@ -73,7 +101,7 @@ pub(super) fn plan(
     for event in &mut events {
         // A snapshot shows nothing that happened later. A copy of the log gets patches with the edits.
         event.rewound = !is_snapshot && rewound.contains(event.seq);
-        event.patch.take_if(|_| is_snapshot || query.with_part_tokens);
+        event.patch.take_if(|_| !is_snapshot && query.with_part_tokens);
     }
     if query.with_part_tokens {
         let counts = part_tokens(c, id, context, &metas)?;

@@ -9,11 +9,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::events::{PlannedPage, plan};
+use super::events::{PlannedPage, fill, plan};
 use crate::conversation::{ConversationId, Location};
 use crate::formats::search::{TermSet, Terms};
 use crate::shards::blocking::run_blocking;
-use crate::shards::{EventPage, EventsQuery, ReadError, Scan, Search, Shards, StoredEvent, Unavailable};
+use crate::shards::{
+    EventPage, EventsQuery, ReadError, Scan, Search, Selection, Shards, StoredEvent, Unavailable,
+};
 use crate::store::{GroupStore, Reading};
 
 /// Most events and about the most bytes that one call reads.
@@ -44,7 +46,9 @@ impl Shards {
                 None => Ok(plan(c, &id, context, &query)?),
             })?;
             let planned = planned.transpose()?.flatten();
-            planned.map(|planned| keep_matches(&store, &reading, planned, &search, limit)).transpose()
+            planned
+                .map(|planned| keep_matches(&store, &reading, planned, &search, query.selection, limit))
+                .transpose()
         })
         .await
     }
@@ -55,6 +59,7 @@ fn keep_matches(
     reading: &Reading,
     (mut page, locations): PlannedPage,
     search: &Search,
+    selection: Option<Selection>,
     limit: usize,
 ) -> Result<EventPage, ReadError> {
     let terms =
@@ -75,10 +80,11 @@ fn keep_matches(
         let text = simdutf8::basic::from_utf8(&body).unwrap_or_default();
         let Some(found) = terms.in_message(text, search.view, search.in_all, is_wanted) else { continue };
         scan.found |= found.terms;
-        let event = StoredEvent { hit: Some(found.snippet), ..event };
+        let mut event = StoredEvent { hit: Some(found.snippet), ..event };
         if search.found.is_none() {
             // A slice would keep all that was read with it.
-            page.events.push(StoredEvent { body: Bytes::copy_from_slice(&body), ..event });
+            fill(&mut event, Bytes::copy_from_slice(&body), selection);
+            page.events.push(event);
         } else if found.terms.count_ones() > most_terms {
             (page.events, most_terms) = (vec![event], found.terms.count_ones());
         }

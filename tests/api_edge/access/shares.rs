@@ -82,6 +82,27 @@ async fn a_guest_sees_nothing_rewound_redacted_rated_or_later() {
 }
 
 #[tokio::test]
+async fn a_guest_sees_no_metadata_that_was_removed_or_replaced_and_no_bill() {
+    let (owner, id) = (client(ROOT), fresh("shared"));
+    let metadata =
+        json!({"kept": 1, "removed": 2, "replaced": 3, "window": {"pinned": true, "billed_tokens": 4}});
+    let event = json!({"id": "a", "role": "assistant", "parts": [{"type": "text", "text": "Hello"}], "metadata": metadata});
+    owner.post(&id, json!({"create": {}, "format": "ai-sdk", "event": event})).await.expect(201);
+    let patch = json!({"removed": null, "replaced": 5, "rating": 6});
+    owner.send(Method::PATCH, &format!("{id}/events/1/metadata"), patch).await.expect(200);
+
+    let claims = json!({"aud": "fastpaca-share", "conversation": id, "at_version": 2, "see": "messages"});
+    let guest = client(token("reader", claims));
+    let page = guest.get(&format!("{id}/events")).await.expect(200).json;
+    assert_eq!(page["events"][0]["metadata"], json!({"kept": 1, "window": {"pinned": true}}));
+    for query in ["format=ai-sdk", "format=openai-chat", "q=hello"] {
+        let page = guest.get(&format!("{id}/events?{query}")).await.expect(200).text;
+        assert!(page.contains("kept"), "{page}");
+        assert!(["removed", "replaced", "rating", "billed"].iter().all(|key| !page.contains(key)), "{page}");
+    }
+}
+
+#[tokio::test]
 async fn a_share_token_ends_with_its_conversation() {
     let (owner, id) = (client(ROOT), fresh("shared"));
     let fill = async || {
