@@ -32,7 +32,7 @@ const READS: [&str; 9] = [
     "/tail?offset=1&limit=4",
 ];
 
-fn policies() -> [Value; 8] {
+fn policies() -> [Value; 9] {
     [
         json!({"strategy": "last_n", "config": {"limit": 6}}),
         json!({"strategy": "last_n", "config": {"max_tokens": 60}}),
@@ -42,6 +42,7 @@ fn policies() -> [Value; 8] {
         json!({"strategy": "skip_parts", "config": {"skip_kinds": ["tool_result"]}}),
         json!({"strategy": "strip_tool_results"}),
         json!({"strategy": "manual"}),
+        json!({"strategy": "auto"}),
     ]
 }
 
