@@ -99,6 +99,9 @@ impl Shards {
     /// receipt. Its bill is dropped until something else makes the cluster require a version that knows bills:
     /// most replies have one, and they must not make an upgrade final.
     pub(super) async fn fit_hints(&self, action: &mut Action) {
+        if self.requires_protocol(KNOWS_AUTO) {
+            action.mark_missing_receipts();
+        }
         if action.has_receipts() && !self.takes_receipts().await {
             action.drop_receipts();
         }

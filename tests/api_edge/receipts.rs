@@ -58,6 +58,23 @@ async fn reasoning_stays_while_instructions_and_tools_do_and_in_a_fork() {
 }
 
 #[tokio::test]
+async fn a_reply_without_a_receipt_keeps_the_reasoning_that_it_wrote_after_a_cut() {
+    let client = Client::shared(CONVERSATIONS);
+    let turn = [user(&"Why? ".repeat(200)), json!({"role": "assistant", "content": "Because."})];
+    let id = begun(&client, turn.into_iter().cycle().take(41).collect()).await;
+    let mut reply = thinking("AFTER", &Value::Null);
+    reply["metadata"] = json!({});
+    client.post(&id, json!({"events": [reply, user("And?")]})).await.expect(201);
+
+    let call = json!({"model": CLAUDE, "context_tokens": 6_000, "output_tokens": 1_000});
+    let window = fit(&client, &id, &call).await;
+    assert!(
+        window["request"]["messages"].as_array().unwrap().len() < 40 && has(&window, "AFTER"),
+        "{window}"
+    );
+}
+
+#[tokio::test]
 async fn a_framework_names_its_model_and_its_preamble() {
     let client = Client::shared(CONVERSATIONS);
     let id = begun(&client, vec![user("Hello")]).await;
@@ -130,7 +147,8 @@ async fn a_request_fits_the_named_model_and_keeps_its_cut() {
 async fn a_reported_overflow_makes_the_next_request_fit_under_any_policy() {
     let client = Client::shared(CONVERSATIONS);
     for policy in ["auto", "last_n"] {
-        let turn = ["user", "assistant"].map(|role| json!({"role": role, "content": "Hi", "token_count": 200}));
+        let turn =
+            ["user", "assistant"].map(|role| json!({"role": role, "content": "Hi", "token_count": 200}));
         let id = begun(&client, turn.iter().cycle().take(61).cloned().collect()).await;
         client.put(&id, json!({"policy": policy})).await.expect(200);
         let call = json!({"context_tokens": 16_000, "output_tokens": 1_000});

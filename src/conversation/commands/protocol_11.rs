@@ -2,7 +2,8 @@
 //! Protocol 12 has added receipts to these, and overflows.
 
 use super::command::{Action, Put};
-use crate::messages::hints::Hints;
+use crate::messages::hints::{Hints, Receipt};
+use crate::messages::kinds::is_reasoning;
 use crate::messages::message::NewMessage;
 use crate::record::runs::ChangeKind;
 use crate::replies::{EndReply, ReplyStep};
@@ -33,14 +34,23 @@ impl Action {
 
     /// Removes the hints from the messages that it appends.
     pub fn drop_hints(&mut self) {
-        self.change_hints(|hints| *hints = Hints::NONE);
+        self.change_hints(|message| message.hints = Hints::NONE);
     }
 
     pub fn drop_receipts(&mut self) {
-        self.change_hints(|hints| hints.receipt = None);
+        self.change_hints(|message| message.hints.receipt = None);
     }
 
-    fn change_hints(&mut self, change: fn(&mut Hints)) {
+    /// Records that its replies with reasoning but no receipt were written from a window of this release.
+    pub fn mark_missing_receipts(&mut self) {
+        self.change_hints(|message| {
+            if message.parts.iter().any(|part| is_reasoning(&part.kind)) {
+                message.hints.receipt.get_or_insert(Receipt::UNKNOWN);
+            }
+        });
+    }
+
+    fn change_hints(&mut self, change: fn(&mut NewMessage)) {
         let messages = match self {
             Action::Append { messages, .. } => messages,
             Action::Compact { replacement, .. } | Action::Summarise { replacement, .. } => replacement,
@@ -53,7 +63,7 @@ impl Action {
             },
             _ => return,
         };
-        messages.iter_mut().for_each(|message| change(&mut message.hints));
+        messages.iter_mut().for_each(change);
     }
 
     fn has_hints(&self, is_meant: impl Fn(Hints) -> bool) -> bool {

@@ -12,7 +12,7 @@ const HAS_HINTS: u8 = 0x08;
 /// Bit of encoded hints, above those of the bill. Set if a receipt follows, which came with protocol 12.
 const HAS_RECEIPT: u64 = 1 << 34;
 
-/// The edge derives them from the body, and so does a restore.
+/// The edge derives them from the body, and so does a restore. Only [`Receipt::UNKNOWN`] is not in the body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Hints {
     /// For a reply: the input tokens that the provider billed for the request that led to it. 0 if unknown.
@@ -41,6 +41,8 @@ pub struct Receipt {
 impl Receipt {
     /// Stands for a request that was not one of the server's windows.
     pub const FOREIGN: Receipt = Receipt { prefix: 0, tokens: 0, messages: NonZeroU16::MIN };
+    /// Stands for an unknown window of a release that has receipts. Earlier ones were cut differently.
+    pub(crate) const UNKNOWN: Receipt = Receipt { tokens: 1, ..Receipt::FOREIGN };
 
     /// A number of messages as a receipt has it.
     pub(crate) fn count(messages: usize) -> NonZeroU16 {
@@ -60,7 +62,7 @@ impl Hints {
 
     /// The receipt, if it describes a window.
     pub(crate) fn window(self) -> Option<Receipt> {
-        self.receipt.filter(|receipt| *receipt != Receipt::FOREIGN)
+        self.receipt.filter(|receipt| receipt.prefix != 0)
     }
 }
 

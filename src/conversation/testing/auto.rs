@@ -332,6 +332,27 @@ fn after_an_overflow_the_request_fits_and_the_next_bills_restore_the_room() {
 }
 
 #[test]
+fn tools_that_no_read_names_keep_their_room_through_cuts_and_summaries() {
+    let mut agent = Agent { has_receipts: true, ..Agent::new(0, |bill, _| bill) };
+    let rng = &mut Rng::new(10);
+    agent.work(1, 0, rng);
+    agent.base = 3_500;
+    for turn in 0..150 {
+        agent.work(1, 0, rng);
+        agent.add(said(20), 0);
+        agent.reply(call(10_000 + turn, 10));
+        if turn % 7 == 6 {
+            let to = Some(agent.chat.current().last_seq() - 2);
+            let range = CompactRange { from: Some(3), to };
+            agent.chat.apply(Action::Compact { range, replacement: vec![text(100)], if_version: None });
+        }
+        agent.add(result(10_000 + turn, 6_000), 0);
+        agent.reply(text(10));
+    }
+    assert_eq!(agent.requests.iter().position(|(_, size)| *size > BUDGET), None);
+}
+
+#[test]
 fn a_cut_keeps_the_reply_that_the_user_answers_and_marks_the_gap() {
     for (draft, expected) in [(3_500, &[1, 2, 3, 6, 7, 8][..]), (7_850, &[1, 2, 3, 8])] {
         let mut chat = begun(AUTO);

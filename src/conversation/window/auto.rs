@@ -15,11 +15,12 @@
 //! more than that, the *surplus* counts towards the round before the reply, such as the user message with a
 //! file. So it leaves the window with that round. A lower bill takes surplus back, but never lowers the
 //! stored counts. The first bill's surplus is the *base*: it stands for what every request has, and only a
-//! lower bill removes it. A round that cannot fit alongside the surplus that stays with it is shortened, as far as it can
-//! be. So a wrong bill cannot block a conversation.
+//! lower bill removes it. With receipts, later surplus that no file explains joins it. A round that cannot fit
+//! alongside the surplus that stays with it is shortened, as far as it can be. So a wrong bill cannot block a
+//! conversation.
 //!
-//! **Overflows.** A report that the provider rejected a request counts as a surplus of that request's newest
-//! round: all of the budget that exceeds the reported limit. So it causes a cut, and the next bill corrects it.
+//! **Overflows.** A report that the provider rejected a request raises the base by all of the budget that
+//! exceeds the reported limit. So it causes a cut, and the next bill corrects it.
 //!
 //! **Checkpoints.** After a fixed number of messages, a log that exceeds the budget is cut whether or not its
 //! window is full. The replay begins at the last such cut, so its cost does not depend on the log's length.
@@ -38,6 +39,7 @@ use super::stable_prefix::StableCut;
 use super::turns::{Round, Turns};
 use super::view::Overflow;
 use super::{ChangedBy, Reason};
+use crate::messages::hints::Receipt;
 use crate::record::runs::HistoryError;
 
 /// Checkpoints are a message apart for every this many tokens of the budget, within these bounds. So they are
@@ -156,16 +158,15 @@ pub(super) fn cut(
     let rejected = replay.rejected_step().filter(|(at, _)| *at >= start);
     for at in 0..replay.steps.len() {
         replay.learn(at, at > start)?;
-        let excess = match rejected {
-            Some((rejected, excess)) if rejected == at => excess.saturating_sub(replay.base_in_budget()),
-            _ => 0,
-        };
-        replay.shorten(at, excess)?;
+        if let Some((_, excess)) = rejected.filter(|(rejected, _)| *rejected == at) {
+            replay.window.base =
+                excess.min(replay.room_with_base().saturating_sub(1)).max(replay.base_in_budget());
+        }
+        replay.shorten(at)?;
         let tokens = replay.steps[at].tokens;
         replay.bills.rate.unbilled += tokens;
         if at >= start {
             replay.window.tokens += tokens;
-            replay.add_surplus(at, excess);
             if checkpoint == Some(at) || replay.predicted() > replay.room() {
                 replay.cut_at(at)?;
             }
@@ -236,9 +237,9 @@ impl Replay<'_, '_> {
         Some((count.checked_sub(1)?, self.bounds.budget.saturating_sub(limit)))
     }
 
-    /// Shortens an arriving step that no cut could make room for, next to an `excess` that comes with it.
-    fn shorten(&mut self, at: usize, excess: u64) -> Result<(), HistoryError> {
-        let staying = self.bounds.summaries + self.base_in_budget() + self.user_tokens(at) + excess;
+    /// Shortens an arriving step that no cut could make room for.
+    fn shorten(&mut self, at: usize) -> Result<(), HistoryError> {
+        let staying = self.bounds.summaries + self.base_in_budget() + self.user_tokens(at);
         let mut room = self.bounds.round_room.minus(staying);
         if room.tokens == u64::MAX {
             return Ok(());
@@ -320,6 +321,13 @@ impl Replay<'_, '_> {
             let most = bill.surplus().unwrap_or(tokens.saturating_sub(bounds.pinned + bounds.summaries));
             self.window.base = self.window.base.min(most);
         }
+        if let Some((sent, surplus)) = bill.receipt.zip(self.bills.confirmed_surplus(bill))
+            && !(knows_window && Receipt::count(self.messages_before(at)) >= { sent.messages })
+        {
+            // The request had messages that the replay lacks. What their text cannot explain may be in every
+            // request.
+            self.window.base = surplus.saturating_sub(self.bills.rate.surplus_of(sent.tokens.into()));
+        }
         let expected = (knows_window && is_current).then(|| self.expected(at));
         match self.bills.judge(bill, expected, bounds.budget) {
             Verdict::TakeBackWithBase(tokens) if limits_base => {
@@ -327,7 +335,10 @@ impl Replay<'_, '_> {
                 self.window.base = self.window.base.saturating_sub(left);
             }
             Verdict::TakeBack(tokens) | Verdict::TakeBackWithBase(tokens) => _ = self.take_back(tokens),
-            Verdict::Add(surplus) => self.add_surplus(at.saturating_sub(1), surplus),
+            Verdict::Add { to_round, to_base } => {
+                self.add_surplus(at - 1, to_round);
+                self.window.base += to_base;
+            }
             Verdict::Ignore => {}
         }
         Ok(())
@@ -335,8 +346,8 @@ impl Replay<'_, '_> {
 
     /// The window before the step at this position.
     fn expected(&self, at: usize) -> Expected {
-        let Window { first, tokens, surplus, base, .. } = self.window;
-        let (oldest, before) = (&self.steps[first], &self.steps[at - 1].round);
+        let Window { tokens, surplus, base, .. } = self.window;
+        let before = &self.steps[at - 1].round;
         let is_billed = self.turns.lines[before.lines.clone()].iter().any(|line| line.is_billed);
         Expected {
             counted: tokens - surplus,
@@ -345,11 +356,16 @@ impl Replay<'_, '_> {
             base,
             fixed: self.bounds.pinned + self.bounds.summaries + self.markers(),
             reserved: self.bounds.reserved,
-            messages: oldest.round.lines.end - before.lines.start
-                + usize::from(oldest.user_message.is_some()),
+            messages: self.messages_before(at),
             ends_with_text: !before.is_listed,
             follows_unbilled_round: !before.is_user_message && !is_billed,
         }
+    }
+
+    fn messages_before(&self, at: usize) -> usize {
+        let oldest = &self.steps[self.window.first];
+        oldest.round.lines.end - self.steps[at - 1].round.lines.start
+            + usize::from(oldest.user_message.is_some())
     }
 
     fn add_surplus(&mut self, at: usize, surplus: u64) {

@@ -49,12 +49,13 @@ impl Bill {
 
 /// What a bill does to the surplus of a window.
 pub(super) enum Verdict {
-    Add(u64),
+    /// To the round before the reply, and to what every request has.
+    Add { to_round: u64, to_base: u64 },
     /// At most this much. A bill never lowers the stored counts.
     TakeBack(u64),
     /// The same, but the request had the replayed window. So the bill also limits the base.
     TakeBackWithBase(u64),
-    /// The usage seems to be a sum.
+    /// The window is unknown, or the usage seems to be a sum.
     Ignore,
 }
 
@@ -97,6 +98,11 @@ pub(super) struct Bills {
 }
 
 impl Bills {
+    /// The surplus of the next bill, as far as the last one had it too. One bill alone may be a sum.
+    pub(super) fn confirmed_surplus(&self, bill: Bill) -> Option<u64> {
+        Some(bill.surplus()?.min(self.last.and_then(Bill::surplus).unwrap_or(u64::MAX)))
+    }
+
     /// Takes the next bill. `expected` is `None` if the replay does not know the window before it. Older bills
     /// fade from the rate once they cover more than `memory` tokens.
     pub(super) fn judge(&mut self, bill: Bill, expected: Option<Expected>, memory: u64) -> Verdict {
@@ -104,16 +110,16 @@ impl Bills {
         let last = self.last.replace(bill);
         let growth = last.and_then(|last| bill.growth(last, counted));
         let grows_as_text = growth.is_some_and(|growth| growth <= (1.0 + JUMP_MIN) * counted as f64);
-        let verdict =
-            expected.map_or(Verdict::Add(0), |expected| self.compare(bill, &expected, grows_as_text));
+        let verdict = expected.map(|expected| self.compare(bill, &expected, counted, grows_as_text));
         self.has_grown_as_text |= grows_as_text;
-        if let Some(growth) = growth.filter(|_| !matches!(verdict, Verdict::Ignore)) {
+        if let Some(growth) = growth.filter(|_| !matches!(verdict, Some(Verdict::Ignore))) {
             self.rate.observe(growth, counted as f64, memory);
         }
-        verdict
+        verdict.unwrap_or(Verdict::Ignore)
     }
 
-    fn compare(&mut self, bill: Bill, expected: &Expected, grows_as_text: bool) -> Verdict {
+    /// `counted` are the tokens of the messages since the last bill.
+    fn compare(&mut self, bill: Bill, expected: &Expected, counted: u64, grows_as_text: bool) -> Verdict {
         let surplus = match bill.surplus().zip(bill.receipt) {
             Some((surplus, receipt)) => self.by_receipt(surplus, receipt, expected),
             None => self.by_size(bill.tokens.saturating_sub(expected.fixed + expected.base), expected),
@@ -135,7 +141,12 @@ impl Bills {
             _ if is_sum => Verdict::Ignore,
             ..=0 if is_same_window => Verdict::TakeBackWithBase(surplus.unsigned_abs()),
             ..=0 => Verdict::TakeBack(surplus.unsigned_abs()),
-            _ => Verdict::Add(surplus.unsigned_abs()),
+            _ => {
+                let has_no_file = bill.receipt.is_some() && (expected.ends_with_text || grows_as_text);
+                let most = if has_no_file { (counted as f64 * TEXT_SURPLUS_MAX) as u64 } else { u64::MAX };
+                let to_round = most.min(surplus.unsigned_abs());
+                Verdict::Add { to_round, to_base: surplus.unsigned_abs() - to_round }
+            }
         }
     }
 

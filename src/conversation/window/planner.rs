@@ -352,9 +352,8 @@ impl<'p> Planner<'p> {
         let WindowParts { turns, editor, selection, .. } = &*parts;
         let mut of_selection = selection.changed_by(turns, editor, stable_cut, self.behaviour);
         let changed = view.last_change(self.conversation, self.id, self.history)?;
-        if !matches!(self.behaviour.cuts, Cuts::ByReplay(_))
-            && let Some(overflow) = self.overflow_since(changed.last_seq)?
-        {
+        let is_replayed = matches!(self.behaviour.cuts, Cuts::ByReplay(_));
+        if !is_replayed && let Some(overflow) = self.overflow_since(changed.last_seq)? {
             // The budget returns with the next message.
             of_selection.add(ChangedBy::Message(overflow.after_seq + 1));
         }
@@ -366,7 +365,14 @@ impl<'p> Planner<'p> {
         };
         let mut dropped = Dropped { version: appended.max(changed.version), rebound: 0, digest: None };
         if !editor.signed.is_empty() {
-            let changes = Changes { of_bodies: self.changed_by, of_selection, after_seq: changed.last_seq };
+            let is_cut_by_auto =
+                is_replayed && (of_selection != ChangedBy::Nothing || !parts.markers.is_empty());
+            let changes = Changes {
+                of_bodies: self.changed_by,
+                of_selection,
+                after_seq: changed.last_seq,
+                since_receipts: is_cut_by_auto || parts.names_recall,
+            };
             let (digest, rebound) = parts.unbind(self.preamble(), &changes, self.query.reasoning)?;
             (dropped.digest, dropped.rebound) = (Some(digest), rebound);
             parts.selection.taken.tokens = parts.used_tokens();

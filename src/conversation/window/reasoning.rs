@@ -7,6 +7,8 @@
 //!   the request that produced it.
 //! - A reply without one is assumed to have been written at the version of the message that it answers. It
 //!   is intact unless the window's beginning has changed since, or a later receipt shows a change.
+//! - A reply of a release without receipts is not intact either if the window has anything that was different
+//!   then: a cut of `auto`, or the recall tool.
 //!
 //! The newest unbroken run of intact replies keeps its reasoning:
 //!
@@ -17,14 +19,13 @@
 //! ```
 //!
 //! When 5 was written, the same rule had kept 4. So each kept block follows the one that it followed then.
-//!
-//! [`Receipt`]: crate::Receipt
 
 use serde::{Deserialize, Serialize};
 
 use super::ChangedBy;
 use super::assemble::WindowParts;
 use super::prefix::{Before, Digest};
+use crate::messages::hints::Receipt;
 use crate::messages::side::Side;
 use crate::record::runs::HistoryError;
 
@@ -45,6 +46,8 @@ pub(super) struct Changes {
     pub(super) of_selection: ChangedBy,
     /// The newest message when a summary, a redaction or new settings last changed the beginning.
     pub(super) after_seq: u64,
+    /// Whether releases without receipts planned this window differently.
+    pub(super) since_receipts: bool,
 }
 
 impl WindowParts<'_> {
@@ -64,10 +67,12 @@ impl WindowParts<'_> {
         let mut signed = std::mem::take(&mut self.editor.signed).into_iter().peekable();
         for before in replies.iter().rev() {
             let seq = self.turns.lines[before.position].seq;
-            let prefix = self.turns.events.get(seq)?.hints.receipt.map(|receipt| receipt.prefix);
+            let receipt = self.turns.events.get(seq)?.hints.receipt;
+            let prefix = receipt.filter(|receipt| *receipt != Receipt::UNKNOWN).map(|receipt| receipt.prefix);
             if signed.next_if_eq(&before.position).is_some() {
                 let has_same_prefix = match prefix {
                     Some(prefix) => prefix == before.digest.finish(),
+                    None if receipt.is_none() && changes.since_receipts => false,
                     None => !is_disproved && !self.seems_changed(before.position, changes),
                 };
                 let is_intact = has_same_prefix
