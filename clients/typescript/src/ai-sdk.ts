@@ -1,6 +1,7 @@
-// The routes behind `useChat` of the Vercel AI SDK. The SDK is never imported: its streams and messages are JSON.
+// The routes behind `useChat` of the Vercel AI SDK. Its streams and messages are JSON, so only a retry imports it.
 
 export { history, resume } from "./ai-sdk/page.js";
+export { recallTool } from "./ai-sdk/tools.js";
 export { turn } from "./ai-sdk/turn.js";
 
 export type { History } from "./ai-sdk/page.js";

@@ -2,9 +2,13 @@
 
 import type { Fastpaca } from "./client.js";
 import { isRefused, path, randomId, segment, sleep } from "./http.js";
-import { withInstructions } from "./instructions.js";
+import { normalised, withInstructions } from "./instructions.js";
+import { isFromModel } from "./metadata.js";
+import { reportOverflow } from "./overflow.js";
+import { recall, RecallOptions, recallToolFor } from "./recall.js";
+import { Receipts } from "./receipts.js";
 import { Reply, ReplyOptions, Source } from "./reply.js";
-import { splitRoom } from "./room.js";
+import { estimatorFor, splitRoom, unposted } from "./room.js";
 import { warnOfIgnored, withDefaults } from "./settings.js";
 import { Summarise, summariseByPlan } from "./summaries.js";
 import { SyncBase } from "./sync.js";
@@ -32,8 +36,7 @@ export interface StopOptions {
  * The settings apply when the conversation is created. If it has others, a warning is logged: `update` changes them.
  * The room applies to every read. With `context_tokens`, the default policy is `auto`, and the default budget is that size.
  */
-export interface ChatOptions extends Settings, Room {
-  instructions?: string;
+export interface ChatOptions extends Settings, Room, Pick<RequestOptions, "cache_ttl"> {
   /** The format of the messages that you append, and of the requests that you get. */
   format?: Format;
   /** Called in the background whenever a window says that a summary is due. */
@@ -43,16 +46,18 @@ export interface ChatOptions extends Settings, Room {
 export class Chat {
   private readonly format?: Format;
   private readonly summariser?: Summarise;
+  private readonly cacheTtl?: RequestOptions["cache_ttl"];
   private readonly settings: Settings;
   private readonly create: Settings;
   /** That of the last read, so that summaries are planned for the window that needs them. */
   private room: Room;
-  private base = new SyncBase();
+  private readonly receipts = new Receipts();
+  private readonly base = new SyncBase(this.receipts);
 
   /** @internal */
   constructor(private readonly client: Fastpaca, readonly id: string, private readonly options: ChatOptions) {
     const [room, rest] = splitRoom(options);
-    ({ format: this.format, summarise: this.summariser, ...this.settings } = rest);
+    ({ format: this.format, summarise: this.summariser, cache_ttl: this.cacheTtl, ...this.settings } = rest);
     this.create = withDefaults(this.settings, room.context_tokens);
     this.room = this.roomWith({});
   }
@@ -62,19 +67,24 @@ export class Chat {
   append<Messages extends object[]>(...messages: Spread<Messages>): Promise<Appended>;
   append(...given: (object | undefined)[]): Promise<Appended> {
     const [messages, options] = Array.isArray(given[0]) ? [given[0], given[1]] : [given];
-    const defaults = { format: this.format, create: this.create };
-    return this.checked(this.client.append(this.id, messages.length === 1 ? messages[0] : messages, { ...defaults, ...options }));
+    const defaults = { format: this.format, create: this.create, estimator: this.estimator };
+    const send = (receipt?: string) => this.client.append(this.id, messages.length === 1 ? messages[0] : messages, { ...defaults, receipt, ...options });
+    return this.checked(this.receipts.write(messages.some(isFromModel), send));
   }
 
   /**
    * Makes the transcript end with a history that you hold, atomically. If the list only extends the last one of
-   * this handle, just the rest is sent.
+   * this handle, just the rest is sent. Its leading system messages are the default `instructions` of `request`.
    */
   async sync(messages: readonly object[], { format = this.format, ...options }: SyncOptions = {}): Promise<Synced> {
     if (format === undefined) throw new TypeError("a sync needs a format: conversation(id, { format })");
     const send = (list: readonly object[], base: SyncOptions) =>
-      this.client.sync(this.id, list, { create: this.create, ...options, ...base, format });
+      this.client.sync(this.id, list, { create: this.create, estimator: this.estimator, ...options, ...base, format });
     return this.checked(this.base.sync(messages, options, send));
+  }
+
+  private get estimator(): string | undefined {
+    return estimatorFor(this.room.model ?? this.options.model);
   }
 
   private async checked<Written extends { created?: boolean }>(write: Promise<Written>): Promise<Written> {
@@ -97,13 +107,38 @@ export class Chat {
    * The next request for the model, to spread into the call of its SDK. Pass `instructions` here: given to the
    * SDK, they would replace the summaries. `tools` are only counted, so pass them to the SDK too.
    */
-  async request({ format = this.format, ...options }: RequestOptions & { instructions?: string } = {}): Promise<any> {
+  async request({ format = this.format, cache_ttl = this.cacheTtl, ...options }: RequestOptions = {}): Promise<any> {
     if (format === undefined) throw new TypeError("a request needs a format: conversation(id, { format })");
-    const { request } = await this.read(options, (query) => this.client.window(this.id, { ...query, format }));
-    const instructions = options.instructions ?? this.options.instructions;
-    const { systemInstruction, ...rest } = instructions ? withInstructions(format, request, instructions) : request;
+    const instructions = normalised(format, options.instructions ?? this.options.instructions ?? this.base.instructions);
+    const window = await this.read({ ...options, instructions: instructions ?? "" }, (query) => {
+      const named = instructions && query.instructions === undefined && unposted({ instructions });
+      return this.client.window(this.id, { ...named, ...query, format, cache_ttl });
+    });
+    this.receipts.add(window.receipt);
+    const { systemInstruction, ...rest } = instructions ? withInstructions(format, window, instructions) : window.request;
     // Gemini's SDK ignores the field anywhere else.
     return systemInstruction ? { ...rest, config: { systemInstruction } } : rest;
+  }
+
+  /**
+   * Reports the provider's error for the last `request`. Resolves to `true` if it said that the request was too long:
+   * the next one is then shorter, so call the model again. Never rejects.
+   */
+  async reportOverflow(error: unknown): Promise<boolean> {
+    this.receipts.moveOn();
+    const rejected = { receipt: this.receipts.newest, context_tokens: this.room.context_tokens };
+    return await reportOverflow(this.client.http, this.id, rejected, error) !== undefined;
+  }
+
+  /** A tool with which the model finds what has left its window, as an entry of the format's list of tools. */
+  recallTool({ format = this.format, ...options }: RecallOptions & { format?: Format } = {}): any {
+    if (format === undefined) throw new TypeError("a tool needs a format: conversation(id, { format })");
+    return recallToolFor(format, (input) => this.recall(input, options));
+  }
+
+  /** Runs a call of `recall_conversation`, given its arguments as an object or as JSON, and returns the result. */
+  recall(input: unknown, options: RecallOptions = {}): Promise<string> {
+    return recall(this.client.http, this.id, input, options);
   }
 
   /** The window's messages in their stored form. */
@@ -122,8 +157,9 @@ export class Chat {
 
   /** With instructions alone, the budget is for the messages only, as programs without a context size expect. */
   private roomWith(given: Room): Room {
-    const room = { ...splitRoom(this.options)[0], ...given };
-    return Object.keys(room).some((name) => name !== "instructions") ? room : {};
+    const { instructions, ...room } = { ...splitRoom(this.options)[0], ...given };
+    if (Object.keys(room).length === 0) return {};
+    return { ...room, instructions: typeof instructions === "object" ? [instructions].flat() : instructions || undefined };
   }
 
   /**
@@ -172,9 +208,14 @@ export class Chat {
     return found;
   }
 
-  /** Begins a reply, and writes the model's stream to it in the background. */
+  /**
+   * Begins a reply, and writes the model's stream to it in the background. If the provider rejects the handle's
+   * `request` as too long, a function is called once more.
+   */
   async reply<Chunk>(source: Source<Chunk>, options: ReplyOptions = {}): Promise<Reply<Chunk>> {
-    const reply = await Reply.begin(this.client.http, this.id, source, { format: this.format ?? "text", ...options });
+    const defaults = { format: this.format ?? "text", estimator: this.estimator } as const;
+    const requests = { takeReceipt: () => this.receipts.take(), reportOverflow: (error: unknown) => this.reportOverflow(error) };
+    const reply = await Reply.begin(this.client.http, this.id, source, { ...defaults, ...options }, requests);
     this.client.track(`reply ${randomId()}`, reply.settled);
     return reply;
   }
@@ -223,13 +264,15 @@ export class Chat {
   }
 
   rewind(toSeq: number, options?: RewindOptions): Promise<Rewound> {
+    this.receipts.moveOn();
     return this.client.rewind(this.id, toSeq, options);
   }
 
   /** Makes the branch through an event the transcript. A history that you hold must then be read again. */
   switch(toSeq: number, options?: SwitchOptions): Promise<Switched> {
     // Otherwise a list of the old branch would be continued on the new one.
-    this.base = new SyncBase();
+    this.base.forget();
+    this.receipts.moveOn();
     return this.client.switch(this.id, toSeq, options);
   }
 

@@ -115,8 +115,8 @@ export class Fastpaca {
 
   /** Appends a message as an SDK has it, or a list of them, exactly once. A string as `options` is the idempotency key. */
   async append(conversation: string, event: NewEvent | object | object[], options: string | AppendOptions = {}): Promise<Appended> {
-    const { idempotency_key = randomId(), pin, usage, ...rest }: AppendOptions = typeof options === "string" ? { idempotency_key: options } : options;
-    const events = withMetadata(Array.isArray(event) ? event : [event], { pin, usage });
+    const { idempotency_key = randomId(), pin, usage, receipt, ...rest }: AppendOptions = typeof options === "string" ? { idempotency_key: options } : options;
+    const events = withMetadata(Array.isArray(event) ? event : [event], { pin, usage, receipt });
     const body = Array.isArray(event) ? { events } : { event: events[0] };
     return this.http.json("POST", path(conversation, "/events"), { ...rest, ...body, idempotency_key });
   }
@@ -168,7 +168,7 @@ export class Fastpaca {
     for (let stale = 0; ; stale++) {
       const window = await this.window(conversation);
       if (!window.needs_compaction) return;
-      const summaries = window.messages.filter((message) => message.to_seq !== undefined);
+      const summaries = window.messages.filter((message) => message.to_seq !== undefined && !Object(message.metadata?.window).omitted);
       const covered = Math.max(0, ...summaries.map((summary) => summary.to_seq ?? 0));
       const to_seq = (await this.get(conversation)).last_seq - keep;
       if (to_seq <= covered) return;

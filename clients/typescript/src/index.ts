@@ -6,6 +6,7 @@ export { Reply } from "./reply.js";
 
 export type { ChatOptions, StopOptions } from "./chat.js";
 export type { Credential } from "./http.js";
+export type { RecallOptions } from "./recall.js";
 export type { ReplyOptions, Source } from "./reply.js";
 export type { Summarise } from "./summaries.js";
 export type { TokenOptions } from "./token.js";

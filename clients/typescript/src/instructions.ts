@@ -1,29 +1,78 @@
 // Puts an application's instructions before the system prompt of a request, which holds the summaries.
 
-import type { Format } from "./types.js";
+import type { Format, Instructions, NextRequest } from "./types.js";
 
-export function withInstructions(format: Format, request: any, text: string): any {
-  // Three formats take either a string or a list.
-  const before = (system: unknown, block: object) =>
-    typeof system === "string" ? `${text}\n\n${system}` : system ? [block, system].flat() : text;
+/** A cache breakpoint, in any format. */
+const MARK = /"(cache_control|cacheControl|cachePoint)":/;
+
+/** What the model gets: a text, or the format's blocks if they have more than text. Absent if there is nothing. */
+export function normalised(format: Format, instructions?: Instructions): string | object[] | undefined {
+  if (typeof instructions !== "object") return instructions || undefined;
+  const blocks = blocksOf(format, instructions);
+  const isText = (block: any) => Object.keys(block).every((name) => ["type", "role", "text", "content"].includes(name) || block[name] == null);
+  const isPlain = format === "openai-responses" || blocks.every(isText);
+  return isPlain ? blocks.flatMap((block) => block.text || block.content || []).join("\n\n") || undefined : blocks;
+}
+
+/** The window's request with the instructions, and with the cache breakpoint that the server has planned for them. */
+export function withInstructions(format: Format, window: NextRequest, instructions: string | object[]): any {
+  const { request } = window;
+  const own = marked(format, instructions, window.instructions_breakpoint);
+  const before = (system?: Instructions) => {
+    if (!system) return own;
+    return typeof own === "string" && typeof system === "string" ? `${own}\n\n${system}` : blocksOf(format, [own, system]);
+  };
   switch (format) {
     case "openai-chat": {
       const [first, ...rest] = request.messages;
       // Many chat templates accept only one system message.
-      const messages = ["system", "developer"].includes(first?.role)
-        ? [{ ...first, content: before(first.content, { type: "text", text }) }, ...rest]
-        : [{ role: "system", content: text }, ...request.messages];
+      const messages = isInstruction(first) ? [{ ...first, content: before(first.content) }, ...rest] : [{ role: "system", content: own }, ...request.messages];
       return { ...request, messages };
     }
     case "openai-responses":
-      return { ...request, instructions: text };
+      return { ...request, instructions: own };
     case "anthropic":
-      return { ...request, system: before(request.system, { type: "text", text }) };
     case "ai-sdk":
-      return { ...request, system: before(request.system, { role: "system", content: text }) };
+      return { ...request, system: before(request.system) };
     case "bedrock":
-      return { ...request, system: [{ text }, ...(request.system ?? [])] };
+      return { ...request, system: blocksOf(format, [own, request.system ?? []]) };
     case "gemini":
-      return { ...request, systemInstruction: { parts: [{ text }, ...(request.systemInstruction?.parts ?? [])] } };
+      return { ...request, systemInstruction: { parts: blocksOf(format, [own, request.systemInstruction?.parts ?? []]) } };
   }
+}
+
+/** The application's own breakpoints take precedence. */
+export function marked<Given extends Instructions>(format: Format, instructions: Given, breakpoint?: any): Given | object[] {
+  if (breakpoint === undefined || MARK.test(JSON.stringify(instructions))) return instructions;
+  const blocks = blocksOf(format, instructions);
+  if (blocks.length === 0) return instructions;
+  if (format === "bedrock") return [...blocks, breakpoint];
+  const last = blocks.pop();
+  return [...blocks, format === "ai-sdk" ? withProviderOptions(last, breakpoint.providerOptions) : { ...last, ...breakpoint }];
+}
+
+export function withProviderOptions(holder: any, added: Record<string, object>): any {
+  const merged = Object.entries(added).map(([provider, options]) => [provider, { ...holder.providerOptions?.[provider], ...options }]);
+  return { ...holder, providerOptions: { ...holder.providerOptions, ...Object.fromEntries(merged) } };
+}
+
+export function isInstruction(message: unknown): boolean {
+  return ["system", "developer"].includes(Object(message).role);
+}
+
+/** Flattens texts, blocks and system messages. The blocks of the AI SDK are system messages with a text. */
+function blocksOf(format: Format, given: any): any[] {
+  if (Array.isArray(given)) return given.flatMap((each) => blocksOf(format, each));
+  if (format === "ai-sdk") {
+    if (typeof given.content === "string") return [given];
+    if (given.role) return blocksOf(format, given.content ?? given.parts ?? []);
+    const providerOptions = given.providerOptions ?? given.providerMetadata;
+    const content = typeof given === "string" ? given : given.text;
+    return content ? [{ role: "system", content, ...(providerOptions && { providerOptions }) }] : [];
+  }
+  if (typeof given === "string") return given ? [{ ...(format !== "bedrock" && format !== "gemini" && { type: "text" }), text: given }] : [];
+  if (!given.role) return [given];
+  const blocks = blocksOf(format, given.content ?? given.parts ?? []);
+  // Gateways also take a breakpoint on the message.
+  return given.cache_control ? marked(format, blocks, { cache_control: given.cache_control }) : blocks;
 }

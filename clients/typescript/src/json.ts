@@ -29,6 +29,17 @@ export function chunkEncoder(): (chunk: unknown) => string {
   return (chunk) => encode(chunk, mend);
 }
 
+/** A short name for a value, apart from its cache breakpoints. Not `crypto.subtle`, which a page has only with HTTPS. */
+export function digest(value: unknown): string {
+  const text = JSON.stringify(value, (name, each) => (["cache_control", "providerOptions"].includes(name) ? undefined : each));
+  const hash = (factor: number) => {
+    let state = 0x811c9dc5;
+    for (let at = 0; at < text.length; at++) state = Math.imul(state ^ (state >>> 15) ^ text.charCodeAt(at), factor);
+    return (state >>> 0).toString(36);
+  };
+  return `${hash(0x01000193)}-${hash(0x5bd1e995)}`;
+}
+
 export function base64(bytes: Uint8Array): string {
   let binary = "";
   for (let at = 0; at < bytes.length; at += 8192) binary += String.fromCharCode(...bytes.subarray(at, at + 8192));

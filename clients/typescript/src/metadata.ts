@@ -1,19 +1,23 @@
-// Puts the options `pin` and `usage` of an append where the server reads them: into the messages' metadata.
+// Puts the options `pin`, `usage` and `receipt` where the server reads them: into the messages' metadata.
 
 import type { AppendOptions } from "./types.js";
 
-export function withMetadata(messages: any[], { pin, usage }: AppendOptions): object[] {
-  // The bill is for what precedes the model's output, which may have several items.
-  const billed = usage ? messages.findIndex(isFromModel) : undefined;
-  if (billed === -1) throw new TypeError("`usage` needs a message of the assistant");
+export function withMetadata(messages: readonly any[], { pin, usage, receipt }: AppendOptions): object[] {
+  // The model's response may have several items. A later response in the list had another request.
+  const first = messages.findIndex(isFromModel);
+  if (usage && first < 0) throw new TypeError("`usage` needs a message of the assistant");
+  let isResponse = false;
   return messages.map((message, at) => {
-    if (!pin && at !== billed) return message;
-    const window = pin && { window: { ...message.metadata?.window, pinned: true } };
-    return { ...message, metadata: { ...message.metadata, ...window, ...(at === billed && { usage }) } };
+    isResponse = (at === first || isResponse) && isFromModel(message);
+    const stored = message?.metadata?.window;
+    const window = { ...(isResponse && receipt && { receipt }), ...stored, ...(pin && { pinned: true }) };
+    const added = { ...((pin || (isResponse && receipt)) && { window }), ...(usage && at === first && { usage }) };
+    return Object.keys(added).length === 0 ? message : { ...message, metadata: { ...message.metadata, ...added } };
   });
 }
 
-/** Items of OpenAI's Responses API may have no role. */
-function isFromModel({ role, type }: { role?: string; type?: string }): boolean {
-  return role ? /^(assistant|model|ai|bot|gpt)$/i.test(role) : !type?.endsWith("_output");
+/** Items of OpenAI's Responses API may have no role. Gemini's user may have none either. */
+export function isFromModel(message: object): boolean {
+  const { role, type } = Object(message);
+  return role ? /^(assistant|model|ai|bot|gpt)$/i.test(role) : typeof type === "string" && !/_(output|response)$/.test(type);
 }

@@ -2,6 +2,8 @@
 
 import { Http, isFinal, isRefused, path, Patience, queryString, randomId, Refused, segment, sleep } from "./http.js";
 import { chunkEncoder } from "./json.js";
+import { retryingOnce } from "./overflow.js";
+import { Reader, readerOf, Stream } from "./streams.js";
 import type { IfReplying, Metadata, Outcome, ReplyFormat } from "./types.js";
 
 /** Keeps a silent reply open. */
@@ -15,8 +17,6 @@ const ATTEMPT_MAX_MS = 5_000;
 const BATCH_CHUNKS_MAX = 500;
 const BATCH_CHARACTERS_MAX = 250_000;
 const ERROR_CHARACTERS_MAX = 2_000;
-
-type Stream<T> = AsyncIterable<T> | ReadableStream<T>;
 
 /** The stream of a provider's SDK, or a function that calls the model once the reply has begun. */
 export type Source<T> = Stream<T> | ((signal: AbortSignal) => Stream<T> | PromiseLike<Stream<T>>);
@@ -40,9 +40,16 @@ export interface ReplyOptions {
   continues?: number;
 }
 
+/** @internal The requests that the reply's conversation has made. */
+export interface Requests {
+  takeReceipt(): string | undefined;
+  reportOverflow(error: unknown): Promise<boolean>;
+}
+
 /** A reply that this process writes. Iterating it yields the model's chunks once they are stored; leaving the loop stops nothing. */
 export class Reply<T> implements AsyncIterable<T> {
-  private readonly chunks: T[] = [];
+  /** Receipts take a number like any chunk, but readers get only the model's. */
+  private readonly chunks: (T | undefined)[] = [];
   /** The JSON of the chunks after the `stored` ones. */
   private readonly unsent: string[] = [];
   private stored = 0;
@@ -56,7 +63,7 @@ export class Reply<T> implements AsyncIterable<T> {
   readonly settled: Promise<void>;
 
   /** @internal */
-  static async begin<T>(http: Http, conversation: string, source: Source<T>, options: ReplyOptions): Promise<Reply<T>> {
+  static async begin<T>(http: Http, conversation: string, source: Source<T>, options: ReplyOptions, requests: Requests): Promise<Reply<T>> {
     const { id = randomId(), ...body } = options;
     const idleMs = 1000 * (options.idle_seconds ?? IDLE_SECONDS);
     // A silent node must be left while there is time to reach another.
@@ -68,9 +75,9 @@ export class Reply<T> implements AsyncIterable<T> {
       // Nobody else knows a random ID, so it was our own first response that got lost.
       if (begun.writer === undefined && options.id === undefined) begun = await put({ ...body, take_over: true });
       if (begun.writer === undefined) throw new Refused(409, "exists", `reply ${id} has begun before`);
-      return new Reply(id, http, patience, url, begun.writer, begun.next, source);
+      return new Reply(id, http, patience, url, begun.writer, begun.next, source, requests);
     } catch (error) {
-      if (typeof source !== "function") iterate(source).close();
+      if (typeof source !== "function") readerOf(source).close();
       throw error;
     }
   }
@@ -83,8 +90,9 @@ export class Reply<T> implements AsyncIterable<T> {
     private readonly writer: string,
     private next: number,
     source: Source<T>,
+    requests: Requests,
   ) {
-    void this.read(source);
+    void this.read(source, requests);
     const writing = new AbortController();
     void this.abortWhenEnded(writing.signal);
     this.outcome = this.write().finally(() => {
@@ -111,8 +119,8 @@ export class Reply<T> implements AsyncIterable<T> {
 
   async *[Symbol.asyncIterator](): AsyncGenerator<T> {
     for (let at = 0; at < this.stored || !this.isOver; ) {
-      if (at < this.stored) yield this.chunks[at++];
-      else await sleep(HEARTBEAT_MS, this.changed.signal);
+      if (at === this.stored) await sleep(HEARTBEAT_MS, this.changed.signal);
+      else if (this.chunks[at++] !== undefined) yield this.chunks[at - 1] as T;
     }
     await this.wait();
   }
@@ -129,17 +137,31 @@ export class Reply<T> implements AsyncIterable<T> {
     this.changed = new AbortController();
   }
 
-  private async read(source: Source<T>): Promise<void> {
+  private async read(source: Source<T>, requests: Requests): Promise<void> {
     const encode = chunkEncoder();
-    try {
-      const stream = iterate(typeof source === "function" ? await source(this.signal) : source);
-      if (this.signal.aborted) return stream.close();
+    // A generator makes its request only when it is read, so the receipt is taken at an attempt's first chunk or error.
+    let attempt: { receipt?: string } | undefined;
+    const open = async (): Promise<Reader<T>> => {
+      attempt = undefined;
+      this.signal.throwIfAborted();
+      const stream = readerOf(typeof source === "function" ? await source(this.signal) : source);
+      if (this.signal.aborted) stream.close();
       this.signal.addEventListener("abort", stream.close);
+      return stream;
+    };
+    const report = async (error: unknown) => {
+      attempt ??= { receipt: requests.takeReceipt() };
+      return attempt.receipt !== undefined && await requests.reportOverflow(error) && typeof source === "function";
+    };
+    try {
+      const stream = await retryingOnce(open, report);
       for (let step = await stream.next(); !step.done && !this.signal.aborted; step = await stream.next()) {
+        if (attempt === undefined) {
+          attempt = { receipt: requests.takeReceipt() };
+          if (attempt.receipt) this.add(encode({ fastpaca_receipt: attempt.receipt }));
+        }
         // Encoded immediately, since some SDKs change a chunk after yielding it.
-        this.unsent.push(encode(step.value));
-        this.chunks.push(step.value);
-        this.notify();
+        this.add(encode(step.value), step.value);
       }
       if (!this.signal.aborted) this.modelEnd = { failed: false };
     } catch (error) {
@@ -147,6 +169,12 @@ export class Reply<T> implements AsyncIterable<T> {
       // The model may still be running, if it was one of its chunks that failed.
       this.model.abort();
     }
+    this.notify();
+  }
+
+  private add(json: string, chunk?: T): void {
+    this.unsent.push(json);
+    this.chunks.push(chunk);
     this.notify();
   }
 
@@ -216,18 +244,4 @@ export class Reply<T> implements AsyncIterable<T> {
 
 function describe(error: unknown): string {
   return (error instanceof Error ? error.message : String(error)).slice(0, ERROR_CHARACTERS_MAX);
-}
-
-function iterate<T>(stream: Stream<T>): { next(): Promise<IteratorResult<T, unknown>>; close(): void } {
-  if ("getReader" in stream) {
-    const reader = stream.getReader();
-    return { next: () => reader.read() as Promise<IteratorResult<T>>, close: () => void reader.cancel().catch(() => {}) };
-  }
-  const iterator = stream[Symbol.asyncIterator]();
-  const close = () => {
-    // A generator's `return` waits for the next chunk. The streams of OpenAI and Anthropic can be aborted sooner.
-    (stream as { controller?: AbortController }).controller?.abort?.();
-    Promise.resolve(iterator.return?.()).catch(() => {});
-  };
-  return { next: () => iterator.next(), close };
 }

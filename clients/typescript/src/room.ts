@@ -1,9 +1,12 @@
 // Reads that plan for a model's context. What shares it with the messages is too large for a query, so it is posted.
 
 import { Http, path } from "./http.js";
+import { digest } from "./json.js";
 import type { Room } from "./types.js";
 
 const FIELDS = ["model", "context_tokens", "output_tokens", "instructions", "tools", "tool_choice", "output_schema"];
+/** The models that the default estimator counts too low, also in the names that gateways and clouds give them. */
+const FAMILY = /(claude|gemini)-[a-z0-9.-]+/;
 
 /** The fields of the room that have a value, and the other options. */
 export function splitRoom<Options extends Room>(options: Options): [Room, Omit<Options, keyof Room>] {
@@ -12,8 +15,19 @@ export function splitRoom<Options extends Room>(options: Options): [Room, Omit<O
   return [Object.fromEntries(room), Object.fromEntries(entries.filter(([name]) => !FIELDS.includes(name))) as Options];
 }
 
-export function readFor<T>(http: Http, id: string, route: "/window" | "/compaction", options: Room): Promise<T> {
+/** Names a call without posting it, so that the budget stays for the messages alone. The receipt still covers it. */
+export function unposted({ model, ...preamble }: Room): { model?: string; preamble_id: string } {
+  return { model, preamble_id: digest(preamble) };
+}
+
+export function readFor<T>(http: Http, id: string, route: "/window" | "/compaction", options: Room & { preamble_id?: string }): Promise<T> {
   const [room, query] = splitRoom(options);
-  const url = path(id, route, query);
-  return Object.keys(room).length === 0 ? http.json("GET", url) : http.json("POST", url, room);
+  const isPosted = Object.keys(room).some((name) => name !== "model" || query.preamble_id === undefined);
+  return isPosted ? http.json("POST", path(id, route, query), room) : http.json("GET", path(id, route, options));
+}
+
+/** `undefined` leaves it to the node, since an append with an unknown name is rejected. */
+export function estimatorFor(model = ""): string | undefined {
+  const [name, family] = FAMILY.exec(model.toLowerCase()) ?? [];
+  return name && `${family === "claude" ? "anthropic" : "gemini"}:${name}`;
 }

@@ -1,7 +1,7 @@
 // Summarises by the server's plan, with the application's model.
 
 import { Http, isRefused, path } from "./http.js";
-import { readFor } from "./room.js";
+import { estimatorFor, readFor } from "./room.js";
 import type { Plan, Room } from "./types.js";
 
 /** How often a summary is written again because the conversation changed under it. */
@@ -23,7 +23,7 @@ export async function summariseByPlan(http: Http, id: string, summarise: Summari
     const summary = await summarise(prompt(plan), plan);
     if (!summary?.trim()) throw new Error("the model returned an empty summary");
     try {
-      await http.json("POST", path(id, "/compact"), { from_seq, to_seq, read_version, summary });
+      await http.json("POST", path(id, "/compact"), { from_seq, to_seq, read_version, summary, estimator: estimatorFor(room.model) });
       last = plan;
       stored++;
     } catch (error) {

@@ -7,6 +7,9 @@ export type Query = Record<string, string | number | boolean | undefined>;
 /** What a request does while a reply is open. The default is `reject`. */
 export type IfReplying = "reject" | "stop" | "proceed";
 
+/** A system prompt: a text, your provider's blocks, or system messages. Their cache breakpoints are kept and counted. */
+export type Instructions = string | object | readonly object[];
+
 export interface Part { type: string; [more: string]: unknown }
 
 export interface NewEvent {
@@ -56,7 +59,7 @@ export interface SearchOptions {
   q_in?: "text" | "all";
 }
 
-/** A message of a window. A summary has the last seq that it covers. */
+/** A message of a window. A summary, or the marker of a gap, has the last seq that it stands for. */
 export interface WindowMessage extends LogEvent { to_seq?: number }
 
 interface WindowSize {
@@ -73,6 +76,10 @@ interface WindowSize {
   reserved_tokens?: number;
   /** With a `Room`: the estimate of the input that the provider will bill. */
   input_tokens?: number;
+  /** Records this request. Store it with the reply. */
+  receipt?: string;
+  /** The named model rejects its reasoning once anything before that has changed. */
+  binds_reasoning?: boolean;
 }
 
 export interface Window extends WindowSize {
@@ -91,6 +98,8 @@ export interface NextRequest extends WindowSize {
   cut_version: number;
   /** Untyped, so that it fits the parameters of any provider's SDK. */
   request: any;
+  /** The cache breakpoint for the instructions, in the request's format. */
+  instructions_breakpoint?: object;
 }
 
 export interface Policy { strategy: string; config?: Record<string, unknown> }
@@ -172,9 +181,9 @@ export interface Room {
   context_tokens?: number;
   /** What to leave for the output. By default a quarter of the context, at most 4,096. */
   output_tokens?: number;
-  /** Selects the estimator for the following fields. */
+  /** Selects the estimator, and the rules for reasoning and cache breakpoints. */
   model?: string;
-  instructions?: string | readonly object[];
+  instructions?: Instructions;
   /** As your provider's SDK takes them, with JSON schemas. They are only counted, as are the following fields. */
   tools?: object;
   tool_choice?: string | object;
@@ -186,12 +195,18 @@ export interface WindowOptions extends ReadOptions, Room {
   at_version?: number;
   if_version?: number;
   explain?: boolean;
+  /** Placeholders name the recall tool. They also do if `tools` has it. */
+  recall?: boolean;
+  /** Stands in the receipt for instructions and tools that are not posted. With it, a `model` alone posts nothing. */
+  preamble_id?: string;
 }
 
 export interface RequestOptions extends WindowOptions {
   format?: Format;
   strict?: boolean;
   names?: boolean;
+  /** The lifetime of Claude's cache. It also turns breakpoints on under any policy. */
+  cache_ttl?: "5m" | "1h";
 }
 
 /** How a chat page reads messages. */
@@ -249,6 +264,8 @@ export interface AppendOptions {
   pin?: boolean;
   /** The provider's usage for the model call that wrote the messages. The policy `auto` corrects its estimates with it. */
   usage?: object | null;
+  /** That of the window for that call. A `Chat` passes the one of its last `request`. */
+  receipt?: string;
 }
 
 export interface SyncOptions extends Pick<AppendOptions, "idempotency_key" | "format" | "create" | "metadata" | "if_version" | "if_replying" | "estimator"> {

@@ -76,7 +76,7 @@ test("a turn fits the steps of its run, and stores a bill that no page sees or s
   const { request, save, done } = await turn(fp, { id: "run", message }, { context_tokens: 2_000 });
   const { version } = await history(fp, "run");
   request.onStart({ maxOutputTokens: 500 });
-  const step = { model: { modelId: "test" }, steps: [], initialMessages: request.messages, responseMessages: [] };
+  const step = { model: { specificationVersion: "v4", modelId: "test" }, steps: [], initialMessages: request.messages, responseMessages: [] };
   for (let stepNumber = 0; stepNumber < 8; stepNumber++) {
     const { messages } = await request.prepareStep({ ...step, stepNumber });
     assert.ok(tokensOf(messages.flatMap(({ content }) => content).map((part) => part.output ?? "")) < 1_500);

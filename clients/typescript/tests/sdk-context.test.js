@@ -9,7 +9,7 @@ import * as mini from "zod/mini";
 import * as v3 from "zod/v3";
 import * as v4 from "zod/v4";
 
-import { App, calls, Pause, says, SURCHARGE, texts, thinks, use } from "./sdk-app.js";
+import { App, calls, Pause, says, SURCHARGE, texts, use } from "./sdk-app.js";
 
 const CONTEXT = 6_000;
 const lines = (name, count) => Array.from({ length: count }, (_, at) => `${name} line ${at}`).join("\n");
@@ -45,7 +45,7 @@ test("a run that outgrows the context keeps its task, reads each result whole, a
   assert.deepEqual(prompts.slice(1).map((prompt) => results(prompt).at(-1)), whole);
   for (const prompt of prompts) {
     assert.match(JSON.stringify(prompt), /FIRST.*TASK/);
-    assert.deepEqual(breakpoints(prompt), [1, prompt.length - 1]);
+    assert.deepEqual(breakpoints(prompt), [0, 1, prompt.length - 1]);
   }
   const extending = prompts.slice(1).filter((prompt, at) => unmarked(prompt).startsWith(unmarked(prompts[at]).slice(0, -1)));
   assert.ok(extending.length >= 20, `${extending.length} of 30`);
@@ -74,15 +74,6 @@ test("a long task and a pinned message stay whole when the run needs room", asyn
   await app.settled();
   assert.deepEqual([page.errors, app.prompts[1].slice(1, -2).map(({ content }) => content)], [[], app.prompts[0].slice(1).map(({ content }) => content)]);
   assert.match(app.lastPrompt, /Rule line 100.*Task line 200.*File 0 line 0.*omitted/);
-});
-
-test("a cut leaves out the reasoning that is bound to the changed messages", async () => {
-  const { app, page } = await open(Array.from({ length: 4 }, (_, at) => [...thinks(""), ...calls(use("read", `c${at}`))]), { size: () => 300 });
-  await page.ask("Read them");
-  await app.assertShows(page);
-  const has = (text) => app.prompts.map((prompt) => JSON.stringify(prompt).includes(text));
-  const cut = has("omitted").indexOf(true);
-  assert.deepEqual(has("reasoning").slice(cut - 1, cut + 1), [true, false]);
 });
 
 const description = "A long description. ".repeat(300);
@@ -182,4 +173,16 @@ test("an old result that is cut is still the tool's `toModelOutput`", async () =
   await chatter(page, 14);
   await app.assertShows(page);
   assert.doesNotMatch(JSON.stringify(app.prompts), /FOR THE PAGE/);
+});
+
+test("a second call with the same request changes neither the reply's prompt nor its bill", async () => {
+  let request;
+  const doGenerate = async () => ({ content: [], finishReason: { unified: "stop" }, usage: { inputTokens: { total: 5 }, outputTokens: {} }, warnings: [] });
+  const during = () => ai.generateText({ ...request, model: { ...app.model, doGenerate }, messages: [...request.messages, { role: "user", content: "SUGGEST" }] });
+  const { app, page } = await open([calls("look")], { during, stream: (call) => ai.toUIMessageStream(ai.streamText((request = call))) });
+  await page.ask("How many?");
+  await app.assertShows(page);
+  assert.match(app.lastPrompt, /How many.*"left":7/);
+  assert.doesNotMatch(app.lastPrompt, /SUGGEST/);
+  assert.equal((await app.chat.messages())[1].metadata.window.billed_tokens, app.bills[0]);
 });

@@ -2,9 +2,9 @@
 
 import type { Chunk } from "./stream.js";
 
-export interface Bill { billed_tokens: number; reserved_tokens: number }
+export interface WindowFields { receipt?: string; billed_tokens?: number; reserved_tokens?: number }
 
-const FIELDS = ["pinned", "billed_tokens", "reserved_tokens"];
+const FIELDS = ["pinned", "receipt", "billed_tokens", "reserved_tokens"];
 
 /** `undefined` if nothing else is left. */
 export function withoutWindow(metadata: any): any {
@@ -15,13 +15,14 @@ export function withoutWindow(metadata: any): any {
   return Object.keys(rest).length > 0 ? rest : undefined;
 }
 
-/** Adds the bill to the message as soon as it is known, so that a reply that is stopped later has it too. */
-export async function* withBill(chunks: AsyncIterable<Chunk>, bill: () => Bill | undefined): AsyncGenerator<Chunk> {
-  let window: Bill | undefined;
+/** Adds the fields to the message as soon as they are known, so that a reply that is stopped later has them too. */
+export async function* withWindow(chunks: AsyncIterable<Chunk>, fieldsBefore: (chunk: Chunk) => WindowFields): AsyncGenerator<Chunk> {
+  let written = "{}";
   for await (const chunk of chunks) {
-    if (window === undefined && chunk.type !== "start") {
-      window = bill();
-      if (window) yield { type: "message-metadata", messageMetadata: { window } };
+    const window = fieldsBefore(chunk);
+    if (chunk.type !== "start" && JSON.stringify(window) !== written) {
+      written = JSON.stringify(window);
+      yield { type: "message-metadata", messageMetadata: { window } };
     }
     yield chunk;
   }

@@ -3,10 +3,11 @@
 import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { isRefused, path } from "../http.js";
+import { readable } from "../streams.js";
 import type { EventsOptions, FormattedEvent, Metadata, Part, ShowOptions } from "../types.js";
 import type { UIMessage } from "./message.js";
 import { forPage, withoutWindow } from "./metadata.js";
-import { Chunk, followed, readable, withoutAutoSend } from "./stream.js";
+import { Chunk, followed, withoutAutoSend } from "./stream.js";
 
 /** How many of the newest events `resume` searches for the page's last message. Notes may follow that. */
 const TAIL_MAX = 20;

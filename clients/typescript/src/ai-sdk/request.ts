@@ -1,8 +1,8 @@
 // Completes the server's window with what only the application knows: its instructions and its tools.
 
 import type { Fastpaca } from "../client.js";
-import { withInstructions } from "../instructions.js";
-import type { FormattedEvent, NextRequest, Part, WindowOptions } from "../types.js";
+import { normalised, withInstructions } from "../instructions.js";
+import type { FormattedEvent, Instructions, NextRequest, Part, RequestOptions } from "../types.js";
 import { callsOf, UIMessage } from "./message.js";
 import { cutOutput } from "./shorten.js";
 import type { Tools } from "./tools.js";
@@ -19,7 +19,7 @@ export interface Prompt {
 }
 
 /** A window whose `request` is as the model must get it. */
-export async function readWindow(client: Fastpaca, id: string, query: WindowOptions, continues?: number, tools?: Tools): Promise<NextRequest> {
+export async function readWindow(client: Fastpaca, id: string, query: RequestOptions, continues?: number, tools?: Tools): Promise<NextRequest> {
   const window = await client.window(id, { ...query, format: "ai-sdk" });
   const { request } = window;
   const parts: any[] = request.messages.flatMap(({ content }: any) => (Array.isArray(content) ? content : []));
@@ -29,8 +29,9 @@ export async function readWindow(client: Fastpaca, id: string, query: WindowOpti
   return window;
 }
 
-export function promptOf({ request }: NextRequest, instructions?: string): Prompt {
-  if (instructions) return withInstructions("ai-sdk", request, instructions);
+export function promptOf(window: NextRequest, given?: Instructions): Prompt {
+  const [{ request }, instructions] = [window, normalised("ai-sdk", given)];
+  if (instructions) return withInstructions("ai-sdk", window, instructions);
   if (!request.system) return request;
   // As `system`, summaries would replace the instructions of the call, or be replaced by those of an agent.
   const system = typeof request.system === "string" ? { role: "system", content: request.system } : request.system;

@@ -1,10 +1,15 @@
 // Describes a call of the AI SDK to the server, which counts it: instructions, tools and schemas become plain JSON.
 
+import type { ModelMessage } from "ai";
+
 import type { Room } from "../types.js";
+import { hasMark, Holder } from "./breakpoints.js";
+import { partsOf } from "./parts.js";
 import type { Tools } from "./tools.js";
 
 /** The settings of `streamText` that take room in the context. */
 export interface Call {
+  operationId?: string;
   model?: any;
   instructions?: any;
   tools?: Tools;
@@ -18,23 +23,37 @@ export interface Call {
 }
 
 /** `added` are the application's own messages, which the log does not have. */
-export async function roomOf(call: Call, added: any[] = []): Promise<Room> {
+export async function roomOf(call: Call, added: ModelMessage[] = []): Promise<Room> {
   const { model, instructions = [], activeTools, toolsContext, experimental_sandbox } = call;
   const active = Object.entries(call.tools ?? {}).filter(([name]) => activeTools?.includes(name) ?? true);
   const settingOf = (name: string) => toolsContext && { context: toolsContext[name], experimental_sandbox };
   const tools = await Promise.all(active.map(async ([name, tool]) => [name, await describe(tool, settingOf(name))]));
+  const blocks = [instructions, added].flat().flatMap(blocksOf);
   return {
-    model: model?.modelId ?? model,
-    instructions: contentOf([instructions, added].flat()).text || undefined,
+    model: nameOf(model),
+    instructions: blocks.length > 0 ? blocks : undefined,
     tools: tools.length > 0 ? Object.fromEntries(tools) : undefined,
     tool_choice: call.toolChoice,
     output_schema: (await call.output?.responseFormat)?.schema,
   };
 }
 
+export function nameOf(model?: string | { modelId: string }): string | undefined {
+  return typeof model === "string" ? model : model?.modelId;
+}
+
+/** A message as system messages: one with its text, and an empty one for each further cache breakpoint. */
+function blocksOf(given: string | ModelMessage): object[] {
+  const message: ModelMessage = typeof given === "string" ? { role: "system", content: given } : given;
+  const holders: Holder[] = [message, ...partsOf(message)];
+  const [content, marks] = [contentOf([message]).text, holders.filter(hasMark)];
+  const blocks = marks.map(({ providerOptions }, at) => ({ role: "system", content: at === 0 ? content : "", providerOptions }));
+  return blocks.length > 0 || content === "" ? blocks : [{ role: "system", content }];
+}
+
 /** What a model reads of messages, and the number of their files. */
-export function contentOf(messages: any[]): { text: string; files: number } {
-  const pieces = messages.flatMap((message) => message.content ?? message).flatMap(piecesOf);
+export function contentOf(messages: ModelMessage[]): { text: string; files: number } {
+  const pieces = messages.flatMap(({ content }) => [content].flat()).flatMap(piecesOf);
   const texts = pieces.filter((piece) => piece !== undefined);
   return { text: texts.join("\n"), files: pieces.length - texts.length };
 }
@@ -49,12 +68,13 @@ function piecesOf(part: any): (string | undefined)[] {
   return [toolName + toolCallId + (typeof value === "string" ? value : JSON.stringify(value))];
 }
 
-async function describe({ type, id, args, description, inputSchema, inputExamples }: any, setting?: object): Promise<object> {
-  if (type === "provider") return { type, id, args };
+async function describe({ type, id, args, description, inputSchema, inputExamples, providerOptions }: any, setting?: object): Promise<object> {
+  if (type === "provider") return { type, id, args, providerOptions };
   return {
     description: typeof description === "function" ? setting && description(setting) : description,
     inputSchema: await jsonSchemaOf(inputSchema),
     inputExamples,
+    providerOptions,
   };
 }
 

@@ -1,5 +1,9 @@
 // Shortens the steps of a reply that is still open, as the policy `auto` does with those in the log.
 
+import type { ModelMessage } from "ai";
+
+import { withEachPart } from "./parts.js";
+
 /** What stays of a result that the model has read: about 64 tokens. */
 const CUT_CHARACTERS = 256;
 
@@ -7,8 +11,8 @@ const CUT_CHARACTERS = 256;
  * Cuts old results, then drops old rounds, and shortens the newest round only if it still does not fit. That frees
  * more than is needed, so that the next steps extend a cached prefix.
  */
-export async function shortenTo(max: number, messages: any[], count: (messages: any[]) => Promise<number>): Promise<any[]> {
-  const rounds: any[][] = [];
+export async function shortenTo(max: number, messages: ModelMessage[], count: (messages: ModelMessage[]) => Promise<number>): Promise<ModelMessage[]> {
+  const rounds: ModelMessage[][] = [];
   for (const message of messages) {
     if (message.role === "assistant" || rounds.length === 0) rounds.push([]);
     rounds[rounds.length - 1].push(message);
@@ -32,21 +36,16 @@ export async function shortenTo(max: number, messages: any[], count: (messages: 
   return [...old.flat(), ...newest];
 }
 
-/** Claude's newer models, whose reasoning has no text, reject it once the messages before it have changed. */
-export function withoutBoundReasoning(messages: any[]): any[] {
-  const isBound = ({ type, text, providerOptions }: any) => type === "reasoning" && text === "" && providerOptions?.anthropic?.signature;
-  return messages.map((message) => ({ ...message, content: message.content.filter((part: any) => !isBound(part)) }));
+export function withoutReasoning(messages: ModelMessage[]): ModelMessage[] {
+  return messages.map((message) => withEachPart(message, (part) => (part.type === "reasoning" ? [] : part))).filter(({ content }) => content.length > 0);
 }
 
 /** What a provider has run is in the assistant's message, and is accepted only whole. */
-function shortened(round: any[], length: number): any[] {
-  return round.map((message) => ({
-    ...message,
-    content: message.content.map((part: any) => {
-      if (part.type === "tool-result" && message.role === "tool") return { ...part, output: cutOutput(part.output, length) };
-      if (part.type !== "tool-call" || part.providerExecuted || JSON.stringify(part.input ?? {}).length <= length) return part;
-      return { ...part, input: Object.fromEntries(Object.entries(part.input).map(([name, value]) => [name, ends(value, length)])) };
-    }),
+function shortened(round: ModelMessage[], length: number): ModelMessage[] {
+  return round.map((message) => withEachPart(message, (part) => {
+    if (part.type === "tool-result" && message.role === "tool") return { ...part, output: cutOutput(part.output, length) };
+    if (part.type !== "tool-call" || part.providerExecuted || JSON.stringify(part.input ?? {}).length <= length) return part;
+    return { ...part, input: Object.fromEntries(Object.entries(Object(part.input)).map(([name, value]) => [name, ends(value, length)])) };
   }));
 }
 

@@ -22,6 +22,7 @@ export interface StoreOptions {
   create: Settings;
   if_replying: "reject" | "stop";
   rewind: boolean;
+  estimator?: string;
 }
 
 export interface Stored {
@@ -29,8 +30,8 @@ export interface Stored {
   version: number;
   /** The request edits or regenerates, so it may take the place of an open reply. */
   replaces?: boolean;
-  /** The seq of the message that the reply continues. */
-  continues?: number;
+  /** The message that the reply continues. */
+  continues?: { seq: number; message: UIMessage };
   /** The ID that the page has for the reply, if any. */
   messageId?: string;
 }
@@ -143,7 +144,7 @@ export class Store {
     }
     const later = (await this.unshown(known)).filter(({ role }) => role !== "user");
     const { version, appended } = await this.sync([message, ...later], { if_replying: "reject" });
-    return { version, continues: appended[0] ?? known.seq, messageId: stored.id };
+    return { version, continues: { seq: appended[0] ?? known.seq, message }, messageId: stored.id };
   }
 
   /** The messages after an event that even a current page may lack: the application's own, and interrupted replies. */
@@ -170,9 +171,9 @@ export class Store {
   }
 
   private async sync(list: UIMessage[], options: SyncOptions = {}): Promise<{ version: number; appended: number[] }> {
-    const { create, if_replying } = this.options;
+    const { create, if_replying, estimator } = this.options;
     const if_version = this.conversation?.version;
-    const { version, appended, rewound } = await this.client.sync(this.body.id, list, { create, if_replying, if_version, ...options, format: "ai-sdk" });
+    const { version, appended, rewound } = await this.client.sync(this.body.id, list, { create, if_replying, estimator, if_version, ...options, format: "ai-sdk" });
     // The server checks `if_version` only if there is something to write, but the checks here relied on it.
     if (appended.length === 0 && !rewound && version !== if_version) throw changed();
     return { version, appended };

@@ -7,7 +7,7 @@ import { serverSentEvents } from "../sse.js";
 /** How often in a row a page's stream is opened again. The reply's writer waits about as long. */
 const RECONNECTS_MAX = 20;
 
-export interface Chunk { type: string; messageId?: string; toolCallId?: string; messageMetadata?: unknown }
+export interface Chunk { type: string; messageId?: string; toolCallId?: string; messageMetadata?: unknown; output?: unknown; errorText?: string }
 
 /**
  * The model's chunks with the message's ID, on which the page and the log must agree, and with the `start` and
@@ -74,15 +74,4 @@ export async function* withoutAutoSend(chunks: AsyncIterable<Chunk>, continuedId
     }
     yield chunk;
   }
-}
-
-export function readable<T>(items: AsyncIterator<T>, cancel?: () => void): ReadableStream<T> {
-  return new ReadableStream({
-    async pull(out) {
-      const { done, value } = await items.next();
-      if (done) out.close();
-      else out.enqueue(value);
-    },
-    cancel,
-  });
 }

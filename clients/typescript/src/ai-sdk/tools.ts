@@ -1,8 +1,19 @@
-// Makes each tool wait until its call is stored, so that whatever ran is in the log, and nothing starts after a stop.
+// The tools of a turn.
+
+import type { Fastpaca } from "../client.js";
+import type { RecallOptions } from "../recall.js";
 
 export type Tools = Record<string, unknown>;
 
-/** `isStored` rejects if the reply has ended. */
+/** Lets the model find what has left its window. Name it `recall_conversation`, so that placeholders point to it. */
+export function recallTool(client: Fastpaca, id: string, options: RecallOptions = {}): any {
+  return client.conversation(id).recallTool({ ...options, format: "ai-sdk" });
+}
+
+/**
+ * Makes each tool wait until its call is stored, so that whatever ran is in the log, and nothing starts after a stop.
+ * `isStored` rejects if the reply has ended.
+ */
 export function guarded<T extends Tools>(tools: T, isStored: (toolCallId: string) => Promise<void>): T {
   const guard = (tool: any) => {
     if (typeof tool?.execute !== "function") return tool;

@@ -4,14 +4,18 @@ import type { Chat, ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { isRefused, randomId, sleep } from "../http.js";
 import type { Reply } from "../reply.js";
+import { estimatorFor } from "../room.js";
 import { differences, missingMetadata, withDefaults } from "../settings.js";
-import type { Conversation, Room, Settings, WindowOptions } from "../types.js";
+import { readable } from "../streams.js";
+import type { Conversation, Instructions, RequestOptions, Room, Settings } from "../types.js";
 import { invalid } from "./message.js";
-import { Bill, forPage, withBill } from "./metadata.js";
-import { Prompt, promptOf, readWindow } from "./request.js";
-import { Callbacks, Steps } from "./steps.js";
+import { forPage, withWindow } from "./metadata.js";
+import { MessageReceipt } from "./receipt.js";
+import { Prompt, readWindow } from "./request.js";
+import { nameOf } from "./room.js";
+import { Callbacks, Steps, unfitted } from "./steps.js";
 import { Store, TurnBody } from "./store.js";
-import { Chunk, framed, readable, withoutAutoSend, written } from "./stream.js";
+import { Chunk, framed, withoutAutoSend, written } from "./stream.js";
 import { guarded, Tools } from "./tools.js";
 
 /** A route that has not called `save` by then has failed. */
@@ -33,7 +37,7 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
   /** Your own `prepareStep`. Give it here, because with `context_tokens` the request has one too. */
   prepareStep?: Callbacks["prepareStep"];
   /** The system prompt. Give it either here, or to `streamText` or the agent. */
-  instructions?: string;
+  instructions?: Instructions;
   /** All tools of the call. Their `toModelOutput` is applied, and they wait until their call is stored. */
   tools?: T;
   /** What a new turn does to a reply that is still being written. The default is `stop`. */
@@ -63,10 +67,10 @@ export interface Turn<T extends Tools | undefined = undefined> {
  * `body.id`. A body that the browser may not send throws `Refused` with a status of 400 or 409.
  */
 export async function turn<T extends Tools | undefined = undefined>(client: Fastpaca, body: TurnBody, options: TurnOptions<T> = {}): Promise<Turn<T>> {
-  const { context_tokens, output_tokens, model, prepareStep, instructions, tools, ...rest } = options;
+  const { context_tokens, output_tokens, model, prepareStep, instructions, tools, cache_ttl, ...rest } = options;
   const { if_replying = "stop", rewind = false, idle_seconds, summarise, ...settings } = rest;
   const call = { output_tokens, model, prepareStep, instructions, tools };
-  const create = withDefaults(settings, context_tokens);
+  const [create, estimator] = [withDefaults(settings, context_tokens), estimatorFor(nameOf(model))];
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
   const chat = client.conversation(body.id, { format: "ai-sdk", summarise });
 
@@ -74,17 +78,16 @@ export async function turn<T extends Tools | undefined = undefined>(client: Fast
     let mayStop = false;
     try {
       const conversation = await withSettings(chat, settings);
-      const stored = await new Store(client, body, conversation, { create, if_replying, rewind }).run();
+      const stored = await new Store(client, body, conversation, { create, if_replying, rewind, estimator }).run();
       const { version: if_version, continues, messageId = randomId() } = stored;
       mayStop = stored.replaces === true && if_replying === "stop";
-      const read = (query: WindowOptions) => readWindow(client, chat.id, query, continues, tools);
-      const steps = context_tokens === undefined ? undefined : new Steps(client, chat.id, { ...call, context_tokens }, read);
-      const prompt = await steps?.request() ?? { ...promptOf(await read({}), instructions), ...(prepareStep && { prepareStep }) };
-      // A continued message has the bill of its own first step.
-      const output = new Output(messageId, continues !== undefined, prompt, () => (continues ? undefined : steps?.bill));
+      const read = (query: RequestOptions) => readWindow(client, chat.id, { ...query, cache_ttl }, continues?.seq, tools);
+      const steps = await (context_tokens === undefined ? unfitted(call, read) : Steps.read({ client, id: chat.id, options: { ...call, context_tokens }, read }));
+      const { prompt } = steps;
+      const output = new Output(messageId, continues !== undefined, prompt, new MessageReceipt(() => steps.sent, tools, continues?.message));
       // This is the lock: of several equal requests, only one begins its reply and gets to call the model.
-      const reply = await chat.reply((signal) => output.chunks(signal), { if_version, continues, idle_seconds });
-      const done = reply.settled.then(() => chat.summariseOrWarn(steps?.room));
+      const reply = await chat.reply((signal) => output.chunks(signal), { if_version, continues: continues?.seq, idle_seconds, estimator });
+      const done = reply.settled.then(() => chat.summariseOrWarn(steps.room));
       client.track(`turn ${reply.id}`, done);
       const request = { ...prompt, abortSignal: reply.signal, ...(tools && { tools: guarded(tools, (id) => output.isStored(reply, id)) }) };
       return { request: request as Turn<T>["request"], save: (stream) => output.save(reply, stream), done };
@@ -113,7 +116,7 @@ class Output {
   private readonly calls = new Set<string | undefined>();
   private readAt = 0;
 
-  constructor(private readonly messageId: string, private readonly continues: boolean, { messages }: Prompt, private readonly bill: () => Bill | undefined) {
+  constructor(private readonly messageId: string, private readonly continues: boolean, { messages }: Prompt, private readonly receipt: MessageReceipt) {
     for (const part of messages.flatMap(({ content }) => content)) if (part.type === "tool-approval-request") this.calls.add(part.toolCallId);
   }
 
@@ -125,7 +128,7 @@ class Output {
       this.readAt = Date.now();
       if (chunk.type === "tool-input-available") this.calls.add(chunk.toolCallId);
     });
-    return withBill(chunks, this.bill);
+    return withWindow(chunks, (chunk) => this.receipt.fieldsBefore(chunk));
   }
 
   save<C extends Chunk>(reply: Reply<Chunk>, stream: Streamed<C>): ReadableStream<C> {

@@ -1,0 +1,211 @@
+// Fits each step of one call to the model's context. The server fits the log. The steps so far are not in it until the
+// reply ends, so they are counted and shortened here.
+
+import type { ModelMessage, PrepareStepFunction, ToolSet } from "ai";
+
+import type { Fastpaca } from "../client.js";
+import { isRefused } from "../http.js";
+import { marked } from "../instructions.js";
+import { digest } from "../json.js";
+import { reportOverflow } from "../overflow.js";
+import { CHANGED } from "../receipts.js";
+import type { NextRequest, RequestOptions, Room } from "../types.js";
+import { withBreakpoints } from "./breakpoints.js";
+import type { WindowFields } from "./metadata.js";
+import { withRetry } from "./model.js";
+import type { Sent } from "./receipt.js";
+import { Prompt, promptOf, shortenedUserMessages } from "./request.js";
+import { Call, contentOf, roomOf } from "./room.js";
+import { shortenTo, withoutReasoning } from "./shorten.js";
+
+/** The server's margin and default for the output. */
+const CONTEXT_SHARE = 0.95;
+const OUTPUT_TOKENS_MAX = 4_096;
+/** More than this between a bill and our count is not the tokenizer, but something unseen, such as a linked file. */
+const RATIO_MAX = 2;
+/** A context in which anything fits, to have it counted. */
+const COUNT_TOKENS_MAX = 1e9;
+/** A longer text could exceed the server's limit for a body, so its count is extrapolated. */
+const COUNT_CHARACTERS_MAX = 1_000_000;
+/** Until a bill tells more, a file counts as a large image, and a message's delimiters as those of a tool call. */
+const FILE_TOKENS = 1_600;
+const MESSAGE_TOKENS = 10;
+
+/** What the calls of one turn share. */
+export interface RunContext {
+  client: Fastpaca;
+  id: string;
+  options: Call & { context_tokens: number; output_tokens?: number; prepareStep?: PrepareStepFunction<ToolSet> };
+  read(query: RequestOptions): Promise<NextRequest>;
+}
+
+/** The application's own messages before and after the window. */
+export type Added = [before: ModelMessage[], after: ModelMessage[]];
+export type Step = Parameters<PrepareStepFunction<ToolSet>>[0];
+
+export class Run {
+  /** The instructions as the application gave them, and as they were last sent. */
+  private instructions: { given?: Step["instructions"]; sent?: Step["instructions"] } = {};
+  /** The messages of this run as they were last sent, their count, and how many of the SDK's they stand for. */
+  private tail = { messages: [] as ModelMessage[], tokens: 0, taken: 0 };
+  /** How many of them the previous request lacked. */
+  private fresh = 0;
+  /** A bill is about `ratio` times our count, plus `unseen`. */
+  private scale = { ratio: 1, unseen: 0 };
+  /** What the provider has turned out to accept, as we count. */
+  private limit = Infinity;
+  private first: WindowFields = {};
+  private hasChanged = false;
+
+  /**
+   * @param added Absent if the application has rewritten the messages.
+   * @param results The SDK's list of finished steps, which it extends.
+   */
+  constructor(
+    private readonly context: RunContext,
+    readonly call: Call,
+    public room: Room,
+    private window: NextRequest,
+    private added: Added | undefined,
+    private readonly results: Step["steps"],
+  ) {}
+
+  get sent(): Sent {
+    // Only the first request was made from the log alone, so only its bill can be compared.
+    const billed_tokens = this.first.reserved_tokens === undefined ? undefined : billed(this.results[0]);
+    const first = billed_tokens ? { ...this.first, billed_tokens } : { receipt: this.first.receipt };
+    // In a later request, the reply will not follow what the application has put after the window.
+    return { first, messages: [...this.window.request.messages, ...this.tail.messages], hasChanged: this.hasChanged || this.added?.[1].length !== 0 };
+  }
+
+  async prepare(step: Step): Promise<object | undefined> {
+    // The SDK carries the last step's instructions forward, with our breakpoint.
+    const instructions = step.instructions === this.instructions.sent ? this.instructions.given : step.instructions;
+    const own = await this.context.options.prepareStep?.({ ...step, instructions });
+    if (own?.messages) this.added = undefined;
+    if (this.added === undefined) {
+      if (this.results.length === 0) this.first = { receipt: this.window.receipt && CHANGED };
+      return own;
+    }
+    const overrides = Object.fromEntries(Object.entries(own ?? {}).filter(([, value]) => value != null));
+    const call = { ...this.call, ...step, instructions: own?.system ?? instructions, ...overrides };
+    const { context_tokens, output_tokens = call.maxOutputTokens } = this.context.options;
+    const room = { ...await roomOf(call, this.added.flat()), context_tokens, output_tokens };
+    await this.fit(room, [...step.responseMessages, ...step.experimental_steeringMessages ?? []]);
+
+    const { system, messages } = this.prompt(call.instructions);
+    this.instructions = { given: call.instructions, sent: system };
+    const recovery = { report: (error: unknown) => this.report(error), refit: () => this.refit().then(() => this.prompt(call.instructions)) };
+    return { ...own, instructions: system, messages, model: call.model && await withRetry(call.model, recovery) };
+  }
+
+  private prompt(instructions: Step["instructions"]): Prompt {
+    const [before, after] = this.added ?? [[], []];
+    const { window, tail } = this;
+    if (this.results.length === 0) this.first = { receipt: window.receipt, reserved_tokens: tail.taken === 0 ? window.reserved_tokens : undefined };
+    const system = instructions && marked("ai-sdk", instructions, window.instructions_breakpoint);
+    const head = [...before, ...promptOf(window).messages];
+    const messages = [...head, ...after, ...tail.messages];
+    if (tail.taken === 0) return { system, messages };
+    const previousEnd = tail.messages.length > this.fresh ? messages.length - 1 - this.fresh : head.length - 1;
+    const others = [typeof system === "object" ? system : [], Object.values(this.room.tools ?? {})].flat();
+    return { system, messages: withBreakpoints(messages, head.length - 1, previousEnd, others) };
+  }
+
+  private async fit(room: Room, responses: ModelMessage[]): Promise<void> {
+    const isFirst = this.results.length === 0;
+    if (!isFirst) this.learn(billed(this.results.at(-1)));
+    const fresh = responses.slice(this.tail.taken);
+    this.tail.messages = [...this.tail.messages, ...fresh];
+    if (JSON.stringify(room) !== JSON.stringify(this.room)) {
+      const before = this.prefix();
+      // Nothing may come between the window and this run's messages.
+      this.window = await this.context.read({ ...room, at_version: responses.length > 0 ? this.window.version : undefined });
+      this.room = room;
+      if (!isFirst && this.prefix() !== before) this.notePrefixChanged();
+    }
+    if (isFirst) this.learn(this.window.input_tokens);
+    this.fresh = fresh.length;
+    this.tail = { ...this.tail, tokens: this.tail.tokens + await this.count(fresh), taken: responses.length };
+    if (responses.length > 0 && this.window.used_tokens + this.tail.tokens > this.available()) await this.cut();
+  }
+
+  /** What precedes the run's messages. */
+  private prefix(): string {
+    return digest([this.room.instructions, this.room.tools, this.window.request]);
+  }
+
+  /** The server drops the reasoning in the log that is bound to an older prefix. This does it for the run. */
+  private notePrefixChanged(): void {
+    this.hasChanged = true;
+    if (this.window.binds_reasoning) this.tail.messages = withoutReasoning(this.tail.messages);
+  }
+
+  private async report(error: unknown): Promise<boolean> {
+    const { client, id, options: { context_tokens } } = this.context;
+    const rejected = { receipt: this.window.receipt, added_tokens: Math.ceil(this.tail.tokens) || undefined, context_tokens };
+    const overflow = await reportOverflow(client.http, id, rejected, error);
+    if (overflow) this.limit = overflow.max_tokens;
+    return overflow !== undefined;
+  }
+
+  private async refit(): Promise<void> {
+    if (this.tail.taken > 0) await this.cut();
+    else this.window = await this.context.read(this.room);
+  }
+
+  /** A bill above the context cannot be that of one request, and one below our count may lack the cached tokens. */
+  private learn(bill?: number): void {
+    if (bill === undefined || bill > this.context.options.context_tokens) return;
+    const { used_tokens, reserved_tokens = 0 } = this.window;
+    const counted = used_tokens + reserved_tokens + this.tail.tokens;
+    const ratio = Math.min(RATIO_MAX, Math.max(1, bill / counted));
+    this.scale = { ratio, unseen: Math.max(0, bill - ratio * counted) };
+  }
+
+  /** For the window and the run together, as we count. */
+  private available(): number {
+    const { context_tokens } = this.context.options;
+    const { output_tokens = Math.min(OUTPUT_TOKENS_MAX, context_tokens / 4) } = this.room;
+    const input = CONTEXT_SHARE * context_tokens - output_tokens;
+    return Math.min(this.limit, (input - this.scale.unseen) / this.scale.ratio) - (this.window.reserved_tokens ?? 0);
+  }
+
+  /** Older turns give way first, and are left a half to a quarter of the room. */
+  private async cut(): Promise<void> {
+    const available = this.available();
+    await this.shrinkWindow(Math.min(available / 2, Math.max(available / 4, available - this.tail.tokens)));
+    this.notePrefixChanged();
+    const left = available - this.window.used_tokens;
+    const messages = this.tail.tokens > left ? await shortenTo(left, this.tail.messages, (part) => this.count(part)) : this.tail.messages;
+    this.tail = { ...this.tail, messages, tokens: await this.count(messages) };
+  }
+
+  /** The window gets more than these tokens if its task or its pinned messages need that to stay whole. */
+  private async shrinkWindow(tokens: number): Promise<void> {
+    const { used_tokens, reserved_tokens = 0, version } = this.window;
+    for (let budget = Math.max(tokens, used_tokens / 8); budget < used_tokens; budget *= 1.25) {
+      const context_tokens = Math.ceil((budget + reserved_tokens) / CONTEXT_SHARE);
+      const window = await this.context.read({ ...this.room, context_tokens, output_tokens: 0, at_version: version })
+        .catch((error) => (isRefused(error, "over_budget") ? undefined : Promise.reject(error)));
+      if (window && shortenedUserMessages(window) <= shortenedUserMessages(this.window)) {
+        this.window = window;
+        return;
+      }
+    }
+  }
+
+  /** Counted as instructions, with the empty window of version 0. */
+  private async count(messages: ModelMessage[]): Promise<number> {
+    if (messages.length === 0) return 0;
+    const { text, files } = contentOf(messages);
+    const query = { model: this.room.model, instructions: text.slice(0, COUNT_CHARACTERS_MAX), context_tokens: COUNT_TOKENS_MAX, at_version: 0 };
+    const { reserved_tokens = 0 } = await this.context.client.window(this.context.id, query);
+    return reserved_tokens * Math.max(1, text.length / COUNT_CHARACTERS_MAX) + files * FILE_TOKENS + messages.length * MESSAGE_TOKENS;
+  }
+}
+
+/** The input of a step's request. With tools that the provider runs, the bill is for several requests. */
+function billed(step?: Step["steps"][number]): number | undefined {
+  return step?.content.some((part) => Object(part).providerExecuted) ? undefined : step?.usage.inputTokens || undefined;
+}

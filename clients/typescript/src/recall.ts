@@ -1,0 +1,62 @@
+// The tool with which a model reads what has left its window. The application names the conversation; the model cannot.
+
+import { Http, path } from "./http.js";
+import type { Format } from "./types.js";
+
+/** The server knows this name: placeholders point to the tool, and the tool skips its own results. */
+export const RECALL_TOOL = "recall_conversation";
+const description = "Looks up earlier messages and tool results of this conversation that were omitted or shortened. "
+  + "Pass `query` to search, or `seq` to read one message.";
+const parameters = () => ({
+  type: "object",
+  properties: {
+    query: { type: "string", description: "Words that must all occur." },
+    seq: { type: "integer", description: "The number of the message to read." },
+    offset: { type: "integer", description: "With `seq`: the character to continue at." },
+    before: { type: "integer", description: "With `query`: search only messages before this number." },
+  },
+});
+
+export interface RecallOptions {
+  /** The most that one result may have: 2,000 by default. */
+  max_tokens?: number;
+}
+
+/** Runs a call. `input` is what the model wrote, as an object or as JSON. A mistake in it gets a helpful text. */
+export async function recall(http: Http, id: string, input: unknown, { max_tokens }: RecallOptions): Promise<string> {
+  const { query, seq, offset, before } = Object(typeof input === "string" ? parsed(input) : input);
+  const count = (value: unknown) => (/^[1-9]\d{0,14}$/.test(String(value)) ? Number(value) : undefined);
+  const given = { q: query == null ? undefined : String(query), seq: count(seq), offset: count(offset), before: count(before), max_tokens };
+  return (await http.json<{ text: string }>("GET", path(id, "/recall", given))).text;
+}
+
+function parsed(json: string): unknown {
+  try {
+    return JSON.parse(json);
+  } catch {
+    return undefined;
+  }
+}
+
+/** An entry of the format's list of tools. Only the AI SDK runs its tools itself. */
+export function recallToolFor(format: Format, execute: (input: unknown) => Promise<string>): any {
+  const name = RECALL_TOOL;
+  switch (format) {
+    case "openai-chat":
+      return { type: "function", function: { name, description, parameters: parameters() } };
+    case "openai-responses":
+      // A strict schema, the default, has no optional arguments.
+      return { type: "function", name, description, parameters: parameters(), strict: false };
+    case "anthropic":
+      return { name, description, input_schema: parameters() };
+    case "gemini":
+      return { functionDeclarations: [{ name, description, parametersJsonSchema: parameters() }] };
+    case "bedrock":
+      return { toolSpec: { name, description, inputSchema: { json: parameters() } } };
+    case "ai-sdk": {
+      const jsonSchema = { input: parameters, output: parameters };
+      const inputSchema = { "~standard": { version: 1, vendor: "fastpaca", validate: (value: unknown) => ({ value }), jsonSchema } };
+      return { description, inputSchema, execute };
+    }
+  }
+}

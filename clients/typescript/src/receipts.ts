@@ -1,0 +1,49 @@
+// Remembers which request a handle's next reply answers. The server needs that to keep the reply's reasoning valid,
+// and to compare its bill with what was sent.
+
+/** In place of a receipt: the reply's request is not one that the server made. */
+export const CHANGED = "changed";
+
+export class Receipts {
+  /** That of the last request. */
+  newest?: string;
+  /** The requests since the last write, and how many of them still lack their reply. */
+  private waiting = { receipt: CHANGED, count: 0 };
+  private hasWritten = false;
+
+  /** If different requests await their replies, nothing tells which reply answers which. */
+  add(receipt?: string): void {
+    if (this.hasWritten) this.waiting = { receipt: CHANGED, count: 0 };
+    [this.newest, this.hasWritten] = [receipt, false];
+    if (receipt === undefined) return;
+    const { waiting } = this;
+    waiting.receipt = waiting.count === 0 || waiting.receipt === receipt ? receipt : CHANGED;
+    waiting.count++;
+  }
+
+  /** After a write or a failed call, the next request replaces the earlier ones. */
+  moveOn(): void {
+    this.hasWritten = true;
+  }
+
+  /** The receipt for a reply that has begun. */
+  take(): string | undefined {
+    this.moveOn();
+    if (this.waiting.count === 0) return undefined;
+    this.waiting.count--;
+    return this.waiting.receipt;
+  }
+
+  /** Gives the receipt to a write that has a reply. If the write fails, its retry gets the receipt again. */
+  async write<T>(hasReply: boolean, send: (receipt?: string) => Promise<T>): Promise<T> {
+    this.moveOn();
+    const { waiting } = this;
+    const receipt = hasReply ? this.take() : undefined;
+    try {
+      return await send(receipt);
+    } catch (error) {
+      if (receipt !== undefined) waiting.count++;
+      throw error;
+    }
+  }
+}

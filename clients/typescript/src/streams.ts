@@ -1,0 +1,33 @@
+// One way to read and close the streams of all SDKs.
+
+export type Stream<T> = AsyncIterable<T> | ReadableStream<T>;
+
+export interface Reader<T> {
+  next(): Promise<IteratorResult<T, unknown>>;
+  close(): void;
+}
+
+export function readerOf<T>(stream: Stream<T>): Reader<T> {
+  if ("getReader" in stream) {
+    const reader = stream.getReader();
+    return { next: () => reader.read() as Promise<IteratorResult<T>>, close: () => void reader.cancel().catch(() => {}) };
+  }
+  const iterator = stream[Symbol.asyncIterator]();
+  const close = () => {
+    // A generator's `return` waits for the next chunk. The streams of OpenAI and Anthropic can be aborted sooner.
+    (stream as { controller?: AbortController }).controller?.abort?.();
+    Promise.resolve(iterator.return?.()).catch(() => {});
+  };
+  return { next: () => iterator.next(), close };
+}
+
+export function readable<T>(items: Pick<Reader<T>, "next">, cancel?: () => void): ReadableStream<T> {
+  return new ReadableStream({
+    async pull(out) {
+      const step = await items.next();
+      if (step.done) out.close();
+      else out.enqueue(step.value);
+    },
+    cancel,
+  });
+}
