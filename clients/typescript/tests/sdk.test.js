@@ -244,3 +244,17 @@ for (const [where, setup] of Object.entries({
     await app.assertShows(page);
   });
 }
+
+test("with `rewind`, turns that the page deletes in the middle leave the log, but a page may begin later", async () => {
+  for (const send of [(page) => page.ask("Five"), (page) => page.regenerate()]) {
+    const { app, page } = await open([says("Hi"), says("Hi"), calls("look")], { options: { rewind: true } });
+    for (const text of ["Zero", "One", "SECRET", "Two", "SECRET", "Three", "Four"]) await page.ask(text);
+    const [first, ...rest] = [0, 1, 3, 5, 6].map((turn) => page.messages.slice(2 * turn, 2 * turn + 2));
+    page.messages = rest.flat();
+    await send(page);
+    assert.match(app.lastPrompt, /Zero.*One.*Two.*Three.*Four/);
+    assert.doesNotMatch(app.lastPrompt, /SECRET|left/);
+    page.messages = [...first, ...page.messages];
+    await app.assertShows(page);
+  }
+});

@@ -47,9 +47,13 @@ export class Store {
     private readonly options: StoreOptions,
   ) {}
 
+  private get sent(): UIMessage[] {
+    const { message, messages } = this.body;
+    return (message ? [message] : Array.isArray(messages) ? messages : []) as UIMessage[];
+  }
+
   async run(): Promise<Stored> {
-    const { message, messages, trigger } = this.body;
-    const sent = (message ? [message] : Array.isArray(messages) ? messages : []) as UIMessage[];
+    const { sent, body: { trigger } } = this;
     const last = sent.at(-1);
     if (!isMessage(last)) throw invalid("the last message needs an id and parts");
     if (last.role !== "user" && last.role !== "assistant") throw invalid("a new message must have the role user");
@@ -60,7 +64,7 @@ export class Store {
     if (last.role === "user") return known ? this.repeat(known, last) : this.add(sent);
     if (known === undefined) return this.retry(sent, last, event);
     if (trigger !== "regenerate-message") return this.continue(known, last);
-    return { ...await this.sync([known.message], { rewind: true }), replaces: true };
+    return { ...await this.syncFrom(known, [known.message], { rewind: true }), replaces: true };
   }
 
   /** A stored user message: an edit, a regenerate, or the same request again. */
@@ -68,13 +72,13 @@ export class Store {
     const list = [userMessage(sent)];
     if (this.body.trigger !== "regenerate-message" && this.body.messageId !== sent.id) {
       try {
-        return await this.sync(list);
+        return await this.syncFrom(known, list);
       } catch (error) {
         // Only an edit differs at the message itself.
         if (!isRefused(error, "moved_on") || error.details.seq !== known.seq) throw error;
       }
     }
-    return { ...await this.sync(list, { rewind: true }), replaces: true };
+    return { ...await this.syncFrom(known, list, { rewind: true }), replaces: true };
   }
 
   /** A list that ends with a new user message. */
@@ -84,12 +88,11 @@ export class Store {
     let isNew = true;
     for (const message of sent.slice(-LOOKUPS_MAX, -1).filter(isMessage).reverse()) {
       const event = await this.find(message);
-      if (event?.erased || event?.format === null) {
-        // A list may lack these, and cannot hold them.
+      if (event && !fitsList(event)) {
         isNew = false;
       } else if (event && !event.taken_back) {
         const later = await this.unshown(event);
-        return this.sync([withResponses(event.message, message), ...later, ...rest], { rewind });
+        return this.syncFrom(event, [withResponses(event.message, message), ...later, ...rest], { rewind });
       } else if (event) {
         if (!rewind) throw movedOn("the page has a message that was rewound");
         await this.returnTo(event);
@@ -126,7 +129,7 @@ export class Store {
     const query = { order: "desc", limit: 1, include_taken_back: false } as const;
     const asked = isMessage(before) ? await this.find(before) : (await this.read(query))[0];
     if (asked?.message.role !== "user" || asked.taken_back) throw movedOn("there is no user message to reply to");
-    return { ...await this.sync([asked.message]), messageId: failed.id };
+    return { ...await this.syncFrom(asked, [asked.message]), messageId: failed.id };
   }
 
   /** A stored message of the assistant, usually with approvals or results. */
@@ -151,9 +154,39 @@ export class Store {
   private async unshown({ seq }: Event): Promise<UIMessage[]> {
     if (seq >= (this.conversation?.last_seq ?? 0)) return [];
     const later = (await this.read({ cursor: seq, limit: LOOKUPS_MAX, include_taken_back: false }))
-      .filter(({ erased, format }) => !erased && format !== null).map(({ message }) => message);
-    const shown = later.findIndex(({ id, role, metadata }) => id !== undefined && role !== "system" && !metadata?.interrupted);
+      .filter(fitsList).map(({ message }) => message);
+    const shown = later.findIndex(isOnEveryPage);
     return shown < 0 ? later : later.slice(0, shown);
+  }
+
+  /** Syncs a list that begins with an event. With `rewind`, the messages that the page has deleted before that go too. */
+  private async syncFrom({ seq }: Event, list: UIMessage[], options: SyncOptions = {}): Promise<{ version: number }> {
+    const kept = this.options.rewind && this.sent.length > 1 ? await this.keptBefore(seq) : [];
+    return this.sync([...kept, ...list], kept.length > 0 ? { ...options, rewind: true } : options);
+  }
+
+  /** What stays around the page's deletions, if it has any. A page may begin later than the log, so its start is none. */
+  private async keptBefore(end: number): Promise<UIMessage[]> {
+    const { id } = this.body;
+    const ids = new Set(this.sent.filter(isMessage).map((message) => message.id));
+    const isDeleted = (message: UIMessage) => isOnEveryPage(message) && !ids.has(message.id);
+    const query = { format: "ai-sdk", include_taken_back: false } as const;
+    let [from, hasGap] = [end, false];
+    for await (const event of this.client.events<Event>(id, 1, end - 1, { ...query, order: "desc", media: "link" })) {
+      if (!fitsList(event)) continue;
+      if (hasGap && ids.has(event.message.id)) [from, hasGap] = [event.seq, false];
+      hasGap ||= isDeleted(event.message);
+      if (event.message.id !== undefined && event.message.id === this.sent[0]?.id) break;
+    }
+    const kept: UIMessage[] = [];
+    let isGone = false;
+    for await (const event of this.client.events<Event>(id, from, end - 1, query)) {
+      const { message } = event;
+      // An interrupted reply goes with its user message.
+      isGone = isDeleted(message) || (isGone && message.metadata?.interrupted && !ids.has(message.id));
+      if (fitsList(event) && !isGone) kept.push(message);
+    }
+    return kept;
   }
 
   /** The newest event with a message's ID, which may be rewound. */
@@ -182,6 +215,15 @@ export class Store {
 
 function isMessage(message: UIMessage | undefined): message is UIMessage {
   return typeof message?.id === "string" && message.id !== "" && Array.isArray(message.parts);
+}
+
+/** A list may lack redacted events and those of another format, and cannot hold them. */
+function fitsList({ erased, format }: Event): boolean {
+  return !erased && format !== null;
+}
+
+function isOnEveryPage({ id, role, metadata }: UIMessage): boolean {
+  return id !== undefined && role !== "system" && !metadata?.interrupted;
 }
 
 function changed(): Refused {
