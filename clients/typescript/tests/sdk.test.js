@@ -258,3 +258,14 @@ test("with `rewind`, turns that the page deletes in the middle leave the log, bu
     await app.assertShows(page);
   }
 });
+
+test("a page cancels an approval that the user has ignored, but cannot give it a result", async () => {
+  for (const [change, expected] of [[{ state: "output-error", errorText: "Cancelled" }, "output-error"], [{ state: "output-available", output: "paid" }, "approval-requested"]]) {
+    const { app, page } = await open([calls("pay")]);
+    await page.ask("Pay");
+    const parts = page.lastMessage.parts.map(({ approval, ...part }) => (approval ? { ...part, ...change } : part));
+    page.messages = page.messages.with(-1, { ...page.lastMessage, parts });
+    await page.ask("Never mind");
+    assert.deepEqual([page.errors, app.ran, (await app.stored())[1].parts.at(-1).state], [[], [], expected]);
+  }
+});

@@ -48,6 +48,8 @@ function withApproval(call: Part, response: Part): Part {
 
 function withResult(call: Part, { state, output, errorText }: Part): Part {
   const isOpen = call.state === "input-available" || (call.state === "approval-responded" && Object(call.approval).approved);
+  // A page cancels an approval that the user has ignored.
+  if (call.state === "approval-requested" && state === "output-error") return { ...call, state, approval: undefined, errorText: String(errorText) };
   if (!isOpen || call.providerExecuted) return call;
   if (state === "output-available") return { ...call, state, output: output ?? null };
   return state === "output-error" ? { ...call, state, errorText: String(errorText) } : call;
