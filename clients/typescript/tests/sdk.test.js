@@ -6,9 +6,11 @@ import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import * as ai from "ai";
+import { resume } from "fastpaca/ai-sdk";
 import { z } from "zod";
 
 import { App, calls, Pause, says, texts, thinks, use, words } from "./sdk-app.js";
+import { fp } from "./support.js";
 
 async function open(script, setup, init) {
   const app = new App(script, setup);
@@ -268,4 +270,13 @@ test("a page cancels an approval that the user has ignored, but cannot give it a
     await page.ask("Never mind");
     assert.deepEqual([page.errors, app.ran, (await app.stored())[1].parts.at(-1).state], [[], [], expected]);
   }
+});
+
+test("an empty tab does not get the reply to another tab's first message", async () => {
+  const pause = new Pause();
+  const { app, page } = await open([says("One ", pause)]);
+  const asked = page.ask("Count");
+  await page.shows("One ");
+  assert.equal((await resume(fp, app.id, "0", "")).status, 204);
+  await Promise.all([app.stop(), asked]);
 });

@@ -64,8 +64,8 @@ async function* shown(client: Fastpaca, id: string, query: EventsOptions): Async
 
 /**
  * The response for `useChat({ resume: true })`: the open reply from its start, or 204. With the version of the
- * page's `history`, also a reply that has ended since. With the ID of the page's last message, only a reply that
- * belongs there.
+ * page's `history`, also a reply that has ended since. With the ID of the page's last message, or "" if it has none,
+ * only a reply that belongs there.
  */
 export async function resume(client: Fastpaca, id: string, afterVersion?: number | string | null, lastMessageId?: string | null): Promise<Response> {
   const connection = new AbortController();
@@ -91,8 +91,8 @@ export async function resume(client: Fastpaca, id: string, afterVersion?: number
 
 /** A stream cannot carry the user message that another tab has sent, so its reply must not appear without that. */
 async function belongsOnPage(client: Fastpaca, id: string, messageId?: string, version?: number | string | null, last?: string | null): Promise<boolean> {
-  if (!last && version == null) return true;
-  if (last) {
+  if (last == null && version == null) return true;
+  if (last != null) {
     for await (const { message } of shown(client, id, { order: "desc", limit: TAIL_MAX })) {
       if (message.id && message.id !== messageId && message.role !== "system") return [message.id, messageId].includes(last);
     }
