@@ -280,3 +280,11 @@ test("an empty tab does not get the reply to another tab's first message", async
   assert.equal((await resume(fp, app.id, "0", "")).status, 204);
   await Promise.all([app.stop(), asked]);
 });
+
+test("a message that is too large does not block the next", async () => {
+  const { app, page } = await open([]);
+  await page.ask("Hello");
+  await page.ask("x".repeat(9 << 20));
+  await page.ask("Never mind");
+  assert.deepEqual([page.errors, texts(await app.stored())], [["too_large"], ["Hello", "Fine.", "Never mind", "Fine."]]);
+});

@@ -61,7 +61,7 @@ export class Store {
     const known = event?.taken_back ? undefined : event;
     // A sync would rewind to the message, and leave the model nothing to reply to.
     if (known?.erased) throw movedOn("the message was redacted");
-    if (last.role === "user") return known ? this.repeat(known, last) : this.add(sent);
+    if (last.role === "user") return known ? this.repeat(known, last) : this.addWhatFits(sent);
     if (known === undefined) return this.retry(sent, last, event);
     if (trigger !== "regenerate-message") return this.continue(known, last);
     return { ...await this.syncFrom(known, [known.message], { rewind: true }), replaces: true };
@@ -81,8 +81,21 @@ export class Store {
     return { ...await this.syncFrom(known, list, { rewind: true }), replaces: true };
   }
 
-  /** A list that ends with a new user message. */
-  private async add(sent: UIMessage[]): Promise<Stored> {
+  /** A page keeps a message that was rejected as too large. That must not block those after it. */
+  private async addWhatFits(sent: UIMessage[]): Promise<Stored> {
+    const lost: UIMessage[] = [];
+    try {
+      return await this.add(sent, lost);
+    } catch (error) {
+      if (!isRefused(error, "too_large")) throw error;
+      const [largest] = [sent[sent.length - 1], ...lost].sort((a, b) => JSON.stringify(b).length - JSON.stringify(a).length);
+      if (!lost.includes(largest)) throw error;
+      return this.addWhatFits(sent.filter((message) => message !== largest));
+    }
+  }
+
+  /** A list that ends with a new user message. `lost` receives the earlier ones that are stored with it. */
+  private async add(sent: UIMessage[], lost: UIMessage[]): Promise<Stored> {
     const rewind = this.options.rewind && !this.body.message;
     const rest = [userMessage(sent[sent.length - 1])];
     let isNew = true;
@@ -99,6 +112,7 @@ export class Store {
         rest.unshift(event.message);
       } else if (message.role === "user" && isNew) {
         // Its own request was lost.
+        lost.push(message);
         rest.unshift(userMessage(message));
       } else if (message.parts.length > 0) {
         // User messages that were answered, and are not in the log, were erased. They must not return.
