@@ -288,3 +288,32 @@ test("a message that is too large does not block the next", async () => {
   await page.ask("Never mind");
   assert.deepEqual([page.errors, texts(await app.stored())], [["too_large"], ["Hello", "Fine.", "Never mind", "Fine."]]);
 });
+
+test("the application names the reply, and a continuation keeps that name", async () => {
+  const ids = ["first", "second"];
+  const generateMessageId = () => ids.shift();
+  const named = (call) => ai.toUIMessageStream({ stream: ai.streamText(call).stream, generateMessageId });
+  for (const [setup, id] of [[{ stream: named }, "first"], [{ options: { generateMessageId: () => "own" } }, "own"]]) {
+    const { app, page } = await open([calls("pay")], setup);
+    await page.ask("Pay");
+    await page.decide(true).then(() => page.idle());
+    await app.assertShows(page);
+    assert.deepEqual([page.messages.length, page.lastMessage.id], [2, id]);
+  }
+});
+
+test("a stop reaches the callbacks as it does without Fastpaca", async () => {
+  const seen = [];
+  for (const isPlain of [true, false]) {
+    const told = seen[seen.push([]) - 1];
+    const stream = (call) => ai.toUIMessageStream({
+      stream: ai.streamText({ ...call, onAbort: ({ steps }) => told.push(`onAbort ${steps.length}`), onEnd: () => told.push("onEnd") }).stream,
+      onEnd: ({ isAborted }) => told.push(`isAborted ${isAborted}`),
+    });
+    const { app, page } = await open([calls("look"), says("One ", new Pause())], { stream, isPlain });
+    const asked = page.ask("Count");
+    await page.shows("One ");
+    await Promise.all([app.stop(), asked, app.settled()]);
+  }
+  assert.deepEqual(seen, Array(2).fill(["onAbort 1", "isAborted true"]));
+});

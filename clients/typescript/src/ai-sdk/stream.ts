@@ -1,26 +1,25 @@
 // The UI message stream on its ways: from the model to the reply, and from the reply to a page.
 
-import { Http, isFinal, path, segment, sleep } from "../http.js";
+import { Http, isFinal, path, randomId, segment, sleep } from "../http.js";
 import type { Reply } from "../reply.js";
 import { serverSentEvents } from "../sse.js";
 
 /** How often in a row a page's stream is opened again. The reply's writer waits about as long. */
 const RECONNECTS_MAX = 20;
+const DRAIN_MAX_MS = 1_000;
 
 export interface Chunk { type: string; messageId?: string; toolCallId?: string; messageMetadata?: unknown; output?: unknown; errorText?: string }
 
 /**
- * The model's chunks with the message's ID, on which the page and the log must agree, and with the `start` and
- * `finish` that a hand-written stream may lack. `onRead` is called once the reply has taken a chunk.
+ * The model's chunks with one ID, on which the page and the log must agree, and with the `start` and `finish` that a
+ * hand-written stream may lack. Unless it is given, the ID is that of the first chunk. `onRead` is called once the reply
+ * has taken a chunk.
  */
-export async function* framed(stream: ReadableStream<Chunk>, messageId: string, signal: AbortSignal, onRead: (chunk: Chunk) => void): AsyncGenerator<Chunk> {
-  const reader = stream.getReader();
-  const cancel = () => void reader.cancel().catch(() => {});
-  if (signal.aborted) cancel();
-  signal.addEventListener("abort", cancel);
+export async function* framed(reader: ReadableStreamDefaultReader<Chunk>, messageId: string | undefined, onRead: (chunk: Chunk) => void): AsyncGenerator<Chunk> {
   let [hasStarted, hasEnded, hasFailed] = [false, false, false];
   for (let step = await reader.read(); !step.done; step = await reader.read()) {
     const chunk = step.value;
+    messageId ||= (chunk.type === "start" && chunk.messageId) || randomId();
     if (!hasStarted && chunk.type !== "start") yield { type: "start", messageId };
     hasStarted = true;
     hasEnded = chunk.type === "finish" || (hasEnded && chunk.type !== "start" && chunk.type !== "start-step");
@@ -29,6 +28,16 @@ export async function* framed(stream: ReadableStream<Chunk>, messageId: string, 
     onRead(chunk);
   }
   if (!hasEnded && !hasFailed) yield { type: "finish" };
+}
+
+/** After a stop, the SDK calls its callbacks only if its stream is read to the end. One that goes on is cancelled. */
+export async function drain(reader: ReadableStreamDefaultReader<Chunk>): Promise<void> {
+  const deadline = Date.now() + DRAIN_MAX_MS;
+  const cancel = () => void reader.cancel().catch(() => {});
+  const timer = setTimeout(cancel, DRAIN_MAX_MS);
+  while (Date.now() < deadline && !(await reader.read().catch(() => ({ done: true }))).done);
+  clearTimeout(timer);
+  cancel();
 }
 
 /** The stored chunks of a reply that this process writes. Ends only when the message is in the log. */

@@ -2,7 +2,7 @@
 
 import type { Chat, ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
-import { isRefused, randomId, sleep } from "../http.js";
+import { isRefused, sleep } from "../http.js";
 import type { Reply } from "../reply.js";
 import { estimatorFor } from "../room.js";
 import { differences, missingMetadata, withDefaults } from "../settings.js";
@@ -15,7 +15,7 @@ import { Prompt, readWindow } from "./request.js";
 import { nameOf } from "./room.js";
 import { Callbacks, Steps, unfitted } from "./steps.js";
 import { Store, TurnBody } from "./store.js";
-import { Chunk, framed, withoutAutoSend, written } from "./stream.js";
+import { Chunk, drain, framed, withoutAutoSend, written } from "./stream.js";
 import { guarded, Tools } from "./tools.js";
 
 /** A route that has not called `save` by then has failed. */
@@ -44,6 +44,8 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
   if_replying?: "reject" | "stop";
   /** Rewinds the stored messages that a page with a new user message lacks, although a stale tab looks the same. */
   rewind?: boolean;
+  /** Names the reply. By default, the `start` chunk does if the stream begins with one that has an ID. */
+  generateMessageId?: () => string;
   /** How long the reply waits for this process, if it goes silent. */
   idle_seconds?: number;
 }
@@ -68,7 +70,7 @@ export interface Turn<T extends Tools | undefined = undefined> {
  */
 export async function turn<T extends Tools | undefined = undefined>(client: Fastpaca, body: TurnBody, options: TurnOptions<T> = {}): Promise<Turn<T>> {
   const { context_tokens, output_tokens, model, prepareStep, instructions, tools, cache_ttl, ...rest } = options;
-  const { if_replying = "stop", rewind = false, idle_seconds, summarise, ...settings } = rest;
+  const { if_replying = "stop", rewind = false, idle_seconds, generateMessageId, summarise, ...settings } = rest;
   const call = { output_tokens, model, prepareStep, instructions, tools };
   const [create, estimator] = [withDefaults(settings, context_tokens), estimatorFor(nameOf(model))];
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
@@ -79,7 +81,7 @@ export async function turn<T extends Tools | undefined = undefined>(client: Fast
     try {
       const conversation = await withSettings(chat, settings);
       const stored = await new Store(client, body, conversation, { create, if_replying, rewind, estimator }).run();
-      const { version: if_version, continues, messageId = randomId() } = stored;
+      const { version: if_version, continues, messageId = generateMessageId?.() } = stored;
       mayStop = stored.replaces === true && if_replying === "stop";
       const read = (query: RequestOptions) => readWindow(client, chat.id, { ...query, cache_ttl }, continues?.seq, tools);
       const steps = await (context_tokens === undefined ? unfitted(call, read) : Steps.read({ client, id: chat.id, options: { ...call, context_tokens }, read }));
@@ -87,7 +89,7 @@ export async function turn<T extends Tools | undefined = undefined>(client: Fast
       const output = new Output(messageId, continues !== undefined, prompt, new MessageReceipt(() => steps.sent, tools, continues?.message));
       // This is the lock: of several equal requests, only one begins its reply and gets to call the model.
       const reply = await chat.reply((signal) => output.chunks(signal), { if_version, continues: continues?.seq, idle_seconds, estimator });
-      const done = reply.settled.then(() => chat.summariseOrWarn(steps.room));
+      const done = reply.settled.then(() => output.drained).then(() => chat.summariseOrWarn(steps.room));
       client.track(`turn ${reply.id}`, done);
       const request = { ...prompt, abortSignal: reply.signal, ...(tools && { tools: guarded(tools, (id) => output.isStored(reply, id)) }) };
       return { request: request as Turn<T>["request"], save: (stream) => output.save(reply, stream), done };
@@ -115,8 +117,9 @@ class Output {
   /** The calls that the reply has, and whose tools have not started. */
   private readonly calls = new Set<string | undefined>();
   private readAt = 0;
+  drained?: Promise<void>;
 
-  constructor(private readonly messageId: string, private readonly continues: boolean, { messages }: Prompt, private readonly receipt: MessageReceipt) {
+  constructor(private readonly messageId: string | undefined, private readonly continues: boolean, { messages }: Prompt, private readonly receipt: MessageReceipt) {
     for (const part of messages.flatMap(({ content }) => content)) if (part.type === "tool-approval-request") this.calls.add(part.toolCallId);
   }
 
@@ -124,7 +127,11 @@ class Output {
     const timer = setTimeout(() => this.provide(() => Promise.reject(new Error("the route did not call `save`"))), SAVE_MAX_MS);
     signal.addEventListener("abort", () => clearTimeout(timer));
     const stream = await this.provided.finally(() => clearTimeout(timer));
-    const chunks = framed(typeof stream === "function" ? await stream() : stream, this.messageId, signal, (chunk) => {
+    const reader = (typeof stream === "function" ? await stream() : stream).getReader();
+    const onAbort = () => void (this.drained = drain(reader));
+    if (signal.aborted) onAbort();
+    signal.addEventListener("abort", onAbort);
+    const chunks = framed(reader, this.messageId, (chunk) => {
       this.readAt = Date.now();
       if (chunk.type === "tool-input-available") this.calls.add(chunk.toolCallId);
     });
