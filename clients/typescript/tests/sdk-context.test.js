@@ -186,3 +186,28 @@ test("a second call with the same request changes neither the reply's prompt nor
   assert.doesNotMatch(app.lastPrompt, /SUGGEST/);
   assert.equal((await app.chat.messages())[1].metadata.window.billed_tokens, app.bills[0]);
 });
+
+test("an agent keeps its `prepareStep` if `turn` has the agent, and no hook is replaced without a warning", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const prepareStep = () => ({ instructions: "PREPARED" });
+  for (const [setup, isPrepared, warning] of [
+    [(agent) => ({ options: { agent }, stream: (call) => agent.stream(call).then(ai.toUIMessageStream) }), true, /^$/],
+    [(agent) => ({ stream: (call) => agent.stream(call).then(ai.toUIMessageStream) }), false, /Give the `agent`/],
+    [() => ({ call: { prepareStep } }), true, /Give yours to `turn`/],
+    [() => ({ call: { onStart() {} } }), false, /Call `request.onStart`/],
+  ]) {
+    const { app, page } = await open([], setup(new ai.ToolLoopAgent({ model: "test", prepareStep })));
+    await page.ask("Hello");
+    await app.assertShows(page);
+    assert.equal(/PREPARED/.test(app.lastPrompt), isPrepared);
+    assert.match(warn.mock.calls.map((call) => call.arguments[0]).join(), warning);
+    warn.mock.resetCalls();
+  }
+});
+
+test("a tool that only the call has keeps its `toModelOutput` in later turns", async () => {
+  const stream = (call) => ai.toUIMessageStream(ai.streamText({ ...call, tools: app.tools }));
+  const { app, page } = await open([calls("query")], { options: { tools: undefined }, stream });
+  for (const text of ["Count them", "Thanks"]) await page.ask(text);
+  assert.deepEqual(results(app.prompts.at(-1)), ["0 rows"]);
+});

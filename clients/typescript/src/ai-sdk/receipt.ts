@@ -16,6 +16,8 @@ export interface Sent {
   first: WindowFields;
   /** The messages of the newest request. */
   messages: ModelMessage[];
+  /** Those that convert the stored results. */
+  tools?: Tools;
   /** That request is not the first one followed by the steps since. */
   hasChanged: boolean;
 }
@@ -26,30 +28,31 @@ export class MessageReceipt {
   private hasChanged = false;
 
   /** A `continued` message keeps the receipt and the bill of its own first step. */
-  constructor(private readonly sent: () => Sent, private readonly tools: Tools = {}, private readonly continued?: UIMessage) {}
+  constructor(private readonly sent: (chunk: Chunk) => Sent, private readonly continued?: UIMessage) {}
 
-  fieldsBefore({ type, toolCallId, output, errorText }: Chunk): WindowFields {
+  fieldsBefore(chunk: Chunk): WindowFields {
+    const { type, toolCallId, output, errorText } = chunk;
     if (type === "tool-output-available") this.results.set(toolCallId, output);
     if (type === "tool-output-error" || type === "tool-input-error") this.results.set(toolCallId, errorText);
-    const { first, messages, hasChanged } = this.sent();
-    if (type === "reasoning-start" && first.receipt !== undefined) this.hasChanged ||= hasChanged || !this.willRepeat(messages);
-    return { ...(this.continued ? {} : first), ...(this.hasChanged && { receipt: CHANGED }) };
+    const sent = this.sent(chunk);
+    if (type === "reasoning-start" && sent.first.receipt !== undefined) this.hasChanged ||= sent.hasChanged || !this.willRepeat(sent);
+    return { ...(this.continued ? {} : sent.first), ...(this.hasChanged && { receipt: CHANGED }) };
   }
 
   /** Whether the stored message yields its earlier steps as the model has read them. */
-  private willRepeat(messages: ModelMessage[]): boolean {
+  private willRepeat({ messages, tools }: Sent): boolean {
     const turn = messages.slice(messages.map(({ role }) => role).lastIndexOf("user") + 1).flatMap(partsOf);
     const isReasoning = ({ type }: { type: string }) => type === "reasoning";
     if (this.continued?.parts.some(isReasoning) && !turn.some(isReasoning)) return false;
     const calls = turn.flatMap((part) => (part.type === "tool-call" && !part.providerExecuted ? [part.toolCallId] : []));
     const results = turn.filter((part) => part.type === "tool-result").filter(({ toolCallId }) => calls.includes(toolCallId));
-    return results.every((result, at) => result.toolCallId === calls[at] && this.isStored(result));
+    return results.every((result, at) => result.toolCallId === calls[at] && this.isStored(result, tools));
   }
 
   /** A page may get another error text than the model, and the server has its own words for a denial. */
-  private isStored({ toolCallId, toolName, output }: ToolResultPart): boolean {
+  private isStored({ toolCallId, toolName, output }: ToolResultPart, tools: Tools = {}): boolean {
     if (output.type === "execution-denied") return false;
-    const isConverted = Object(this.tools[toolName]).toModelOutput && !output.type.startsWith("error");
+    const isConverted = Object(tools[toolName]).toModelOutput && !output.type.startsWith("error");
     return isConverted || !this.results.has(toolCallId) || JSON.stringify(output.value) === JSON.stringify(this.results.get(toolCallId) ?? null);
   }
 }

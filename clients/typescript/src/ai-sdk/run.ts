@@ -17,6 +17,7 @@ import type { Sent } from "./receipt.js";
 import { Prompt, promptOf, shortenedUserMessages } from "./request.js";
 import { Call, contentOf, roomOf } from "./room.js";
 import { shortenTo, withoutReasoning } from "./shorten.js";
+import type { Tools } from "./tools.js";
 
 /** The server's margin and default for the output. */
 const CONTEXT_SHARE = 0.95;
@@ -35,8 +36,9 @@ const MESSAGE_TOKENS = 10;
 export interface RunContext {
   client: Fastpaca;
   id: string;
-  options: Call & { context_tokens: number; output_tokens?: number; prepareStep?: PrepareStepFunction<ToolSet> };
-  read(query: RequestOptions): Promise<NextRequest>;
+  options: Call & { context_tokens: number; output_tokens?: number; agent?: object; prepareStep?: PrepareStepFunction<ToolSet> };
+  /** `tools` convert the stored results, in place of those of the turn. */
+  read(query: RequestOptions, tools?: Tools): Promise<NextRequest>;
 }
 
 /** The application's own messages before and after the window. */
@@ -75,7 +77,7 @@ export class Run {
     const billed_tokens = this.first.reserved_tokens === undefined ? undefined : billed(this.results[0]);
     const first = billed_tokens ? { ...this.first, billed_tokens } : { receipt: this.first.receipt };
     // In a later request, the reply will not follow what the application has put after the window.
-    return { first, messages: [...this.window.request.messages, ...this.tail.messages], hasChanged: this.hasChanged || this.added?.[1].length !== 0 };
+    return { first, tools: this.tools, messages: [...this.window.request.messages, ...this.tail.messages], hasChanged: this.hasChanged || this.added?.[1].length !== 0 };
   }
 
   async prepare(step: Step): Promise<object | undefined> {
@@ -120,7 +122,7 @@ export class Run {
     if (JSON.stringify(room) !== JSON.stringify(this.room)) {
       const before = this.prefix();
       // Nothing may come between the window and this run's messages.
-      this.window = await this.context.read({ ...room, at_version: responses.length > 0 ? this.window.version : undefined });
+      this.window = await this.read({ ...room, at_version: responses.length > 0 ? this.window.version : undefined });
       this.room = room;
       if (!isFirst && this.prefix() !== before) this.notePrefixChanged();
     }
@@ -128,6 +130,15 @@ export class Run {
     this.fresh = fresh.length;
     this.tail = { ...this.tail, tokens: this.tail.tokens + await this.count(fresh), taken: responses.length };
     if (responses.length > 0 && this.window.used_tokens + this.tail.tokens > this.available()) await this.cut();
+  }
+
+  private read(query: RequestOptions): Promise<NextRequest> {
+    return this.context.read(query, this.tools);
+  }
+
+  /** A tool that writes to the stream is made inside it, so only the call has it. */
+  private get tools(): Tools {
+    return { ...this.context.options.tools, ...this.call.tools };
   }
 
   /** What precedes the run's messages. */
@@ -151,7 +162,7 @@ export class Run {
 
   private async refit(): Promise<void> {
     if (this.tail.taken > 0) await this.cut();
-    else this.window = await this.context.read(this.room);
+    else this.window = await this.read(this.room);
   }
 
   /** A bill above the context cannot be that of one request, and one below our count may lack the cached tokens. */
@@ -186,7 +197,7 @@ export class Run {
     const { used_tokens, reserved_tokens = 0, version } = this.window;
     for (let budget = Math.max(tokens, used_tokens / 8); budget < used_tokens; budget *= 1.25) {
       const context_tokens = Math.ceil((budget + reserved_tokens) / CONTEXT_SHARE);
-      const window = await this.context.read({ ...this.room, context_tokens, output_tokens: 0, at_version: version })
+      const window = await this.read({ ...this.room, context_tokens, output_tokens: 0, at_version: version })
         .catch((error) => (isRefused(error, "over_budget") ? undefined : Promise.reject(error)));
       if (window && shortenedUserMessages(window) <= shortenedUserMessages(this.window)) {
         this.window = window;

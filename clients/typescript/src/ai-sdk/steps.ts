@@ -10,16 +10,19 @@ import type { Sent } from "./receipt.js";
 import { Prompt, promptOf } from "./request.js";
 import { Call, roomOf } from "./room.js";
 import { Added, Run, RunContext, Step } from "./run.js";
+import type { Chunk } from "./stream.js";
 
 export interface Callbacks {
   onStart?: (call: any) => void;
   prepareStep?: (step: any) => any;
 }
 
+type Started = Call & { messages?: ModelMessage[]; headers?: Record<string, string> };
+
 /** What a turn needs of its model calls. */
 export interface Calls {
   prompt: Prompt & Callbacks;
-  sent: Sent;
+  sentBefore(chunk: Chunk): Sent;
   /** That of the reply's last step. Summaries are planned for it. */
   room: Room;
 }
@@ -28,16 +31,16 @@ export interface Calls {
 export async function unfitted({ prepareStep, ...call }: Call & Callbacks, read: RunContext["read"]): Promise<Calls> {
   const { model, instructions, tools } = await roomOf(call);
   const window = await read({ ...unposted({ model, instructions, tools }), recall: Object.hasOwn(tools ?? {}, RECALL_TOOL) || undefined });
-  return { prompt: { ...promptOf(window, call.instructions), ...(prepareStep && { prepareStep }) }, sent: sentWith(window), room: {} };
+  return { prompt: { ...promptOf(window, call.instructions), ...(prepareStep && { prepareStep }) }, sentBefore: () => sentWith(window, call), room: {} };
 }
 
-function sentWith({ receipt, request }: NextRequest): Sent {
-  return { first: { receipt }, messages: request.messages, hasChanged: false };
+function sentWith({ receipt, request }: NextRequest, { tools }: Call): Sent {
+  return { first: { receipt }, messages: request.messages, tools, hasChanged: false };
 }
 
 export class Steps implements Calls {
   /** The calls that have begun, but not yet their first step. */
-  private readonly started: (Call & { messages?: ModelMessage[] })[] = [];
+  private readonly started: Started[] = [];
   /** By the SDK's list of finished steps, which is one object throughout a call. */
   private readonly runs = new Map<unknown[], Run>();
   /** The JSON of the messages that the application was given. */
@@ -57,7 +60,7 @@ export class Steps implements Calls {
   get prompt(): Prompt & Callbacks {
     const { instructions: system } = this.context.options;
     const messages = [...promptOf(this.window).messages];
-    const callbacks: Callbacks = { onStart: (call) => void this.started.push(call), prepareStep: (step) => this.runOf(step).prepare(step) };
+    const callbacks: Callbacks = { onStart: (call) => this.start(call), prepareStep: (step) => this.runOf(step).prepare(step) };
     return { ...(system && { system }), messages, allowSystemInMessages: true, ...callbacks };
   }
 
@@ -65,9 +68,12 @@ export class Steps implements Calls {
     return this.streams.at(-1)?.room ?? this.firstRoom;
   }
 
-  get sent(): Sent {
+  sentBefore({ type }: Chunk): Sent {
+    if (type === "start-step" && this.started.length > 0 && this.runs.size === 0) {
+      this.warn("a `prepareStep` has replaced that of `request`, so steps are not fitted to the context. Give yours to `turn`.");
+    }
     const [run, second] = this.streams;
-    if (run === undefined) return sentWith(this.window);
+    if (run === undefined) return sentWith(this.window, this.context.options);
     return second ? { ...run.sent, hasChanged: true } : run.sent;
   }
 
@@ -76,10 +82,24 @@ export class Steps implements Calls {
     return [...this.runs.values()].filter(({ call }) => call.operationId !== "ai.generateText");
   }
 
+  private start(call: Started): void {
+    this.started.push(call);
+    const { agent, prepareStep } = this.context.options;
+    // An agent's settings give way to those of the request, and only its header tells that there is one.
+    if (!agent && !prepareStep && call.headers?.["user-agent"]?.includes("ai-sdk-agent")) {
+      this.warn("`request` replaces any `prepareStep` of your agent. Give the `agent` to `turn`.");
+    }
+  }
+
+  private warn(message: string): void {
+    this.context.client.http.warnOnce(message);
+  }
+
   private runOf({ steps, initialMessages }: Step): Run {
     let run = this.runs.get(steps);
     if (run === undefined) {
       const at = this.started.findIndex(({ messages = initialMessages }) => messages === initialMessages);
+      if (at < 0) this.warn("an `onStart` has replaced that of `request`, so only what `turn` was given is counted. Call `request.onStart` from yours.");
       const call = at < 0 ? this.context.options : this.started.splice(at, 1)[0];
       run = new Run(this.context, call, this.firstRoom, this.window, this.addedIn(initialMessages), steps);
       this.runs.set(steps, run);
@@ -91,7 +111,7 @@ export class Steps implements Calls {
     const sent = messages.map((message) => JSON.stringify(message));
     const start = sent.indexOf(this.given[0]);
     if (this.given.every((message, at) => message === sent[start + at])) return [messages.slice(0, start), messages.slice(start + this.given.length)];
-    this.context.client.http.warnOnce("the messages of `request` were changed, so its steps are not fitted to the context.");
+    this.warn("the messages of `request` were changed, so its steps are not fitted to the context.");
     return undefined;
   }
 }

@@ -34,6 +34,8 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
   output_tokens?: number;
   /** The call's model. If `turn` knows all of the call, the window is not read again when that begins. */
   model?: string | { modelId: string };
+  /** The `ToolLoopAgent` that gets the request. It supplies the defaults of `model`, `tools` and `prepareStep`. */
+  agent?: { settings: { model?: string | { modelId: string }; tools?: Tools; prepareStep?: Callbacks["prepareStep"] } };
   /** Your own `prepareStep`. Give it here, because with `context_tokens` the request has one too. */
   prepareStep?: Callbacks["prepareStep"];
   /** The system prompt. Give it either here, or to `streamText` or the agent. */
@@ -69,7 +71,8 @@ export interface Turn<T extends Tools | undefined = undefined> {
  * `body.id`. A body that the browser may not send throws `Refused` with a status of 400 or 409.
  */
 export async function turn<T extends Tools | undefined = undefined>(client: Fastpaca, body: TurnBody, options: TurnOptions<T> = {}): Promise<Turn<T>> {
-  const { context_tokens, output_tokens, model, prepareStep, instructions, tools, cache_ttl, ...rest } = options;
+  const { agent, context_tokens, output_tokens, instructions, cache_ttl, ...given } = options;
+  const { model = agent?.settings.model, prepareStep = agent?.settings.prepareStep, tools = agent?.settings.tools, ...rest } = given;
   const { if_replying = "stop", rewind = false, idle_seconds, generateMessageId, summarise, ...settings } = rest;
   const call = { output_tokens, model, prepareStep, instructions, tools };
   const [create, estimator] = [withDefaults(settings, context_tokens), estimatorFor(nameOf(model))];
@@ -83,10 +86,10 @@ export async function turn<T extends Tools | undefined = undefined>(client: Fast
       const stored = await new Store(client, body, conversation, { create, if_replying, rewind, estimator }).run();
       const { version: if_version, continues, messageId = generateMessageId?.() } = stored;
       mayStop = stored.replaces === true && if_replying === "stop";
-      const read = (query: RequestOptions) => readWindow(client, chat.id, { ...query, cache_ttl }, continues?.seq, tools);
-      const steps = await (context_tokens === undefined ? unfitted(call, read) : Steps.read({ client, id: chat.id, options: { ...call, context_tokens }, read }));
+      const read = (query: RequestOptions, ofCall?: Tools) => readWindow(client, chat.id, { ...query, cache_ttl }, continues?.seq, ofCall ?? tools);
+      const steps = await (context_tokens === undefined ? unfitted(call, read) : Steps.read({ client, id: chat.id, options: { ...call, context_tokens, agent }, read }));
       const { prompt } = steps;
-      const output = new Output(messageId, continues !== undefined, prompt, new MessageReceipt(() => steps.sent, tools, continues?.message));
+      const output = new Output(messageId, continues !== undefined, prompt, new MessageReceipt((chunk) => steps.sentBefore(chunk), continues?.message));
       // This is the lock: of several equal requests, only one begins its reply and gets to call the model.
       const reply = await chat.reply((signal) => output.chunks(signal), { if_version, continues: continues?.seq, idle_seconds, estimator });
       const done = reply.settled.then(() => output.drained).then(() => chat.summariseOrWarn(steps.room));
