@@ -317,3 +317,14 @@ test("a stop reaches the callbacks as it does without Fastpaca", async () => {
   }
   assert.deepEqual(seen, Array(2).fill(["onAbort 1", "isAborted true"]));
 });
+
+test("`convertDataPart` shows the model a user's data, and the page only what it has sent", async () => {
+  const convertDataPart = ({ type, data }) =>
+    ({ "data-code": { type: "text", text: data }, "data-scan": { type: "file", mediaType: "application/pdf", data: Buffer.from(data) } })[type];
+  const { app, page } = await open([], { options: { convertDataPart } });
+  await page.sendMessage({ parts: [{ type: "data-code", data: "let x" }, { type: "data-scan", data: "%PDF-1" }, { type: "data-own", data: "PRIVATE" }] });
+  await page.regenerate();
+  await page.ask("Thanks");
+  await app.assertShows(page);
+  for (const prompt of app.prompts) assert.match(JSON.stringify(prompt[1].content), /^[^P]*"let x"[^P]*JVBERi0x(?!.*(PRIVATE|converted))/);
+});

@@ -2,6 +2,7 @@
 // Fields are copied by name, so that one the server would act on (`token_count`, `created_at`) cannot pass.
 
 import { Refused } from "../http.js";
+import { base64 } from "../json.js";
 import type { Part } from "../types.js";
 import { withoutWindow } from "./metadata.js";
 
@@ -11,8 +12,32 @@ export function invalid(message: string): Refused {
   return new Refused(400, "invalid_request", message);
 }
 
-export function userMessage({ id, role, parts, metadata }: UIMessage): UIMessage {
-  return { id, role, metadata: withoutWindow(metadata), parts: parts.map((part) => userPart(Object(part))) };
+/** As the option of `convertToModelMessages`: a text or a file for the model, or nothing. */
+export type ConvertDataPart = (part: any) => { type: "text"; text: string } | { type: "file"; data: unknown; mediaType: string; filename?: string } | undefined;
+
+export function userMessage({ id, role, parts, metadata }: UIMessage, convert?: ConvertDataPart): UIMessage {
+  const taken = parts.filter((part) => !isConverted(part)).map((part) => userPart(Object(part)));
+  return { id, role, metadata: withoutWindow(metadata), parts: taken.flatMap((part) => [part, ...converted(part, convert)]) };
+}
+
+/** The result is stored after its data part, so that windows count it and summaries have it. No page gets it. */
+function converted(part: Part, convert?: ConvertDataPart): Part[] {
+  const result = part.type.startsWith("data-") ? convert?.(part) : undefined;
+  if (result == null) return [];
+  if (result.type === "text") return [{ type: "text", text: result.text, converted: true }];
+  return [{ type: "file", mediaType: result.mediaType, filename: result.filename, url: urlOf(result.data, result.mediaType), converted: true }];
+}
+
+function urlOf(data: any, mediaType: string): string {
+  if (data instanceof ArrayBuffer || data instanceof Uint8Array) return urlOf(base64(new Uint8Array(data)), mediaType);
+  if (data instanceof URL) return data.href;
+  if (typeof data === "string") return data.includes(":") ? data : `data:${mediaType};base64,${data}`;
+  if (data?.type === "data" || data?.type === "url") return urlOf(data[data.type], mediaType);
+  throw new TypeError("a file of `convertDataPart` needs bytes, base64 or a URL");
+}
+
+export function isConverted(part: Part): boolean {
+  return part?.converted === true;
 }
 
 function userPart({ type, text, url, mediaType, filename, providerReference, providerMetadata, id, data }: Part): Part {

@@ -5,7 +5,7 @@ import type { Fastpaca } from "../client.js";
 import { isRefused, path } from "../http.js";
 import { readable } from "../streams.js";
 import type { EventsOptions, FormattedEvent, Metadata, Part, ShowOptions } from "../types.js";
-import type { UIMessage } from "./message.js";
+import { isConverted, UIMessage } from "./message.js";
 import { forPage, withoutWindow } from "./metadata.js";
 import { Chunk, followed, withoutAutoSend } from "./stream.js";
 
@@ -31,7 +31,7 @@ export async function history<Message = any>(client: Fastpaca, id: string, optio
       const { seq, message, versions, metadata, created_at = event.inserted_at } = event;
       const finish_reason = message.role === "assistant" ? message.metadata?.reply?.finish_reason : undefined;
       removeServerFields(message, Boolean(finish_reason));
-      message.parts ??= textParts(Object(message).content);
+      message.parts = message.parts?.filter((part) => !isConverted(part)) ?? textParts(Object(message).content);
       messages.push(message as Message);
       const known = { ...(finish_reason && { finish_reason }), ...(versions && { versions }), ...(metadata && { metadata }) };
       if (message.id) details.push([message.id, { seq, created_at, ...known }]);

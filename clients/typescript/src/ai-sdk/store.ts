@@ -4,7 +4,7 @@
 import type { Fastpaca } from "../client.js";
 import { isRefused, Refused } from "../http.js";
 import type { Conversation, EventsOptions, FormattedEvent, Settings, SyncOptions } from "../types.js";
-import { callsOf, invalid, UIMessage, userMessage, withResponses } from "./message.js";
+import { callsOf, ConvertDataPart, invalid, UIMessage, userMessage, withResponses } from "./message.js";
 
 /** How many of a page's newest messages are looked up, until one is in the transcript. */
 const LOOKUPS_MAX = 100;
@@ -23,6 +23,7 @@ export interface StoreOptions {
   if_replying: "reject" | "stop";
   rewind: boolean;
   estimator?: string;
+  convertDataPart?: ConvertDataPart;
 }
 
 export interface Stored {
@@ -69,7 +70,7 @@ export class Store {
 
   /** A stored user message: an edit, a regenerate, or the same request again. */
   private async repeat(known: Event, sent: UIMessage): Promise<Stored> {
-    const list = [userMessage(sent)];
+    const list = [userMessage(sent, this.options.convertDataPart)];
     if (this.body.trigger !== "regenerate-message" && this.body.messageId !== sent.id) {
       try {
         return await this.syncFrom(known, list);
@@ -97,7 +98,7 @@ export class Store {
   /** A list that ends with a new user message. `lost` receives the earlier ones that are stored with it. */
   private async add(sent: UIMessage[], lost: UIMessage[]): Promise<Stored> {
     const rewind = this.options.rewind && !this.body.message;
-    const rest = [userMessage(sent[sent.length - 1])];
+    const rest = [userMessage(sent[sent.length - 1], this.options.convertDataPart)];
     let isNew = true;
     for (const message of sent.slice(-LOOKUPS_MAX, -1).filter(isMessage).reverse()) {
       const event = await this.find(message);
@@ -113,7 +114,7 @@ export class Store {
       } else if (message.role === "user" && isNew) {
         // Its own request was lost.
         lost.push(message);
-        rest.unshift(userMessage(message));
+        rest.unshift(userMessage(message, this.options.convertDataPart));
       } else if (message.parts.length > 0) {
         // User messages that were answered, and are not in the log, were erased. They must not return.
         isNew = false;

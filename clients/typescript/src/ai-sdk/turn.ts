@@ -8,7 +8,7 @@ import { estimatorFor } from "../room.js";
 import { differences, missingMetadata, withDefaults } from "../settings.js";
 import { readable } from "../streams.js";
 import type { Conversation, Instructions, RequestOptions, Room, Settings } from "../types.js";
-import { invalid } from "./message.js";
+import { ConvertDataPart, invalid } from "./message.js";
 import { forPage, withWindow } from "./metadata.js";
 import { MessageReceipt } from "./receipt.js";
 import { Prompt, readWindow } from "./request.js";
@@ -46,6 +46,8 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
   if_replying?: "reject" | "stop";
   /** Rewinds the stored messages that a page with a new user message lacks, although a stale tab looks the same. */
   rewind?: boolean;
+  /** What the model gets for a data part of a user message. It is applied once, when the message is stored. */
+  convertDataPart?: ConvertDataPart;
   /** Names the reply. By default, the `start` chunk does if the stream begins with one that has an ID. */
   generateMessageId?: () => string;
   /** How long the reply waits for this process, if it goes silent. */
@@ -73,7 +75,7 @@ export interface Turn<T extends Tools | undefined = undefined> {
 export async function turn<T extends Tools | undefined = undefined>(client: Fastpaca, body: TurnBody, options: TurnOptions<T> = {}): Promise<Turn<T>> {
   const { agent, context_tokens, output_tokens, instructions, cache_ttl, ...given } = options;
   const { model = agent?.settings.model, prepareStep = agent?.settings.prepareStep, tools = agent?.settings.tools, ...rest } = given;
-  const { if_replying = "stop", rewind = false, idle_seconds, generateMessageId, summarise, ...settings } = rest;
+  const { if_replying = "stop", rewind = false, idle_seconds, generateMessageId, convertDataPart, summarise, ...settings } = rest;
   const call = { output_tokens, model, prepareStep, instructions, tools };
   const [create, estimator] = [withDefaults(settings, context_tokens), estimatorFor(nameOf(model))];
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
@@ -83,7 +85,7 @@ export async function turn<T extends Tools | undefined = undefined>(client: Fast
     let mayStop = false;
     try {
       const conversation = await withSettings(chat, settings);
-      const stored = await new Store(client, body, conversation, { create, if_replying, rewind, estimator }).run();
+      const stored = await new Store(client, body, conversation, { create, if_replying, rewind, estimator, convertDataPart }).run();
       const { version: if_version, continues, messageId = generateMessageId?.() } = stored;
       mayStop = stored.replaces === true && if_replying === "stop";
       const read = (query: RequestOptions, ofCall?: Tools) => readWindow(client, chat.id, { ...query, cache_ttl }, continues?.seq, ofCall ?? tools);
