@@ -4,6 +4,6 @@ export { history, resume } from "./ai-sdk/page.js";
 export { recallTool } from "./ai-sdk/tools.js";
 export { turn } from "./ai-sdk/turn.js";
 
-export type { History } from "./ai-sdk/page.js";
+export type { History, HistoryOptions } from "./ai-sdk/page.js";
 export type { TurnBody } from "./ai-sdk/store.js";
 export type { Turn, TurnOptions } from "./ai-sdk/turn.js";

@@ -290,3 +290,13 @@ test("a link that comes back from the page stands for its file", async () => {
   ];
   for (const body of requests) assert.match((await post("links", undefined, says("Yes"), body)).input, /R0lGODlhAQABAAAAACw=/);
 });
+
+test("a history can be read in pages, and with a share token", async () => {
+  for (const number of [1, 2, 3]) await post("paged", user(`u${number}`, `Question ${number}`), says(`Reply ${number}`));
+  const whole = await history(fp, "paged");
+  const newest = await history(fp, "paged", { limit: 4 });
+  const older = await history(fp, "paged", { limit: 4, cursor: newest.cursor });
+  assert.deepEqual([newest.messages.length, [...older.messages, ...newest.messages], older.cursor], [4, whole.messages, undefined]);
+  const token = await fp.conversation("paged").token("guest", { at_version: 2, see: "messages" });
+  assert.deepEqual((await history(new Fastpaca(fp.url, token), "paged")).messages, whole.messages.slice(0, 2));
+});

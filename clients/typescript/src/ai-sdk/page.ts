@@ -4,30 +4,44 @@ import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { isRefused, path } from "../http.js";
 import { readable } from "../streams.js";
-import type { EventsOptions, FormattedEvent, Metadata, Part, ShowOptions } from "../types.js";
+import type { FormattedEvent, Metadata, Part, ShowOptions } from "../types.js";
 import { isConverted, UIMessage } from "./message.js";
 import { forPage, withoutWindow } from "./metadata.js";
 import { Chunk, followed, withoutAutoSend } from "./stream.js";
 
 /** How many of the newest events `resume` searches for the page's last message. Notes may follow that. */
 const TAIL_MAX = 20;
+const NEWEST_FIRST = { format: "ai-sdk", order: "desc", include_taken_back: false } as const;
 
 export interface History<Message> {
   /** For `useChat`. */
   messages: Message[];
   /** For `resume`. */
   version: number;
+  /** With `limit`, if there are older messages. */
+  cursor?: number;
   /** What the server knows about each message, by its ID. `metadata` has the patched keys. */
   details: Record<string, { seq: number; created_at: string; finish_reason?: string; versions?: number[]; metadata?: Metadata }>;
 }
 
+export interface HistoryOptions extends ShowOptions {
+  /** Reads at most this many of the newest events. By default, all. */
+  limit?: number;
+  /** The `cursor` of an earlier result, to read the messages before it. */
+  cursor?: number;
+}
+
 /** The messages of a page, as they were when it showed them. */
-export async function history<Message = any>(client: Fastpaca, id: string, options: ShowOptions = {}): Promise<History<Message>> {
+export async function history<Message = any>(client: Fastpaca, id: string, options: HistoryOptions = {}): Promise<History<Message>> {
   const [messages, details]: [Message[], [string, History<Message>["details"][string]][]] = [[], []];
   try {
-    // In this order, a reply that ends in between is replayed rather than missed.
-    const { version } = await client.get(id);
-    for await (const event of shown(client, id, options)) {
+    // In this order, a reply that ends in between is replayed rather than missed. A share token may only read events.
+    const { version } = await client.get(id).catch((error) => (isRefused(error, "forbidden") ? { version: 0 } : Promise.reject(error)));
+    let [events, cursor]: [FormattedEvent<UIMessage>[], number?] = [[]];
+    for await (const page of client.eventPages<FormattedEvent<UIMessage>>(id, 1, undefined, { ...options, ...NEWEST_FIRST })) {
+      [events, cursor] = [events.concat(page.events), page.has_more ? page.next_cursor ?? undefined : undefined];
+    }
+    for (const event of events.reverse().filter(isShown)) {
       const { seq, message, versions, metadata, created_at = event.inserted_at } = event;
       const finish_reason = message.role === "assistant" ? message.metadata?.reply?.finish_reason : undefined;
       removeServerFields(message, Boolean(finish_reason));
@@ -36,7 +50,7 @@ export async function history<Message = any>(client: Fastpaca, id: string, optio
       const known = { ...(finish_reason && { finish_reason }), ...(versions && { versions }), ...(metadata && { metadata }) };
       if (message.id) details.push([message.id, { seq, created_at, ...known }]);
     }
-    return { messages, version, details: Object.fromEntries(details) };
+    return { messages, version, details: Object.fromEntries(details), ...(cursor && { cursor }) };
   } catch (error) {
     if (isRefused(error, "not_found")) return { messages: [], version: 0, details: {} };
     throw error;
@@ -55,11 +69,8 @@ function textParts(content: string | Part[] = []): Part[] {
   return typeof content === "string" ? [{ type: "text", text: content }] : content.filter(({ type }) => type === "text");
 }
 
-/** The transcript without notes and redacted messages. */
-async function* shown(client: Fastpaca, id: string, query: EventsOptions): AsyncGenerator<FormattedEvent<UIMessage>> {
-  for await (const event of client.events<FormattedEvent>(id, 1, undefined, { ...query, format: "ai-sdk", include_taken_back: false })) {
-    if (!event.erased && !event.message.erased && !isNote(event.message)) yield event;
-  }
+function isShown({ erased, message }: FormattedEvent): boolean {
+  return !erased && !message.erased && !isNote(message);
 }
 
 /**
@@ -93,8 +104,9 @@ export async function resume(client: Fastpaca, id: string, afterVersion?: number
 async function belongsOnPage(client: Fastpaca, id: string, messageId?: string, version?: number | string | null, last?: string | null): Promise<boolean> {
   if (last == null && version == null) return true;
   if (last != null) {
-    for await (const { message } of shown(client, id, { order: "desc", limit: TAIL_MAX })) {
-      if (message.id && message.id !== messageId && message.role !== "system") return [message.id, messageId].includes(last);
+    for await (const event of client.events<FormattedEvent<UIMessage>>(id, 1, undefined, { ...NEWEST_FIRST, limit: TAIL_MAX })) {
+      const { message } = event;
+      if (isShown(event) && message.id && message.id !== messageId && message.role !== "system") return [message.id, messageId].includes(last);
     }
     return last === messageId;
   }
