@@ -293,6 +293,16 @@ export class Chat {
     return Object.keys(settings).length === 0 ? current : this.client.put(this.id, settings);
   }
 
+  /** Redacts one message, named by its seq or its ID. */
+  redact(event: number | string): ReturnType<Fastpaca["redact"]> {
+    return this.client.redact(this.id, event);
+  }
+
+  /** Makes the conversation read-only. `erase` removes its data. */
+  delete(): Promise<void> {
+    return this.client.delete(this.id);
+  }
+
   erase(): Promise<{ erasure: number }> {
     return this.client.erase(this.id);
   }

@@ -2,7 +2,8 @@
 
 export type Format = "openai-chat" | "openai-responses" | "anthropic" | "gemini" | "bedrock" | "ai-sdk";
 export type ReplyFormat = Format | "text" | "json";
-export type Metadata = Record<string, unknown>;
+/** With `unknown`, this would reject an interface. */
+export type Metadata = Record<string, any>;
 export type Query = Record<string, string | number | boolean | undefined>;
 /** What a request does while a reply is open. The default is `reject`. */
 export type IfReplying = "reject" | "stop" | "proceed";
@@ -107,7 +108,7 @@ export interface Policy { strategy: string; config?: Record<string, unknown> }
 export interface Settings {
   token_budget?: number;
   trigger_ratio?: number;
-  policy?: "auto" | Policy;
+  policy?: "auto" | "last_n" | "skip_parts" | "strip_tool_results" | "manual" | "budget" | Policy;
   metadata?: Metadata;
   expires_in_seconds?: number | null;
   expires_at?: string | null;

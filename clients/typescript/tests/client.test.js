@@ -227,3 +227,11 @@ for (const [how, end] of [["ends", ""], ["is killed", "process.kill(process.pid,
     if (how === "ends") await until(() => readdirSync(env.TMPDIR).length === 0);
   });
 }
+
+test("a handle redacts and deletes", async () => {
+  const chat = fp.conversation("removed", { format: "openai-chat" });
+  await chat.append(user("SECRET"), user("Hello"));
+  await chat.redact(1);
+  await chat.delete();
+  assert.deepEqual([await chat.messages(), (await chat.get()).status], [[user("Hello")], "tombstoned"]);
+});

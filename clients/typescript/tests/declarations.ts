@@ -2,7 +2,7 @@
 
 import { jsonSchema, streamText, tool, ToolLoopAgent, toUIMessageStream, type UIMessageChunk } from "ai";
 import { Fastpaca, highlight, Refused, type Outcome } from "fastpaca";
-import { history, resume, turn } from "fastpaca/ai-sdk";
+import { history, recallTool, resume, turn } from "fastpaca/ai-sdk";
 import { embedded } from "fastpaca/embedded";
 import type OpenAI from "openai";
 
@@ -59,4 +59,11 @@ export async function route(request: Request): Promise<ReadableStream<UIMessageC
     if (error instanceof Refused) return new Response(error.message, { status: error.status });
     return resume(fp, "chat-1", (await history(fp, "chat-1")).version);
   }
+}
+
+interface Owner { user: string }
+
+export async function typed(fp: Fastpaca, metadata: Owner, instructions: import("ai").SystemModelMessage, agent: import("ai").ToolLoopAgent) {
+  const { request } = await turn(fp, { id: "chat-1" }, { policy: "last_n", metadata, instructions, agent, tools: { recall_conversation: recallTool(fp, "chat-1") } });
+  return agent.stream(request);
 }
