@@ -31,6 +31,8 @@ export interface ReplyOptions {
   if_replying?: IfReplying;
   if_version?: number;
   idle_seconds?: number;
+  /** Writes chunks at most this often, for hosts that limit outgoing requests. At most half of `idle_seconds`. */
+  batch_ms?: number;
   estimator?: string;
   /** Adds to the chunks of an open reply with this ID, and fences its writer. */
   take_over?: boolean;
@@ -57,6 +59,8 @@ export class Reply<T> implements AsyncIterable<T> {
   private modelEnd?: { failed: boolean; error?: unknown };
   private changed = new AbortController();
   private readonly outcome: Promise<Outcome>;
+  /** How many chunks must not wait for their batch. */
+  private urgent = 0;
   private isOver = false;
   private isObserved = false;
   /** @internal Resolves when nothing is left to write, and never rejects. */
@@ -64,7 +68,7 @@ export class Reply<T> implements AsyncIterable<T> {
 
   /** @internal */
   static async begin<T>(http: Http, conversation: string, source: Source<T>, options: ReplyOptions, requests: Requests): Promise<Reply<T>> {
-    const { id = randomId(), ...body } = options;
+    const { id = randomId(), batch_ms = 0, ...body } = options;
     const idleMs = 1000 * (options.idle_seconds ?? IDLE_SECONDS);
     // A silent node must be left while there is time to reach another.
     const patience = { totalMs: idleMs + RECOVERY_MS, attemptMs: Math.min(ATTEMPT_MAX_MS, idleMs / 4) };
@@ -75,7 +79,7 @@ export class Reply<T> implements AsyncIterable<T> {
       // Nobody else knows a random ID, so it was our own first response that got lost.
       if (begun.writer === undefined && options.id === undefined) begun = await put({ ...body, take_over: true });
       if (begun.writer === undefined) throw new Refused(409, "exists", `reply ${id} has begun before`);
-      return new Reply(id, http, patience, url, begun.writer, begun.next, source, requests);
+      return new Reply(id, http, patience, Math.min(batch_ms, idleMs / 2), url, begun.writer, begun.next, source, requests);
     } catch (error) {
       if (typeof source !== "function") readerOf(source).close();
       throw error;
@@ -86,6 +90,7 @@ export class Reply<T> implements AsyncIterable<T> {
     readonly id: string,
     private readonly http: Http,
     private readonly patience: Patience,
+    private readonly batchMs: number,
     private readonly url: string,
     private readonly writer: string,
     private next: number,
@@ -127,7 +132,9 @@ export class Reply<T> implements AsyncIterable<T> {
 
   /** @internal Resolves when the chunks that were read so far are stored. Rejects if the reply has ended. */
   async flush(): Promise<void> {
-    for (const count = this.chunks.length; this.stored < count && !this.isOver; ) await sleep(HEARTBEAT_MS, this.changed.signal);
+    const count = (this.urgent = this.chunks.length);
+    this.notify();
+    while (this.stored < count && !this.isOver) await sleep(HEARTBEAT_MS, this.changed.signal);
     if (this.signal.aborted) throw this.signal.reason;
     if (this.isOver) throw new Error("the reply has ended");
   }
@@ -215,6 +222,7 @@ export class Reply<T> implements AsyncIterable<T> {
       if (this.unsent.length === 0 && this.modelEnd === undefined) await sleep(HEARTBEAT_MS, this.changed.signal);
       if (this.unsent.length === 0 && this.modelEnd !== undefined) return this.modelEnd;
       const batch = this.nextBatch(chunksMax);
+      const isAll = batch.length === this.unsent.length;
       try {
         await this.post("chunks", { from: this.next }, `{"chunks":[${batch.join()}]}`);
       } catch (error) {
@@ -227,7 +235,14 @@ export class Reply<T> implements AsyncIterable<T> {
       this.next += batch.length;
       this.stored += batch.length;
       this.notify();
+      if (isAll) await this.collect();
     }
+  }
+
+  /** Lets the next batch grow, unless something waits for it. */
+  private async collect(): Promise<void> {
+    const due = Date.now() + this.batchMs;
+    while (Date.now() < due && this.urgent <= this.stored && !this.modelEnd && !this.signal.aborted) await sleep(due - Date.now(), this.changed.signal);
   }
 
   private nextBatch(chunksMax: number): string[] {

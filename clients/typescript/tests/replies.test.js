@@ -163,3 +163,15 @@ test("a page can wait for a chat that does not exist yet", async (t) => {
   await until(() => views.at(-1).events.length === 1);
   assert.deepEqual(views[0].events, []);
 });
+
+test("`batch_ms` saves requests, and delays no end", async (t) => {
+  let writes = 0;
+  const { url } = await proxy(t, ({ url }) => void (writes += url.includes("/chunks?")));
+  const chat = await asked("batched", new Fastpaca(url, KEY));
+  const fed = model("0");
+  const reply = await chat.reply(fed.stream, { batch_ms: 300_000, idle_seconds: 600 });
+  for (let number = 1; number <= 9; number++) await chat.get().then(() => fed.say(String(number)));
+  fed.end();
+  await reply.wait();
+  assert.deepEqual([writes, textOf((await chat.messages())[1])], [2, "0123456789"]);
+});

@@ -52,6 +52,8 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
   generateMessageId?: () => string;
   /** How long the reply waits for this process, if it goes silent. */
   idle_seconds?: number;
+  /** Writes chunks at most this often, for hosts that limit outgoing requests. */
+  batch_ms?: number;
 }
 
 type Streamed<C> = ReadableStream<C> | (() => ReadableStream<C> | PromiseLike<ReadableStream<C>>);
@@ -75,7 +77,7 @@ export interface Turn<T extends Tools | undefined = undefined> {
 export async function turn<T extends Tools | undefined = undefined>(client: Fastpaca, body: TurnBody, options: TurnOptions<T> = {}): Promise<Turn<T>> {
   const { agent, context_tokens, output_tokens, instructions, cache_ttl, ...given } = options;
   const { model = agent?.settings.model, prepareStep = agent?.settings.prepareStep, tools = agent?.settings.tools, ...rest } = given;
-  const { if_replying = "stop", rewind = false, idle_seconds, generateMessageId, convertDataPart, summarise, ...settings } = rest;
+  const { if_replying = "stop", rewind = false, idle_seconds, batch_ms, generateMessageId, convertDataPart, summarise, ...settings } = rest;
   const call = { output_tokens, model, prepareStep, instructions, tools };
   const [create, estimator] = [withDefaults(settings, context_tokens), estimatorFor(nameOf(model))];
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
@@ -93,7 +95,7 @@ export async function turn<T extends Tools | undefined = undefined>(client: Fast
       const { prompt } = steps;
       const output = new Output(messageId, continues !== undefined, prompt, new MessageReceipt((chunk) => steps.sentBefore(chunk), continues?.message));
       // This is the lock: of several equal requests, only one begins its reply and gets to call the model.
-      const reply = await chat.reply((signal) => output.chunks(signal), { if_version, continues: continues?.seq, idle_seconds, estimator });
+      const reply = await chat.reply((signal) => output.chunks(signal), { if_version, continues: continues?.seq, idle_seconds, batch_ms, estimator });
       const done = reply.settled.then(() => output.drained).then(() => chat.summariseOrWarn(steps.room));
       client.track(`turn ${reply.id}`, done);
       const request = { ...prompt, abortSignal: reply.signal, ...(tools && { tools: guarded(tools, (id) => output.isStored(reply, id)) }) };
