@@ -11,13 +11,13 @@ import { Reply, ReplyOptions, Source } from "./reply.js";
 import { estimatorFor, splitRoom, unposted } from "./room.js";
 import { warnOfIgnored, withDefaults } from "./settings.js";
 import { Summarise, summariseByPlan } from "./summaries.js";
-import { SyncBase } from "./sync.js";
+import { ChatSynced, ChatSyncOptions, SyncBase } from "./sync.js";
 import type { TokenOptions } from "./token.js";
 import { Transcript, watch, WatchOptions } from "./transcript.js";
 import type {
   Appended, AppendOptions, Conversation, EventPage, EventsOptions, FollowOptions, Format, FormattedEvent, Frame, LogEvent,
   Metadata, Outcome, Part, Patched, RequestOptions, RewindOptions, Rewound, Room, Settings, Switched, SwitchOptions,
-  Synced, SyncOptions, Window, WindowOptions,
+  SyncOptions, Window, WindowOptions,
 } from "./types.js";
 
 /** How often `stop` looks for a reply that has not begun yet. */
@@ -76,10 +76,10 @@ export class Chat {
    * Makes the transcript end with a history that you hold, atomically. If the list only extends the last one of
    * this handle, just the rest is sent. Its leading system messages are the default `instructions` of `request`.
    */
-  async sync(messages: readonly object[], { format = this.format, ...options }: SyncOptions = {}): Promise<Synced> {
+  async sync(messages: readonly object[], { format = this.format, ...options }: ChatSyncOptions = {}): Promise<ChatSynced> {
     if (format === undefined) throw new TypeError("a sync needs a format: conversation(id, { format })");
-    const send = (list: readonly object[], base: SyncOptions) =>
-      this.client.sync(this.id, list, { create: this.create, estimator: this.estimator, ...options, ...base, format });
+    const send = (list: readonly object[], options: SyncOptions) =>
+      this.client.sync(this.id, list, { create: this.create, estimator: this.estimator, ...options, format });
     return this.checked(this.base.sync(messages, options, send));
   }
 

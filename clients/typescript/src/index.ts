@@ -9,6 +9,7 @@ export type { Credential } from "./http.js";
 export type { RecallOptions } from "./recall.js";
 export type { ReplyOptions, Source } from "./reply.js";
 export type { Summarise } from "./summaries.js";
+export type { Base, ChatSynced, ChatSyncOptions } from "./sync.js";
 export type { TokenOptions } from "./token.js";
 export type { OpenReply, Transcript, WatchOptions } from "./transcript.js";
 export * from "./types.js";

@@ -235,3 +235,12 @@ test("a handle redacts and deletes", async () => {
   await chat.delete();
   assert.deepEqual([await chat.messages(), (await chat.get()).status], [[user("Hello")], "tombstoned"]);
 });
+
+test("a stored base lets a new handle send only what is new, so a rewound message does not return", async () => {
+  const open = () => fp.conversation("based", { format: "openai-chat" });
+  const list = [user("One"), assistant("Rewound")];
+  const { base } = await open().sync(list);
+  await open().rewind(1);
+  await open().sync([...list, user("Two")], { base: JSON.parse(JSON.stringify(base)) });
+  assert.deepEqual(await open().messages(), [user("One"), user("Two")]);
+});
