@@ -87,8 +87,8 @@ export class Fastpaca {
     return found;
   }
 
-  private async *conversationPages({ limit = Infinity, cursor, ...filters }: ListOptions): AsyncGenerator<ConversationPage> {
-    while (limit > 0) {
+  private async *conversationPages({ max_results, limit: given, cursor, ...filters }: ListOptions): AsyncGenerator<ConversationPage> {
+    for (let limit = max_results ?? given ?? Infinity; limit > 0; ) {
       const page = await this.conversationPage({ ...filters, cursor, limit: Math.min(limit, PAGE_MAX) });
       yield page;
       if (page.next_cursor === null) return;
@@ -98,9 +98,10 @@ export class Fastpaca {
   }
 
   /** One page of at most `limit` conversations, 100 by default, and the `cursor` for the next. */
-  async conversationPage({ metadata = {}, not_metadata = {}, ...query }: ListOptions = {}): Promise<ConversationPage> {
+  async conversationPage({ metadata = {}, metadata_contains = {}, not_metadata = {}, ...query }: Omit<ListOptions, "max_results"> = {}): Promise<ConversationPage> {
     const named = (prefix: string, filter: object) => Object.fromEntries(Object.entries(filter).map(([key, value]) => [prefix + key, value]));
-    return this.http.json("GET", `/v1/conversations${queryString({ ...query, ...named("metadata.", metadata), ...named("not.metadata.", not_metadata) })}`);
+    const filters = [named("metadata.", metadata), named("metadata.", metadata_contains), named("not.metadata.", not_metadata)];
+    return this.http.json("GET", `/v1/conversations${queryString(query, ...filters)}`);
   }
 
   /** Merges keys into the metadata; `null` removes one. `touch: false` keeps the conversation's position in lists. */

@@ -27,6 +27,8 @@ export type Credential = string | (() => string | Promise<string>);
 /** An error response. `code` is for programs, and `details` has the other fields of the body. */
 export class Refused extends Error {
   override readonly name = "Refused";
+  /** All fields of the response. */
+  readonly body: Record<string, unknown>;
 
   constructor(
     readonly status: number,
@@ -36,6 +38,7 @@ export class Refused extends Error {
     readonly details: Record<string, unknown> = {},
   ) {
     super(`${status} ${code}: ${message}`);
+    this.body = { error: code, message, ...details };
   }
 
   /** Whether the same request may succeed later. 502 and 504 come from a proxy that has lost its node. */
@@ -186,8 +189,8 @@ export function segment(id: string): string {
 }
 
 /** A list repeats its parameter. */
-export function queryString(query: object): string {
-  const given = Object.entries(query).flatMap(([name, values]) => (values === undefined ? [] : [values].flat()).map((value) => [name, String(value)]));
+export function queryString(...queries: object[]): string {
+  const given = queries.flatMap(Object.entries).flatMap(([name, values]) => (values === undefined ? [] : [values].flat()).map((value) => [name, String(value)]));
   return given.length === 0 ? "" : `?${new URLSearchParams(given)}`;
 }
 

@@ -149,10 +149,14 @@ export interface ListOptions extends SearchOptions {
   prefix?: string;
   status?: string;
   metadata?: MetadataFilter;
+  /** As `metadata`. In Python, only this name matches the elements of a list. */
+  metadata_contains?: MetadataFilter;
   /** Leaves out the conversations that match any of these values. */
   not_metadata?: MetadataFilter;
   /** The most conversations to return. By default, all. */
   limit?: number;
+  /** As `limit`. In Python, only this name limits the total. */
+  max_results?: number;
   /** The `next_cursor` of a page. */
   cursor?: string;
 }

@@ -244,3 +244,10 @@ test("a stored base lets a new handle send only what is new, so a rewound messag
   await open().sync([...list, user("Two")], { base: JSON.parse(JSON.stringify(base)) });
   assert.deepEqual(await open().messages(), [user("One"), user("Two")]);
 });
+
+test("lists and errors have the names that mean the same in Python", async () => {
+  for (const [id, tags] of [["a", ["x", "y", "z"]], ["b", ["x"]], ["c", ["y", "x"]], ["d", ["x", "y"]]]) await fp.put(`tagged-${id}`, { metadata: { tags } });
+  const listed = await all(fp.conversations({ prefix: "tagged-", metadata: { tags: "x" }, metadata_contains: { tags: ["y"] }, max_results: 2 }));
+  assert.deepEqual(listed.map(({ id }) => id), ["tagged-a", "tagged-c"]);
+  await assert.rejects(fp.get("unknown"), ({ body }) => body.error === "not_found" && typeof body.message === "string");
+});
