@@ -2,13 +2,14 @@
 
 import type { Fastpaca } from "./client.js";
 import { isRefused, path, randomId, segment, sleep } from "./http.js";
-import { normalised, withInstructions } from "./instructions.js";
+import { normalised, staysApart, withInstructions } from "./instructions.js";
+import { digest } from "./json.js";
 import { isFromModel } from "./metadata.js";
 import { reportOverflow } from "./overflow.js";
 import { recall, RecallOptions, recallToolFor } from "./recall.js";
 import { Receipts } from "./receipts.js";
 import { Reply, ReplyOptions, Source } from "./reply.js";
-import { estimatorFor, splitRoom, unposted } from "./room.js";
+import { estimatorFor, splitRoom } from "./room.js";
 import { warnOfIgnored, withDefaults } from "./settings.js";
 import { Summarise, summariseByPlan } from "./summaries.js";
 import { ChatSynced, ChatSyncOptions, SyncBase } from "./sync.js";
@@ -111,8 +112,8 @@ export class Chat {
     if (format === undefined) throw new TypeError("a request needs a format: conversation(id, { format })");
     const instructions = normalised(format, options.instructions ?? this.options.instructions ?? this.base.instructions);
     const window = await this.read({ ...options, instructions: instructions ?? "" }, (query) => {
-      const named = instructions && query.instructions === undefined && unposted({ instructions });
-      return this.client.window(this.id, { ...named, ...query, format, cache_ttl });
+      const preamble = [query.instructions ? undefined : instructions, staysApart(instructions, cache_ttl), query.preamble_id];
+      return this.client.window(this.id, { ...query, format, cache_ttl, preamble_id: instructions && preamble.some(Boolean) ? digest(preamble) : query.preamble_id });
     });
     this.receipts.add(window.receipt);
     const { systemInstruction, ...rest } = instructions ? withInstructions(format, window, instructions) : window.request;

@@ -14,6 +14,11 @@ export function normalised(format: Format, instructions?: Instructions): string 
   return isPlain ? blocks.flatMap((block) => block.text || block.content || []).join("\n\n") || undefined : blocks;
 }
 
+/** Whether the instructions are never joined with the summaries. Reasoning is bound to that too, so receipts must cover it. */
+export function staysApart(instructions?: string | object[], cache_ttl?: string): boolean {
+  return typeof instructions === "object" || cache_ttl !== undefined;
+}
+
 /** The window's request with the instructions, and with the cache breakpoint that the server has planned for them. */
 export function withInstructions(format: Format, window: NextRequest, instructions: string | object[]): any {
   const { request } = window;

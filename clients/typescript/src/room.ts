@@ -1,7 +1,6 @@
 // Reads that plan for a model's context. What shares it with the messages is too large for a query, so it is posted.
 
 import { Http, path } from "./http.js";
-import { digest } from "./json.js";
 import type { Room } from "./types.js";
 
 const FIELDS = ["model", "context_tokens", "output_tokens", "instructions", "tools", "tool_choice", "output_schema"];
@@ -13,11 +12,6 @@ export function splitRoom<Options extends Room>(options: Options): [Room, Omit<O
   const entries = Object.entries(options);
   const room = entries.filter(([name, value]) => FIELDS.includes(name) && value !== undefined);
   return [Object.fromEntries(room), Object.fromEntries(entries.filter(([name]) => !FIELDS.includes(name))) as Options];
-}
-
-/** Names a call without posting it, so that the budget stays for the messages alone. The receipt still covers it. */
-export function unposted({ model, ...preamble }: Room): { model?: string; preamble_id: string } {
-  return { model, preamble_id: digest(preamble) };
 }
 
 export function readFor<T>(http: Http, id: string, route: "/window" | "/compaction", options: Room & { preamble_id?: string }): Promise<T> {

@@ -37,6 +37,14 @@ for (const [how, store] of Object.entries({
   }
 }
 
+test("reasoning goes when instructions that were joined with the system prompt become a block of their own", async () => {
+  const chat = open({ policy: "manual" });
+  await chat.append({ role: "system", content: "GIST" }, user("One"));
+  assert.equal((await chat.request({ instructions: "Be brief." })).system, "Be brief.\n\nGIST");
+  await chat.append(thought("A"), user("Two"));
+  assert.deepEqual(signatures(await chat.request({ instructions: [{ type: "text", text: "Be brief.", cache_control: { type: "ephemeral" } }] })), []);
+});
+
 test("a reply gets a receipt only if its request is certain", async () => {
   const chat = open();
   const receiptAfter = async (...instructions) => {

@@ -120,3 +120,10 @@ test("the model recalls what a cut has dropped", async () => {
   await app.assertShows(page);
   assert.match(app.lastPrompt, /4711/);
 });
+
+test("the steps of a run are cached if the user's own breakpoint is the fourth", async () => {
+  const { app, page } = await open([calls("look")], { options: { instructions: { role: "system", content: "Be brief.", providerOptions: mark } } });
+  for (const name of ["look", "query"]) app.tools[name].providerOptions = mark;
+  await page.sendMessage({ parts: [{ type: "text", text: "One", providerMetadata: mark }] });
+  assert.deepEqual(app.prompts.map((prompt) => prompt.map((message) => count(message, /cacheControl/g))), [[1, 1], [1, 0, 0, 1]]);
+});

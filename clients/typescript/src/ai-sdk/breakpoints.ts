@@ -46,10 +46,13 @@ export function hasMark({ providerOptions = {} }: Holder): boolean {
   return Object.values(providerOptions).some((options) => options?.cacheControl ?? options?.cache_control ?? options?.cachePoint);
 }
 
-/** OpenRouter copies the mark of a tool message to each of its results, so one with several has it on the last. */
+/**
+ * Where a message has or gets its breakpoint. The application's own may be on a part. OpenRouter copies that of a tool
+ * message to each of its results, so one with several has it on the last.
+ */
 function holderIn(message: ModelMessage): Holder {
   const results = message.role === "tool" && message.content.length > 1 ? message.content.filter(({ type }) => type === "tool-result") : [];
-  return results.at(-1) ?? message;
+  return partsOf(message).filter(hasMark).at(-1) ?? results.at(-1) ?? message;
 }
 
 /** The fields of the breakpoint that a message has, with `value` of each. */

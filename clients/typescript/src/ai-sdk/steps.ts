@@ -3,8 +3,9 @@
 
 import type { ModelMessage } from "ai";
 
+import { normalised, staysApart } from "../instructions.js";
+import { digest } from "../json.js";
 import { RECALL_TOOL } from "../recall.js";
-import { unposted } from "../room.js";
 import type { NextRequest, Room } from "../types.js";
 import type { Sent } from "./receipt.js";
 import { Prompt, promptOf } from "./request.js";
@@ -28,9 +29,11 @@ export interface Calls {
 }
 
 /** Without a context size, the request has no callbacks of ours, so nothing more is learnt about the call. */
-export async function unfitted({ prepareStep, ...call }: Call & Callbacks, read: RunContext["read"]): Promise<Calls> {
+export async function unfitted({ prepareStep, cache_ttl, ...call }: Call & Callbacks & { cache_ttl?: string }, read: RunContext["read"]): Promise<Calls> {
   const { model, instructions, tools } = await roomOf(call);
-  const window = await read({ ...unposted({ model, instructions, tools }), recall: Object.hasOwn(tools ?? {}, RECALL_TOOL) || undefined });
+  // The call is not posted, so that the budget stays for the messages alone.
+  const preamble_id = digest([instructions, staysApart(normalised("ai-sdk", call.instructions), cache_ttl), tools]);
+  const window = await read({ model, preamble_id, recall: Object.hasOwn(tools ?? {}, RECALL_TOOL) || undefined });
   return { prompt: { ...promptOf(window, call.instructions), ...(prepareStep && { prepareStep }) }, sentBefore: () => sentWith(window, call), room: {} };
 }
 

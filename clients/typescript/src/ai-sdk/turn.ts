@@ -91,7 +91,7 @@ export async function turn<T extends Tools | undefined = undefined>(client: Fast
       const { version: if_version, continues, messageId = generateMessageId?.() } = stored;
       mayStop = stored.replaces === true && if_replying === "stop";
       const read = (query: RequestOptions, ofCall?: Tools) => readWindow(client, chat.id, { ...query, cache_ttl }, continues?.seq, ofCall ?? tools);
-      const steps = await (context_tokens === undefined ? unfitted(call, read) : Steps.read({ client, id: chat.id, options: { ...call, context_tokens, agent }, read }));
+      const steps = await (context_tokens === undefined ? unfitted({ ...call, cache_ttl }, read) : Steps.read({ client, id: chat.id, options: { ...call, context_tokens, agent }, read }));
       const { prompt } = steps;
       const output = new Output(messageId, continues !== undefined, prompt, new MessageReceipt((chunk) => steps.sentBefore(chunk), continues?.message));
       // This is the lock: of several equal requests, only one begins its reply and gets to call the model.
