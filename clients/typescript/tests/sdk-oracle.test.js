@@ -11,6 +11,7 @@ const ACTIONS = 17;
 /** A chat begins with enough turns to fill the small context. */
 const FIRST_TURNS = 7;
 const SMALL_CONTEXT = 2_000;
+const MARKER = /messages? .{0,30}omitted/i;
 const seeds = process.env.SEED ? [Number(process.env.SEED)] : Array.from({ length: Number(process.env.SEEDS ?? 4) }, (_, at) => at + 1);
 
 /** Returns a function that picks one of a list. */
@@ -93,7 +94,8 @@ async function run(seed, setup) {
     await actions[action]();
     await finishTurn();
     if (!isPlain) await app.assertShows(page);
-    trace.push({ step, action, texts: texts(shown()), prompts: app.prompts.splice(0), ran: app.ran.toSorted(), page: shown() });
+    const isChanged = isPlain ? undefined : JSON.stringify(await app.chat.messages()).includes('"receipt":"changed"');
+    trace.push({ step, action, isChanged, texts: texts(shown()), prompts: app.prompts.splice(0), ran: app.ran.toSorted(), page: shown() });
   }
   return trace.map(comparable);
 }
@@ -109,6 +111,12 @@ function comparable(step) {
   return JSON.parse(json.replace(/(call-[ab])_\d+/g, "$1").replaceAll("The user did not allow this call.\\n\\n", ""));
 }
 
+/** Reasoning that followed a denial, or results in another order, is bound to a request that is not repeated. */
+function withoutReasoning(step) {
+  const without = (message) => (message.role === "assistant" ? { ...message, content: message.content.filter(({ type }) => type !== "reasoning") } : message);
+  return { ...step, prompts: step.prompts.map((prompt) => prompt.map(without)) };
+}
+
 /** What a cut leaves of the parts that it keeps. It may shorten a long message of the assistant. */
 function partsOf(prompt) {
   const describe = (role, { type, text, toolName }) => JSON.stringify([role, type, role === "user" ? text : text?.slice(0, 8), toolName]);
@@ -116,7 +124,7 @@ function partsOf(prompt) {
 }
 
 function assertIsCutFrom(prompt, whole) {
-  const [parts, all] = [partsOf(prompt), partsOf(whole)];
+  const [parts, all] = [partsOf(prompt).filter((part) => !MARKER.test(part)), partsOf(whole)];
   const users = (list) => list.filter((part) => part.startsWith('["user"'));
   assert.deepEqual([users(parts)[0], users(parts).at(-1), prompt[0], prompt.at(-1)], [users(all)[0], users(all).at(-1), whole[0], whole.at(-1)]);
   let from = 0;
@@ -126,10 +134,12 @@ function assertIsCutFrom(prompt, whole) {
 for (const seed of seeds) {
   test(`a random chat is the same as with the plain SDK: SEED=${seed}`, async () => {
     const expected = await run(seed, { isPlain: true });
-    for (const [at, step] of (await run(seed, seed % 2 ? {} : { context: 50_000 })).entries()) assert.deepEqual(step, expected[at]);
+    for (const [at, { isChanged, ...step }] of (await run(seed, seed % 2 ? {} : { context: 50_000 })).entries()) {
+      assert.deepEqual(...[step, expected[at]].map((each) => (isChanged ? withoutReasoning(each) : each)));
+    }
     const small = await run(seed, { context: SMALL_CONTEXT });
-    assert.notDeepEqual(small, expected);
-    for (const [at, step] of small.entries()) {
+    assert.match(JSON.stringify(small), MARKER);
+    for (const [at, { isChanged: _, ...step }] of small.entries()) {
       assert.deepEqual({ ...step, prompts: step.prompts.length }, { ...expected[at], prompts: expected[at].prompts.length });
       step.prompts.forEach((prompt, number) => assertIsCutFrom(prompt, expected[at].prompts[number]));
     }
