@@ -1,3 +1,7 @@
+# The name of the objects. Empty: the release's name, or RELEASE-fastpaca in a subchart. The volumes are named after
+# it, so never change it.
+fullnameOverride: ""
+
 # The image that you built and pushed, with its tag.
 image: fastpaca
 
@@ -15,8 +19,10 @@ settings: {}
 # A Secret to mount at /etc/fastpaca, for FASTPACA_KEYS_FILE, FASTPACA_TLS_CERT and FASTPACA_TLS_KEY.
 filesSecret: ""
 
-# Merged into the requests and limits of files/fastpaca.yaml, which suit a small team.
-resources: {}
+# These suit a small team. Set one to null to remove it.
+resources:
+  requests: {cpu: "0.5", memory: 234Mi}
+  limits: {cpu: "2", memory: 3584Mi}
 
 # Each node's volume. Empty: the size in files/fastpaca.yaml, and the default class. Neither can change in an upgrade.
 storage:
@@ -29,8 +35,10 @@ antiAffinity: required
 # Lets Kubernetes evict only one node of a cluster at a time.
 disruptionBudget: true
 
-# Merged into the pod's spec: imagePullSecrets, nodeSelector, tolerations, topologySpreadConstraints and so on.
-podSpec: {}
+# Merged into the pod's spec: imagePullSecrets, nodeSelector, tolerations, volumes, further containers and so on.
+podSpec:
+  # On OpenShift, which assigns these IDs itself, set all three to null.
+  securityContext: {runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
 podAnnotations: {}
 
 monitoring:

@@ -1,10 +1,15 @@
 {{- /*
-The chart has no manifests of its own. It reads the plain ones, which `fastpaca advise` generates, names the objects
-after the release, and applies the values. Dictionaries are references, so `set` changes the object that is printed.
+The chart has no manifests of its own. It reads the plain ones, which `fastpaca advise` generates, renames the objects,
+and applies the values. Dictionaries are references, so `set` changes the object that is printed.
 */}}
-{{- $name := .Release.Name }}
-{{- if not (regexMatch "^[a-z][a-z0-9-]*$" $name) }}
-  {{- fail "The release names the Services: begin with a letter, and use only letters, digits and hyphens." }}
+{{- $name := include "fastpaca.name" . }}
+{{- /* A subchart used to take the release's name. Under another one, its nodes would start with empty volumes. */}}
+{{- if and .Release.IsUpgrade (not .Chart.IsRoot) (not .Values.fullnameOverride) }}
+  {{- range dig "spec" "template" "spec" "containers" list (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name) }}
+    {{- if eq .name "fastpaca" }}
+      {{- fail (printf "To keep the volumes of the StatefulSet %s, set %s.fullnameOverride to that name." $.Release.Name $.Chart.Name) }}
+    {{- end }}
+  {{- end }}
 {{- end }}
 {{- $plain := .Files.Get "files/fastpaca.yaml" }}
 {{- $objects := dict }}
@@ -22,7 +27,15 @@ after the release, and applies the values. Dictionaries are references, so `set`
 {{- /* Size and placement */}}
 {{- $_ := set $nodes "replicas" $replicas }}
 {{- $_ = set $container "image" .Values.image }}
-{{- $_ = mergeOverwrite $container.resources .Values.resources }}
+{{- /*
+null removes only what values.yaml has, so that file repeats the resources and the user. After --reuse-values from an
+older chart they are empty, and the plain ones stay.
+*/}}
+{{- $podSpec := default dict .Values.podSpec }}
+{{- if ne (toJson .Values.resources) "{}" }}{{ $_ = set $container "resources" .Values.resources }}{{ end }}
+{{- if hasKey $podSpec "securityContext" }}
+  {{- $_ = set $pod "securityContext" (omit $pod.securityContext "runAsUser" "runAsGroup" "fsGroup") }}
+{{- end }}
 {{- $claim := (first $nodes.volumeClaimTemplates).spec }}
 {{- with .Values.storage.size }}{{ $_ = set $claim.resources.requests "storage" . }}{{ end }}
 {{- with .Values.storage.className }}{{ $_ = set $claim "storageClassName" . }}{{ end }}
@@ -31,6 +44,8 @@ after the release, and applies the values. Dictionaries are references, so `set`
   {{- $terms := list (dict "weight" 100 "podAffinityTerm" $term) }}
   {{- $_ = set $pod.affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" $terms) }}
 {{- end }}
+{{- $_ = mergeOverwrite $pod (deepCopy $podSpec) }}
+{{- $_ = set $pod "containers" (prepend (dig "containers" list $podSpec) $container) }}
 {{- if or (eq $replicas 1) (not .Values.disruptionBudget) }}
   {{- $_ = unset $objects (print "PodDisruptionBudget/" $name) }}
 {{- end }}
@@ -52,7 +67,7 @@ after the release, and applies the values. Dictionaries are references, so `set`
 {{- end }}
 {{- with .Values.filesSecret }}
   {{- $volume := dict "name" "files" "secret" (dict "secretName" . "defaultMode" 0440) }}
-  {{- $_ = set $pod "volumes" (list $volume) }}
+  {{- $_ = set $pod "volumes" (append (default list $pod.volumes) $volume) }}
   {{- $mount := dict "name" "files" "mountPath" "/etc/fastpaca" "readOnly" true }}
   {{- $_ = set $container "volumeMounts" (append $container.volumeMounts $mount) }}
 {{- end }}
@@ -75,7 +90,6 @@ after the release, and applies the values. Dictionaries are references, so `set`
 
 {{- /* A PodMonitor selects a port by its name. */}}
 {{- $_ = set (first $container.ports) "name" "http" }}
-{{- $_ = mergeOverwrite $pod .Values.podSpec }}
 {{- with $annotations }}{{ $_ = set $nodes.template.metadata "annotations" . }}{{ end }}
 {{- range $objects }}
 ---

@@ -1,8 +1,9 @@
+{{- $name := include "fastpaca.name" . }}
 {{- $monitoring := .Values.monitoring }}
 {{- if $monitoring.podMonitor }}
 {{- /* The alerts expect this job, and tell clusters apart by their label. */}}
 {{- $job := dict "targetLabel" "job" "replacement" "fastpaca" }}
-{{- $cluster := dict "targetLabel" "cluster" "replacement" .Release.Name }}
+{{- $cluster := dict "targetLabel" "cluster" "replacement" $name }}
 {{- $instance := dict "targetLabel" "instance" "sourceLabels" (list "__meta_kubernetes_pod_name") }}
 {{- $scheme := ternary "http" "https" (empty .Values.settings.FASTPACA_TLS_CERT) }}
 {{- $endpoint := dict "port" "http" "scheme" $scheme "relabelings" (list $job $cluster $instance) }}
@@ -10,12 +11,12 @@
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ quote $name }}
   labels: {{ toJson $monitoring.labels }}
 spec:
   selector:
     matchLabels:
-      app: {{ quote .Release.Name }}
+      app: {{ quote $name }}
   podMetricsEndpoints:
     {{- list (mergeOverwrite $endpoint $monitoring.endpoint) | toYaml | nindent 4 }}
 {{- end }}
@@ -24,7 +25,7 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ quote $name }}
   labels: {{ toJson $monitoring.labels }}
 spec:
   {{- .Files.Get "files/alerts.yml" | nindent 2 }}
@@ -34,7 +35,7 @@ spec:
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}-dashboard
+  name: {{ $name }}-dashboard
   labels:
     grafana_dashboard: "1"
 data:
