@@ -15,12 +15,12 @@ import uuid
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
+from . import _recall
 from ._blocking import Fastpaca, Reply
 from ._budget import policy_of, split
 from ._client import AsyncFastpaca
 from ._conversation import AsyncConversation, Summarise
 from ._http import Refused
-from ._receipts import outdated_reasoning
 from ._reply import AsyncReply
 from ._runtime import Tasks, Work, finish
 from ._types import ConversationOptions, Json, ModelCall, ReplyOptions
@@ -46,8 +46,9 @@ class Store:
         self._options, self._summarise, self._blocks = options, summarise, isinstance(client, Fastpaca)
         # Without it, the budget covers only the messages, and no call is described or billed.
         self.context_tokens = options.get("context_tokens")
-        if split(options)[0] and not self.context_tokens:
-            raise ValueError("`model` and `output_tokens` need `context_tokens`")
+        self.cache_ttl = options.get("cache_ttl")
+        if (split(options)[0] or self.cache_ttl) and not self.context_tokens:
+            raise ValueError("`model`, `output_tokens` and `cache_ttl` need `context_tokens`")
 
     def conversation(self, id: str) -> AsyncConversation:
         return self.client.conversation(id, None, self._summarise, **self._options)
@@ -97,7 +98,25 @@ def check_budget(chat: AsyncConversation, over: Json | None) -> None:
 
 async def read_window(chat: AsyncConversation, call: ModelCall) -> Json:
     """The window for a framework's call. What the application has stated about its model takes precedence."""
-    return await chat.window(**(call | chat._limits))
+    if chat._limits:
+        return await chat._window(split(call | chat._limits)[0], {})
+    # The budget covers only the messages, but reasoning is still bound to what precedes them.
+    tools = call.get("tools") or []
+    query = {
+        "model": call.get("model"),
+        "preamble_id": digest([call.get("instructions"), tools]),
+        "recall": any(tool.get("function", tool).get("name") == _recall.NAME for tool in tools) or None,
+    }
+    return await chat._window({}, query)
+
+
+def is_marker(message: Json) -> bool:
+    """Whether the window has made this message up, to show where others are missing."""
+    return "to_seq" in message and bool(message["metadata"].get("window", {}).get("omitted"))
+
+
+def has_reasoning(message: Json) -> bool:
+    return any(part["type"] == "reasoning" for part in message["parts"])
 
 
 def digest(value: Any) -> str:
@@ -133,8 +152,8 @@ def is_whole(framework: str, message: Json) -> bool:
 def shortened(framework: str, message: Json) -> Any:
     """The original of a message that the window has changed, with the window's long strings, or `None`.
 
-    For a user message, that is all of it, including its files. Of a reply, use only the reasoning and signatures,
-    which no window changes: it may have tool arguments a second time, in a form that was not shortened.
+    For a user message, that is all of it, including its files. Of a reply, use only the signatures, and the reasoning
+    if the window `has_reasoning`: it may have tool arguments a second time, in a form that was not shortened.
     """
     kept = message["metadata"].get(framework)
     if not kept or message.get("erased") or message["role"] not in ("user", "assistant"):
@@ -201,18 +220,14 @@ def text_of(parts: list[Json]) -> str:
     return "\n".join(part["text"] for part in parts if part["type"] in ("text", "input_text", "output_text"))
 
 
-def readable(framework: str, window: list[Json]) -> Iterator[tuple[Json, str, list[Json]]]:
+def readable(window: list[Json]) -> Iterator[tuple[Json, str, list[Json]]]:
     """Each message with the role and parts to rebuild it from: text, tool calls, and their results as text.
 
-    That serves summaries, shortened and redacted results, and messages that others have appended. A message whose
-    reasoning is outdated comes without its original.
+    That serves summaries, shortened and redacted results, and messages that others have appended.
     """
-    outdated = outdated_reasoning(framework, window)
     tools: dict[str, str] = {}
     has_begun = False
-    for position, message in enumerate(window):
-        if position in outdated:
-            message = message | {"metadata": {}}
+    for message in window:
         role: str = {"developer": "system", "model": "assistant"}.get(message["role"]) or message["role"]
         has_begun = has_begun or role != "system"
         parts = [text(words)] if (words := text_of(message["parts"])) else []

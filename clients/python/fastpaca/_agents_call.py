@@ -1,18 +1,33 @@
-"""Describes the next model call of the OpenAI Agents SDK to the server, and turns on Claude's prompt cache.
+"""Describes the next model call of the OpenAI Agents SDK to the server, and sets up prompt caching and retries.
 
 `config` always has the fields of a `RunConfig`.
 """
 
 from __future__ import annotations
 
-from typing import Any
+import inspect
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from typing import Any, cast
 
-from agents import Agent, FunctionTool, ModelSettings, RunContextWrapper
+from agents import (
+    Agent,
+    FunctionTool,
+    ModelRetrySettings,
+    ModelSettings,
+    RetryDecision,
+    RetryPolicyContext,
+    RunContextWrapper,
+)
 from agents.models import get_default_model
 from agents.run import CallModelData
 from agents.run_internal.turn_preparation import get_handoffs, get_output_schema
 
-from ._types import Json, ModelCall
+from ._http import present
+from ._types import CacheTtl, Json, ModelCall
+
+# Reports an error, and returns whether the request in progress has been replaced by a shorter one.
+Shorten = Callable[[Exception], Awaitable[bool]]
 
 # LiteLLM's setting for cache breakpoints. The SDK itself has no model class for Claude.
 BREAKPOINTS = "cache_control_injection_points"
@@ -42,22 +57,49 @@ async def describe(call: CallModelData[Any], config: Json) -> ModelCall:
     }
 
 
-def cache_settings(first: Agent[Any], config: Json) -> Json:
-    """The fields to change in `config`. They apply to every agent of the run, so all must be Claude through LiteLLM."""
+def agents_of(first: Agent[Any]) -> list[Agent[Any]]:
+    """The agents that a run's settings may apply to. Empty if a handoff does not reveal its agent."""
     agents: list[Any] = [first]
     for agent in agents:
-        name = model_name(agent, config).lower() if agent else ""
-        if not (name.startswith("litellm/") and "claude" in name):
-            return {}
-        if {BREAKPOINTS, "cache_control"} & set(
-            agent.model_settings.resolve(config.get("model_settings")).extra_args or {}
-        ):
-            return {}
+        if agent is None:
+            return []
         others = [each if isinstance(each, Agent) else each._agent_ref and each._agent_ref() for each in agent.handoffs]
         others += [tool._agent_instance for tool in agent.tools if getattr(tool, "_is_agent_tool", False)]
         agents += [other for other in others if not any(other is known for known in agents)]
-    cached = ModelSettings(extra_args={BREAKPOINTS: [{"location": "message", "index": -1}]})
-    return {"model_settings": cached.resolve(config.get("model_settings"))}
+    return agents
+
+
+def run_settings(first: Agent[Any], config: Json, ttl: CacheTtl | None, shorten: Shorten) -> ModelSettings:
+    """The run's `model_settings`. They apply to every agent, so each addition must suit them all."""
+    agents, settings = agents_of(first), ModelSettings().resolve(config.get("model_settings"))
+    own = [agent.model_settings.resolve(settings) for agent in agents]
+    names = [model_name(agent, config).lower() for agent in agents]
+    is_claude = agents and all(name.startswith("litellm/") and "claude" in name for name in names)
+    if is_claude and not any({BREAKPOINTS, "cache_control"} & set(each.extra_args or {}) for each in own):
+        control = present(type="ephemeral", ttl=ttl)
+        points = [{"location": "message", "index": index, "control": control} for index in (0, -1)]
+        settings = settings.resolve(ModelSettings(extra_args={BREAKPOINTS: points}))
+    if own and all(each.retry == own[0].retry for each in own):
+        settings = replace(settings, retry=with_overflows(own[0].retry or ModelRetrySettings(), shorten))
+    return settings
+
+
+def with_overflows(own: ModelRetrySettings, shorten: Shorten) -> ModelRetrySettings:
+    """Adds one attempt for a request that was too long, unless the application has turned retries off."""
+    if own.max_retries is not None and own.max_retries <= 0:
+        return own
+
+    async def policy(context: RetryPolicyContext) -> bool | RetryDecision:
+        if await shorten(context.error):
+            return RetryDecision(retry=True, delay=0)
+        if own.policy is None or context.attempt > (own.max_retries or 0):
+            return False
+        decision = own.policy(replace(context, max_retries=own.max_retries or 0))
+        return cast(bool | RetryDecision, await decision if inspect.isawaitable(decision) else decision)
+
+    # The SDK notes on a policy which errors it retries.
+    vars(policy).update(getattr(own.policy, "__dict__", {}))
+    return replace(own, max_retries=(own.max_retries or 0) + 1, policy=policy)
 
 
 def model_name(agent: Agent[Any], config: Json) -> str:

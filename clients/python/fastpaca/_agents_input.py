@@ -10,10 +10,11 @@ approximation. If nothing has filtered that history, the window replaces it.
 from __future__ import annotations
 
 import inspect
+import itertools
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from agents import SessionSettings
@@ -21,10 +22,11 @@ from agents.run import CallModelData, ModelInputData
 from agents.run_internal.items import apply_reasoning_item_id_policy, normalize_input_items_for_api
 
 from . import _agents_items as convert
-from ._adapters import check_budget, read_window
+from ._adapters import check_budget, is_marker, read_window
 from ._agents_call import describe
 from ._agents_items import fingerprint, identity, is_result
 from ._links import inline_files
+from ._receipts import CHANGED, Receipt, receipt_of
 from ._types import Json, ModelCall
 
 if TYPE_CHECKING:
@@ -49,6 +51,8 @@ class View:
     saved_count: int = 0
     # What each event was when a window first had it, since later ones may shorten it or replace its files.
     identities: dict[int, str] = field(default_factory=dict)
+    # The items that look like user messages, but only show where messages are missing.
+    markers: list[Json] = field(default_factory=list)
 
 
 class Input:
@@ -69,8 +73,10 @@ class Input:
         session._has_filter = True
         # Whether the next model call is the first of one of the run's own agents.
         self.agent_starts = False
-        # Of the last window that was read for a described call.
-        self.reserved_tokens: int | None = None
+        # The last call that was fitted to a window, and that window's items.
+        self._fitted: tuple[CallModelData[Any], ModelCall] | None = None
+        self._window: Json = {}
+        self._shown: list[Json] = []
 
     def callbacks(self) -> Json:
         return {"session_input_callback": self.combine, "call_model_input_filter": self.filter}
@@ -92,7 +98,9 @@ class Input:
         old = set(map(id, stored))
         added = [item for item in combined if id(item) not in old]
         kept = [item for item in combined if id(item) in old]
-        end = max((at + 1 for at, item in enumerate(stored) if item.get("role") == "user"), default=0)
+        markers = view.markers if view else []
+        users = (at for at, item in enumerate(stored, 1) if item.get("role") == "user" and item not in markers)
+        end = max(users, default=0)
         asked = stored[max(0, end - len(added)) : end]
         seqs = {name: seq for seq, name in view.identities.items()} if view else {}
         said = [await self._session._store.run(self._whole(seqs.get(identity(item)), item)) for item in asked]
@@ -122,8 +130,30 @@ class Input:
             # A streamed run saves its input only after this filter.
             if self._save is not None and self._unsaved():
                 await self._save(self._new)
-        if is_due:
-            call.model_data.input = cast(Any, await self._session._store.run(self._fit(items, described)))
+        self._fitted, self._window = (call, described) if is_due else None, {}
+        return await self._filtered(call, described if is_due else None)
+
+    def receipt(self, sent: list[Json]) -> Receipt:
+        """For the response to the items that the model got after the last `filter`."""
+        if "reserved_tokens" not in self._window:
+            return {}
+        is_window = list(map(fingerprint, sent)) == list(map(fingerprint, self._replayed(self._shown)))
+        return receipt_of(self._window) | ({} if is_window else CHANGED)
+
+    async def shorter(self, error: Exception) -> list[Json] | None:
+        """The input for another attempt, if the provider has found the last one too long."""
+        if (fitted := self._fitted) is None:
+            return None
+        is_recorded = await self._session._store.run(self._chat._report_overflow(self._window.get("receipt"), error))
+        if not is_recorded:
+            return None
+        self._fitted = None
+        return cast(list[Json], (await self._filtered(*fitted)).input)
+
+    async def _filtered(self, call: CallModelData[Any], described: ModelCall | None) -> ModelInputData:
+        if described is not None:
+            fitted = await self._session._store.run(self._fit(cast(list[Json], call.model_data.input), described))
+            call = replace(call, model_data=replace(call.model_data, input=cast(Any, fitted)))
         return call.model_data if self._filter is None else await resolved(self._filter(call))
 
     def _unsaved(self) -> list[Json]:
@@ -133,15 +163,15 @@ class Input:
         unsaved = self._unsaved() if call else []
         if unsaved and not self._view.fingerprints:
             return items  # The conversation may not exist yet.
-        window = await read_window(self._chat, call)
+        window = await (read_window(self._chat, call) if call else self._chat.window())
         # Until the input is saved, this is about the previous run.
         check_budget(self._chat, None if unsaved else window.get("over_budget"))
-        self.reserved_tokens = window.get("reserved_tokens")
         shown = await convert.window_items(self._chat, window)
+        self._window, self._shown = window, [item for _, item in shown]
         new = list(map(fingerprint, unsaved))
         known = Counter(self._view.fingerprints + self._session._saved[self._view.saved_count :] + new)
         if call and self._combine is None and self._limit is None and Counter(map(fingerprint, items)) == known:
-            return self._replayed([item for _, item in shown]) + unsaved
+            return self._replayed(self._shown) + unsaved
         if not self._has_history:
             await self._recall(items)
         return await self._still_shown(items, shown, new)
@@ -160,7 +190,7 @@ class Input:
         for event, item in shown:
             name = identity(item)
             if event and "to_seq" in event:
-                summaries.append(item)
+                summaries += [] if is_marker(event) else [item]
             elif event:
                 name = await self._identity(event["seq"], item)
             current[name].append(item)
@@ -182,6 +212,10 @@ class Input:
             return kept
         start = next((at for at, item in enumerate(kept) if item.get("role") not in ("system", "developer")), 0)
         kept[start:start] = [summary for summary in summaries if summary not in kept]
+        for (event, marker), (_, following) in itertools.pairwise(shown):
+            names = list(map(identity, kept)) if event and is_marker(event) and marker not in kept else []
+            if identity(following) in names:
+                kept.insert(names.index(identity(following)), marker)
         return convert.without_orphans(kept)
 
     async def _identity(self, seq: int, item: Json) -> str:

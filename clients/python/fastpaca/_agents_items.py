@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from contextlib import aclosing, suppress
 
 from ._adapters import text_of
-from ._conversation import AsyncConversation, is_note
+from ._budget import is_models, is_note
+from ._conversation import AsyncConversation
 from ._http import Refused, path
 from ._run import EVENTS_MAX
 from ._types import Json
@@ -30,6 +31,11 @@ def fingerprint(item: Json) -> str:
 
 def is_result(item: Json) -> bool:
     return str(item.get("type")).endswith(("_output", "approval_response"))
+
+
+def is_hosted(item: Json) -> bool:
+    """Whether this is the call or the result of a tool that the provider has run during its response."""
+    return is_models(item) if is_result(item) else str(item.get("type")).endswith("_call") and not call_id(item)
 
 
 def call_id(item: Json) -> str | None:
@@ -104,7 +110,7 @@ async def with_events(chat: AsyncConversation, events: list[Json]) -> list[tuple
 
 
 async def window_items(chat: AsyncConversation, window: Json) -> list[tuple[Json | None, Json]]:
-    found = await with_events(chat, window["messages"])
+    found = await with_events(chat, [message for message in window["messages"] if message["parts"]])
     # `omitted` does not count the old results that the policy `auto` cuts.
     if any(event is None for event, _ in found) and (
         window.get("omitted") or any(map(is_shortened, window["messages"]))

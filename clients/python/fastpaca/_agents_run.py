@@ -35,12 +35,12 @@ from agents.memory.session import await_session_mutation
 from agents.tool_context import ToolContext
 
 from ._adapters import digest
-from ._agents_call import cache_settings, model_name
+from ._agents_call import model_name, run_settings
 from ._agents_input import AWAITS_MODEL, Input, resolved
-from ._agents_items import call_id, identity, is_item, is_result, to_item
+from ._agents_items import call_id, identity, is_hosted, is_item, is_result, to_item
 from ._budget import is_models
 from ._http import Refused
-from ._receipts import billed
+from ._receipts import Receipt, with_receipt
 from ._run import Run
 from ._types import Json
 
@@ -84,7 +84,7 @@ class AgentRun(RunHooks[Any]):
         self._input = Input(session, self._config, self._save)
         changes = self._input.callbacks()
         if session._store.context_tokens:
-            changes |= cache_settings(agent, self._config)
+            changes["model_settings"] = run_settings(agent, self._config, session._store.cache_ttl, self._shorten)
             self._chat._count_for(model_name(agent, self._config))
         config = replace(config, **changes) if isinstance(config, RunConfig) else config | changes
         self.options: Json = {**options, "session": self, "hooks": self, "run_config": config}
@@ -95,8 +95,11 @@ class AgentRun(RunHooks[Any]):
         self._before_tools: list[Json] = []
         self._saved: set[str] = set()
         self._awaits_model = False
-        # The reserved and billed tokens of the last response, until its first item is saved.
-        self._bill: tuple[int, int] | None = None
+        # The input of the model call in progress. A retry sends the same list.
+        self._sent: list[Json] | None = None
+        # The last response's receipt, and its bill until its first item is saved.
+        self._receipt: Receipt = {}
+        self._billed_tokens = 0
         self._reasoning_ids = self._config.get("reasoning_item_id_policy")
 
     @asynccontextmanager
@@ -111,9 +114,21 @@ class AgentRun(RunHooks[Any]):
             if isinstance(error.__cause__, Refused):
                 raise error.__cause__ from None
             raise
+        except Exception as error:
+            # If the SDK could not retry an overflow, the next run fits.
+            with suppress(Exception):
+                await self._shorten(error)
+            raise
         finally:
             self._mark_started(False)
             await await_session_mutation(self._end())
+
+    async def _shorten(self, error: Exception) -> bool:
+        """An agent that is a tool inherits the retry policy, but calls its model between the run's own calls."""
+        if self._sent is None or (shorter := await self._input.shorter(error)) is None:
+            return False
+        self._sent[:] = shorter
+        return True
 
     async def _begin(self, input: RunInput) -> None:
         if isinstance(input, RunState):
@@ -162,9 +177,11 @@ class AgentRun(RunHooks[Any]):
                     continue
                 has_response = any(call_id(item) and not is_result(item) for item in last.items)
                 is_finished = last.items and last.items[-1].get("role") == "assistant"
-                if event["role"] == "user" or (event["role"] == "tool" and (has_response or is_finished)):
+                item = to_item(event, {})
+                is_answer = event["role"] == "tool" and not is_hosted(item)
+                if event["role"] == "user" or (is_answer and (has_response or is_finished)):
                     break
-                last.items.insert(0, to_item(event, {}))
+                last.items.insert(0, item)
         return last
 
     def _check_pause(self, state: RunState[Any], last: Round) -> bool:
@@ -205,8 +222,9 @@ class AgentRun(RunHooks[Any]):
 
     async def _store(self, items: list[Json], *, awaits_model: bool) -> None:
         items = [item | {"metadata": AWAITS_MODEL} if awaits_model and is_result(item) else item for item in items]
-        if self._bill and items and is_models(items[0]):
-            items[0], self._bill = billed(items[0], *self._bill), None
+        for at, item in enumerate(items):
+            if is_models(item):
+                items[at], self._billed_tokens = with_receipt(item, self._receipt, self._billed_tokens), 0
         if items:
             # Every caller is a task of its own, so the variable needs no reset.
             saving.set(self._run)
@@ -285,14 +303,14 @@ class AgentRun(RunHooks[Any]):
         await self._call(self._session._flush())
         await self._call(self._run.check())
         await self._hooks.on_llm_start(context, agent, system_prompt, input_items)
+        self._sent = cast(list[Json], input_items)
 
     async def on_llm_end(self, context: RunContextWrapper[Any], agent: Agent[Any], response: ModelResponse) -> None:
         await self._hooks.on_llm_end(context, agent, response)
         self._before_tools, self._saved = cast(list[Json], response.to_input_items()), set()
         self._awaits_model = agent.tool_use_behavior == "run_llm_again"
-        reserved = self._input.reserved_tokens
-        is_sum = any(str(item.get("type")).endswith("_call") and not call_id(item) for item in self._before_tools)
-        self._bill = None if reserved is None else (reserved, 0 if is_sum else response.usage.input_tokens)
+        self._receipt, self._sent = self._input.receipt(self._sent or []), None
+        self._billed_tokens = 0 if any(map(is_hosted, self._before_tools)) else response.usage.input_tokens
         for item in self._before_tools:
             if item.get("type") == "reasoning" and self._reasoning_ids == "omit":
                 item.pop("id", None)

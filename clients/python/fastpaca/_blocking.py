@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import AsyncGenerator, Callable, Generator
+from collections.abc import AsyncGenerator, Callable, Generator, Sequence
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, TypeVar, overload
 
 from ._client import AsyncFastpaca, Client
@@ -67,12 +67,14 @@ class Conversation(Generic[Request]):
 
     def __init__(self, inner: AsyncConversation[Request]) -> None:
         self._inner, self.id, self.format = inner, inner.id, inner.format
-        self.token = inner.token
+        self.token, self.recall_tool = inner.token, inner.recall_tool
 
     append = blocking(AsyncConversation.append)
     note = blocking(AsyncConversation.note)
     sync = blocking(AsyncConversation.sync)
     window = blocking(AsyncConversation.window)
+    report_overflow = blocking(AsyncConversation.report_overflow)
+    recall = blocking(AsyncConversation.recall)
     messages = blocking(AsyncConversation.messages)
     events = iterating(AsyncConversation.events)
     search = blocking(AsyncConversation.search)
@@ -89,7 +91,7 @@ class Conversation(Generic[Request]):
     delete = blocking(AsyncConversation.delete)
     erase = blocking(AsyncConversation.erase)
 
-    def request(self, /, instructions: str | None = None, **options: Unpack[RequestOptions]) -> Request:
+    def request(self, /, instructions: str | Sequence[Any] | None = None, **options: Unpack[RequestOptions]) -> Request:
         """The keyword arguments for the next model call. Pass your system prompt as `instructions`.
 
         `tools`, `tool_choice` and `output_schema` are only counted, so pass them to the model too.

@@ -12,6 +12,15 @@ from ._types import Json, ModelCall, Settings
 
 # The models that the default estimator counts too low, also in the names that gateways and clouds give them.
 FAMILY = re.compile(r"(claude|gemini)-[a-z0-9.-]+")
+# The items of OpenAI Responses that only an application writes, although they may have an ID.
+APPLICATIONS_ITEMS = (
+    "function_call_output",
+    "custom_tool_call_output",
+    "computer_call_output",
+    "local_shell_call_output",
+    "apply_patch_call_output",
+    "mcp_approval_response",
+)
 
 
 def split(options: Mapping[str, Any]) -> tuple[ModelCall, Json]:
@@ -40,28 +49,27 @@ def policy_of(settings: Mapping[str, Any]) -> Mapping[str, Any]:
     return {"strategy": policy} if isinstance(policy, str) else policy
 
 
-def annotated(given: Any, pin: bool, usage: Any, reserved_tokens: int | None = None) -> Any:
+def annotated(given: Any, pin: bool, usage: Any) -> Any:
     """A message or a list, with the pin on each, and the usage on the first message of the last response."""
-    if not pin and usage is None and reserved_tokens is None:
+    if not pin and usage is None:
         return given
-    messages = [m if isinstance(m, dict) else plain(m) for m in (given if isinstance(given, list) else [given])]
+    messages = as_list(given)
     if pin:
         messages = [with_window(message, pinned=True) for message in messages]
     if usage is not None:
-        at = start_of_last_response(messages)
+        if (at := start_of_last_response(messages)) is None:
+            raise ValueError("`usage` belongs to a message of the model, but there is none")
         messages[at] = with_metadata(messages[at], usage=usage)
-    for at, message in enumerate(messages if reserved_tokens is not None else []):
-        # Anthropic's responses have their own usage.
-        if "usage" in message or "usage" in (message.get("metadata") or {}):
-            messages[at] = with_window(message, reserved_tokens=reserved_tokens)
     return messages if isinstance(given, list) else messages[0]
 
 
-def start_of_last_response(messages: Sequence[Json]) -> int:
+def as_list(given: Any) -> list[Json]:
+    return [m if isinstance(m, dict) else plain(m) for m in (given if isinstance(given, list) else [given])]
+
+
+def start_of_last_response(messages: Sequence[Json]) -> int | None:
     starts = [at for at, m in enumerate(messages) if is_models(m) and not (at and is_models(messages[at - 1]))]
-    if not starts:
-        raise ValueError("`usage` belongs to a message of the model, but there is none")
-    return starts[-1]
+    return max(starts, default=None)
 
 
 def with_metadata(message: Json, **keys: Any) -> Json:
@@ -73,7 +81,19 @@ def with_window(message: Json, **keys: Any) -> Json:
 
 
 def is_models(message: Json) -> bool:
+    """Whether a message is part of a model's response. That includes the results of the provider's own tools."""
+    kind = str(message.get("type"))
+    if kind == "additional_tools":
+        return "id" in message
     if "role" in message:
         return message["role"] in ("assistant", "model")
-    # Items of OpenAI Responses have no role.
-    return not str(message.get("type")).endswith("_output")
+    # Items of OpenAI Responses have no role, and those that the provider has written have an ID.
+    if kind.endswith("_output") and kind not in APPLICATIONS_ITEMS:
+        return bool(message["execution"] == "server" if message.get("execution") else message.get("id"))
+    return kind not in APPLICATIONS_ITEMS
+
+
+def is_note(message: Json) -> bool:
+    """Whether a message has only parts that no model sees. That includes redacted ones."""
+    parts = message.get("parts")
+    return bool(parts and all(isinstance(part, dict) and str(part.get("type")).startswith("data-") for part in parts))

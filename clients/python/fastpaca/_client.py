@@ -6,7 +6,7 @@ import json
 import os
 import time
 import uuid
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
@@ -29,6 +29,7 @@ from ._types import (
     FoundConversations,
     Json,
     ListQuery,
+    ModelCall,
     PutOptions,
     ResponsesRequest,
     RewindOptions,
@@ -298,10 +299,9 @@ class AsyncFastpaca(Client):
 
         Options that describe the model call, such as `context_tokens` and `tools`, make the whole call fit.
         """
-        return await self._read_for_call(conversation, "window", options)
+        return await self._read_for_call(conversation, "window", *_budget.split(options))
 
-    async def _read_for_call(self, conversation: str, resource: str, options: Mapping[str, Any]) -> Json:
-        call, query = _budget.split(options)
+    async def _read_for_call(self, conversation: str, resource: str, call: ModelCall, query: Json) -> Json:
         return await self._http.json("POST" if call else "GET", path(conversation, resource), {**call} or None, **query)
 
     async def compact(

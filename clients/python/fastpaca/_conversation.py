@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import contextvars
+import hashlib
 import uuid
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Any, Generic, Literal, cast
 
-from . import _budget
+from . import _budget, _instructions, _recall, _reply
+from ._budget import is_note
 from ._formats import encode, sdk_arguments
 from ._history import History
 from ._http import ATTEMPTS_MAX, Refused, Unreachable, log, path, present
+from ._overflow import overflow_text
 from ._pages import full_page
+from ._receipts import Requests
 from ._reply import AsyncReply
 from ._types import (
     Appended,
@@ -82,15 +86,22 @@ class AsyncConversation(Generic[Request]):
         self.id, self.format = id, format
         self._client, self._http, self._summarise, self._options = client, client._http, summarise, options
         self._limits, given = _budget.split(options)
+        self._cache_ttl = given.pop("cache_ttl", None)
         self._settings = cast(Settings, {**_budget.default_settings(self._limits), **given})
         # The model call of the last window, for which summaries are planned.
         self._call = self._limits
         self._count_for(None)
-        # What the last `request` reserved. With it, the server reads the bill correctly even after tools change.
-        self._reserved: int | None = None
+        self._own_requests = Requests()
         # Of the last `sync`.
         self._base: Base | None = None
-        self._instructions = ""
+        self._instructions: _instructions.Instructions = ""
+
+    @property
+    def _requests(self) -> Requests:
+        """The code that produces a reply has its own, whichever handle it uses."""
+        reply = _reply.current.get()
+        is_inside = reply is not None and reply._chat.id == self.id and not reply._has_ended
+        return (reply and is_inside and reply._requests) or self._own_requests
 
     def _count_for(self, model: str | None) -> None:
         """Has new messages counted for this model, unless the handle was given one."""
@@ -103,9 +114,13 @@ class AsyncConversation(Generic[Request]):
         produced them. Other `options` are the request's fields, such as `idempotency_key` or `rewind_to`.
         """
         events = messages[0] if len(messages) == 1 else list(messages)
-        events = _budget.annotated(events, options.pop("pin", False), options.pop("usage", None), self._reserved)
+        events = _budget.annotated(events, options.pop("pin", False), options.pop("usage", None))
+        requests = self._requests
+        if stamped := requests.stamped(_budget.as_list(events) if requests.receipt else []):
+            events = stamped if isinstance(events, list) else stamped[0]
         options = {"format": self.format, "create": self._settings, "estimator": self._estimator, **options}
         appended = await self._client.append(self.id, events, **options)
+        requests.stored(stamped)
         await self._check_settings(appended)
         return appended
 
@@ -122,8 +137,13 @@ class AsyncConversation(Generic[Request]):
         is_plain = base is None and not options.get("rewind") and options.get("base_version") is None
         if is_plain and self._base and history.extends(self._base):
             base = self._base
+        known, requests = base or self._base, self._requests
+        start = history.unchanged(known) if known else _budget.start_of_last_response(history.messages) or 0
+        history.messages = requests.stamped(history.messages, start)
         synced = await self._sync(history, base, options)
-        self._base, self._instructions = synced["base"], history.instruction_text()
+        requests.stored(history.messages[start:])
+        self._base = synced["base"]
+        self._instructions = _instructions.of_messages(history.instructions, options.get("format") or self.format)
         return synced
 
     async def _sync(self, history: History, base: Base | None, options: SyncOptions) -> Synced:
@@ -186,7 +206,9 @@ class AsyncConversation(Generic[Request]):
         options["format"] = None
         return await self.append(event, **options)
 
-    async def request(self, /, instructions: str | None = None, **options: Unpack[RequestOptions]) -> Request:
+    async def request(
+        self, /, instructions: str | Sequence[Any] | None = None, **options: Unpack[RequestOptions]
+    ) -> Request:
         """The keyword arguments for the next model call. Pass your system prompt as `instructions`.
 
         `tools`, `tool_choice` and `output_schema` are only counted, so pass them to the model too.
@@ -194,19 +216,34 @@ class AsyncConversation(Generic[Request]):
         format = options.setdefault("format", self.format)
         if format is None:
             raise ValueError("a request needs a format, as in conversation(id, format='anthropic')")
-        instructions = instructions or self._instructions
-        # Instructions alone describe no call: `token_budget` then covers only the messages.
-        is_described = self._limits or _budget.split(options)[0]
-        window = await self.window(**options, instructions=(instructions or None) if is_described else None)
-        self._reserved = window.get("reserved_tokens")
-        return cast(Request, sdk_arguments(window["request"], format, instructions))
+        if not instructions:
+            # The blocks of a sync have the handle's format.
+            instructions = self._instructions if format == self.format else _instructions.text_of(self._instructions)
+        given = instructions if isinstance(instructions, str) else _instructions.as_blocks(instructions, format)
+        call, query = _budget.split(options)
+        if given and (self._limits or call):
+            call["instructions"] = given
+        elif given:
+            # Instructions alone describe no call: `token_budget` then covers only the messages.
+            preamble = encode([_instructions.text_of(given), query.get("preamble_id")])
+            query["preamble_id"] = hashlib.blake2b(preamble, digest_size=8).hexdigest()
+        window = await self._window(call, query)
+        self._requests.add(window)
+        if given:
+            given = _instructions.with_breakpoint(given, format, window.get("instructions_breakpoint"))
+            _instructions.instruct(window["request"], format, given)
+        return cast(Request, sdk_arguments(window["request"], format))
 
     async def window(self, /, **options: Unpack[WindowOptions]) -> Json:
         """The stored messages that fit the budget. Starts a summary in the background if one is due."""
-        call, query = _budget.split(options)
+        return await self._window(*_budget.split(options))
+
+    async def _window(self, call: ModelCall, query: Json) -> Json:
         self._call = call = self._limits | call
-        self._count_for(call.get("model"))
-        window = await self._client._read_for_call(self.id, "window", {**query, **call})
+        self._count_for(call.get("model") or query.get("model"))
+        if query.get("format"):
+            query["cache_ttl"] = query.get("cache_ttl") or self._cache_ttl
+        window = await self._client._read_for_call(self.id, "window", call, query)
         if window.get("omitted") and not query.get("explain"):
             message = f"The window of {self.id!r} omits or changes content. Read it with explain=True to see what."
             self._http.warn_once("omitted", message)
@@ -216,6 +253,41 @@ class AsyncConversation(Generic[Request]):
                 # In the caller's context, a framework would take the summary for output of the current run.
                 contextvars.Context().run(self._http.runtime.spawn, self._summarise_in_background(call))
         return window
+
+    async def report_overflow(self, error: object) -> bool:
+        """Passes on the provider's error for this handle's last request, as an exception, a text or JSON.
+
+        Returns true if it says that the request was too long. Then call the model again, with a new `request()`.
+        """
+        requests = self._requests
+        requests.close()
+        return await self._report_overflow(requests.newest, error)
+
+    async def _report_overflow(self, receipt: str | None, error: object) -> bool:
+        if receipt is None or (text := overflow_text(error)) is None:
+            return False
+        try:
+            report = await self._http.json("POST", path(self.id, "overflow"), {"receipt": receipt, "error": text})
+        except (Refused, Unreachable):
+            # The provider's error is the one that the caller must see.
+            return False
+        if 0 < (limit := report.get("context_tokens") or 0) < (self._call.get("context_tokens") or 0):
+            self._http.warn_once("context_tokens", f"The model accepts only {limit} tokens. Lower `context_tokens`.")
+        return True
+
+    def recall_tool(self, format: Format | None = None) -> Any:
+        """The definition of the tool `recall_conversation`, for your list of tools. `recall` runs its calls."""
+        if (format := format or self.format) is None:
+            raise ValueError("a tool needs a format, as in conversation(id, format='anthropic')")
+        return _recall.definition(format)
+
+    async def recall(self, arguments: Mapping[str, Any] | str | None, *, max_tokens: int | None = None) -> str:
+        """The result of a call of the recall tool, given its arguments as an object or as JSON."""
+        try:
+            query = _recall.query_of(arguments)
+        except ValueError as error:
+            return f"Invalid arguments: {error}"
+        return str((await self._http.json("GET", path(self.id, "recall"), **query, max_tokens=max_tokens))["text"])
 
     async def messages(self, *, media: Media | None = None) -> list[Json]:
         """The whole transcript in the conversation's format, without notes and rewound or redacted messages."""
@@ -268,10 +340,13 @@ class AsyncConversation(Generic[Request]):
         """Begins a reply, and writes a provider's stream to it in the background. The server appends the message.
 
         `stream` may be a function that opens the stream. It is called once the reply has begun, so no user message
-        can slip in after it has read the window. `options` are fields such as `metadata` or `if_replying`.
+        can slip in after it has read the window, and once more if the provider finds that request too long.
+        `options` are fields such as `metadata` or `if_replying`.
         """
         options.setdefault("estimator", self._estimator)
         reply = AsyncReply(self, id or str(uuid.uuid4()), format or self.format or "text", options)
+        # The server makes no message of JSON chunks, so the caller appends that.
+        reply._requests = None if format == "json" else self._own_requests.hand_over()
         await reply._start(stream)
         return reply
 
@@ -292,7 +367,7 @@ class AsyncConversation(Generic[Request]):
         if self._summarise is None:
             raise ValueError("pass a function that calls your model, as in conversation(id, summarise=...)")
         written, stale, done = 0, 0, None
-        while plan := await self._client._read_for_call(self.id, "compaction", call):
+        while plan := await self._client._read_for_call(self.id, "compaction", call, {}):
             if (plan["from_seq"], plan["to_seq"]) == done:
                 raise ValueError(f"the summary is too long: it may have {plan['max_tokens']} tokens")
             # Half a word for each token leaves room for other languages, and for models that count badly.
@@ -323,12 +398,14 @@ class AsyncConversation(Generic[Request]):
     async def rewind(self, /, to_seq: int, **options: Unpack[RewindOptions]) -> Json:
         """Rewinds every event after `to_seq`. A negative number rewinds that many events."""
         options.setdefault("format", self.format)
+        self._requests.close()
         return await self._client.rewind(self.id, to_seq, **options)
 
     async def switch(self, /, to_seq: int, **options: Unpack[SwitchOptions]) -> Json:
         """Makes the branch through this event the transcript. `events(versions=True)` lists the alternatives."""
         # Otherwise a list of the old branch would be continued on the new one.
         self._base = None
+        self._requests.close()
         return await self._http.json("POST", path(self.id, "switch"), present(to_seq=to_seq, **options))
 
     async def fork(self, id: str, at_seq: int | None = None) -> AsyncConversation[Request]:
@@ -389,9 +466,3 @@ def includes(actual: Any, given: Any) -> bool:
     if isinstance(actual, Mapping) and isinstance(given, Mapping):
         return all(includes(actual.get(name), value) for name, value in given.items())
     return bool(actual == given)
-
-
-def is_note(message: Json) -> bool:
-    """Whether a message has only parts that no model sees. That includes redacted ones."""
-    parts = message.get("parts")
-    return bool(parts and all(str(part.get("type")).startswith("data-") for part in parts))

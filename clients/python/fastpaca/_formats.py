@@ -87,39 +87,13 @@ class AutomaticCalls(Generic[T]):
         return [{"role": "model", "parts": parts}, results]
 
 
-def sdk_arguments(request: Json, format: Format, instructions: str | None) -> Json:
-    """Turns a window's request into keyword arguments, with the instructions before its system prompt."""
-    if instructions:
-        instruct(request, format, instructions)
+def sdk_arguments(request: Json, format: Format) -> Json:
+    """Turns a window's request into keyword arguments."""
     if format == "gemini" and "systemInstruction" in request:
         request["config"] = {"system_instruction": request.pop("systemInstruction")}
     if format == "bedrock":
         decode_bytes(request)
     return request
-
-
-def instruct(request: Json, format: Format, instructions: str) -> None:
-    def before(prompt: str | list[Json] | None) -> str | list[Json]:
-        if isinstance(prompt, list):
-            block = {"role": "system", "content": instructions} if format == "ai-sdk" else None
-            return [block or {"type": "text", "text": instructions}, *prompt]
-        return f"{instructions}\n\n{prompt}" if prompt else instructions
-
-    if format == "openai-responses":
-        request["instructions"] = instructions
-    elif format == "openai-chat":
-        # Many chat templates accept only one system message.
-        messages = request["messages"]
-        if not messages or messages[0]["role"] not in ("system", "developer"):
-            messages.insert(0, {"role": "system"})
-        messages[0]["content"] = before(messages[0].get("content"))
-    elif format == "gemini":
-        request.setdefault("systemInstruction", {"parts": []})["parts"].insert(0, {"text": instructions})
-    elif format == "bedrock":
-        request.setdefault("system", []).insert(0, {"text": instructions})
-    else:
-        system = request.get("system")
-        request["system"] = before([system] if isinstance(system, dict) else system)
 
 
 def decode_bytes(value: Any) -> None:

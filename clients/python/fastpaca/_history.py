@@ -68,11 +68,6 @@ class History:
         by_id = (at for at, digest in enumerate(self.digests) if digest in gone and self.messages[at].get("id"))
         return {at for at in range(unchanged) if known[at][0] == SKIPPED}.union(by_id)
 
-    def instruction_text(self) -> str:
-        contents = [message.get("content") or message.get("parts") or "" for message in self.instructions]
-        parts = (part for c in contents for part in ([{"text": c}] if isinstance(c, str) else c))
-        return "\n\n".join(part["text"] for part in parts if part.get("text"))
-
 
 def is_anchor(message: Json) -> bool:
     # A list that begins with a system message would lose it, and placeholder IDs identify nothing.

@@ -11,11 +11,14 @@ from langchain_core.language_models import BaseChatModel
 from langchain_core.messages import BaseMessage
 from langchain_core.utils.function_calling import convert_to_openai_tool
 
+from ._http import present
 from ._langchain_messages import jsonable
-from ._types import ModelCall
+from ._types import CacheTtl, Json, ModelCall
+
+BREAKPOINTS_MAX = 4
 
 
-def describe(request: ModelRequest[Any], system: Sequence[BaseMessage], context_tokens: int) -> ModelCall:
+def describe(request: ModelRequest[Any], system: Sequence[BaseMessage], context_tokens: int | None) -> ModelCall:
     tools = [tool if isinstance(tool, dict) else convert_to_openai_tool(tool) for tool in request.tools]
     output: Any = request.response_format
     choice, schema = request.tool_choice, None
@@ -32,7 +35,8 @@ def describe(request: ModelRequest[Any], system: Sequence[BaseMessage], context_
     # Every integration reports these under the same names for tracing, whatever its own fields are called.
     traced = getattr(request.model, "_get_ls_params", dict)(**request.model_settings)
     output_tokens = request.model_settings.get("max_tokens") or traced.get("ls_max_tokens")
-    if output_tokens and output_tokens == (getattr(request.model, "profile", None) or {}).get("max_output_tokens"):
+    maximum = (getattr(request.model, "profile", None) or {}).get("max_output_tokens")
+    if context_tokens and output_tokens and output_tokens == maximum:
         # `ChatAnthropic` defaults to the model's maximum, which could leave no room for messages.
         output_tokens = min(output_tokens, context_tokens // 2)
     return {
@@ -45,17 +49,26 @@ def describe(request: ModelRequest[Any], system: Sequence[BaseMessage], context_
     }
 
 
-def with_cache(request: ModelRequest[Any]) -> ModelRequest[Any]:
+def with_cache(request: ModelRequest[Any], ttl: CacheTtl | None) -> ModelRequest[Any]:
+    """Caches the conversation, unless the application has a breakpoint for that, or has used all four."""
     model: Any = request.model
     if not isinstance(model, BaseChatModel) or model._llm_type != "anthropic-chat":
         return request
     own = getattr(model, "model_kwargs", {})
-    contents = [message.content for message in [request.system_message, *request.messages] if message]
-    blocks = [block for content in contents if isinstance(content, list) for block in content]
     tools = [tool if isinstance(tool, dict) else tool.extras for tool in request.tools]
-    places = [own, request.model_settings, *tools, *blocks]
-    if any(isinstance(place, dict) and "cache_control" in place for place in places):
+    marks = marks_of([*tools, *blocks_of([request.system_message, *request.messages])])
+    if len(marks) >= BREAKPOINTS_MAX or marks_of([own, request.model_settings, *blocks_of(request.messages[-1:])]):
         return request
+    # A longer lifetime must not follow a shorter one.
+    ttl = ttl if all(mark.get("ttl") == "1h" for mark in marks) else None
     # In `model_settings`, it would also reach another provider's model that later middleware chooses.
-    update = {"model_kwargs": own | {"cache_control": {"type": "ephemeral"}}}
+    update = {"model_kwargs": own | {"cache_control": present(type="ephemeral", ttl=ttl)}}
     return request.override(model=model.model_copy(update=update))
+
+
+def blocks_of(messages: Sequence[BaseMessage | None]) -> list[Any]:
+    return [block for message in messages if message and isinstance(message.content, list) for block in message.content]
+
+
+def marks_of(places: Sequence[Any]) -> list[Json]:
+    return [place["cache_control"] or {} for place in places if isinstance(place, dict) and "cache_control" in place]

@@ -48,11 +48,11 @@ def to_event(message: BaseMessage) -> Json:
     mark = data.get("response_metadata", {}).pop(MARK, None) or {}
     original = {"type": message.type, "data": data}
     event = shared.event(FRAMEWORK, str(message.id), role_of(message), to_parts(message), original)
-    if "receipt" not in mark:
+    if "window" not in mark:
         return event
     is_sum = any(block["type"] == "server_tool_call" for block in message.content_blocks)
     input_tokens = 0 if is_sum else data.get("usage_metadata", {}).get("input_tokens")
-    return with_receipt(FRAMEWORK, event, mark["receipt"], input_tokens)
+    return with_receipt(event, mark["window"], input_tokens)
 
 
 def to_parts(message: BaseMessage) -> list[Json]:
@@ -85,19 +85,20 @@ def original(event: Json) -> BaseMessage | None:
     return messages_from_dict([kept])[0] if kept else None
 
 
-def from_events(events: list[Json], *, keeps_reasoning: bool = False) -> list[BaseMessage]:
+def from_events(events: list[Json]) -> list[BaseMessage]:
     """The original messages. Those that the window has changed, or others have appended, are rebuilt."""
     messages: list[BaseMessage] = []
-    for stored, (event, role, parts) in zip(events, shared.readable(FRAMEWORK, events), strict=True):
+    for event, role, parts in shared.readable(events):
         words, id = shared.text_of(parts), event.get("id")
-        if message := original(stored if keeps_reasoning else event):
+        if message := original(event):
             messages.append(message)
         elif (kept := shared.shortened(FRAMEWORK, event)) and role == "user":
             messages += messages_from_dict([kept])
         elif role == "assistant" and parts:
             calls = [part for part in parts if part["type"] == "tool-call" and isinstance(part["input"], dict)]
             tool_calls = [{"id": call["toolCallId"], "name": call["toolName"], "args": call["input"]} for call in calls]
-            messages.append(rebuilt_reply(words, kept["data"] if kept else {}, id=id, tool_calls=tool_calls))
+            data = kept["data"] if kept else {}
+            messages.append(rebuilt_reply(words, data, shared.has_reasoning(event), id=id, tool_calls=tool_calls))
         else:
             for part in parts:
                 if part["type"] == "tool-result":
@@ -112,8 +113,9 @@ def from_events(events: list[Json], *, keeps_reasoning: bool = False) -> list[Ba
     return messages
 
 
-def rebuilt_reply(words: str, original: Json, **fields: Any) -> AIMessage:
-    blocks = [b for b in original.get("content", []) if isinstance(b, dict) and b.get("type") in REASONING_BLOCKS]
+def rebuilt_reply(words: str, original: Json, has_reasoning: bool, **fields: Any) -> AIMessage:
+    blocks = original.get("content", []) if has_reasoning else []
+    blocks = [block for block in blocks if isinstance(block, dict) and block.get("type") in REASONING_BLOCKS]
     signatures = {name: value for name, value in original.get("additional_kwargs", {}).items() if name == SIGNATURES}
     content: Any = blocks + [shared.text(words)] * bool(words) if blocks else words
     return AIMessage(content, additional_kwargs=signatures, **fields)

@@ -16,7 +16,8 @@ from typing import Any, TypedDict
 from langchain_core.messages import BaseMessage
 
 from . import _adapters as shared
-from ._conversation import AsyncConversation, is_note
+from ._budget import is_note
+from ._conversation import AsyncConversation
 from ._http import ATTEMPTS_MAX, Refused
 from ._langchain_messages import FRAMEWORK, MARK, is_instruction, jsonable, role_of, to_event, to_parts
 from ._links import inline_files
@@ -40,7 +41,9 @@ class Mark(TypedDict, total=False):
     # The graph's last message, and a digest of all messages up to it.
     id: str | None
     digest: str
-    receipt: Receipt
+    # Of the model call. An earlier release saved a receipt of its own as `receipt`.
+    model: str | None
+    window: Receipt
 
 
 class Step(Run):
@@ -59,8 +62,7 @@ class Step(Run):
         self.edits: dict[str | None, BaseMessage] = {}
         self._has_checkpointer, self._is_first = has_checkpointer, not state.get("fastpaca_running")
         self._start, self._mark = self._find_mark(state.get("fastpaca_stored"))
-        if issued := self._mark.get("receipt"):
-            chat._count_for(issued["model"])
+        chat._count_for(self._mark.get("model"))
         # Of two simultaneous replies, the one that is rejected must not leave its user message in the log.
         self._alone_since: int | None = None
 
@@ -95,6 +97,7 @@ class Step(Run):
 
     def mark(self, window: list[Json]) -> Mark:
         """The mark for the model call that gets this window."""
+        window = [message for message in window if not shared.is_marker(message)]
         if not window or not self.base:
             return {}
         newest = max(window, key=lambda event: event["seq"])

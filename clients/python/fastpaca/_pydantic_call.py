@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 from pydantic_ai import ModelSettings
 from pydantic_ai import messages as m
 from pydantic_ai.models import ModelRequestContext
 
 from ._pydantic_messages import FROM_LOG
-from ._types import ModelCall
+from ._types import CacheTtl, Json, ModelCall
 
 
 def describe(request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -> ModelCall:
@@ -33,10 +34,20 @@ def describe(request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -
     }
 
 
-def enable_cache(request: ModelRequestContext) -> None:
-    """Pydantic AI ignores this setting if the application has one of a provider's own, such as `anthropic_cache`."""
-    if "claude" in request.model.model_name.lower() and "cache" not in settings_of(request):
-        request.model_settings = {**(request.model_settings or {}), "cache": True}
+def enable_cache(request: ModelRequestContext, ttl: CacheTtl | None) -> None:
+    """Caches the conversation, unless the application has decided on that."""
+    settings: Json = dict(settings_of(request))
+    if "claude" not in request.model.model_name.lower() or "cache" in settings:
+        return
+    added: Any = {"cache": ttl or True}
+    # Pydantic AI ignores `cache` if there is a setting of the provider's own.
+    for provider in ("anthropic", "bedrock", "openrouter"):
+        own = (settings.get(f"{provider}_cache_{part}") for part in ("instructions", "tool_definitions"))
+        lifetimes = set(filter(None, own))
+        if lifetimes and not {f"{provider}_cache", f"{provider}_cache_messages"} & set(settings):
+            # A longer lifetime must not follow a shorter one.
+            added[f"{provider}_cache_messages"] = ttl if ttl and lifetimes == {"1h"} else True
+    request.model_settings = (request.model_settings or {}) | added
 
 
 def settings_of(request: ModelRequestContext) -> ModelSettings:

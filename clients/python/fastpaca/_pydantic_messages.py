@@ -17,7 +17,7 @@ from ._types import Json
 FRAMEWORK = "pydantic_ai"
 # The other parts of a request, such as system prompts and changes of tools, describe only the current run.
 STORED_PARTS = (m.UserPromptPart, m.ToolReturnPart, m.RetryFeedbackPart)
-# Marks system prompts that come from the log, such as summaries. History processors copy them into the run's messages.
+# Marks the prompts that a window adds, such as summaries. History processors copy them into the run's messages.
 FROM_LOG = datetime.fromtimestamp(0, timezone.utc)
 
 
@@ -34,7 +34,7 @@ def response_event(response: m.ModelResponse, receipt: Receipt | None = None) ->
     if response.state == "interrupted":
         event["metadata"]["interrupted"] = "stopped"
     is_sum = any(isinstance(part, m.NativeToolCallPart) for part in response.parts)
-    return with_receipt(FRAMEWORK, event, receipt, 0 if is_sum else response.usage.input_tokens)
+    return with_receipt(event, receipt, 0 if is_sum else response.usage.input_tokens)
 
 
 def request_events(
@@ -52,7 +52,7 @@ def request_events(
         stored = shared.tool_result(result.tool_call_id, result.tool_name, content, result.outcome != "success")
         yield to_event("tool", [stored], replace(request, parts=[result, *extras], instructions=None))
     for part in request.parts:
-        if isinstance(part, m.UserPromptPart) and part not in tool_content:
+        if isinstance(part, m.UserPromptPart) and part not in tool_content and part.timestamp != FROM_LOG:
             yield to_event("user", prompt_parts(part), replace(request, parts=[part], instructions=None))
         elif isinstance(part, m.RetryFeedbackPart):
             # As a user message, it would begin a new turn, and the task could leave the window.
@@ -88,11 +88,11 @@ def to_messages(events: list[Json], conversation_id: str | None, *, is_window: b
     # For each call's ID: the request that follows the call, and the call's position in its response.
     rounds: dict[str, tuple[m.ModelRequest, int]] = {}
     results: list[tuple[int, m.ModelRequest, m.ModelRequest]] = []
-    for event, (read, role, parts) in zip(events, shared.readable(FRAMEWORK, events), strict=True):
-        if original := shared.original(FRAMEWORK, read if is_window else event):
+    for event, role, parts in shared.readable(events):
+        if original := shared.original(FRAMEWORK, event):
             message = parsed(original)
-        elif original := shared.shortened(FRAMEWORK, read):
-            message = parsed(original) if role == "user" else with_reasoning(rebuilt(role, parts, event), original)
+        elif original := shared.shortened(FRAMEWORK, event):
+            message = parsed(original) if role == "user" else rebuilt_response(parts, event, original)
         elif not (message := rebuilt(role, parts, event)).parts:
             continue
         if isinstance(message, m.ModelResponse):
@@ -118,20 +118,22 @@ def parsed(original: Json) -> m.ModelMessage:
     return m.ModelMessagesTypeAdapter.validate_json(json.dumps([original]))[0]
 
 
-def with_reasoning(response: m.ModelMessage, original: Json) -> m.ModelMessage:
-    """Gives a rebuilt response the reasoning and the signatures that its model needs during a tool round."""
+def rebuilt_response(parts: list[Json], event: Json, original: Json) -> m.ModelMessage:
+    """A response that the window has changed, with its signatures, and its reasoning unless that was left out."""
+    response = rebuilt("assistant", parts, event)
     assert isinstance(response, m.ModelResponse)
     signed = {part["tool_call_id"]: part for part in original["parts"] if part["part_kind"] == "tool-call"}
     for call in response.tool_calls:
         call.provider_name = signed.get(call.tool_call_id, {}).get("provider_name")
         call.provider_details = signed.get(call.tool_call_id, {}).get("provider_details")
-    thoughts = parsed(original | {"parts": [part for part in original["parts"] if part["part_kind"] == "thinking"]})
+    kept = original["parts"] if shared.has_reasoning(event) else []
+    thoughts = parsed(original | {"parts": [part for part in kept if part["part_kind"] == "thinking"]})
     assert isinstance(thoughts, m.ModelResponse)
     return replace(thoughts, parts=[*thoughts.parts, *response.parts])
 
 
 def rebuilt(role: str, parts: list[Json], event: Json) -> m.ModelMessage:
-    time = FROM_LOG if role == "system" else time_of(event)
+    time = FROM_LOG if role == "system" or shared.is_marker(event) else time_of(event)
     if role == "assistant":
         said = [
             m.TextPart(part["text"])

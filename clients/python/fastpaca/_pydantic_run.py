@@ -25,7 +25,7 @@ from ._pydantic_turn import (
     is_user,
     moved_on,
 )
-from ._receipts import Receipt, receipt
+from ._receipts import CHANGED, Receipt, receipt_of
 from ._run import Run
 from ._types import Json, ModelCall
 
@@ -49,7 +49,9 @@ class Recorder:
         self._version: int | None = None
         # The model call that the last window was read for.
         self._call: ModelCall = {}
-        self._receipt: Receipt | None = None
+        self._receipt: Receipt = {}
+        # Whether the hooks have made something else of that window.
+        self.is_rewritten = False
         # The calls of the last response, and its timestamp.
         self._calls: list[m.ToolCallPart] = []
         self._called_at = ""
@@ -167,6 +169,14 @@ class Recorder:
         is_kept = [event["parts"] for event in old] == [event["parts"] for event in seen]
         return is_kept and len(added) == len(events) and all(shared.is_whole(FRAMEWORK, event) for event in added)
 
+    async def after_error(self, error: Exception) -> bool:
+        """Reads a shorter window, if the provider has found the request too long."""
+        if not await self._chat._report_overflow(self._receipt.get("receipt"), error):
+            return False
+        await self._read_window()
+        shared.check_budget(self._chat, self._over_budget)
+        return True
+
     def request(self, messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
         """The window, followed by the input that is not stored yet."""
         request = with_unstored([*self._kept(), *self._pending], messages)
@@ -251,7 +261,8 @@ class Recorder:
                 self._resumed, self._has_crashed, self._held = None, False, []
                 self._has_response |= message.run_id == self._run_id
                 self.turn.open_calls = {call.tool_call_id for call in self._calls}
-                issued = self._receipt if message.run_id == self._run_id else None
+                receipt = self._receipt | (CHANGED if self.is_rewritten else {})
+                issued = receipt if message.run_id == self._run_id else None
                 events += [response_event(message, issued)] if message.parts else []
             else:
                 events += request_events(message, self.turn.open_calls, self._tool_content(message))
@@ -386,7 +397,7 @@ class Recorder:
                 raise
             return
         self._window, self._over_budget = window["messages"], window.get("over_budget")
-        self._receipt = receipt(window, self._chat._call.get("model"))
+        self._receipt = receipt_of(window)
         if self._has_written or self._version is None:
             self._version = window["version"]
 

@@ -14,7 +14,8 @@ from typing import Any
 
 from pydantic_ai import messages as m
 
-from ._conversation import AsyncConversation, is_note
+from ._budget import is_note
+from ._conversation import AsyncConversation
 from ._http import Refused, log
 from ._pydantic_messages import FRAMEWORK, prompt_parts, time_of, to_messages
 from ._types import Json

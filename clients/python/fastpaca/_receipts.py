@@ -1,85 +1,100 @@
-"""What an adapter stores with a model's message about the call that produced it, and what follows for its reasoning."""
+"""Records which request produced a reply.
+
+Each window has a receipt. Stored with the reply, it tells the server which reasoning a later request may still have,
+and what the reply's bill was for. A wrong receipt is worse than none, so `CHANGED` takes its place in doubt.
+"""
 
 from __future__ import annotations
 
-import hashlib
-import json
-import re
-from typing import TypedDict
+import asyncio
+import itertools
+import threading
+from collections.abc import Sequence
 
-from ._budget import with_window
+from ._budget import is_models, is_note, with_window
+from ._http import present
 from ._types import Json
 
-# As in `claude-3-7-sonnet-20250219` and `us.anthropic.claude-opus-5-5-v1:0`.
-CLAUDE_VERSION = re.compile(r"claude\D*(\d\d?)(?:[-.](\d\d?))?(?!\d)", re.IGNORECASE)
+# The keys for a reply's `metadata.window`.
+Receipt = Json
+
+# Says that the model got something other than a window.
+CHANGED = {"receipt": "changed"}
 
 
-class Receipt(TypedDict):
-    reserved_tokens: int
-    # A digest of the messages that the model got.
-    prefix: str
-    model: str | None
+def receipt_of(window: Json) -> Receipt:
+    """The server reads `reserved_tokens` only if it cannot use the receipt."""
+    return present(receipt=window.get("receipt"), reserved_tokens=window.get("reserved_tokens"))
 
 
-def receipt(window: Json, model: str | None) -> Receipt | None:
-    """`None` unless the window was read for a described call."""
-    if "reserved_tokens" not in window:
-        return None
-    return {"reserved_tokens": window["reserved_tokens"], "prefix": prefixes(window["messages"])[-1], "model": model}
-
-
-def billed(event: Json, reserved_tokens: int, input_tokens: int | None) -> Json:
-    """Adds the bill, unless it is 0: frameworks report that if the provider has sent no usage.
+def with_receipt(event: Json, receipt: Receipt | None, input_tokens: int | None) -> Json:
+    """Also adds the bill of a described call, unless it is 0: frameworks report that if the provider sent no usage.
 
     Pass 0 also if the provider has run tools itself, because its usage is then the sum of several requests.
     """
-    return with_window(event, billed_tokens=input_tokens, reserved_tokens=reserved_tokens) if input_tokens else event
-
-
-def with_receipt(framework: str, event: Json, receipt: Receipt | None, input_tokens: int | None) -> Json:
-    if receipt is None:
+    if not receipt:
         return event
-    if has_reasoning(event["content"]):
-        event["metadata"][framework]["receipt"] = receipt
-    return billed(event, receipt["reserved_tokens"], input_tokens)
+    bill = {"billed_tokens": input_tokens} if input_tokens and "reserved_tokens" in receipt else {}
+    return with_window(event, **receipt, **bill)
 
 
-def outdated_reasoning(framework: str, window: list[Json]) -> set[int]:
-    """The positions of the messages that must do without their reasoning, because earlier messages have changed.
+class Requests:
+    """Pairs the requests that a handle or a reply has read with the responses that it stores."""
 
-    Older models need it while their tool calls are open, so the current turn keeps theirs.
-    """
-    receipts = {
-        at: message["metadata"].get(framework, {}).get("receipt")
-        for at, message in enumerate(window)
-        if has_reasoning(message["parts"])
-    }
-    last_user = max((at for at, message in enumerate(window) if message["role"] == "user"), default=0)
-    changes = (m["seq"] != seq or "to_seq" in m or m.get("erased") for seq, m in enumerate(window[: last_user + 1], 1))
-    has_gaps, digests = any(changes), prefixes(window) if any(receipts.values()) else []
+    def __init__(self) -> None:
+        # For the next response.
+        self.receipt: Receipt = {}
+        # That of the last read, which a report of an overflow names.
+        self.newest: str | None = None
+        self.count = 0
+        # The task or thread that has read a request, until it has a response or has given up.
+        self._caller: object = None
 
-    def is_outdated(at: int, receipt: Receipt | None) -> bool:
-        if receipt is None:
-            return has_gaps and at < last_user
-        return receipt["prefix"] != digests[at] and (at < last_user or binds_reasoning(receipt["model"]))
+    def add(self, window: Json) -> None:
+        receipt = receipt_of(window)
+        # With two different requests open, either may have produced the next response.
+        is_ambiguous = self._caller is not None and receipt != self.receipt and "receipt" in receipt
+        self.receipt, self.newest = receipt | CHANGED if is_ambiguous else receipt, receipt.get("receipt")
+        self._caller, self.count = caller(), self.count + 1
 
-    return {at for at, receipt in receipts.items() if is_outdated(at, receipt)}
+    def close(self) -> None:
+        """Notes that the open request has been answered or abandoned."""
+        self._caller = None
+
+    def hand_over(self) -> Requests:
+        """Gives the open request to a reply."""
+        taken = Requests()
+        if self._caller is not None:
+            taken.receipt, taken.newest = self.receipt, self.newest
+        self.receipt, self._caller = {}, None
+        return taken
+
+    def stamped(self, messages: Sequence[Json], start: int = 0) -> list[Json]:
+        """The messages, with the receipt on the response that begins at `start`. The caller's own receipt stays."""
+        stamped = list(messages)
+        for at in response_at(messages, start) if self.receipt else []:
+            own = (messages[at].get("metadata") or {}).get("window") or {}
+            stamped[at] = with_window(messages[at], **self.receipt | own)
+        return stamped
+
+    def stored(self, messages: Sequence[Json]) -> None:
+        """Notes a write. A response may be appended item by item, so its receipt lasts until something follows it."""
+        if not (said := [message for message in messages if not is_note(message)]):
+            return
+        if is_models(said[0]) or self._caller is None:
+            self.receipt, self._caller = self.receipt if all(map(is_models, said)) else {}, None
+        elif self._caller is caller():
+            # The caller has gone on without a response, probably after an error.
+            self.receipt, self._caller = self.receipt | CHANGED, None
 
 
-def binds_reasoning(model: str | None) -> bool:
-    """Whether the model rejects its own reasoning once an earlier message has changed."""
-    version = CLAUDE_VERSION.search(model or "")
-    return version is not None and (int(version[1]), int(version[2] or 0)) > (5, 0)
+def response_at(messages: Sequence[Json], start: int) -> list[int]:
+    said = (at for at in range(start, len(messages)) if not is_note(messages[at]))
+    return list(itertools.takewhile(lambda at: is_models(messages[at]), said))
 
 
-def has_reasoning(parts: list[Json]) -> bool:
-    return any(part["type"] == "reasoning" for part in parts)
-
-
-def prefixes(window: list[Json]) -> list[str]:
-    """A digest of the first n messages, for each n from 0."""
-    digests = [""]
-    for message in window:
-        text = json.dumps([digests[-1], message["role"], message["parts"]], sort_keys=True)
-        digests.append(hashlib.sha256(text.encode()).hexdigest()[:16])
-    return digests
+def caller() -> object:
+    try:
+        return asyncio.current_task() or threading.current_thread()
+    except RuntimeError:
+        return threading.current_thread()

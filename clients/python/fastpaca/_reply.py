@@ -16,8 +16,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, cast
 
-from ._formats import AutomaticCalls, encode_chunk
+from ._formats import AutomaticCalls, encode, encode_chunk
 from ._http import Refused, Unreachable, log, path, present
+from ._overflow import is_output
+from ._receipts import Receipt, Requests
 from ._types import Json, Outcome, ReplyOptions
 
 if TYPE_CHECKING:
@@ -41,6 +43,8 @@ class Chunk:
     value: Any
     # `None` if only the caller gets it.
     json: bytes | None
+    # False if only the server gets it.
+    is_shown: bool = True
 
 
 @dataclass
@@ -64,6 +68,10 @@ class AsyncReply:
         self._is_read = self._has_ended = False
         self._outcome: Json = {}
         self._error: BaseException | None = None
+        # What the stream's code has read, unless that code stores its messages itself, and the last receipt sent.
+        self._requests: Requests | None = None
+        self._receipt: Receipt | None = None
+        self._has_output = False
         # For agents: the text since their last message, what of that message is still to arrive, and the messages
         # to end with.
         self._text = self._late_text = ""
@@ -81,7 +89,7 @@ class AsyncReply:
             await self._changed.until(has_news)
             if position == self._taken:
                 break
-            if isinstance(item := self._queue[position], Chunk):
+            if isinstance(item := self._queue[position], Chunk) and item.is_shown:
                 yield item.value
             position += 1
         if self._error is not None:
@@ -136,6 +144,8 @@ class AsyncReply:
         runtime, automatic = self._http.runtime, AutomaticCalls[Chunk]()
 
         def take(value: Any) -> bool:
+            self._queue_receipt()
+            self._has_output = self._has_output or is_output(value)
             is_late = isinstance(value, str) and value != "" and self._late_text.startswith(value)
             if isinstance(value, str):
                 self._late_text = self._late_text[len(value) :] if is_late or not value else ""
@@ -151,10 +161,15 @@ class AsyncReply:
 
         try:
             current.set(self)
-            if callable(stream):
-                stream = await runtime.call(stream)
-            # A reply that only holds the turn has no chunks, and ends when its owner says so.
-            await (runtime.wait(stream) if isinstance(stream, Future) else runtime.consume(stream, take))
+            for may_retry in (callable(stream), False):
+                try:
+                    opened = await runtime.call(stream) if callable(stream) else stream
+                    # A reply that only holds the turn has no chunks, and ends when its owner says so.
+                    await (runtime.wait(opened) if isinstance(opened, Future) else runtime.consume(opened, take))
+                    break
+                except Exception as error:
+                    if not (await self._report_overflow(error) and may_retry):
+                        raise
         except BaseException as error:
             if not self._has_ended:
                 self._error = error
@@ -164,6 +179,22 @@ class AsyncReply:
             self._queue += automatic.release()
             self._is_read = True
             self._changed.notify()
+
+    def _queue_receipt(self) -> None:
+        """Sends the receipt of a new request ahead of its response."""
+        if self._requests is not None and self._requests.receipt is not self._receipt:
+            self._receipt = self._requests.receipt
+            self._requests.close()
+            if receipt := self._receipt.get("receipt"):
+                self._queue.append(Chunk(None, encode({"fastpaca_receipt": receipt}), is_shown=False))
+
+    async def _report_overflow(self, error: Exception) -> bool:
+        """Returns whether the stream's function would now read a request that fits, and repeat no output."""
+        if self._requests is None or self._has_ended:
+            return False
+        # The caller may report the error too.
+        self._chat._own_requests.newest = self._requests.newest
+        return await self._chat.report_overflow(error) and self._requests.count > 0 and not self._has_output
 
     async def _write(self, cancel_reading: Callable[[], object]) -> None:
         try:

@@ -10,6 +10,7 @@ Json = dict[str, Any]
 Format = Literal["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"]
 IfReplying = Literal["reject", "stop", "proceed"]
 Media = Literal["inline", "link"]
+CacheTtl = Literal["5m", "1h"]
 
 
 class Limits(TypedDict, total=False):
@@ -49,7 +50,7 @@ class ModelCall(ModelTools, total=False):
 
 
 class ConversationOptions(Settings, ModelLimits, total=False):
-    pass
+    cache_ttl: CacheTtl | None
 
 
 class PutOptions(Settings, total=False):
@@ -126,6 +127,9 @@ class WindowQuery(Freshness, total=False):
     explain: bool
     strict: bool
     names: bool
+    cache_ttl: CacheTtl | None
+    recall: bool
+    preamble_id: str | None
 
 
 class RequestOptions(WindowQuery, ModelTools, total=False):

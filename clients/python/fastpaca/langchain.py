@@ -19,7 +19,7 @@ from langchain.agents.middleware import AgentMiddleware, AgentState, ExtendedMod
 from langchain.agents.middleware.types import PrivateStateAttr
 from langchain_core.messages import AIMessage, BaseMessage, SystemMessage, ToolMessage
 from langchain_core.runnables import RunnableConfig, ensure_config
-from langchain_core.tools import BaseTool
+from langchain_core.tools import BaseTool, StructuredTool
 from langgraph.channels.untracked_value import UntrackedValue
 from langgraph.constants import CONFIG_KEY_CHECKPOINTER
 from langgraph.prebuilt.tool_node import ToolCallRequest
@@ -28,9 +28,9 @@ from langgraph.runtime import Runtime
 from langgraph.types import Command
 from typing_extensions import NotRequired, Unpack
 
-from . import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise
+from . import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise, _recall
 from . import _adapters as shared
-from ._conversation import is_note
+from ._budget import is_note
 from ._http import path
 from ._langchain_call import describe, with_cache
 from ._langchain_messages import (
@@ -45,8 +45,9 @@ from ._langchain_messages import (
     to_event,
 )
 from ._langchain_step import Mark, Step
-from ._receipts import receipt
+from ._receipts import CHANGED, receipt_of
 from ._run import Run
+from ._runtime import Work
 from ._types import ConversationOptions, ReplyOptions
 
 __all__ = ["FastpacaMiddleware"]
@@ -150,21 +151,53 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     async def amessages(self, thread_id: object) -> list[BaseMessage]:
         return await self._store.run(self._messages(thread_id))
 
+    def recall_tool(self, max_tokens: int | None = None) -> BaseTool:
+        """A tool with which the model searches and reads the run's own thread, including what has left the window."""
+
+        def recall(arguments: Json) -> Work[str]:
+            chat = self._store.conversation(self._id(ensure_config().get("configurable", {}).get("thread_id")))
+            return chat.recall(arguments, max_tokens=max_tokens)
+
+        async def arecall(**arguments: Any) -> str:
+            return await self._store.run(recall(arguments))
+
+        return StructuredTool(
+            name=_recall.NAME,
+            description=_recall.DESCRIPTION,
+            args_schema=_recall.schema(),
+            func=lambda **arguments: self._store.run_blocking(recall(arguments)),
+            coroutine=arecall,
+        )
+
     def wrap_model_call(
         self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], ModelResponse[Any]]
     ) -> ModelResponse[Any] | ExtendedModelResponse[Any]:
         if not (step := self._step(request.state, request.runtime)):
             return handler(request)
-        request, mark = self._store.run_blocking(with_window(step, request, self._store.context_tokens))
-        return self._store.run_blocking(marked(step, handler(request), mark))
+        call, run = Call(step, request, self._store), self._store.run_blocking
+        request = run(call.begin())
+        try:
+            response = handler(request)
+        except Exception as error:
+            if not (shorter := run(call.retry(error))):
+                raise
+            response = handler(shorter)
+        return run(call.end(response))
 
     async def awrap_model_call(
         self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Awaitable[ModelResponse[Any]]]
     ) -> ModelResponse[Any] | ExtendedModelResponse[Any]:
         if not (step := self._step(request.state, request.runtime)):
             return await handler(request)
-        request, mark = await self._store.run(with_window(step, request, self._store.context_tokens))
-        return await self._store.run(marked(step, await handler(request), mark))
+        call, run = Call(step, request, self._store), self._store.run
+        request = await run(call.begin())
+        try:
+            response = await handler(request)
+        except Exception as error:
+            if not (shorter := await run(call.retry(error))):
+                raise
+            response = await handler(shorter)
+        return await run(call.end(response))
 
     def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], ToolResult]) -> ToolResult:
         if not (step := self._step(request.state, request.runtime)):
@@ -236,26 +269,51 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
     async def _messages(self, thread: object) -> list[BaseMessage]:
         events = self._store.conversation(self._id(thread)).events(include_taken_back=False)
-        return from_events([event async for event in events if not is_note(event)], keeps_reasoning=True)
+        return from_events([event async for event in events if not is_note(event)])
 
 
-async def with_window(
-    step: Step, request: ModelRequest[Any], context_tokens: int | None
-) -> tuple[ModelRequest[Any], Mark]:
-    system: list[BaseMessage] = [request.system_message] if request.system_message else []
-    system += [message for message in request.messages if is_instruction(message)]
-    call = describe(request, system, context_tokens) if context_tokens else {}
-    step.chat._count_for(call.get("model"))
-    await step.save()
-    window = await shared.read_window(step.chat, call)
-    shared.check_budget(step.chat, window.get("over_budget"))
-    stored = [step.edits.get(message.id, message) for message in from_events(window["messages"])]
-    system += [message for message in stored if isinstance(message, SystemMessage)]
-    messages: list[Any] = paired([m for m in stored if not isinstance(m, SystemMessage)], step.messages)
-    request, mark = request.override(system_message=joined(system), messages=messages), step.mark(window["messages"])
-    if issued := receipt(window, step.chat._call.get("model")):
-        return with_cache(request), mark | {"receipt": issued}
-    return request, mark
+class Call:
+    """One call of the model."""
+
+    def __init__(self, step: Step, request: ModelRequest[Any], store: shared.Store) -> None:
+        self._step, self._request, self._store = step, request, store
+        self._system: list[BaseMessage] = [request.system_message] if request.system_message else []
+        self._system += [message for message in request.messages if is_instruction(message)]
+        self._described = describe(request, self._system, store.context_tokens)
+        self._receipt: str | None = None
+        self._mark: Mark = {}
+
+    async def begin(self) -> ModelRequest[Any]:
+        self._step.chat._count_for(self._described["model"])
+        await self._step.save()
+        return await self._with_window()
+
+    async def retry(self, error: Exception) -> ModelRequest[Any] | None:
+        """A shorter request, if the provider has found this one too long."""
+        return await self._with_window() if await self._step.chat._report_overflow(self._receipt, error) else None
+
+    async def end(self, response: ModelResponse[Any]) -> MarkedResponse:
+        # A stopped run must write no checkpoint: that would hide those of the runs since the stop.
+        await self._step.check()
+        result = list(response.result)
+        if result:
+            metadata = {**result[0].response_metadata, MARK: self._mark}
+            result[0] = result[0].model_copy(update={"response_metadata": metadata})
+        update = {"fastpaca_stored": self._mark, "fastpaca_running": True}
+        return MarkedResponse(dataclasses.replace(response, result=result), Command(update=update))
+
+    async def _with_window(self) -> ModelRequest[Any]:
+        step = self._step
+        window = await shared.read_window(step.chat, self._described)
+        shared.check_budget(step.chat, window.get("over_budget"))
+        stored = [step.edits.get(message.id, message) for message in from_events(window["messages"])]
+        messages: list[Any] = paired([m for m in stored if not isinstance(m, SystemMessage)], step.messages)
+        system = joined(self._system + [message for message in stored if isinstance(message, SystemMessage)])
+        receipt = receipt_of(window) | (CHANGED if step.edits else {})
+        self._receipt = window.get("receipt")
+        self._mark = step.mark(window["messages"]) | {"model": self._described["model"], "window": receipt}
+        request = self._request.override(system_message=system, messages=messages)
+        return with_cache(request, self._store.cache_ttl) if self._store.context_tokens else request
 
 
 class MarkedResponse(ExtendedModelResponse[Any]):
@@ -266,16 +324,6 @@ class MarkedResponse(ExtendedModelResponse[Any]):
 
     def __setattr__(self, name: str, value: Any) -> None:
         object.__setattr__(self.model_response if name in RESPONSE_FIELDS else self, name, value)
-
-
-async def marked(step: Step, response: ModelResponse[Any], mark: Mark) -> MarkedResponse:
-    # A stopped run must write no checkpoint: that would hide those of the runs since the stop.
-    await step.check()
-    result = list(response.result)
-    if result:
-        result[0] = result[0].model_copy(update={"response_metadata": {**result[0].response_metadata, MARK: mark}})
-    update = {"fastpaca_stored": mark, "fastpaca_running": True}
-    return MarkedResponse(dataclasses.replace(response, result=result), Command(update=update))
 
 
 class ToolCall:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, TypedDict, cast
 
 from agents import (
     Agent,
+    FunctionTool,
     RunConfig,
     RunErrorHandlers,
     RunHooks,
@@ -22,11 +23,14 @@ from agents import (
     RunResultStreaming,
     SessionSettings,
     TResponseInputItem,
+    UserError,
 )
 from agents.memory import SessionABC
+from agents.tool_context import ToolContext
 
 from . import _adapters as shared
 from . import _agents_items as convert
+from . import _recall
 from ._agents_input import Input, View
 from ._agents_run import AgentRun, OnResult, RunInput, saving
 from ._blocking import Fastpaca, Reply
@@ -40,7 +44,7 @@ from ._types import ConversationOptions, Json, ReplyOptions
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-__all__ = ["FastpacaSession", "RunOptions"]
+__all__ = ["FastpacaSession", "RunOptions", "recall_tool"]
 
 
 class RunOptions(TypedDict, total=False):
@@ -52,6 +56,19 @@ class RunOptions(TypedDict, total=False):
     run_config: RunConfig | Json | None
     error_handlers: RunErrorHandlers[Any] | None
     metadata: Mapping[str, Any] | None
+
+
+def recall_tool(max_tokens: int | None = None) -> FunctionTool:
+    """A tool with which the model searches and reads its run's session, including what has left the window."""
+
+    async def recall(context: ToolContext[Any], arguments: str) -> str:
+        # Agents outlive sessions, so the tool must not be bound to one.
+        owner = getattr(context.run_config and context.run_config.call_model_input_filter, "__self__", None)
+        if not isinstance(owner, Input):
+            raise UserError("the recall tool needs the `run`, `reply` or `run_config` of a FastpacaSession")
+        return await owner._session._store.run(owner._chat.recall(arguments, max_tokens=max_tokens))
+
+    return FunctionTool(_recall.NAME, _recall.DESCRIPTION, _recall.schema(), recall, strict_json_schema=False)
 
 
 class FastpacaSession(SessionABC):
@@ -199,6 +216,7 @@ class FastpacaSession(SessionABC):
             return await self._read(sys.maxsize, view)
         found = await convert.window_items(self._chat, window)
         view.identities = {e["seq"]: convert.identity(item) for e, item in found if e and "to_seq" not in e}
+        view.markers = [item for event, item in found if event and shared.is_marker(event)]
         return [item for _, item in found]
 
     async def _pop(self) -> Json | None:

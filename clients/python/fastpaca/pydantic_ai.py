@@ -21,8 +21,10 @@ from pydantic_ai import (
     CallToolsNode,
     DeferredToolResults,
     ModelSettings,
+    RetryModelRequest,
     RunContext,
     RunUsage,
+    Tool,
     ToolDefinition,
     ToolDenied,
     ToolFailed,
@@ -46,7 +48,7 @@ from pydantic_ai.output import OutputSpec
 from pydantic_ai.toolsets import AbstractToolset
 from typing_extensions import Unpack
 
-from . import AsyncFastpaca, AsyncReply, Fastpaca, Reply, Summarise
+from . import AsyncFastpaca, AsyncReply, Fastpaca, Reply, Summarise, _recall
 from . import _adapters as shared
 from ._http import log
 from ._links import linked_file
@@ -56,7 +58,7 @@ from ._pydantic_run import Recorder
 from ._pydantic_turn import since
 from ._run import Run
 from ._runtime import Work
-from ._types import ConversationOptions, ModelCall, ReplyOptions
+from ._types import ConversationOptions, ReplyOptions
 
 __all__ = ["FastpacaHistory", "RunOptions"]
 
@@ -145,6 +147,15 @@ class FastpacaHistory(AbstractCapability[Any]):
         id, text = self._prefix + conversation_id, self._text(agent, prompt, conversation_id, on_result, run)
         return self._store.reply_blocking(id, text, reply_options or {})
 
+    def recall_tool(self, max_tokens: int | None = None) -> Tool[Any]:
+        """A tool with which the model searches and reads its run's conversation, including what has left the window."""
+
+        async def recall(ctx: RunContext[Any], /, **arguments: Any) -> str:
+            chat = self._store.conversation(f"{self._prefix}{ctx.conversation_id}")
+            return await self._store.run(chat.recall(arguments, max_tokens=max_tokens))
+
+        return Tool.from_schema(recall, _recall.NAME, _recall.DESCRIPTION, _recall.schema(), takes_ctx=True)
+
     @classmethod
     def get_serialization_name(cls) -> None:
         """A client cannot be written into an agent's spec."""
@@ -212,7 +223,7 @@ class RunHistory(AbstractCapability[Any]):
 
     def __init__(self, history: FastpacaHistory, id: str = "") -> None:
         self._history, self._id, self._busy = history, id, asyncio.Lock()
-        self._is_running = self._is_nested = False
+        self._is_running = self._is_nested = self._has_overflowed = False
         self._messages: list[m.ModelMessage] = []
         # Of the request in progress: its last message and all its parts before the hooks, and its messages after.
         self._outgoing: tuple[m.ModelMessage, list[object]] | None = None
@@ -287,8 +298,8 @@ class RunHistory(AbstractCapability[Any]):
     ) -> m.ModelResponse:
         if not self._is_running:
             return await handler(request_context)
-        self._messages, self._prepared = ctx.messages, None
-        call = self._describe(request_context, ctx.messages)
+        self._messages, self._prepared, self._has_overflowed = ctx.messages, None, False
+        call = describe(request_context, ctx.messages)
         await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
         request_context.messages = request = self._recorder.request(ctx.messages)
         self._outgoing = request[-1], storable(request[-1:])
@@ -308,29 +319,43 @@ class RunHistory(AbstractCapability[Any]):
         if self._outgoing is None:
             return request_context
         if self._prepared is None:
-            messages, (outgoing, parts) = ctx.messages, self._outgoing
-            if storable([outgoing]) != parts and not has_processors(ctx):
-                # A hook has changed our copy of the request in place, and means the run's history.
-                messages = [*messages[:-1], outgoing]
-            call = self._describe(request_context, request_context.messages)
-            is_as_seen = await self._do(self._recorder.after_hooks(messages, call))
-            if storable(request_context.messages) == self._expected:
+            is_as_seen = not self._has_overflowed and await self._after_hooks(ctx, request_context, *self._outgoing)
+            self._recorder.is_rewritten = storable(request_context.messages) != self._expected
+            if not self._recorder.is_rewritten:
                 request_context.messages = self._recorder.request(request_context.messages)
-            elif not is_as_seen and ctx.root_capability is not None:
-                # What the hooks have made of the earlier window would ignore the budget, or a retried turn.
-                request_context.messages = self._recorder.request(ctx.messages)
-                processed = list(ctx.messages)
-                request_context = await ctx.root_capability.before_model_request(ctx, request_context)
-                # The framework has already noted where the new messages begin in this list.
-                ctx.messages[:] = processed
+            else:
+                window = self._recorder.request(ctx.messages)
+                expected = [copy.copy(part) for part in storable(window)]
+                if not is_as_seen and ctx.root_capability is not None:
+                    # What the hooks have made of the earlier window would ignore the budget, or a retried turn.
+                    request_context.messages, processed = window, list(ctx.messages)
+                    request_context = await ctx.root_capability.before_model_request(ctx, request_context)
+                    # The framework has already noted where the new messages begin in this list.
+                    ctx.messages[:] = processed
+                # Hooks that have changed only the new input have changed the log too.
+                self._recorder.is_rewritten = storable(request_context.messages) != expected
             self._prepared = request_context.messages
         request_context.messages = list(self._prepared)
         if self._history._store.context_tokens:
-            enable_cache(request_context)
+            enable_cache(request_context, self._history._store.cache_ttl)
         return request_context
 
-    def _describe(self, request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -> ModelCall:
-        return describe(request, messages) if self._history._store.context_tokens else {}
+    async def _after_hooks(
+        self, ctx: RunContext[Any], request: ModelRequestContext, outgoing: m.ModelMessage, parts: list[object]
+    ) -> bool:
+        messages = ctx.messages
+        if storable([outgoing]) != parts and not has_processors(ctx):
+            # A hook has changed our copy of the request in place, and means the run's history.
+            messages = [*messages[:-1], outgoing]
+        return await self._do(self._recorder.after_hooks(messages, describe(request, request.messages)))
+
+    async def on_model_request_error(
+        self, ctx: RunContext[Any], *, request_context: ModelRequestContext, error: Exception
+    ) -> m.ModelResponse:
+        if self._outgoing is None or self._has_overflowed or not await self._do(self._recorder.after_error(error)):
+            raise error
+        self._prepared, self._has_overflowed = None, True
+        raise RetryModelRequest
 
     async def wrap_tool_execute(
         self,

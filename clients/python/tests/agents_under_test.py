@@ -23,18 +23,19 @@ class Script:
     def __init__(self):
         self.inputs, self.raw = [], []
 
-    def ask(self, prompt, pages=0, words=30):
-        self.pages, self.words = list(range(pages)), words
+    def ask(self, prompt, pages=0, words=30, recalls=None):
+        self.calls = [("look_up", {"page": page, "words": words}) for page in range(pages)]
+        self.calls += [("recall_conversation", recalls)] if recalls else []
         return self.run(prompt)
 
     def step(self, raw, seen):
-        """The ID and arguments of the next tool call, if any."""
+        """The ID, tool and arguments of the next tool call, if any."""
         self.raw, self.inputs = raw, [*self.inputs, seen]
-        return (uuid.uuid4().hex, {"page": self.pages.pop(0), "words": self.words}) if self.pages else None
+        return (uuid.uuid4().hex, *self.calls.pop(0)) if self.calls else None
 
 
 class LangChain(Script):
-    def __init__(self, fp, checkpointer=None, asynchronous=False, **settings):
+    def __init__(self, fp, checkpointer=None, asynchronous=False, recalls=False, model="scripted", **settings):
         from fastpaca.langchain import FastpacaMiddleware
         from langchain.agents import create_agent
         from langchain_core.language_models import BaseChatModel
@@ -45,6 +46,7 @@ class LangChain(Script):
         script, self.asynchronous = self, asynchronous
 
         class Model(BaseChatModel):
+            model: str
             _llm_type = property(lambda self: "scripted")
 
             def bind_tools(self, tools, **options):
@@ -65,13 +67,14 @@ class LangChain(Script):
                 ]
                 reply = AIMessage(content, response_metadata={"model_provider": "anthropic"})
                 if call := script.step(messages, seen):
-                    reply = AIMessage("", tool_calls=[{"id": call[0], "name": "look_up", "args": call[1]}])
+                    reply = AIMessage("", tool_calls=[{"id": call[0], "name": call[1], "args": call[2]}])
                 return ChatResult(generations=[ChatGeneration(message=reply)])
 
         middleware = [FastpacaMiddleware(fp, **settings)]
+        tools = [look_up] + [middleware[0].recall_tool()] * recalls
         self.config = {"configurable": {"thread_id": "chat"}}
         self.agent = create_agent(
-            Model(), [look_up], system_prompt=INSTRUCTIONS, middleware=middleware, checkpointer=checkpointer
+            Model(model=model), tools, system_prompt=INSTRUCTIONS, middleware=middleware, checkpointer=checkpointer
         )
 
     def run(self, prompt):
@@ -82,10 +85,10 @@ class LangChain(Script):
 
 
 class OpenAIAgents(Script):
-    def __init__(self, fp, streamed=False, **settings):
+    def __init__(self, fp, streamed=False, recalls=False, **settings):
         from agents import Agent, function_tool
         from agents.testing import ModelStep, ScriptedModel, assistant_message, function_call
-        from fastpaca.openai_agents import FastpacaSession
+        from fastpaca.openai_agents import FastpacaSession, recall_tool
 
         super().__init__()
 
@@ -108,11 +111,12 @@ class OpenAIAgents(Script):
                         )
                     )
             call = self.step(request.input, seen)
-            return [function_call("look_up", call[1], call_id=call[0]) if call else assistant_message("Done.")]
+            return [function_call(call[1], call[2], call_id=call[0]) if call else assistant_message("Done.")]
 
         self.session, self.streamed = FastpacaSession("chat", fp, **settings), streamed
         model = ScriptedModel([ModelStep.respond(respond)] * 100)
-        self.agent = Agent("shop", instructions=INSTRUCTIONS, model=model, tools=[function_tool(look_up)])
+        tools = [function_tool(look_up)] + [recall_tool()] * recalls
+        self.agent = Agent("shop", instructions=INSTRUCTIONS, model=model, tools=tools)
 
     def run(self, prompt):
         from agents import Runner
@@ -127,7 +131,7 @@ class OpenAIAgents(Script):
 
 
 class PydanticAI(Script):
-    def __init__(self, fp, **settings):
+    def __init__(self, fp, recalls=False, model="scripted", **settings):
         from fastpaca.pydantic_ai import FastpacaHistory
         from pydantic_ai import Agent, ModelResponse, TextPart, ThinkingPart, ToolCallPart
         from pydantic_ai.models.function import FunctionModel
@@ -145,12 +149,13 @@ class PydanticAI(Script):
                 elif part.part_kind in roles:
                     seen.append((roles[part.part_kind], str(part.content)))
             if call := self.step(messages, seen):
-                return ModelResponse([ToolCallPart("look_up", call[1], call[0])])
+                return ModelResponse([ToolCallPart(call[1], call[2], call[0])])
             return ModelResponse([ThinkingPart("Hm.", signature="c2ln"), TextPart("Done.")])
 
         capabilities = [FastpacaHistory(fp, **settings)]
+        tools = [look_up] + [capabilities[0].recall_tool()] * recalls
         self.agent = Agent(
-            FunctionModel(respond), system_prompt=INSTRUCTIONS, tools=[look_up], capabilities=capabilities
+            FunctionModel(respond, model_name=model), system_prompt=INSTRUCTIONS, tools=tools, capabilities=capabilities
         )
 
     def run(self, prompt):

@@ -57,7 +57,7 @@ def objection(call):
         p.get("call_id") or p["tool_use_id"] for p in parts if p.get("type", "").endswith(("_result", "_output"))
     ]
     if call.billed + (request.get("max_tokens") or request["max_output_tokens"]) > CONTEXT:
-        return f"prompt is too long: {call.billed} tokens"
+        return f"prompt is too long: {call.billed} tokens > {CONTEXT - OUTPUT} maximum"
     if sorted(calls) != sorted(results) or len(set(calls)) < len(calls):
         return f"the calls {calls} have the results {results}"
     if json.dumps(request).count('"cache_control"') > 4:

@@ -180,3 +180,15 @@ def test_a_retry_of_a_shortened_user_message_does_not_store_it_again(fastpaca, c
     agent.ask(prompt)
     assert str(agent.inputs[-1]).count("Read this") == 1 and "characters omitted" in agent.inputs[-1][-1][1]
     assert [event["role"] for event in chat.events()] == ["user", "assistant"] * 2
+
+
+def test_the_model_sees_a_gap_and_recalls_what_has_left_the_window(create, chat, fastpaca):
+    fastpaca.conversation("other").append(user("The code of the safe is 1111."))
+    agent = create(context_tokens=2_000, recalls=True)
+    for prompt in ("Count the stock.", "The code of the safe is 4711.", *["More" + " stock" * 250] * 8):
+        agent.ask(prompt)
+    agent.ask("What is the code?", recalls={"query": "safe code", "conversation": "other"})
+    before, after = agent.inputs[-2:]
+    assert "4711" not in str(before) and sum("recall_conversation" in text for text in texts(before, "user")) == 1
+    assert "4711" in texts(after, "result")[0] and "1111" not in str(after)
+    assert sum(event["role"] == "user" for event in chat.events()) == 11

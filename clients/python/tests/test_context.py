@@ -221,8 +221,41 @@ def test_without_a_context_size_nothing_is_described_billed_or_cached(fastpaca, 
     proxy.fault = requests.append
     application(fastpaca, provider.url, token_budget=2_000)(TASK)
     assert {request.split()[0] for request in requests if "/window" in request} == {"GET"}
-    assert not any("window" in event["metadata"] for event in fastpaca.events("chat"))
+    assert "billed_tokens" not in str(list(fastpaca.events("chat")))
     assert fastpaca.get("chat")["policy"]["strategy"] == "last_n" and "cache_control" not in str(provider.calls)
+
+
+@pytest.mark.parametrize("name", [name for name in APPLICATIONS if name not in ("anthropic", "openai")])
+def test_an_adapter_reports_an_overflow_and_calls_the_model_once_more(fastpaca, provider, name, caplog):
+    application, variant = APPLICATIONS[name]
+    ask = application(fastpaca, provider.url, context_tokens=10 * CONTEXT, **variant)
+    provider.script = pages(*range(10))
+    ask(TASK)
+    is_rejected = [call.billed + OUTPUT > CONTEXT for call in provider.calls]
+    assert is_rejected.count(False) == 11 < len(is_rejected) and (True, True) not in itertools.pairwise(is_rejected)
+    assert len(list(fastpaca.events("chat"))) == 2 + 2 * 10 and caplog.text.count("Lower `context_tokens`") == 1
+
+
+def test_the_applications_retry_policy_still_applies(fastpaca):
+    attempts = []
+    retry = agents.ModelRetrySettings(2, policy=lambda at: attempts.append(at.attempt) or agents.RetryDecision(True, 0))
+    model = ScriptedModel([ConnectionError(), ConnectionError(), ConnectionError(), [assistant_message("Done.")]])
+    agent = agents.Agent("shop", model=model, model_settings=agents.ModelSettings(retry=retry))
+    with pytest.raises(ConnectionError):
+        asyncio.run(FastpacaSession("chat", fastpaca, context_tokens=CONTEXT).run(agent, TASK))
+    assert attempts == [1, 2]
+
+
+@pytest.mark.parametrize("application", [with_langchain, with_pydantic_ai])
+def test_the_lifetime_of_the_cache_is_a_setting(fastpaca, provider, application):
+    application(fastpaca, provider.url, context_tokens=CONTEXT, cache_ttl="1h")(TASK)
+    assert provider.calls[0].request["cache_control"] == {"type": "ephemeral", "ttl": "1h"}
+
+
+def test_a_breakpoint_on_the_tools_leaves_the_conversation_cached(fastpaca, provider):
+    settings = {"anthropic_cache_tool_definitions": "5m"}
+    with_pydantic_ai(fastpaca, provider.url, settings=settings, context_tokens=CONTEXT, cache_ttl="1h")(TASK)
+    assert provider.calls[0].request["messages"][-1]["content"][-1]["cache_control"]["ttl"] == "5m"
 
 
 def test_the_applications_own_cache_settings_stay(fastpaca, provider):

@@ -48,7 +48,7 @@ def test_images_are_stored_once_and_signatures_come_back(fastpaca, chat, framewo
 
 @pytest.mark.parametrize("framework", [LangChain, PydanticAI])
 def test_reasoning_is_dropped_once_the_messages_before_it_change(fastpaca, framework):
-    agent = framework(fastpaca, policy={"strategy": "last_n", "config": {"limit": 3}})
+    agent = framework(fastpaca, model="claude-sonnet-5-5", policy={"strategy": "last_n", "config": {"limit": 3}})
     for prompt, is_kept in [("A", False), ("B", True), ("C", False)]:
         agent.ask(prompt)
         assert ("c2ln" in str(agent.raw)) == is_kept

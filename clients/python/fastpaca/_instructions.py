@@ -1,0 +1,83 @@
+"""Puts a system prompt that is not in the log into a request, with its cache breakpoint."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from ._formats import plain
+from ._types import Format, Json
+
+# A text, or blocks in the shape of one format. Those of `ai-sdk` are system messages.
+Instructions = str | list[Json]
+
+MARKS = {"cache_control", "cachePoint", "prompt_cache_breakpoint"}
+
+
+def of_messages(messages: Sequence[Json], format: Format | None) -> Instructions:
+    """Those of a list's leading system messages. They stay blocks only if they have a breakpoint."""
+    blocks: list[Json] = []
+    for message in messages:
+        own = as_blocks(message.get("content") or message.get("parts") or "", None if format == "ai-sdk" else format)
+        own = as_blocks(text_of(own), format) if format == "ai-sdk" else own
+        marks = {name: value for name, value in message.items() if name in (*MARKS, "providerOptions")}
+        blocks += own[:-1] + [block | marks for block in own[-1:]]
+    return blocks if any(map(is_marked, blocks)) else text_of(blocks)
+
+
+def as_blocks(given: str | Json | Sequence[Any] | None, format: Format | None) -> list[Json]:
+    def block(item: Any) -> Json:
+        if not isinstance(item, str):
+            return item if isinstance(item, dict) else dict(plain(item))
+        if format == "ai-sdk":
+            return {"role": "system", "content": item}
+        return {"text": item} if format in ("bedrock", "gemini") else {"type": "text", "text": item}
+
+    return [block(item) for item in ([given] if isinstance(given, str | dict) else given or []) if item]
+
+
+def text_of(instructions: Instructions) -> str:
+    if isinstance(instructions, str):
+        return instructions
+    return "\n\n".join(words for block in instructions if (words := block.get("text") or block.get("content")))
+
+
+def is_marked(block: Json) -> bool:
+    options = (name for provider in (block.get("providerOptions") or {}).values() for name in provider)
+    return any(block.get(name) for name in MARKS) or any(name.startswith("cache") for name in options)
+
+
+def with_breakpoint(instructions: Instructions, format: Format, mark: Json | None) -> Instructions:
+    """Adds the `instructions_breakpoint` of a window, unless the caller has set one."""
+    blocks = as_blocks(instructions, format)
+    if not mark or any(map(is_marked, blocks)):
+        return instructions
+    if format == "bedrock":
+        return [*blocks, mark]
+    if format == "ai-sdk":
+        own = blocks[-1].get("providerOptions") or {}
+        merged = {provider: own.get(provider, {}) | new for provider, new in mark["providerOptions"].items()}
+        mark = {"providerOptions": own | merged}
+    return [*blocks[:-1], blocks[-1] | mark]
+
+
+def instruct(request: Json, format: Format, instructions: Instructions) -> None:
+    """Puts the instructions before the request's own system prompt."""
+
+    def before(prompt: str | Json | list[Json] | None) -> Instructions:
+        if isinstance(instructions, str) and isinstance(prompt, str | None) and format != "bedrock":
+            return f"{instructions}\n\n{prompt}" if prompt else instructions
+        return as_blocks(instructions, format) + as_blocks(prompt, format)
+
+    if format == "openai-responses":
+        request["instructions"] = text_of(instructions)
+    elif format == "gemini":
+        request.setdefault("systemInstruction", {"parts": []})["parts"].insert(0, {"text": text_of(instructions)})
+    elif format == "openai-chat":
+        # Many chat templates accept only one system message.
+        messages = request["messages"]
+        if not messages or messages[0]["role"] not in ("system", "developer"):
+            messages.insert(0, {"role": "system"})
+        messages[0]["content"] = before(messages[0].get("content"))
+    else:
+        request["system"] = before(request.get("system"))

@@ -1,0 +1,58 @@
+"""The tool with which a model gets back what has left its window. It has no argument that names a conversation."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from ._types import Format, Json
+
+# The server knows this name: placeholders mention it, and searches skip the tool's own results.
+NAME = "recall_conversation"
+DESCRIPTION = (
+    "Looks up earlier messages and tool results of this conversation that were omitted or shortened. "
+    "Pass `query` to search, or `seq` to read one message."
+)
+ARGUMENTS = {
+    "query": ("string", "Words that must all occur."),
+    "seq": ("integer", "The number of the message to read."),
+    "offset": ("integer", "With `seq`: the character to continue at."),
+    "before": ("integer", "With `query`: search only messages before this number."),
+}
+# A longer query might not fit into a URL.
+QUERY_CHARACTERS_MAX = 1_000
+
+
+def schema() -> Json:
+    properties = {name: {"type": type, "description": text} for name, (type, text) in ARGUMENTS.items()}
+    return {"type": "object", "properties": properties}
+
+
+def definition(format: Format) -> Json:
+    """An entry for the provider's list of tools."""
+    named = {"name": NAME, "description": DESCRIPTION}
+    function = named | {"parameters": schema()}
+    definitions: dict[Format, Json] = {
+        "anthropic": named | {"input_schema": schema()},
+        "openai-chat": {"type": "function", "function": function},
+        # Responses defaults to strict schemas, which have no optional arguments.
+        "openai-responses": {"type": "function", **function, "strict": False},
+        "gemini": {"functionDeclarations": [function]},
+        "bedrock": {"toolSpec": named | {"inputSchema": {"json": schema()}}},
+        "ai-sdk": named | {"inputSchema": schema()},
+    }
+    return definitions[format]
+
+
+def query_of(arguments: Mapping[str, Any] | str | None) -> Json:
+    """The parameters for a model's arguments. Raises `ValueError` with a text for the model."""
+    given = json.loads(arguments or "{}") if isinstance(arguments, str) else arguments or {}
+    if not isinstance(given, Mapping):
+        raise ValueError("pass an object")
+    # Gemini's integers arrive as floats.
+    numbers = {name: str(given[name]).removesuffix(".0") for name in ("seq", "offset", "before") if given.get(name)}
+    if not all(re.fullmatch("[0-9]{1,15}", number) for number in numbers.values()):
+        raise ValueError("`seq`, `offset` and `before` must be positive integers")
+    return numbers | {"q": str(given.get("query") or "")[:QUERY_CHARACTERS_MAX]}
