@@ -109,8 +109,45 @@ async def with_events(chat: AsyncConversation, events: list[Json]) -> list[tuple
     return found
 
 
+async def rejoined(chat: AsyncConversation, messages: list[Json]) -> list[Json]:
+    """Restores the calls of a response that also has items of the provider's own, such as a tool search.
+
+    A window ends a round at those. It then leaves out the calls before them, and turns their results into text.
+    """
+    by_seq = {message["seq"]: message for message in messages if "to_seq" not in message}
+    for message in list(by_seq.values()):
+        if message.get("sent_as") != "item" or message["parts"][0]["type"] != "text":
+            continue
+        if events := await exchange_of(chat, message["seq"]):
+            if is_shortened(message) and events[-1]["parts"][0]["type"] == "function_call_output":
+                events[-1]["parts"][0]["output"] = text_of(message["parts"])
+            by_seq |= {event["seq"]: event for event in events if event is events[-1] or event["seq"] not in by_seq}
+    joined: list[Json] = []
+    restored = sorted(by_seq.keys() - {message["seq"] for message in messages}, reverse=True)
+    for message in messages:
+        while restored and restored[-1] < message["seq"]:
+            joined.append(by_seq[restored.pop()])
+        joined.append(message if "to_seq" in message else by_seq[message["seq"]])
+    return joined
+
+
+async def exchange_of(chat: AsyncConversation, seq: int) -> list[Json]:
+    """The result at `seq`, its call, and the reasoning that leads to the call. Empty if the user spoke in between."""
+    found: list[Json] = []
+    async with aclosing(chat.events(to_seq=seq, order="desc", include_taken_back=False, limit=20)) as log:
+        async for event in log:
+            item = event["parts"][0] if event.get("sent_as") == "item" else {}
+            if len(found) == 2:
+                return [event, *found] if item.get("type") == "reasoning" else found
+            if event["role"] == "user" or (not found and (event["seq"] != seq or not call_id(item))):
+                break
+            if not found or call_id(item) == call_id(found[0]["parts"][0]):
+                found.insert(0, event)
+    return found if len(found) == 2 else []
+
+
 async def window_items(chat: AsyncConversation, window: Json) -> list[tuple[Json | None, Json]]:
-    found = await with_events(chat, [message for message in window["messages"] if message["parts"]])
+    found = await with_events(chat, await rejoined(chat, window["messages"]))
     # `omitted` does not count the old results that the policy `auto` cuts.
     if any(event is None for event, _ in found) and (
         window.get("omitted") or any(map(is_shortened, window["messages"]))

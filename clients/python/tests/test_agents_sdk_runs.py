@@ -27,6 +27,7 @@ from agents.testing import ModelStep, ScriptedModel, assistant_message, function
 from fastpaca import Refused
 from fastpaca._agents_run import INTERRUPTED
 from fastpaca.openai_agents import FastpacaSession
+from openai.types import responses
 from openai.types.responses import ResponseTextDeltaEvent
 
 pytestmark = pytest.mark.asyncio
@@ -37,7 +38,7 @@ NUMBERS = itertools.count()
 class Shop:
     """An agent whose model gives these responses. A name with parentheses is a tool call, and a function a stream."""
 
-    def __init__(self, *responses, **options):
+    def __init__(self, *script, **options):
         self.ran, self.paying, self.may_pay = [], asyncio.Event(), asyncio.Event()
         self.may_pay.set()
 
@@ -53,7 +54,7 @@ class Shop:
             return "paid"
 
         tools = [look, function_tool(pay), function_tool(pay, name_override="refund", needs_approval=True)]
-        self.model = ScriptedModel([self.step(response) for response in responses])
+        self.model = ScriptedModel([self.step(response) for response in script])
         self.agent = Agent("shop", model=self.model, tools=tools + options.pop("tools", []), **options)
 
     def step(self, response):
@@ -409,3 +410,30 @@ async def test_a_result_that_arrives_after_the_next_turn_is_a_valid_item(session
         await first
     await session.run(shop.agent, "Thanks.")
     assert shop.model.last_call.input[-2] == {"role": "user", "content": "[result of the tool call: pay] paid"}
+
+
+SEARCH = {"call_id": None, "execution": "server", "status": "completed"}
+HOSTED = {
+    "tool search": [
+        responses.ResponseToolSearchCall(type="tool_search_call", id="s1", arguments={}, **SEARCH),
+        responses.ResponseToolSearchOutputItem(type="tool_search_output", id="s2", tools=[], **SEARCH),
+    ],
+    "reasoning and text": [
+        responses.ResponseReasoningItem(type="reasoning", id="rs_2", summary=[]),
+        assistant_message("One moment."),
+    ],
+}
+
+
+@pytest.mark.parametrize("tool", ["pay", "refund"])
+@pytest.mark.parametrize("between", HOSTED)
+async def test_other_items_between_two_calls_do_not_end_their_round(session, between, tool):
+    first, second = function_call(tool, {}, call_id="first"), function_call("look", {}, call_id="second")
+    reasoning = responses.ResponseReasoningItem(type="reasoning", id="rs_1", summary=[])
+    shop = Shop([reasoning, first, *HOSTED[between], second], "Paid.", "Yes.")
+    result = await session.run(shop.agent, "Pay.")
+    if result.interruptions:
+        await session.run(shop.agent, await approved(shop, result.to_state().to_json()))
+    await session.run(shop.agent, "Is it paid?")
+    assert shop.last_input == (await log(session))[:-1] and shop.last_input[1:3] == ["reasoning", f"{tool}()"]
+    assert "paid" in shop.last_input and sorted(shop.ran) == ["look", "pay"]
