@@ -7,12 +7,15 @@ has the framework's original, which the model gets back as long as the window ha
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import copy
 import functools
 import hashlib
 import json
+import os
 import uuid
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
 from . import _recall
@@ -31,6 +34,8 @@ JsonPath = list[str | int]
 # Strings of this length are stored only in the parts, and not again in the original.
 SHARED_LENGTH_MIN = 100
 URL_SAFE = str.maketrans("+/", "-_")
+# Further requests of a blocking client wait for one of these.
+THREADS_MAX = 64
 
 
 class Store:
@@ -54,7 +59,7 @@ class Store:
         return self.client.conversation(id, None, self._summarise, **self._options)
 
     async def run(self, work: Work[T]) -> T:
-        return await (asyncio.to_thread(finish, work) if self._blocks else work)
+        return await (on_own_thread(work) if self._blocks else work)
 
     def run_blocking(self, work: Work[T]) -> T:
         if not self._blocks:
@@ -81,6 +86,18 @@ class Store:
         vars(client).update(vars(self.client), _http=copy.copy(self.client._http))
         client._http.runtime = Tasks(client._trust_env)
         return client
+
+
+async def on_own_thread(work: Work[T]) -> T:
+    """The work may wait for a reply on the event loop, which needs the loop's own threads to resolve a host name."""
+    run = contextvars.copy_context().run
+    return await asyncio.get_running_loop().run_in_executor(threads(os.getpid()), lambda: run(finish, work))
+
+
+@functools.cache
+def threads(process: int) -> ThreadPoolExecutor:
+    """A forked process has none of its parent's threads."""
+    return ThreadPoolExecutor(THREADS_MAX, "fastpaca")
 
 
 async def start_reply(client: AsyncFastpaca, id: str, run: Callable[[], Any], options: ReplyOptions) -> AsyncReply:

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import Context
 from pathlib import Path
@@ -436,3 +437,18 @@ def test_of_two_simultaneous_replies_only_one_stores_its_input(fastpaca, chat, m
     with pytest.raises(Refused, match="moved_on"):
         shop.reply("Second.")
     assert shop.stored() == ["First."]
+
+
+def test_replies_of_a_blocking_client_leave_the_event_loops_threads_free(fastpaca):
+    fastpaca.url = fastpaca.url.replace("127.0.0.1", "localhost")
+    shop = Shop(fastpaca)
+
+    async def ask(thread):
+        reply = await shop.history.areply(shop.agent, {"messages": ["Hi."]}, {"configurable": {"thread_id": thread}})
+        return (await reply.wait())["status"]
+
+    async def ask_all():
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+        return await asyncio.wait_for(asyncio.gather(*map(ask, "abcd")), 60)
+
+    assert asyncio.run(ask_all()) == ["completed"] * 4
