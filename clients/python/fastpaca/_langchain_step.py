@@ -8,6 +8,7 @@ that to the events since the last model call.
 from __future__ import annotations
 
 import itertools
+import uuid
 from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import aclosing
@@ -41,6 +42,8 @@ class Mark(TypedDict, total=False):
     # The graph's last message, and a digest of all messages up to it.
     id: str | None
     digest: str
+    # For the ID of a first message that has none.
+    seed: str
     # Of the model call. An earlier release saved a receipt of its own as `receipt`.
     model: str | None
     window: Receipt
@@ -55,7 +58,13 @@ class Step(Run):
         has_checkpointer: bool,
     ) -> None:
         super().__init__(chat, metadata=metadata)
-        self.messages: list[BaseMessage] = [message for message in state["messages"] if is_stored(message)]
+        messages = [message for message in state["messages"] if is_stored(message)]
+        marks = [state.get("fastpaca_stored"), *(message.response_metadata.get(MARK) for message in messages)]
+        seed = next((mark["seed"] for mark in marks if mark and "seed" in mark), None)
+        # Until a mark has the seed, the ID of a first message differs from that of an earlier attempt.
+        self._has_new_ids = seed is None and bool(messages) and not messages[0].id
+        self._seed: str = seed or uuid.uuid4().hex[:16]
+        self.messages = with_ids(messages, self._seed)
         # Events since the mark, by ID.
         self.known: dict[str | None, Json] = {}
         # Changes to stored messages that must wait, because a log cannot be rewound while a reply is open.
@@ -108,6 +117,7 @@ class Step(Run):
             "inserted_at": newest["inserted_at"],
             "id": self.messages[-1].id if self.messages else None,
             "digest": "" if self.edits else digest(self.messages),
+            "seed": self._seed,
         }
 
     async def claim(self, result: str) -> tuple[Future[None], AsyncReply] | None:
@@ -159,8 +169,8 @@ class Step(Run):
         if mark and self.known.get(log[0].get("id"), log[0]).get("taken_back"):
             # The application has rewound the marked turn, so its end must not follow.
             new = list(itertools.dropwhile(lambda message: role_of(message) != "user", new))
-        if self._is_first and not self._has_checkpointer:
-            new = without_retried(new, [event for event in log[1:] if not event.get("taken_back")])
+        if self._is_first and (self._has_new_ids or not self._has_checkpointer):
+            new = without_retried(new, [event for event in log[bool(mark) :] if not event.get("taken_back")])
         await self._add(new, version, is_end)
 
     async def _begin_anew(self, is_end: bool) -> None:
@@ -311,6 +321,17 @@ class Step(Run):
 def is_stored(message: BaseMessage) -> bool:
     # `SummarizationMiddleware` presents its summary as a user message.
     return not is_instruction(message) and message.additional_kwargs.get("lc_source") != "summarization"
+
+
+def with_ids(messages: list[BaseMessage], seed: str) -> list[BaseMessage]:
+    """Some reducers, such as that of deep agents, assign no IDs. Each step must derive the same ones."""
+    named: list[BaseMessage] = []
+    for message in messages:
+        if not message.id:
+            name = shared.digest([named[-1].id if named else seed, message.text])
+            message = message.model_copy(update={"id": str(uuid.uuid5(uuid.NAMESPACE_OID, name))})
+        named.append(message)
+    return named
 
 
 def digest(messages: Sequence[BaseMessage]) -> str:

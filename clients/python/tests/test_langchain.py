@@ -7,12 +7,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import Context
 from pathlib import Path
+from typing import Annotated
 
 import pytest
 from fastpaca import Refused
 from fastpaca._langchain_step import Step
 from fastpaca.langchain import FastpacaMiddleware
 from langchain.agents.middleware import (
+    AgentState,
     HumanInTheLoopMiddleware,
     ModelResponse,
     ModelRetryMiddleware,
@@ -30,9 +32,11 @@ from langchain_core.messages import (
     FunctionMessage,
     HumanMessage,
     RemoveMessage,
+    convert_to_messages,
     messages_from_dict,
 )
 from langchain_shop import OutageError, Scripted, Shop, calls, fail
+from langgraph.channels import DeltaChannel
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.types import Command
@@ -452,3 +456,17 @@ def test_replies_of_a_blocking_client_leave_the_event_loops_threads_free(fastpac
         return await asyncio.wait_for(asyncio.gather(*map(ask, "abcd")), 60)
 
     assert asyncio.run(ask_all()) == ["completed"] * 4
+
+
+@with_and_without_checkpointer
+def test_messages_without_ids_are_stored_once_each(fastpaca, saver):
+    class State(AgentState):
+        messages: Annotated[list, DeltaChannel(lambda old, writes: convert_to_messages(sum(writes, old or [])))]
+
+    shop = Shop(fastpaca, checkpointer=saver(), state_schema=State).will([fail], "a1", [fail], calls("pay"), "a2", "a3")
+    for _ in range(2):
+        with pytest.raises(OutageError):
+            shop.ask("Again.")
+        shop.agent.invoke(None if shop.checkpointer else {"messages": ["Again."]}, shop.config)
+    shop.ask("q3")
+    assert shop.seen() == ["Again.", "a1", "Again.", "c0:pay", "c0=paid 1", "a2", "q3"] == shop.stored()[:-1]
