@@ -10,7 +10,6 @@ from __future__ import annotations
 import itertools
 import uuid
 from collections.abc import Mapping, Sequence
-from concurrent.futures import Future
 from contextlib import aclosing
 from typing import Any, TypedDict
 
@@ -23,7 +22,6 @@ from ._http import ATTEMPTS_MAX, Refused
 from ._langchain_messages import FRAMEWORK, MARK, is_instruction, jsonable, role_of, to_event, to_parts
 from ._links import inline_files
 from ._receipts import Receipt
-from ._reply import AsyncReply
 from ._run import Run
 from ._types import Json
 
@@ -119,23 +117,6 @@ class Step(Run):
             "digest": "" if self.edits else digest(self.messages),
             "seed": self._seed,
         }
-
-    async def claim(self, result: str) -> tuple[Future[None], AsyncReply] | None:
-        """Takes the right to run one tool call, until the future is resolved. Raises if another run has it.
-
-        A run in a reply has that right already. For any other, it is an empty reply that is named after the result.
-        """
-        released = Future[None]()
-        for attempt in itertools.count() if self.reply is None else ():
-            try:
-                return released, await self.chat.reply(released, id=f"{result}-{attempt}", if_replying="proceed")
-            except Refused as rejection:
-                if rejection.code != "exists":
-                    raise
-                if rejection.body.get("status") == "open":
-                    message = f"another run of {self.chat.id!r} is running this tool call"
-                    raise Refused(409, {"error": "replying", "message": message}) from None
-        return None
 
     async def read(self) -> list[Json]:
         """The events from the mark on."""

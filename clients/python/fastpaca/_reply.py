@@ -163,9 +163,7 @@ class AsyncReply:
             current.set(self)
             for may_retry in (callable(stream), False):
                 try:
-                    opened = await runtime.call(stream) if callable(stream) else stream
-                    # A reply that only holds the turn has no chunks, and ends when its owner says so.
-                    await (runtime.wait(opened) if isinstance(opened, Future) else runtime.consume(opened, take))
+                    await runtime.consume(await runtime.call(stream) if callable(stream) else stream, take)
                     break
                 except Exception as error:
                     if not (await self._report_overflow(error) and may_retry):
@@ -177,8 +175,11 @@ class AsyncReply:
                 raise
         finally:
             self._queue += automatic.release()
-            self._is_read = True
-            self._changed.notify()
+            self._end_of_stream()
+
+    def _end_of_stream(self) -> None:
+        self._is_read = True
+        self._changed.notify()
 
     def _queue_receipt(self) -> None:
         """Sends the receipt of a new request ahead of its response."""

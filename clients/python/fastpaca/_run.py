@@ -6,18 +6,14 @@ saved, the reply discards the text, so it is stored once. The last message is st
 
 from __future__ import annotations
 
-import uuid
 from collections.abc import Mapping, Sequence
-from concurrent.futures import Future
-from contextlib import suppress
 from typing import Any
 
-from . import _reply
+from . import _locks, _reply
 from ._budget import is_models
 from ._conversation import AsyncConversation
 from ._history import History
 from ._http import ATTEMPTS_MAX, Refused, present
-from ._reply import AsyncReply
 from ._types import AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
 
 EVENTS_MAX = 1_000
@@ -39,7 +35,7 @@ class Run:
         self.chat, self.base, self._metadata, self._format = chat, base, metadata or None, format
         reply = _reply.current.get()
         self.reply = reply if reply is not None and reply._chat.id == chat.id else None
-        self._lock: Future[None] | None = None
+        self._is_lock = False
 
     async def sync(self, events: Sequence[Json], *, rewind: bool = False, alone_since: int | None = None) -> Synced:
         """Saves all the messages that the framework holds. Only those that are new since `base` are sent.
@@ -79,7 +75,7 @@ class Run:
 
         Returns false if there is no reply: save them yourself then. If the run goes on, the next save must have them.
         """
-        if self.reply is None or self.reply._writer is None or self.reply._has_ended or self._lock is not None:
+        if self.reply is None or self.reply._writer is None or self.reply._has_ended or self._is_lock:
             return False
         self.reply._final, self.reply._final_format = list(events), self._format
         return True
@@ -103,19 +99,12 @@ class Run:
         """Begins the run's reply, or else an empty one until `unlock`. Raises `replying` if another run has one."""
         if self.reply is not None:
             return await self._begin(if_version)
-        reply, released = AsyncReply(self.chat, str(uuid.uuid4()), "text", {"if_version": if_version}), Future[None]()
-        # A stop cancels whatever waits for the future, which must not cancel the future itself.
-        released.set_running_or_notify_cancel()
-        await reply._start(released)
-        self.reply, self._lock = reply, released
+        self.reply, self._is_lock = await _locks.lock(self.chat, {"if_version": if_version}), True
 
     async def unlock(self) -> None:
-        if self._lock is not None and self.reply is not None:
-            reply, self.reply = self.reply, None
-            self._lock.set_result(None)
-            self._lock = None
-            with suppress(Refused):
-                await reply.wait()
+        if self._is_lock and self.reply is not None:
+            reply, self.reply, self._is_lock = self.reply, None, False
+            await _locks.unlock(reply)
 
     def _if_replying(self) -> IfReplying | None:
         # A run whose reply was stopped must not write into the next turn.

@@ -7,17 +7,14 @@ agent.invoke({"messages": ["Hello"]}, {"configurable": {"thread_id": "chat-1"}})
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import dataclasses
-import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
-from concurrent.futures import Future
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import Annotated, Any, TypeVar
 
 from langchain.agents.middleware import AgentMiddleware, AgentState, ExtendedModelResponse, ModelRequest, ModelResponse
 from langchain.agents.middleware.types import PrivateStateAttr
-from langchain_core.messages import AIMessage, BaseMessage, SystemMessage, ToolMessage
+from langchain_core.messages import AIMessage, BaseMessage, SystemMessage
 from langchain_core.runnables import RunnableConfig, ensure_config
 from langchain_core.tools import BaseTool, StructuredTool
 from langgraph.channels.untracked_value import UntrackedValue
@@ -34,17 +31,14 @@ from ._budget import is_note
 from ._http import path
 from ._langchain_call import describe, with_cache
 from ._langchain_messages import (
-    FRAMEWORK,
     MARK,
     from_events,
     is_instruction,
     joined,
-    jsonable,
-    original,
     paired,
-    to_event,
 )
 from ._langchain_step import Mark, Step
+from ._langchain_tools import ToolCall, ToolResult, calling
 from ._receipts import CHANGED, receipt_of
 from ._run import Run
 from ._runtime import Work
@@ -53,11 +47,7 @@ from ._types import ConversationOptions, ReplyOptions
 __all__ = ["FastpacaMiddleware"]
 
 T = TypeVar("T")
-ToolResult = ToolMessage | Command[Any]
 RESPONSE_FIELDS = {field.name for field in dataclasses.fields(ModelResponse)}
-
-# The conversation whose tool is running. A subagent inherits its thread, but is no part of that conversation.
-calling: contextvars.ContextVar[str | None] = contextvars.ContextVar("fastpaca_calling", default=None)
 
 
 class State(AgentState[Any]):
@@ -324,73 +314,6 @@ class MarkedResponse(ExtendedModelResponse[Any]):
 
     def __setattr__(self, name: str, value: Any) -> None:
         object.__setattr__(self.model_response if name in RESPONSE_FIELDS else self, name, value)
-
-
-class ToolCall:
-    """Stores a call before its tool runs, and the result as soon as it exists."""
-
-    def __init__(self, step: Step, request: ToolCallRequest) -> None:
-        self._step, self._call = step, request.tool_call
-        self._ends_turn = bool(request.tool and request.tool.return_direct)
-        self._caller = next((m.id for m in reversed(step.messages) if isinstance(m, AIMessage)), None)
-        # Models reuse call IDs, but every attempt at this call of this message gets the same ID for its result.
-        name = [self._caller, self._call["id"], self._call["name"], self._call["args"]]
-        self._id = str(uuid.uuid5(uuid.NAMESPACE_OID, shared.digest(jsonable(name))))
-        self._claim: tuple[Future[None], AsyncReply] | None = None
-
-    async def begin(self) -> ToolMessage | None:
-        """Returns the result if the tool has run before. Raises if it must not run."""
-        step = self._step
-        await step.save()
-        self._claim = await step.claim(self._id)
-        await step.read()
-        if (caller := step.known.get(self._caller)) is None or caller.get("taken_back"):
-            raise Refused(409, {"error": "moved_on", "message": f"{step.chat.id!r} no longer has this tool call"})
-        if (event := step.known.get(self._id)) is None:
-            await step.check()
-            return None
-        result = original(event)
-        if not isinstance(result, ToolMessage):
-            return ToolMessage("erased", id=self._id, tool_call_id=self._call["id"], name=self._call["name"])
-        return await self.save(result) if event.get("taken_back") else result
-
-    @contextmanager
-    def running(self) -> Iterator[None]:
-        token = calling.set(self._step.chat.id)
-        try:
-            yield
-        finally:
-            calling.reset(token)
-
-    async def save(self, result: T) -> T:
-        for message in messages_of(result):
-            if isinstance(message, ToolMessage) and message.tool_call_id == self._call["id"]:
-                message.id = self._id
-                event = to_event(message)
-                event["metadata"][FRAMEWORK] |= {"ends_turn": True} if self._ends_turn else {}
-                await self._step.append([event])
-                break
-        await self._step.check()
-        return result
-
-    async def end(self) -> None:
-        if self._claim is not None:
-            released, lock = self._claim
-            if not released.done():
-                released.set_result(None)
-            with suppress(Refused):
-                await lock.wait()
-
-
-def messages_of(result: object) -> list[object]:
-    """The messages that a tool has returned, newest first."""
-    if isinstance(result, Command):
-        result = result.update.get("messages", []) if isinstance(result.update, dict) else []
-    return (
-        [message for item in reversed(result) for message in messages_of(item)]
-        if isinstance(result, list)
-        else [result]
-    )
 
 
 def is_blocking(tool: BaseTool | None) -> bool:

@@ -13,6 +13,7 @@ import pytest
 from fastpaca import Refused
 from fastpaca._langchain_step import Step
 from fastpaca.langchain import FastpacaMiddleware
+from langchain.agents import create_agent
 from langchain.agents.middleware import (
     AgentState,
     HumanInTheLoopMiddleware,
@@ -132,12 +133,15 @@ def test_concurrent_runs_both_stay(fastpaca):
     assert shop.stored() == ["q1", "q2", "Done.", "c0:pay", "c0=paid 1", "a1"]
 
 
-def test_a_repeated_approval_runs_the_tool_once(fastpaca):
+@pytest.mark.parametrize("process", ["same", "other"])
+def test_a_repeated_approval_runs_the_tool_once(fastpaca, monkeypatch, process):
     shop, rejections = approving(fastpaca), []
     shop.ask("Pay.")
     paused = shop.agent.get_state(shop.config).config
 
     def approve_concurrently():
+        if process == "other":
+            monkeypatch.setattr("fastpaca._locks.INSTANCE", "other")
         try:
             shop.agent.invoke(APPROVE, paused)
         except Refused as rejection:
@@ -470,3 +474,21 @@ def test_messages_without_ids_are_stored_once_each(fastpaca, saver):
         shop.agent.invoke(None if shop.checkpointer else {"messages": ["Again."]}, shop.config)
     shop.ask("q3")
     assert shop.seen() == ["Again.", "a1", "Again.", "c0:pay", "c0=paid 1", "a2", "q3"] == shop.stored()[:-1]
+
+
+def test_fifty_tools_at_once_share_one_lock(async_fastpaca, fastpaca):
+    started, all_started, locks = [], asyncio.Event(), []
+
+    async def wait() -> str:
+        """Waits for the others."""
+        started.append(None)
+        if len(started) == 50:
+            locks.extend((await async_fastpaca._http.json("GET", "/v1/conversations/chat/replies"))["replies"])
+            all_started.set()
+        await all_started.wait()
+        return "done"
+
+    model = Scripted(script=[calls(*["wait"] * 50)], inputs=[])
+    agent = create_agent(model, [wait], middleware=[FastpacaMiddleware(async_fastpaca)])
+    asyncio.run(agent.ainvoke({"messages": ["Wait."]}, {"configurable": {"thread_id": "chat"}}))
+    assert len(locks) == 1 and len(model.inputs[-1]) == 52 and fastpaca.append("chat", user("Thanks."))

@@ -1,0 +1,97 @@
+"""Keeps other runs out while tools run. A lock is an empty reply, which the server ends if its process dies."""
+
+from __future__ import annotations
+
+import os
+import threading
+import uuid
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+from ._conversation import AsyncConversation
+from ._http import Refused, path
+from ._reply import AsyncReply
+from ._types import ReplyOptions
+
+INSTANCE = uuid.uuid4().hex[:12]
+
+
+async def lock(chat: AsyncConversation[Any], options: ReplyOptions, prefix: str = "") -> AsyncReply:
+    reply = AsyncReply(chat, f"{prefix}{uuid.uuid4()}", "text", options)
+    await reply._begin()
+    chat._http.runtime.spawn(reply._write(lambda: None))
+    return reply
+
+
+async def unlock(reply: AsyncReply) -> None:
+    reply._end_of_stream()
+    with suppress(Refused):
+        await reply.wait()
+
+
+@dataclass
+class Round:
+    """The calls of one response that run in this process. They share a lock, since open replies are limited."""
+
+    lock: Future[AsyncReply] = field(default_factory=Future)
+    calls: set[str] = field(default_factory=set)
+
+
+rounds: dict[tuple[str, str], Round] = {}
+mutex = threading.Lock()
+
+
+class Claim:
+    """The right to run one call of a round. `release` it even if `take` has raised."""
+
+    def __init__(self, chat: AsyncConversation[Any], round: str, call: str) -> None:
+        self._chat, self._name, self._call = chat, round, call
+        self._prefix = f"{round}-{INSTANCE}-{os.getpid()}-"
+        self._round: Round | None = None
+
+    async def take(self) -> None:
+        """Raises `replying` if this call is running, or if another process runs any of its round."""
+        with mutex:
+            round = rounds.setdefault((self._chat.id, self._prefix), Round())
+            if self._call in round.calls:
+                raise self._taken()
+            is_first, self._round = not round.calls, round
+            round.calls.add(self._call)
+        if is_first:
+            # A cancelled waiter must not cancel the future for the others.
+            round.lock.set_running_or_notify_cancel()
+            try:
+                round.lock.set_result(await self._lock())
+            except BaseException as error:
+                round.lock.set_exception(error)
+        await self._chat._http.runtime.wait(round.lock)
+
+    async def release(self) -> None:
+        if (round := self._round) is None:
+            return
+        with mutex:
+            round.calls.remove(self._call)
+            if round.calls:
+                return
+            del rounds[self._chat.id, self._prefix]
+        if round.lock.exception() is None:
+            await unlock(round.lock.result())
+
+    async def _lock(self) -> AsyncReply:
+        """Of several processes, the one whose reply has begun first goes on."""
+        reply = await lock(self._chat, {"if_replying": "proceed"}, self._prefix)
+        try:
+            for other in (await self._chat._http.json("GET", path(self._chat.id, "replies")))["replies"]:
+                if other["id"] == reply.id:
+                    break
+                if other["id"].startswith(self._name) and not other["id"].startswith(self._prefix):
+                    raise self._taken()
+        except BaseException:
+            await unlock(reply)
+            raise
+        return reply
+
+    def _taken(self) -> Refused:
+        return Refused(409, {"error": "replying", "message": f"another run of {self._chat.id!r} is running this tool"})
