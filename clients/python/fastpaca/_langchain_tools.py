@@ -2,24 +2,33 @@
 
 from __future__ import annotations
 
+import base64
 import contextvars
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from dataclasses import replace
+from typing import Any, TypeVar, cast
 
-from langchain_core.messages import AIMessage, ToolMessage
+from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, ToolMessage
+from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.prebuilt.tool_node import ToolCallRequest
 from langgraph.types import Command
 
 from . import _adapters as shared
-from ._http import Refused
-from ._langchain_messages import FRAMEWORK, jsonable, original, to_event
+from ._http import Refused, log, present
+from ._langchain_messages import FRAMEWORK, jsonable, original, to_event, to_parts
 from ._langchain_step import Step
 from ._locks import Claim
+from ._types import Json
 
 T = TypeVar("T")
 ToolResult = ToolMessage | Command[Any]
+
+# In a result's metadata: the `Command` that the tool has returned, or `None` if that could not be stored.
+COMMAND = "command"
+SERIALISER = JsonPlusSerializer()
+TOO_LARGE = "The tool has run, but its result was too large to store."
 
 # The conversation whose tool is running. A subagent inherits its thread, but is no part of that conversation.
 calling: contextvars.ContextVar[str | None] = contextvars.ContextVar("fastpaca_calling", default=None)
@@ -37,7 +46,7 @@ class ToolCall:
         self._id = str(uuid.uuid5(uuid.NAMESPACE_OID, shared.digest(jsonable(name))))
         self._claim = Claim(step.chat, shared.digest(self._caller), self._id)
 
-    async def begin(self) -> ToolMessage | None:
+    async def begin(self) -> ToolResult | None:
         """Returns the result if the tool has run before. Raises if it must not run."""
         step = self._step
         await step.save()
@@ -50,10 +59,31 @@ class ToolCall:
         if (event := step.known.get(self._id)) is None:
             await step.check()
             return None
-        result = original(event)
-        if not isinstance(result, ToolMessage):
-            return ToolMessage("erased", id=self._id, tool_call_id=self._call["id"], name=self._call["name"])
-        return await self.save(result) if event.get("taken_back") else result
+        result = self._replayed(event)
+        return await self.save(result) if event.get("taken_back") and not event.get("erased") else result
+
+    def _replayed(self, event: Json) -> ToolResult:
+        kept, message = event["metadata"].get(FRAMEWORK, {}), original(event)
+        if not isinstance(message, ToolMessage):
+            words = event["parts"][0].get("output", {}).get("value", "erased")
+            message = ToolMessage(words, id=self._id, tool_call_id=self._call["id"], name=self._call["name"])
+        if COMMAND not in kept:
+            return message
+        if kept[COMMAND] is None:
+            raise ValueError(f"{self._call['name']} has run before, but its update of the state could not be stored")
+        known = {each.id: each for each in [*self._step.messages, message]}
+        command = SERIALISER.loads_typed((kept[COMMAND][0], base64.b64decode(kept[COMMAND][1])))
+        return cast(ToolResult, with_messages(command, lambda each: known.get(each.id, each)))
+
+    def _serialised(self, command: object) -> list[str] | None:
+        """Stored messages are only named, so that a redaction leaves no copy of them."""
+        known = {self._id, *(message.id for message in self._step.messages)}
+        command = with_messages(command, lambda each: HumanMessage("", id=each.id) if each.id in known else each)
+        try:
+            kind, data = SERIALISER.dumps_typed(command)
+        except TypeError:
+            return None
+        return [kind, base64.b64encode(data).decode()]
 
     @contextmanager
     def running(self) -> Iterator[None]:
@@ -67,15 +97,41 @@ class ToolCall:
         for message in messages_of(result):
             if isinstance(message, ToolMessage) and message.tool_call_id == self._call["id"]:
                 message.id = self._id
-                event = to_event(message)
-                event["metadata"][FRAMEWORK] |= {"ends_turn": True} if self._ends_turn else {}
-                await self._step.append([event])
+                await self._append(message, {} if result is message else {COMMAND: self._serialised(result)})
                 break
         await self._step.check()
         return result
 
+    async def _append(self, message: ToolMessage, kept: Json) -> None:
+        """The tool has run, so a result that is too large is stored with less, rather than not at all."""
+        whole = shared.digest(to_parts(message))
+        for is_last, update in [
+            (False, {}),
+            (False, {"artifact": None}),
+            (True, {"artifact": None, "content": TOO_LARGE}),
+        ]:
+            event = to_event(message.model_copy(update=update))
+            # With the digest of the whole message, later steps do not take the graph's copy for an edit.
+            event["metadata"][FRAMEWORK] |= dict.fromkeys(kept) if is_last else kept
+            event["metadata"][FRAMEWORK] |= present(digest=whole, ends_turn=self._ends_turn or None)
+            try:
+                return await self._step.append([event])
+            except Refused as rejection:
+                if rejection.status != 413 or is_last:
+                    raise
+                log.warning("A result of %s is too large to store whole in %r.", self._call["name"], self._step.chat.id)
+
     async def end(self) -> None:
         await self._claim.release()
+
+
+def with_messages(result: Any, change: Callable[[BaseMessage], BaseMessage]) -> Any:
+    """A copy of what a tool has returned, with each message changed."""
+    if isinstance(result, Command) and isinstance(result.update, dict) and "messages" in result.update:
+        return replace(result, update=result.update | {"messages": with_messages(result.update["messages"], change)})
+    if isinstance(result, list):
+        return [with_messages(item, change) for item in result]
+    return change(result) if isinstance(result, BaseMessage) else result
 
 
 def messages_of(result: object) -> list[object]:

@@ -194,7 +194,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             return handler(request)
         call, run = ToolCall(step, request), self._store.run_blocking
         try:
-            if stored := run(call.begin()):
+            if (stored := run(call.begin())) is not None:
                 return stored
             with call.running():
                 return run(call.save(handler(request)))
@@ -213,7 +213,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 return await to_the_end(run(call.save(await handler(request))))
 
         try:
-            if stored := await to_the_end(run(call.begin())):
+            if (stored := await to_the_end(run(call.begin()))) is not None:
                 return stored
             # Cancelling does not stop a tool on a thread, so its result is still to come.
             return await (to_the_end(call_tool()) if is_blocking(request.tool) else call_tool())

@@ -1,6 +1,7 @@
 """What the LangChain adapter does that LangGraph's own store does not, so the oracle cannot check it."""
 
 import asyncio
+import base64
 import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -27,12 +28,14 @@ from langchain.agents.middleware import (
     before_model,
 )
 from langchain.agents.structured_output import ToolStrategy
+from langchain.tools import ToolRuntime, tool
 from langchain_core.messages import (
     AIMessage,
     ChatMessage,
     FunctionMessage,
     HumanMessage,
     RemoveMessage,
+    ToolMessage,
     convert_to_messages,
     messages_from_dict,
 )
@@ -492,3 +495,37 @@ def test_fifty_tools_at_once_share_one_lock(async_fastpaca, fastpaca):
     agent = create_agent(model, [wait], middleware=[FastpacaMiddleware(async_fastpaca)])
     asyncio.run(agent.ainvoke({"messages": ["Wait."]}, {"configurable": {"thread_id": "chat"}}))
     assert len(locks) == 1 and len(model.inputs[-1]) == 52 and fastpaca.append("chat", user("Thanks."))
+
+
+def test_a_replayed_tool_updates_the_state_again_without_running(fastpaca, chat):
+    class State(AgentState):
+        cart: set[str]
+
+    def add(runtime: ToolRuntime) -> Command:
+        """Adds an apple."""
+        ran.append("add")
+        added = ToolMessage("added", tool_call_id=runtime.tool_call_id)
+        return Command(update={"cart": {"apple"}, "messages": [*runtime.state["messages"], added]})
+
+    ran, model, config = [], Scripted(script=[calls("add")], inputs=[]), {"configurable": {"thread_id": "chat"}}
+    options = {"middleware": [FastpacaMiddleware(fastpaca)], "state_schema": State, "checkpointer": InMemorySaver()}
+    agent = create_agent(model, [add], **options)
+    first = agent.invoke({"messages": ["For X1234567."]}, config)
+    again = agent.invoke(None, next(each for each in agent.get_state_history(config) if each.next == ("tools",)).config)
+    assert again["cart"] == {"apple"} and again["messages"][:3] == first["messages"][:3] and ran == ["add"]
+    assert b"X1234567" not in base64.b64decode(list(chat.events())[2]["metadata"]["langchain"]["command"][1])
+
+
+@pytest.mark.parametrize("large", ["artifact", "content"])
+def test_a_result_that_is_too_large_to_store_does_not_fail_the_run(fastpaca, chat, large, caplog):
+    @tool(response_format="content_and_artifact")
+    def report() -> tuple[str, bytes]:
+        """Sends the report."""
+        return ("sent", bytes(7_000_000)) if large == "artifact" else ("sent " * 2_000_000, b"")
+
+    model, config = Scripted(script=[calls("report")], inputs=[]), {"configurable": {"thread_id": "chat"}}
+    agent = create_agent(model, [report], middleware=[FastpacaMiddleware(fastpaca)], checkpointer=InMemorySaver())
+    for text in ("Send it.", "Thanks."):
+        agent.invoke({"messages": [text]}, config)
+        assert ("sent" if large == "artifact" else "too large") in model.inputs[-1][2].text
+    assert len(list(chat.events())) == 6 and "too large" in caplog.text
