@@ -24,7 +24,7 @@ from ._budget import policy_of, split
 from ._client import AsyncFastpaca
 from ._conversation import AsyncConversation, Summarise
 from ._http import Refused
-from ._reply import AsyncReply
+from ._reply import IDLE_SECONDS, AsyncReply
 from ._runtime import Tasks, Work, finish
 from ._types import ConversationOptions, Json, ModelCall, ReplyOptions
 
@@ -59,13 +59,13 @@ class Store:
         return self.client.conversation(id, None, self._summarise, **self._options)
 
     async def run(self, work: Work[T]) -> T:
-        return await (on_own_thread(work) if self._blocks else work)
+        return await (on_own_thread(with_advice(work)) if self._blocks else with_advice(work))
 
     def run_blocking(self, work: Work[T]) -> T:
         if not self._blocks:
             work.close()
             raise TypeError("blocking calls need a Fastpaca client instead of an AsyncFastpaca")
-        return finish(work)
+        return finish(with_advice(work))
 
     async def reply(self, id: str, run: Callable[[], Any], options: ReplyOptions) -> AsyncReply:
         """Starts an agent's `run`, which returns a stream of its text, as a task of the current event loop.
@@ -86,6 +86,20 @@ class Store:
         vars(client).update(vars(self.client), _http=copy.copy(self.client._http))
         client._http.runtime = Tasks(client._trust_env)
         return client
+
+
+async def with_advice(work: Work[T]) -> T:
+    """The server's advice on `replying` names an option that a framework's own methods lack."""
+    try:
+        return await work
+    except Refused as rejection:
+        if rejection.code != "replying" or "replies" not in rejection.body:
+            raise
+        message = (
+            "another run has the turn: retry when it has ended, or end it with chat.stop(). "
+            f"If its process has died, the turn is free within {IDLE_SECONDS} seconds"
+        )
+        raise Refused(rejection.status, rejection.body | {"message": message}, IDLE_SECONDS) from None
 
 
 async def on_own_thread(work: Work[T]) -> T:

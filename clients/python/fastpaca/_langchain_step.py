@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import itertools
 import uuid
+import weakref
 from collections.abc import Mapping, Sequence
 from contextlib import aclosing
 from typing import Any, TypedDict
@@ -24,6 +25,9 @@ from ._links import inline_files
 from ._receipts import Receipt
 from ._run import Run
 from ._types import Json
+
+# LangGraph writes the ID that it assigns into the caller's message. Passing that object again says it again.
+given: weakref.WeakValueDictionary[str | None, BaseMessage] = weakref.WeakValueDictionary()
 
 
 class Mark(TypedDict, total=False):
@@ -152,6 +156,8 @@ class Step(Run):
             new = list(itertools.dropwhile(lambda message: role_of(message) != "user", new))
         if self._is_first and (self._has_new_ids or not self._has_checkpointer):
             new = without_retried(new, [event for event in log[bool(mark) :] if not event.get("taken_back")])
+        if self._is_first and self._has_checkpointer:
+            new = without_rejected(new)
         await self._add(new, version, is_end)
 
     async def _begin_anew(self, is_end: bool) -> None:
@@ -168,6 +174,9 @@ class Step(Run):
         if any(is_edited(event, messages[0]) for event in same_id):
             await self._go_back()
             return await self._save_by_ids(is_end)
+        if any(not event.get("taken_back") for event in same_id) and given.get(messages[0].id) is not messages[0]:
+            messages = await self._redelivered(messages, same_id[-1]["seq"])
+        given.update((message.id, message) for message in messages[:1])
         turn: list[Json] = []
         async with aclosing(self.chat.events(order="desc", include_taken_back=False, limit=8)) as events:
             async for event in events:
@@ -175,6 +184,15 @@ class Step(Run):
                     break
                 turn.insert(0, event)
         await self._add(without_retried(messages, turn), version, is_end)
+
+    async def _redelivered(self, messages: list[BaseMessage], seq: int) -> list[BaseMessage]:
+        """What is new of an input whose first message is stored at `seq`. Raises if its turn has finished."""
+        log = [event async for event in self.chat.events(seq, include_taken_back=False)]
+        stored = {event.get("id") for event in log}
+        new = [message for message in messages if message.id not in stored]
+        if not new and any(map(ends_turn, log)):
+            raise Refused(409, {"error": "moved_on", "message": f"{messages[0].id!r} already has a reply"})
+        return new
 
     async def _sync_history(self, replied: int) -> None:
         """Saves a history that the application keeps. LangGraph generates new IDs for each run."""
@@ -359,6 +377,14 @@ def without_retried(new: list[BaseMessage], log: list[Json]) -> list[BaseMessage
     stored = [event["parts"] for event in turn if event["role"] == "user" and not is_note(event)]
     given = [to_parts(message) for message in itertools.takewhile(lambda message: role_of(message) == "user", new)]
     return new[max((count for count in range(1, len(given) + 1) if given[:count] == stored[-count:]), default=0) :]
+
+
+def without_rejected(new: list[BaseMessage]) -> list[BaseMessage]:
+    """A checkpointer keeps the input of a rejected run, so each retry adds a copy of the user's message."""
+    pairs = itertools.zip_longest(new, new[1:])
+    return [
+        m for m, later in pairs if not (later and role_of(m) == role_of(later) == "user" and m.content == later.content)
+    ]
 
 
 def with_tool_rounds(events: list[Json], log: list[Json]) -> list[Json]:

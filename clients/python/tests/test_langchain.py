@@ -529,3 +529,26 @@ def test_a_result_that_is_too_large_to_store_does_not_fail_the_run(fastpaca, cha
         agent.invoke({"messages": [text]}, config)
         assert ("sent" if large == "artifact" else "too large") in model.inputs[-1][2].text
     assert len(list(chat.events())) == 6 and "too large" in caplog.text
+
+
+def test_a_job_that_is_delivered_again_continues_its_turn_or_is_rejected(fastpaca):
+    shop = Shop(fastpaca).will(calls("pay"), [fail])
+    with pytest.raises(OutageError):
+        shop.ask(HumanMessage("Pay.", id="job-1"))
+    shop.ask(HumanMessage("Pay.", id="job-1"))
+    with pytest.raises(Refused, match="moved_on"):
+        shop.will(calls("pay")).ask(HumanMessage("Pay.", id="job-1"))
+    assert shop.stored() == ["Pay.", "c0:pay", "c0=paid 1", "Done."] and shop.ran == ["pay"]
+
+
+def test_retries_against_the_lock_of_a_dead_worker_reach_the_model_once(fastpaca, chat):
+    shop = Shop(fastpaca, checkpointer=InMemorySaver())
+    shop.ask("q1")
+    asyncio.run(fastpaca._http.json("PUT", "/v1/conversations/chat/replies/dead", {"format": "text"}))
+    for _ in range(3):
+        with pytest.raises(Refused, match="free within 30 seconds") as rejection:
+            shop.ask("q2")
+    chat.stop()
+    shop.ask("q2")
+    shop.ask("q3")
+    assert shop.seen() == ["q1", "Done.", "q2", "Done.", "q3"] and rejection.value.retry_after == 30
