@@ -14,8 +14,9 @@ import hashlib
 import json
 import os
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import aclosing
 from typing import Any, TypeVar
 
 from . import _recall
@@ -125,6 +126,38 @@ def check_budget(chat: AsyncConversation, over: Json | None) -> None:
     if over:
         message = f"event {over['seq']} of {chat.id!r} does not fit the token budget"
         raise Refused(409, {"error": "over_budget", "message": message, **over})
+
+
+async def check_shown(chat: AsyncConversation, window: list[Json], what: str, is_it: Callable[[Json], bool]) -> None:
+    """Raises if a message that the model must get was never stored. The server may have cut or redacted it."""
+    if any(map(is_it, reversed(window))):
+        return
+    async with aclosing(chat.events(order="desc", limit=32)) as log:
+        async for event in log:
+            if event.get("erased") or is_it(event):
+                return
+    raise RuntimeError(f"the model would not get {what}: it is neither in the window nor in the log of {chat.id!r}")
+
+
+async def check_turn(
+    chat: AsyncConversation, framework: str, window: list[Json], asked: list[Json] | None, calls: Iterable[str]
+) -> None:
+    """Checks that the window has the user message with the parts `asked`, and the results of these calls."""
+    if asked is not None:
+        is_asked = functools.partial(says, framework, asked or [text("")])
+        await check_shown(chat, window, "the newest user message", is_asked)
+    for call in calls:
+        await check_shown(chat, window, f"the result of the call {call!r}", functools.partial(answers, call))
+
+
+def says(framework: str, parts: list[Json], message: Json) -> bool:
+    """Whether this is a user message with these parts, which a window may have shortened."""
+    whole = message["metadata"].get(framework, {}).get("digest")
+    return message["role"] == "user" and (message["parts"] == parts or whole == digest(parts))
+
+
+def answers(call: str, message: Json) -> bool:
+    return any(part["type"] == "tool-result" and part.get("toolCallId") == call for part in message["parts"])
 
 
 async def read_window(chat: AsyncConversation, call: ModelCall) -> Json:

@@ -12,9 +12,9 @@ import uuid
 import weakref
 from collections.abc import Mapping, Sequence
 from contextlib import aclosing
-from typing import Any, TypedDict
+from typing import Any, TypedDict, cast
 
-from langchain_core.messages import BaseMessage
+from langchain_core.messages import BaseMessage, ToolMessage
 
 from . import _adapters as shared
 from ._budget import is_note
@@ -121,6 +121,13 @@ class Step(Run):
             "digest": "" if self.edits else digest(self.messages),
             "seed": self._seed,
         }
+
+    async def check_turn(self, window: list[Json]) -> None:
+        """Raises if the window has lost the newest user message or results. Earlier steps have checked the others."""
+        asked = next((m for m in reversed(self.messages) if role_of(m) == "user" and m.id not in self.edits), None)
+        results = itertools.takewhile(lambda message: isinstance(message, ToolMessage), reversed(self.messages))
+        calls = [cast(ToolMessage, result).tool_call_id for result in results]
+        await shared.check_turn(self.chat, FRAMEWORK, window, asked and to_parts(asked), calls)
 
     async def read(self) -> list[Json]:
         """The events from the mark on."""

@@ -13,7 +13,16 @@ from pydantic_ai import messages as m
 
 from . import _adapters as shared
 from ._http import ATTEMPTS_MAX, Refused
-from ._pydantic_messages import FRAMEWORK, request_events, response_event, timestamps, to_messages, with_unstored
+from ._pydantic_messages import (
+    FRAMEWORK,
+    FROM_LOG,
+    prompt_parts,
+    request_events,
+    response_event,
+    timestamps,
+    to_messages,
+    with_unstored,
+)
 from ._pydantic_turn import (
     ENDS_RUN,
     FINAL_RESULT,
@@ -164,10 +173,21 @@ class Recorder:
         await self._run.check()
         if is_changed:
             await self._read_window()
-        shared.check_budget(self._chat, self._over_budget)
+        await self._check_window(messages[-1])
         old, added = self._window[: len(seen)], self._window[len(seen) :]
         is_kept = [event["parts"] for event in old] == [event["parts"] for event in seen]
         return is_kept and len(added) == len(events) and all(shared.is_whole(FRAMEWORK, event) for event in added)
+
+    async def _check_window(self, request: m.ModelMessage) -> None:
+        """Raises if the window has lost the request's prompt or results. Earlier requests have checked the others."""
+        shared.check_budget(self._chat, self._over_budget)
+        if isinstance(request, m.ModelRequest):
+            content = self._tool_content(request)
+            prompts = [p for p in request.parts if isinstance(p, m.UserPromptPart) and p not in content]
+            asked = next((prompt_parts(p) for p in reversed(prompts) if p.timestamp != FROM_LOG), None)
+            # Results before a prompt are the end of a history, which the log overrides.
+            calls = [p.tool_call_id for p in request.parts if isinstance(p, m.ToolReturnPart) and not prompts]
+            await shared.check_turn(self._chat, FRAMEWORK, self._window, asked, calls)
 
     async def after_error(self, error: Exception) -> bool:
         """Reads a shorter window, if the provider has found the request too long."""
@@ -338,7 +358,7 @@ class Recorder:
         question, replaces = asked[-1], self.turn.replaces
         if replaces and replaces["seq"] != question["seq"]:
             return False
-        if events and (len(events) > 1 or not says_the_same(question, events[0])):
+        if events and (len(events) > 1 or not shared.says(FRAMEWORK, events[0]["content"], question)):
             return False
         if self.turn.message_id not in (None, question.get("id")):
             return False
@@ -407,12 +427,6 @@ class Recorder:
 
     def _kept(self) -> list[m.ModelMessage]:
         return to_messages(self._kept_events(), self._id, is_window=True)
-
-
-def says_the_same(shown: Json, new: Json) -> bool:
-    """Compares a message of the window, which may be shortened, with an event to store."""
-    whole = shown["metadata"].get(FRAMEWORK, {}).get("digest")
-    return bool(shown["parts"] == new["content"] or whole == shared.digest(new["content"]))
 
 
 def without_prompts(message: m.ModelMessage, known: set[datetime]) -> m.ModelMessage:

@@ -292,17 +292,31 @@ class Call:
         update = {"fastpaca_stored": self._mark, "fastpaca_running": True}
         return MarkedResponse(dataclasses.replace(response, result=result), Command(update=update))
 
+    def _added(self) -> tuple[list[Any], list[Any]]:
+        """The messages that earlier middleware has put before and after the graph's own, for this request only."""
+        state, messages = self._request.state["messages"], self._request.messages
+        own = {message.id or id(message) for message in state}
+        positions = [at for at, message in enumerate(messages) if (message.id or id(message)) in own]
+        if not positions:
+            return [], []
+        # An unknown message in place of the last one is a changed copy of it, which the log has as it was.
+        is_whole = (messages[positions[-1]].id or id(messages[positions[-1]])) == (state[-1].id or id(state[-1]))
+        before, after = messages[: positions[0]], messages[positions[-1] + 1 :] if is_whole else []
+        return [m for m in before if not is_instruction(m)], [m for m in after if not is_instruction(m)]
+
     async def _with_window(self) -> ModelRequest[Any]:
         step = self._step
         window = await shared.read_window(step.chat, self._described)
         shared.check_budget(step.chat, window.get("over_budget"))
+        await step.check_turn(window["messages"])
         stored = [step.edits.get(message.id, message) for message in from_events(window["messages"])]
         messages: list[Any] = paired([m for m in stored if not isinstance(m, SystemMessage)], step.messages)
         system = joined(self._system + [message for message in stored if isinstance(message, SystemMessage)])
-        receipt = receipt_of(window) | (CHANGED if step.edits else {})
+        before, after = self._added()
+        receipt = receipt_of(window) | (CHANGED if step.edits or before or after else {})
         self._receipt = window.get("receipt")
         self._mark = step.mark(window["messages"]) | {"model": self._described["model"], "window": receipt}
-        request = self._request.override(system_message=system, messages=messages)
+        request = self._request.override(system_message=system, messages=[*before, *messages, *after])
         return with_cache(request, self._store.cache_ttl) if self._store.context_tokens else request
 
 

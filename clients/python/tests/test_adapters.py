@@ -192,3 +192,22 @@ def test_the_model_sees_a_gap_and_recalls_what_has_left_the_window(create, chat,
     assert "4711" not in str(before) and sum("recall_conversation" in text for text in texts(before, "user")) == 1
     assert "4711" in texts(after, "result")[0] and "1111" not in str(after)
     assert sum(event["role"] == "user" for event in chat.events()) == 11
+
+
+@pytest.mark.parametrize("role", ["user", "tool"])
+@pytest.mark.parametrize("framework", [LangChain, PydanticAI])
+def test_the_model_is_not_called_without_a_message_that_was_lost(fastpaca, framework, role, monkeypatch):
+    agent, write = framework(fastpaca), fastpaca._inner._write
+    agent.ask("Hello.")
+
+    def losing(id, action, body):
+        field = "messages" if action == "sync" else "events"
+        body[field] = [
+            {"role": "system", "content": "Lost."} if event["role"] == role else event for event in body[field]
+        ]
+        return write(id, action, body)
+
+    monkeypatch.setattr(fastpaca._inner, "_write", losing)
+    with pytest.raises(RuntimeError, match="the model would not get"):
+        agent.ask("Read it.", pages=1)
+    assert len(agent.inputs) == (1 if role == "user" else 2)

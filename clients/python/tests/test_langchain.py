@@ -26,6 +26,7 @@ from langchain.agents.middleware import (
     after_model,
     before_agent,
     before_model,
+    wrap_model_call,
 )
 from langchain.agents.structured_output import ToolStrategy
 from langchain.tools import ToolRuntime, tool
@@ -552,3 +553,15 @@ def test_retries_against_the_lock_of_a_dead_worker_reach_the_model_once(fastpaca
     shop.ask("q2")
     shop.ask("q3")
     assert shop.seen() == ["q1", "Done.", "q2", "Done.", "q3"] and rejection.value.retry_after == 30
+
+
+def test_what_earlier_middleware_adds_to_a_request_reaches_the_model_and_is_not_stored(fastpaca):
+    @wrap_model_call
+    def add(request, handler):
+        return handler(request.override(messages=[HumanMessage("Example."), *request.messages, HumanMessage("Hint.")]))
+
+    shop = Shop(fastpaca)
+    shop.agent = create_agent(shop.model, middleware=[add, shop.history])
+    for text in ("q1", "q2"):
+        shop.ask(text)
+    assert shop.seen() == ["Example.", "q1", "Done.", "q2", "Hint."] and len(shop.stored()) == 4
