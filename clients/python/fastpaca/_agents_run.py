@@ -56,6 +56,14 @@ RESUMED = "data-agents-resumed"
 
 # Tells `FastpacaSession.add_items`, which a subclass may override, for which run it saves.
 saving: contextvars.ContextVar[Run | None] = contextvars.ContextVar("fastpaca_agents_run", default=None)
+# The newest run that the current code has started, or is part of.
+current: contextvars.ContextVar[AgentRun | None] = contextvars.ContextVar("fastpaca_agents_current", default=None)
+
+
+def is_inside_a_tool(session_id: str, wrapper: RunContextWrapper[Any] | None) -> bool:
+    """Whether the SDK calls the session for an agent that is a tool of that session's own run."""
+    run = current.get()
+    return isinstance(wrapper, ToolContext) and run is not None and run.is_running and run.session_id == session_id
 
 
 @dataclass
@@ -90,6 +98,7 @@ class AgentRun(RunHooks[Any]):
         self.options: Json = {**options, "session": self, "hooks": self, "run_config": config}
         # True once the run's input is in the log, and false if the run ends before that.
         self.started = Future[bool]()
+        self.is_running = False
         self._saving = asyncio.Lock()
         # What must be saved before a tool starts, and what of the last response and its results was saved early.
         self._before_tools: list[Json] = []
@@ -106,6 +115,8 @@ class AgentRun(RunHooks[Any]):
     async def holding_the_turn(self, input: RunInput) -> AsyncIterator[None]:
         """Raises `replying` if another run has the turn, and `moved_on` if an approval is outdated."""
         self._run = Run(self._chat, metadata=self._metadata, format=None)
+        self.is_running = True
+        current.set(self)
         try:
             await await_session_mutation(self._begin(input))
             yield
@@ -120,6 +131,7 @@ class AgentRun(RunHooks[Any]):
                 await self._shorten(error)
             raise
         finally:
+            self.is_running = False
             self._mark_started(False)
             await await_session_mutation(self._end())
 

@@ -16,6 +16,7 @@ from agents import (
     Agent,
     FunctionTool,
     RunConfig,
+    RunContextWrapper,
     RunErrorHandlers,
     RunHooks,
     Runner,
@@ -32,7 +33,7 @@ from . import _adapters as shared
 from . import _agents_items as convert
 from . import _recall
 from ._agents_input import Input, View
-from ._agents_run import AgentRun, OnResult, RunInput, saving
+from ._agents_run import AgentRun, OnResult, RunInput, is_inside_a_tool, saving
 from ._blocking import Fastpaca, Reply
 from ._client import AsyncFastpaca
 from ._conversation import Summarise
@@ -45,6 +46,9 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 __all__ = ["FastpacaSession", "RunOptions", "recall_tool"]
+
+# The SDK passes the context of its run if all four methods of a session accept it.
+Wrapper = RunContextWrapper[Any] | None
 
 
 class RunOptions(TypedDict, total=False):
@@ -157,7 +161,7 @@ class FastpacaSession(SessionABC):
         """The whole transcript, without summaries and whatever the budget."""
         return await self.get_items(sys.maxsize)
 
-    async def get_items(self, limit: int | None = None) -> list[TResponseInputItem]:
+    async def get_items(self, limit: int | None = None, *, wrapper: Wrapper = None) -> list[TResponseInputItem]:
         """The window's items. With a limit, the newest items that were not popped."""
         if limit is None and self.session_settings:
             limit = self.session_settings.limit
@@ -168,17 +172,20 @@ class FastpacaSession(SessionABC):
         self._view = view
         return cast(list[TResponseInputItem], items)
 
-    async def add_items(self, items: list[TResponseInputItem]) -> None:
+    async def add_items(self, items: list[TResponseInputItem], *, wrapper: Wrapper = None) -> None:
         """Appends the items. In a reply, its end stores the model's last message."""
+        if is_inside_a_tool(self.session_id, wrapper):
+            # Its messages would come between its own call and result.
+            return
         await self._store.run(self._add(cast(list[Json], items)))
         self._stored.update(fingerprints := list(map(convert.fingerprint, cast(list[Json], items))))
         self._saved += fingerprints
 
-    async def pop_item(self) -> TResponseInputItem | None:
+    async def pop_item(self, *, wrapper: Wrapper = None) -> TResponseInputItem | None:
         """Rewinds the newest item, which stays in the log."""
         return cast(TResponseInputItem | None, await self._store.run(self._pop()))
 
-    async def clear_session(self) -> None:
+    async def clear_session(self, *, wrapper: Wrapper = None) -> None:
         """Erases the conversation, and creates an empty one."""
         await self._store.run(self._clear())
 

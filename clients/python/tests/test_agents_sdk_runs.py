@@ -437,3 +437,12 @@ async def test_other_items_between_two_calls_do_not_end_their_round(session, bet
     await session.run(shop.agent, "Is it paid?")
     assert shop.last_input == (await log(session))[:-1] and shop.last_input[1:3] == ["reasoning", f"{tool}()"]
     assert "paid" in shop.last_input and sorted(shop.ran) == ["look", "pay"]
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+async def test_an_agent_that_is_a_tool_reads_its_callers_session_or_keeps_its_own(session, async_fastpaca, is_shared):
+    clerk, own = Shop("look()", "Seven."), FastpacaSession("own", async_fastpaca)
+    tool = clerk.agent.as_tool("clerk", "Counts.", session=session if is_shared else own)
+    await session.run(Shop("clerk()", "Done.", tools=[tool]).agent, "Stock?")
+    assert clerk.last_input == ["Stock?"] * is_shared + ["Hi", "look()", "Page 1:"]
+    assert await log(session) == ["Stock?", "clerk()", "Seven.", "Done."] and len(await log(own)) == 4 * (not is_shared)
