@@ -160,15 +160,15 @@ def answers(call: str, message: Json) -> bool:
     return any(part["type"] == "tool-result" and part.get("toolCallId") == call for part in message["parts"])
 
 
-async def read_window(chat: AsyncConversation, call: ModelCall) -> Json:
+async def read_window(chat: AsyncConversation, call: ModelCall, preamble_id: str | None = None) -> Json:
     """The window for a framework's call. What the application has stated about its model takes precedence."""
     if chat._limits:
-        return await chat._window(split(call | chat._limits)[0], {})
+        return await chat._window(split(call | chat._limits)[0], {"preamble_id": preamble_id})
     # The budget covers only the messages, but reasoning is still bound to what precedes them.
     tools = call.get("tools") or []
     query = {
         "model": call.get("model"),
-        "preamble_id": digest([call.get("instructions"), tools]),
+        "preamble_id": digest([call.get("instructions"), tools, preamble_id]),
         "recall": any(tool.get("function", tool).get("name") == _recall.NAME for tool in tools) or None,
     }
     return await chat._window({}, query)

@@ -13,6 +13,7 @@ from pydantic_ai import messages as m
 
 from . import _adapters as shared
 from ._http import ATTEMPTS_MAX, Refused
+from ._pydantic_loads import preamble_id
 from ._pydantic_messages import (
     FRAMEWORK,
     FROM_LOG,
@@ -58,6 +59,8 @@ class Recorder:
         self._version: int | None = None
         # The model call that the last window was read for.
         self._call: ModelCall = {}
+        self._preamble_id: str | None = None
+        self.loaded: Json = {}
         self._receipt: Receipt = {}
         # Whether the hooks have made something else of that window.
         self.is_rewritten = False
@@ -141,7 +144,7 @@ class Recorder:
             await self._flush(after_last_response(self._pending))
         if not (holds_results or after_last_response(self._pending)):
             await self._write(self._results())
-        self._call = call
+        self._call, self._preamble_id = call, preamble_id(messages)
         await self._read_window()
         if not after_last_response(self._pending):
             known = timestamps(self._kept()) if self.turn.is_repeated or self._has_written else set()
@@ -166,8 +169,9 @@ class Recorder:
         if not (adopts or after_last_response(new)):
             # A result that a processor has dropped is stored all the same, since its tool has run.
             events[:0] = self._results()
-        is_changed = bool(events) or not self._has_written or call != self._call
-        self._pending, self._call = [], call
+        preamble = preamble_id(messages)
+        is_changed = bool(events) or not self._has_written or (call, preamble) != (self._call, self._preamble_id)
+        self._pending, self._call, self._preamble_id = [], call, preamble
         await (self._write(events) if self._has_written else self._begin_turn(events))
         await self._release()
         await self._run.check()
@@ -287,6 +291,8 @@ class Recorder:
             else:
                 events += request_events(message, self.turn.open_calls, self._tool_content(message))
                 self.turn.open_calls -= {p.tool_call_id for p in message.parts if isinstance(p, m.ToolReturnPart)}
+        for event in events:
+            event["metadata"][FRAMEWORK] |= self.loaded
         return events
 
     def _results(self) -> list[Json]:
@@ -411,7 +417,7 @@ class Recorder:
 
     async def _read_window(self) -> None:
         try:
-            window = await shared.read_window(self._chat, self._call)
+            window = await shared.read_window(self._chat, self._call, self._preamble_id)
         except Refused as rejection:
             if rejection.code != "not_found" or self._has_written:
                 raise

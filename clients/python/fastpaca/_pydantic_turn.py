@@ -166,10 +166,10 @@ def resumed(events: list[Json], id: str | None) -> Turn:
     return Turn(history, open_calls=open_calls, answered=set(call_ids(last)) - open_calls, is_repeated=True)
 
 
-async def since(chat: AsyncConversation[Any], is_first: Callable[[Json], bool]) -> list[Json]:
+async def since(chat: AsyncConversation[Any], is_first: Callable[[Json], bool], page: int = 32) -> list[Json]:
     """The transcript from the newest event that `is_first` accepts, or all of it."""
     found: list[Json] = []
-    async with aclosing(chat.events(order="desc", include_taken_back=False, limit=32)) as events:
+    async with aclosing(chat.events(order="desc", include_taken_back=False, limit=page)) as events:
         async for event in events:
             if event.get("erased") or not is_note(event):
                 found.append(event)

@@ -53,9 +53,10 @@ from . import _adapters as shared
 from ._http import log
 from ._links import linked_file
 from ._pydantic_call import describe, enable_cache
+from ._pydantic_loads import earlier_loads, loaded
 from ._pydantic_messages import storable, to_messages
 from ._pydantic_run import Recorder
-from ._pydantic_turn import since
+from ._pydantic_turn import since, ui_id
 from ._run import Run
 from ._runtime import Work
 from ._types import ConversationOptions, ReplyOptions
@@ -272,15 +273,20 @@ class RunHistory(AbstractCapability[Any]):
             if self._is_running and (final := getattr(node, "final_result", None)):
                 self._recorder.output_call = final.tool_call_id
             return node
-        answers, has_history = node.deferred_tool_results, bool(ctx.messages)
-        await self._do(self._recorder.open(list(ctx.messages), node.user_prompt is not None, answers is not None))
+        answers, given, has_history = node.deferred_tool_results, list(ctx.messages), bool(ctx.messages)
+        await self._do(self._recorder.open(given, node.user_prompt is not None, answers is not None))
         turn = self._recorder.turn
         ctx.messages[:] = turn.history
         for part in (part for message in turn.history for part in message.parts if isinstance(part, m.UserPromptPart)):
             part.content = await self._with_files(part.content)
         if node.user_prompt is not None:
             node.user_prompt = await self._with_files(node.user_prompt)
-        if turn.history and not has_history and ctx.agent is not None:
+        # A browser's history has no loads, and is replaced by the turn's.
+        is_from_log = not has_history or any(map(ui_id, given))
+        if is_from_log and (turn.history or node.user_prompt is not None):
+            loads = await self._do(earlier_loads(self._history._store.conversation(self._id)))
+            ctx.messages[:0] = [m.ModelRequest(loads)] if loads else []
+        if ctx.messages and not has_history and ctx.agent is not None:
             # Pydantic AI adds system prompts only to an empty history.
             ctx.messages.insert(0, m.ModelRequest(await ctx.agent.system_prompt_parts(deps=ctx.deps, usage=ctx.usage)))
         return replace(node, deferred_tool_results=without(answers, turn.answered)) if answers is not None else node
@@ -299,7 +305,7 @@ class RunHistory(AbstractCapability[Any]):
         if not self._is_running:
             return await handler(request_context)
         self._messages, self._prepared, self._has_overflowed = ctx.messages, None, False
-        call = describe(request_context, ctx.messages)
+        call, self._recorder.loaded = describe(request_context, ctx.messages), loaded(ctx)
         await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
         request_context.messages = request = self._recorder.request(ctx.messages)
         self._outgoing = request[-1], storable(request[-1:])

@@ -9,7 +9,19 @@ import pytest
 from agents_under_test import LangChain, OpenAIAgents, PydanticAI
 from fastpaca.pydantic_ai import FastpacaHistory
 from langgraph.checkpoint.memory import InMemorySaver
-from pydantic_ai import Agent, BinaryContent, DeferredToolRequests, DeferredToolResults, ModelRetry
+from pydantic_ai import (
+    Agent,
+    BinaryContent,
+    DeferredToolRequests,
+    DeferredToolResults,
+    ModelResponse,
+    ModelRetry,
+    TextPart,
+    Tool,
+    ToolCallPart,
+)
+from pydantic_ai.capabilities import Capability
+from pydantic_ai.models.function import FunctionModel
 from pydantic_ai.models.test import TestModel as AnyModel
 
 IMAGE = b"\x89PNG\r\n\x1a\n" + random.Random(1).randbytes(30_000)
@@ -153,3 +165,26 @@ def test_pydantic_ai_streams_and_adopts_an_existing_history(fastpaca, chat):
     asyncio.run(run())
     assert user_texts(chat) == ["A", "B", "C"] and len(chat.messages()) == 6
     assert [part.content for part in model.last_model_request_parameters.instruction_parts] == ["Be brief."]
+
+
+@pytest.mark.parametrize("load", ["search_tools", "load_capability"])
+def test_pydantic_ai_keeps_what_the_model_has_loaded(fastpaca, load):
+    arguments = {"search_tools": {"queries": ["refund"]}, "load_capability": {"id": "billing"}, "refund": {}}
+
+    def refund() -> str:
+        """Refunds the order."""
+        return "refunded"
+
+    def respond(messages, info):
+        assert messages[0].parts[0].content == "Be brief."
+        said = next(
+            part.content for part in messages[-1].parts[::-1] if part.part_kind in ("user-prompt", "tool-return")
+        )
+        return ModelResponse([ToolCallPart(said, arguments[said]) if str(said) in arguments else TextPart(str(said))])
+
+    tools = [Tool(refund, defer_loading=True)] * (load == "search_tools")
+    billing = [Capability(id="billing", description="Billing", tools=[refund], defer_loading=True)] * (not tools)
+    model = FunctionModel(respond, profile={"supported_native_tools": frozenset()})
+    agent = Agent(model, system_prompt="Be brief.", tools=tools, capabilities=[FastpacaHistory(fastpaca), *billing])
+    outputs = [asyncio.run(agent.run(text, conversation_id="chat")).output for text in (load, "Hello.", "refund")]
+    assert outputs[-1] == "refunded"

@@ -1,0 +1,46 @@
+"""Carries the tools and capabilities that a model has loaded into later runs.
+
+Pydantic AI derives them from the run's own messages, which lack the log. So each event records what was loaded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from pydantic_ai import RunContext
+from pydantic_ai import messages as m
+
+from ._adapters import digest
+from ._conversation import AsyncConversation
+from ._pydantic_messages import FRAMEWORK
+from ._pydantic_turn import since
+from ._types import Json
+
+# In an event's metadata, next to the original.
+LOADED = "loaded"
+CHANGES = (m.ToolAvailabilityDeltaPart, m.CapabilityLoadDeltaPart, m.InstructionDeltaPart)
+
+
+def loaded(ctx: RunContext[Any]) -> Json:
+    """The keys for the events that are stored from now on."""
+    names = {"capabilities": sorted(ctx.loaded_capability_ids), "tools": sorted(ctx.discovered_tool_names)}
+    return {LOADED: names} if any(names.values()) else {}
+
+
+async def earlier_loads(chat: AsyncConversation[Any]) -> list[m.ModelRequestPart]:
+    """The parts that load the same again."""
+    events = await since(chat, lambda event: FRAMEWORK in event["metadata"], page=2)
+    names = events[0]["metadata"].get(FRAMEWORK, {}).get(LOADED, {}) if events else {}
+    parts: list[m.ModelRequestPart] = []
+    if names.get("capabilities"):
+        parts.append(m.CapabilityLoadDeltaPart(loaded=names["capabilities"]))
+    if names.get("tools"):
+        parts.append(m.ToolAvailabilityDeltaPart(tools_added=names["tools"]))
+    return parts
+
+
+def preamble_id(messages: Sequence[m.ModelMessage]) -> str | None:
+    """The model gets these changes, but the log lacks them. Reasoning is bound to them as it is to instructions."""
+    changes = [repr(part) for message in messages for part in message.parts if isinstance(part, CHANGES)]
+    return digest(changes) if changes else None
