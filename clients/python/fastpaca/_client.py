@@ -73,6 +73,8 @@ class Client:
         self.key, self.key_name, self._trust_env = key or None, key_name, trust_env
         self._http = Http(type(self)._runtime(trust_env), url, key, timeout)
         self._summarising: dict[str, object] = {}
+        # Set once an event loop has ended before its summary, as with one `asyncio.run` for each job.
+        self._waits_for_summaries = False
         self._checked: set[bytes] = set()
         self._server: _server.Server | None = None
 

@@ -6,6 +6,7 @@ import contextvars
 import hashlib
 import uuid
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from concurrent.futures import Future
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Any, Generic, Literal, cast
 
@@ -248,11 +249,28 @@ class AsyncConversation(Generic[Request]):
             message = f"The window of {self.id!r} omits or changes content. Read it with explain=True to see what."
             self._http.warn_once("omitted", message)
         if window.get("compaction_due") and self._summarise is not None:
-            job = object()
-            if self._client._summarising.setdefault(self.id, job) is job:
-                # In the caller's context, a framework would take the summary for output of the current run.
-                contextvars.Context().run(self._http.runtime.spawn, self._summarise_in_background(call))
+            await self._start_summary(call)
         return window
+
+    async def _start_summary(self, call: ModelCall) -> None:
+        job, client = Future[None](), self._client
+        if client._summarising.setdefault(self.id, job) is not job:
+            return
+
+        def end(is_cancelled: bool) -> None:
+            del client._summarising[self.id]
+            job.set_result(None)
+            if is_cancelled:
+                client._waits_for_summaries = True
+                advice = "Reads now wait for summaries. Close the client before its loop ends, or use a blocking one."
+                self._http.warn_once("cancelled", f"The event loop ended before a summary was written. {advice}")
+
+        # A cancelled reader must not cancel the future.
+        job.set_running_or_notify_cancel()
+        # In the caller's context, a framework would take the summary for output of the current run.
+        contextvars.Context().run(self._http.runtime.spawn, self._summarise_in_background(call), on_end=end)
+        if client._waits_for_summaries:
+            await self._http.runtime.wait(job)
 
     async def report_overflow(self, error: object) -> bool:
         """Passes on the provider's error for this handle's last request, as an exception, a text or JSON.
@@ -392,8 +410,6 @@ class AsyncConversation(Generic[Request]):
         except Exception as error:
             if not (isinstance(error, Refused) and error.code in ("not_found", "tombstoned")):
                 log.exception("Could not summarise %r. The next window tries again.", self.id)
-        finally:
-            del self._client._summarising[self.id]
 
     async def rewind(self, /, to_seq: int, **options: Unpack[RewindOptions]) -> Json:
         """Rewinds every event after `to_seq`. A negative number rewinds that many events."""

@@ -22,6 +22,8 @@ import httpx2
 
 T = TypeVar("T")
 Work = Coroutine[Any, Any, T]
+# Called when background work has ended, with whether it was cancelled.
+OnEnd = Callable[[bool], None]
 
 
 @functools.cache
@@ -64,7 +66,7 @@ class Runtime(Protocol):
 
     async def wait(self, future: Future[T]) -> T: ...
 
-    def spawn(self, work: Work[None], *, awaited: bool = True) -> Callable[[], object]:
+    def spawn(self, work: Work[None], *, awaited: bool = True, on_end: OnEnd | None = None) -> Callable[[], object]:
         """Starts background work, which `close` waits for if `awaited`. The result cancels it, where possible."""
 
     async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
@@ -107,11 +109,13 @@ class Threads:
     async def wait(self, future: Future[T]) -> T:
         return future.result()
 
-    def spawn(self, work: Work[None], *, awaited: bool = True) -> Callable[[], object]:
+    def spawn(self, work: Work[None], *, awaited: bool = True, on_end: OnEnd | None = None) -> Callable[[], object]:
         def run() -> None:
             try:
                 finish(work)
             finally:
+                if on_end is not None:
+                    on_end(False)
                 self._jobs.discard(thread)
 
         # The interpreter also waits for threads that are no daemons, so a script needs no `close()`.
@@ -191,9 +195,11 @@ class Tasks:
     async def wait(self, future: Future[T]) -> T:
         return await asyncio.wrap_future(future)
 
-    def spawn(self, work: Work[None], *, awaited: bool = True) -> Callable[[], object]:
+    def spawn(self, work: Work[None], *, awaited: bool = True, on_end: OnEnd | None = None) -> Callable[[], object]:
         task = asyncio.create_task(work)
         self._jobs[task] = awaited
+        if on_end is not None:
+            task.add_done_callback(lambda _: on_end(task.cancelled()))
         task.add_done_callback(self._jobs.pop)
         return task.cancel
 

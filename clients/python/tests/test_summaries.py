@@ -1,3 +1,4 @@
+import asyncio
 import threading
 
 import pytest
@@ -72,3 +73,11 @@ def test_compact_stops_after_one_summary_and_skips_rewound_events(fp):
     fill(chat)
     fp.compact("chat", lambda events: seen.append(events) or "Stock.", keep=40)
     assert [[event["seq"] for event in events] for events in seen] == [list(range(2, 22))]
+
+
+def test_summaries_are_written_although_each_job_has_its_own_event_loop(async_fastpaca, fastpaca, caplog):
+    fill(fastpaca.conversation("chat", token_budget=500))
+    chat = async_fastpaca.conversation("chat", summarise=lambda prompt: "All about stock.")
+    for _ in range(2):
+        asyncio.run(chat.window())
+    assert "All about stock." in str(fastpaca.window("chat")) and caplog.text.count("Reads now wait") == 1
