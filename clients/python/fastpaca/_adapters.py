@@ -153,7 +153,7 @@ async def check_turn(
 def says(framework: str, parts: list[Json], message: Json) -> bool:
     """Whether this is a user message with these parts, which a window may have shortened."""
     whole = message["metadata"].get(framework, {}).get("digest")
-    return message["role"] == "user" and (message["parts"] == parts or whole == digest(parts))
+    return bool(message["role"] == "user" and (message["parts"] == parts or whole == digest(parts)))
 
 
 def answers(call: str, message: Json) -> bool:

@@ -127,7 +127,7 @@ class Step(Run):
         asked = next((m for m in reversed(self.messages) if role_of(m) == "user" and m.id not in self.edits), None)
         results = itertools.takewhile(lambda message: isinstance(message, ToolMessage), reversed(self.messages))
         calls = [cast(ToolMessage, result).tool_call_id for result in results]
-        await shared.check_turn(self.chat, FRAMEWORK, window, asked and to_parts(asked), calls)
+        await shared.check_turn(self.chat, FRAMEWORK, window, to_parts(asked) if asked else None, calls)
 
     async def read(self) -> list[Json]:
         """The events from the mark on."""
@@ -388,10 +388,8 @@ def without_retried(new: list[BaseMessage], log: list[Json]) -> list[BaseMessage
 
 def without_rejected(new: list[BaseMessage]) -> list[BaseMessage]:
     """A checkpointer keeps the input of a rejected run, so each retry adds a copy of the user's message."""
-    pairs = itertools.zip_longest(new, new[1:])
-    return [
-        m for m, later in pairs if not (later and role_of(m) == role_of(later) == "user" and m.content == later.content)
-    ]
+    runs = itertools.groupby(new, lambda message: message.content if role_of(message) == "user" else object())
+    return [list(copies)[-1] for _, copies in runs]
 
 
 def with_tool_rounds(events: list[Json], log: list[Json]) -> list[Json]:

@@ -105,11 +105,9 @@ class ToolCall:
     async def _append(self, message: ToolMessage, kept: Json) -> None:
         """The tool has run, so a result that is too large is stored with less, rather than not at all."""
         whole = shared.digest(to_parts(message))
-        for is_last, update in [
-            (False, {}),
-            (False, {"artifact": None}),
-            (True, {"artifact": None, "content": TOO_LARGE}),
-        ]:
+        updates: list[Json] = [{}, {"artifact": None}, {"artifact": None, "content": TOO_LARGE}]
+        for update in updates:
+            is_last = update is updates[-1]
             event = to_event(message.model_copy(update=update))
             # With the digest of the whole message, later steps do not take the graph's copy for an edit.
             event["metadata"][FRAMEWORK] |= dict.fromkeys(kept) if is_last else kept
