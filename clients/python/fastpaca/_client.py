@@ -358,7 +358,7 @@ class AsyncFastpaca(Client):
         Reconnects without losing a frame. With `pings`, an idle or broken stream yields `ping` frames, so that a
         relay can notice that its own reader has gone.
         """
-        failures = 0
+        failures, delivered = 0, dict[str, int]()
         while True:
             url = self.url
             connection = self._http.server_sent_events(url + path(conversation, "stream"), cursor=cursor, **query)
@@ -370,13 +370,15 @@ class AsyncFastpaca(Client):
                             continue
                         frame = json.loads(fields[b"data"])
                         failures, cursor = 0, frame["version"]
-                        if pings or frame["type"] != "ping":
+                        if (pings or frame["type"] != "ping") and is_news(frame, delivered):
                             yield frame
                         # An `erased` frame with a `seq` redacts one message.
                         if frame["type"] == "tombstoned" or (frame["type"] == "erased" and "seq" not in frame):
                             return
             except EOFError:
                 return
+            except TimeoutError:
+                failures = 0
             except (Refused, httpx2.TransportError) as error:
                 if isinstance(error, Refused) and not error.may_pass():
                     raise
@@ -397,3 +399,16 @@ class AsyncFastpaca(Client):
 
     async def __aexit__(self, *exception: object) -> None:
         await self.close()
+
+
+def is_news(frame: Json, delivered: dict[str, int]) -> bool:
+    """Each connection sends a reply's chunks from the start. Removes those that `delivered` counts, and updates it."""
+    if frame["type"] == "replies":
+        for ended in delivered.keys() - {reply["id"] for reply in frame["open"]}:
+            del delivered[ended]
+    if frame["type"] != "chunks":
+        return True
+    known = max(0, delivered.get(frame["reply"], 0) - frame["from"])
+    frame["from"], frame["chunks"] = frame["from"] + known, frame["chunks"][known:]
+    delivered[frame["reply"]] = frame["from"] + len(frame["chunks"])
+    return bool(frame["chunks"]) or not known

@@ -143,11 +143,24 @@ class Http:
             self.urls = [*urls[1:], url]
 
     async def server_sent_events(self, url: str, **query: Any) -> AsyncGenerator[dict[bytes, bytes], None]:
-        """The fields of each complete event of one connection. Raises `EOFError` if no event will ever follow."""
-        response = await self._open("GET", url, query, {"accept": "text/event-stream"}, SILENCE_MAX)
+        """The fields of each complete event of one connection. Raises `EOFError` if no event will ever follow.
+
+        Raises `TimeoutError` after a silence, which is short if there are other nodes. A new connection then shows
+        whether the conversation is idle or the node hangs.
+        """
+        silence = FAILOVER_SECONDS if len(self.urls) > 1 else SILENCE_MAX
+        response = await self._open("GET", url, query, {"accept": "text/event-stream"}, silence)
         if response.status_code == 204:
             await self._read(response)
             raise EOFError
+        try:
+            async with aclosing(self._events(response)) as events:
+                async for fields in events:
+                    yield fields
+        except httpx2.ReadTimeout as error:
+            raise TimeoutError from error
+
+    async def _events(self, response: httpx2.Response) -> AsyncGenerator[dict[bytes, bytes], None]:
         fields: dict[bytes, bytes] = {}
         line = bytearray()
         async with aclosing(self.runtime.body(response)) as body:

@@ -6,6 +6,7 @@ import os
 import pickle
 import subprocess
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -112,3 +113,26 @@ def test_either_client_works_with_any_event_loop(fastpaca, monkeypatch):
     assert len(asyncio.run(as_in_a_notebook())) == 1
     client = AsyncFastpaca()
     assert [asyncio.run(client.append("chat", user("b")))["seq"] for _ in range(2)] == [2, 3]
+
+
+def test_a_stream_leaves_a_hung_node_and_repeats_no_chunk(fp, proxy, fastpaca_server, monkeypatch):
+    monkeypatch.setattr("fastpaca._http.FAILOVER_SECONDS", 0.5)
+    chat, is_back = fastpaca_server.conversation("chat"), threading.Event()
+    chat.append(user("How many?"))
+
+    def stream():
+        yield "We "
+        is_back.wait(30)
+        yield "have seven."
+
+    reply, chunks = chat.reply(stream), []
+    getattr(fp, "inner", fp).url = [proxy.url, fastpaca_server.url]
+    for frame in fp.conversation("chat").follow(1, replies=True):
+        chunks += frame.get("chunks", [])
+        if chunks:
+            proxy.fault = lambda request: is_back.wait(30) and 0
+        if chunks and fp.url == fastpaca_server.url and frame["type"] == "replies":
+            is_back.set()
+        if frame["type"] == "message":
+            break
+    assert chunks == ["We ", "have seven."] and reply.wait()["status"] == "completed" and fp.url == fastpaca_server.url
