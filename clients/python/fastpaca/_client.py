@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import sys
 import time
 import uuid
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
@@ -15,7 +16,7 @@ import httpx2
 from . import _budget, _links, _server, _tokens
 from ._conversation import AsyncConversation, Summarise
 from ._http import ATTEMPTS_MAX, Http, Refused, node_urls, path, pause, present
-from ._pages import full_page, list_query
+from ._pages import PAGE_MAX, full_page, list_query
 from ._runtime import Runtime, Tasks
 from ._types import (
     AnthropicRequest,
@@ -222,16 +223,22 @@ class AsyncFastpaca(Client):
         return AsyncConversation(self, id, format, summarise, options)
 
     async def conversations(
-        self, /, *, q: str | None = None, **options: Unpack[ListQuery]
+        self, /, *, q: str | None = None, max_results: int | None = None, **options: Unpack[ListQuery]
     ) -> AsyncGenerator[Json, None]:
-        """All conversations that match the filters, such as `metadata`. `order="updated"` starts with the newest."""
-        query = list_query(options)
-        while True:
+        """The conversations that match the filters, such as `metadata`. `order="updated"` starts with the newest.
+
+        `max_results` limits their number, and `limit` only that of one request.
+        """
+        query, left = list_query(options), sys.maxsize if max_results is None else max_results
+        if max_results is not None:
+            query["limit"] = query.get("limit") or min(max_results, PAGE_MAX)
+        while left > 0:
             page = await self._http.json("GET", "/v1/conversations", q=q, **query)
             if page.get("trimmed"):
                 self._http.warn_once("trimmed", "Some archived messages were not searched. search() reports this.")
-            for conversation in page["conversations"]:
+            for conversation in page["conversations"][:left]:
                 yield conversation
+            left -= len(page["conversations"])
             if page["next_cursor"] is None:
                 return
             query["cursor"] = page["next_cursor"]

@@ -44,6 +44,11 @@ class Refused(Exception):
         # Job queues and process pools pickle exceptions.
         return type(self), (self.status, self.body, self.retry_after)
 
+    @property
+    def details(self) -> Json:
+        """The fields of `body` other than `error` and `message`."""
+        return {name: value for name, value in self.body.items() if name not in ("error", "message")}
+
     def may_pass(self) -> bool:
         """Whether the same request may succeed later. 502 and 504 come from proxies."""
         return self.status in (429, 502, 503, 504)

@@ -20,6 +20,9 @@ def list_query(options: Mapping[str, Any]) -> Json:
         for name, value in (query.pop(option, None) or {}).items():
             values = value if isinstance(value, set | frozenset) else [value]
             query[f"{prefix}.{name}"] = sorted(map(filter_text, values))
+    for name, elements in (query.pop("metadata_contains", None) or {}).items():
+        elements = [elements] if isinstance(elements, str) else elements
+        query[f"metadata.{name}"] = [*query.get(f"metadata.{name}", []), *map(filter_text, elements)]
     return query
 
 

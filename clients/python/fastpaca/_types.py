@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Literal, TypedDict
 
@@ -176,6 +176,7 @@ class ListQuery(Freshness, total=False):
     cursor: str | None
     metadata: Mapping[str, Any] | None
     not_metadata: Mapping[str, Any] | None
+    metadata_contains: Mapping[str, Collection[Any]] | None
     q_in: Literal["text", "all"]
 
 

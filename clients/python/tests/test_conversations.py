@@ -138,3 +138,15 @@ def test_a_token_reads_what_it_names(fp):
 def test_importing_the_client_loads_no_framework():
     check = "import sys, fastpaca; assert not {'langchain', 'agents', 'pydantic', 'pytest'} & set(sys.modules)"
     subprocess.run([sys.executable, "-c", check], check=True)
+
+
+def test_the_names_that_both_packages_share(fp):
+    for id, tags in [("a", ["work", 1]), ("b", ["work"]), ("c", [1, "home", "work"]), ("d", ["work", 1])]:
+        fp.put(id, metadata={"tags": tags})
+    for limit in (None, 1, 10):
+        found = fp.conversations(metadata_contains={"tags": ["work", 1]}, max_results=2, limit=limit)
+        assert [conversation["id"] for conversation in found] == ["a", "c"]
+    assert list(fp.conversations(max_results=0)) == []
+    with pytest.raises(Refused) as rejection:
+        fp.append("a", user("Hello."), if_version=7)
+    assert rejection.value.details == {"current_version": 0}
