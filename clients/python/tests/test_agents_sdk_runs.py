@@ -74,7 +74,7 @@ class Shop:
 
 def brief(items):
     def words(item):
-        if "arguments" in item:
+        if "name" in item:
             return f"{item['name']}()"
         content = item.get("output", item.get("content", item.get("type")))
         return (content if isinstance(content, str) else content[0]["text"]).removesuffix(LONG)

@@ -149,4 +149,4 @@ def test_the_names_that_both_packages_share(fp):
     assert list(fp.conversations(max_results=0)) == []
     with pytest.raises(Refused) as rejection:
         fp.append("a", user("Hello."), if_version=7)
-    assert rejection.value.details == {"current_version": 0}
+    assert rejection.value.details == {"expected_version": 7, "current_version": fp.get("a")["version"]}

@@ -117,8 +117,8 @@ def test_either_client_works_with_any_event_loop(fastpaca, monkeypatch):
 
 def test_a_stream_leaves_a_hung_node_and_repeats_no_chunk(fp, proxy, fastpaca_server, monkeypatch):
     monkeypatch.setattr("fastpaca._http.FAILOVER_SECONDS", 0.5)
+    version = fp.conversation("chat").append(user("How many?"))["version"]
     chat, is_back = fastpaca_server.conversation("chat"), threading.Event()
-    chat.append(user("How many?"))
 
     def stream():
         yield "We "
@@ -127,12 +127,12 @@ def test_a_stream_leaves_a_hung_node_and_repeats_no_chunk(fp, proxy, fastpaca_se
 
     reply, chunks = chat.reply(stream), []
     getattr(fp, "inner", fp).url = [proxy.url, fastpaca_server.url]
-    for frame in fp.conversation("chat").follow(1, replies=True):
+    for frame in fp.conversation("chat").follow(version, replies=True):
         chunks += frame.get("chunks", [])
         if chunks:
             proxy.fault = lambda request: is_back.wait(30) and 0
         if chunks and fp.url == fastpaca_server.url and frame["type"] == "replies":
             is_back.set()
-        if frame["type"] == "message":
+        if frame["type"] == "event":
             break
     assert chunks == ["We ", "have seven."] and reply.wait()["status"] == "completed" and fp.url == fastpaca_server.url
