@@ -222,17 +222,20 @@ class AsyncConversation(Generic[Request]):
             instructions = self._instructions if format == self.format else _instructions.text_of(self._instructions)
         given = instructions if isinstance(instructions, str) else _instructions.as_blocks(instructions, format)
         call, query = _budget.split(options)
-        if given and (self._limits or call):
-            call["instructions"] = given
-        elif given:
-            # Instructions alone describe no call: `token_budget` then covers only the messages.
-            preamble = encode([_instructions.text_of(given), query.get("preamble_id")])
-            query["preamble_id"] = hashlib.blake2b(preamble, digest_size=8).hexdigest()
+        # Instructions alone describe no call: `token_budget` then covers only the messages.
+        is_described = bool(self._limits or call)
+        if given:
+            if is_described:
+                call["instructions"] = given
+            # Reasoning is bound to the text, and to whether that is a block of its own or joined with the summaries.
+            is_block = not isinstance(given, str) or bool(query.get("cache_ttl") or self._cache_ttl)
+            preamble = ["" if is_described else _instructions.text_of(given), is_block, query.get("preamble_id")]
+            if any(preamble):
+                query["preamble_id"] = hashlib.blake2b(encode(preamble), digest_size=8).hexdigest()
         window = await self._window(call, query)
         self._requests.add(window)
         if given:
-            given = _instructions.with_breakpoint(given, format, window.get("instructions_breakpoint"))
-            _instructions.instruct(window["request"], format, given)
+            _instructions.instruct(window, format, given)
         return cast(Request, sdk_arguments(window["request"], format))
 
     async def window(self, /, **options: Unpack[WindowOptions]) -> Json:

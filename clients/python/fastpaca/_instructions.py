@@ -61,12 +61,18 @@ def with_breakpoint(instructions: Instructions, format: Format, mark: Json | Non
     return [*blocks[:-1], blocks[-1] | mark]
 
 
-def instruct(request: Json, format: Format, instructions: Instructions) -> None:
-    """Puts the instructions before the request's own system prompt."""
+def instruct(window: Json, format: Format, given: Instructions) -> None:
+    """Puts the instructions before the system prompt of the window's request."""
+    request, instructions = window["request"], with_breakpoint(given, format, window.get("instructions_breakpoint"))
+    # A stable prefix must keep its shape, whether or not a breakpoint is left for the system prompt.
+    stays_apart = "cut_seq" in window and (format == "anthropic" or window.get("binds_reasoning"))
 
     def before(prompt: str | Json | list[Json] | None) -> Instructions:
-        if isinstance(instructions, str) and isinstance(prompt, str | None) and format != "bedrock":
-            return f"{instructions}\n\n{prompt}" if prompt else instructions
+        if isinstance(instructions, str) and format != "bedrock":
+            if not prompt:
+                return instructions
+            if isinstance(prompt, str) and not stays_apart:
+                return f"{instructions}\n\n{prompt}"
         return as_blocks(instructions, format) + as_blocks(prompt, format)
 
     if format == "openai-responses":

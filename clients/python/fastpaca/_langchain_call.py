@@ -11,6 +11,7 @@ from langchain_core.language_models import BaseChatModel
 from langchain_core.messages import BaseMessage
 from langchain_core.utils.function_calling import convert_to_openai_tool
 
+from ._adapters import digest
 from ._http import present
 from ._langchain_messages import jsonable
 from ._types import CacheTtl, Json, ModelCall
@@ -47,6 +48,12 @@ def describe(request: ModelRequest[Any], system: Sequence[BaseMessage], context_
         "tool_choice": jsonable(choice),
         "output_schema": jsonable(schema),
     }
+
+
+def shape_of(system: Sequence[BaseMessage]) -> str | None:
+    """Texts are joined with the summaries, and blocks are not. Reasoning is bound to that difference too."""
+    blocks = blocks_of(system)
+    return digest([b.get("text") if isinstance(b, dict) else b for b in blocks]) if blocks else None
 
 
 def with_cache(request: ModelRequest[Any], ttl: CacheTtl | None) -> ModelRequest[Any]:

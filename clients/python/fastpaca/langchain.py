@@ -29,7 +29,7 @@ from . import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summari
 from . import _adapters as shared
 from ._budget import is_note
 from ._http import path
-from ._langchain_call import describe, with_cache
+from ._langchain_call import describe, shape_of, with_cache
 from ._langchain_messages import (
     MARK,
     from_events,
@@ -306,7 +306,7 @@ class Call:
 
     async def _with_window(self) -> ModelRequest[Any]:
         step = self._step
-        window = await shared.read_window(step.chat, self._described)
+        window = await shared.read_window(step.chat, self._described, shape_of(self._system))
         shared.check_budget(step.chat, window.get("over_budget"))
         await step.check_turn(window["messages"])
         stored = [step.edits.get(message.id, message) for message in from_events(window["messages"])]

@@ -42,6 +42,8 @@ def blocks(message):
 
 
 def signature(messages):
+    """Earlier reasoning may be left out."""
+    messages = [[m.get("role"), [p for p in blocks(m) if p.get("type") != "thinking"]] for m in messages]
     return hashlib.sha256(json.dumps(messages, sort_keys=True).encode()).hexdigest()[:8]
 
 

@@ -119,6 +119,7 @@ def test_a_reply_that_has_output_is_not_repeated(fastpaca):
 
     with pytest.raises(anthropic.APIError):
         chat.reply(stream, format="text").wait()
+    chat.append(user("Go on."))
     assert len(calls) == 1 and len(str(chat.request())) < len(str(calls[0])) / 2
 
 
@@ -141,6 +142,21 @@ def test_instructions_get_a_breakpoint_and_a_sync_keeps_the_callers(fastpaca, fo
     chat.sync([*expected, question] if format == "ai-sdk" else [{"role": "system", "content": expected}, question])
     assert system(chat.request()) == expected and chat.request(format="openai-responses")["instructions"] == "Rules."
     assert system(fastpaca.conversation("chat", format, cache_ttl="1h", **options).request("Rules.")) == expected
+
+
+@pytest.mark.parametrize("policy", ["auto", "last_n"])
+def test_a_receipt_changes_if_the_shape_of_the_system_prompt_does(fastpaca, policy):
+    chat = fastpaca.conversation("chat", "anthropic", context_tokens=9_000, policy=policy)
+    chat.append({"role": "system", "content": "Stored."}, user("Hi."))
+    shapes = {}
+    for instructions in ("Rules.", [{"type": "text", "text": "Rules."}]):
+        for marks in (0, 3):
+            tools = [
+                {"name": f"t{at}", "input_schema": {}} | ({"cache_control": HOUR} if at < marks else {})
+                for at in range(3)
+            ]
+            is_joined = isinstance(chat.request(instructions, tools=tools)["system"], str)
+            assert shapes.setdefault(chat._inner._requests.newest.split(".")[0], is_joined) == is_joined
 
 
 @pytest.mark.parametrize("format", ["anthropic", "openai-chat", "openai-responses", "gemini", "bedrock", "ai-sdk"])
