@@ -163,7 +163,7 @@ def answers(call: str, message: Json) -> bool:
 async def read_window(chat: AsyncConversation, call: ModelCall, preamble_id: str | None = None) -> Json:
     """The window for a framework's call. What the application has stated about its model takes precedence."""
     if chat._limits:
-        return await chat._window(split(call | chat._limits)[0], {"preamble_id": preamble_id})
+        return without_unchecked(await chat._window(split(call | chat._limits)[0], {"preamble_id": preamble_id}))
     # The budget covers only the messages, but reasoning is still bound to what precedes them.
     tools = call.get("tools") or []
     query = {
@@ -172,6 +172,16 @@ async def read_window(chat: AsyncConversation, call: ModelCall, preamble_id: str
         "recall": any(tool.get("function", tool).get("name") == _recall.NAME for tool in tools) or None,
     }
     return await chat._window({}, query)
+
+
+def without_unchecked(window: Json) -> Json:
+    """An earlier release stored receipts that the server cannot check. Such reasoning goes, and all before it."""
+    is_unchecked = False
+    for message in reversed(window["messages"] if window.get("binds_reasoning") else []):
+        is_unchecked |= any("receipt" in message["metadata"].get(name, ()) for name in ("langchain", "pydantic_ai"))
+        if is_unchecked:
+            message["parts"] = [part for part in message["parts"] if part["type"] != "reasoning"]
+    return window
 
 
 def is_marker(message: Json) -> bool:

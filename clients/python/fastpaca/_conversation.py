@@ -235,7 +235,8 @@ class AsyncConversation(Generic[Request]):
         window = await self._window(call, query)
         self._requests.add(window)
         if given:
-            _instructions.instruct(window, format, given)
+            is_auto = _budget.policy_of(self._settings).get("strategy") == "auto"
+            _instructions.instruct(window, format, given, is_auto)
         return cast(Request, sdk_arguments(window["request"], format))
 
     async def window(self, /, **options: Unpack[WindowOptions]) -> Json:

@@ -61,11 +61,11 @@ def with_breakpoint(instructions: Instructions, format: Format, mark: Json | Non
     return [*blocks[:-1], blocks[-1] | mark]
 
 
-def instruct(window: Json, format: Format, given: Instructions) -> None:
+def instruct(window: Json, format: Format, given: Instructions, is_auto: bool) -> None:
     """Puts the instructions before the system prompt of the window's request."""
     request, instructions = window["request"], with_breakpoint(given, format, window.get("instructions_breakpoint"))
-    # A stable prefix must keep its shape, whether or not a breakpoint is left for the system prompt.
-    stays_apart = "cut_seq" in window and (format == "anthropic" or window.get("binds_reasoning"))
+    # Under `auto`, the prefix must keep its shape, whether or not a breakpoint is left for the system prompt.
+    stays_apart = is_auto and (format == "anthropic" or window.get("binds_reasoning"))
 
     def before(prompt: str | Json | list[Json] | None) -> Instructions:
         if isinstance(instructions, str) and format != "bedrock":

@@ -89,6 +89,7 @@ def once(pattern, fault):
     return lambda request: faults.pop() if faults and pattern in request else None
 
 
+MARKER = "[Earlier messages are omitted here"
 # Makes a tool result large enough for the policy `auto` to shorten it.
 PADDING = " stock" * 200
 
@@ -100,7 +101,7 @@ def unpadded(value):
 
 def assert_window_of(whole, seen, required):
     """`seen` has the `required` entries of `whole`, and others at most once and in their order."""
-    whole, seen = list(map(unpadded, whole)), list(map(unpadded, seen))
+    whole, seen = list(map(unpadded, whole)), [unpadded(entry) for entry in seen if MARKER not in str(entry)]
     rest = iter(whole)
     assert all(entry in rest for entry in seen), f"{seen}\nis not part of\n{whole}"
     assert seen[-1:] == whole[-1:] and all(unpadded(entry) in seen for entry in required), f"{seen}\nof\n{whole}"

@@ -67,6 +67,18 @@ def test_reasoning_is_dropped_once_the_messages_before_it_change(fastpaca, frame
     assert agent.inputs[-1][1:] == [("user", "B"), ("assistant", "Done."), ("user", "C")]
 
 
+@pytest.mark.parametrize(("framework", "name"), [(LangChain, "langchain"), (PydanticAI, "pydantic_ai")])
+def test_reasoning_with_the_receipt_of_an_earlier_release_is_not_sent(fastpaca, chat, framework, name):
+    agent = framework(fastpaca, model="unknown", context_tokens=9_000)
+    agent.ask("A")
+    old = list(chat.events())[1]
+    chat.append(old | {"metadata": {name: old["metadata"][name] | {"receipt": {"prefix": "00"}}}}, rewind_to=1)
+    agent = framework(fastpaca, model="claude-sonnet-5-5", context_tokens=9_000)
+    for prompt, count in [("B", 0), ("C", 1)]:
+        agent.ask(prompt)
+        assert str(agent.raw).count("c2ln") == count
+
+
 def test_langchain_travels_in_time(fastpaca, chat):
     script = LangChain(fastpaca, InMemorySaver())
     agent, checkpoints = script.agent, []
