@@ -8,7 +8,9 @@ const FIELDS = ["pinned", "receipt", "billed_tokens", "reserved_tokens"];
 
 /** `undefined` if nothing else is left. */
 export function withoutWindow(metadata: any): any {
-  if (!FIELDS.some((name) => metadata?.window?.[name] !== undefined)) return metadata;
+  // For a token, the server has already emptied it.
+  const isEmpty = JSON.stringify(metadata?.window) === "{}";
+  if (!isEmpty && !FIELDS.some((name) => metadata?.window?.[name] !== undefined)) return metadata;
   const { window, ...rest } = metadata;
   const others = Object.entries(window).filter(([name]) => !FIELDS.includes(name));
   if (others.length > 0) rest.window = Object.fromEntries(others);
