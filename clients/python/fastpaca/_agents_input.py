@@ -88,7 +88,7 @@ class Input:
         is_own = not (self._save and self._has_history)
         self._has_history = True
         stored = list(history)
-        await self._session._store.run(inline_files(self._chat._http, new))
+        await self._session._store.run(inline_files(self._chat._http, self._chat.id, new))
         if self._combine is not None:
             combined: list[Json] = await resolved(self._combine(history, new))
         else:

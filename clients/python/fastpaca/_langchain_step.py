@@ -84,7 +84,7 @@ class Step(Run):
     async def save(self, *, is_end: bool = False) -> None:
         """Makes the log end like the graph's messages. Repeating it does nothing."""
         await self.check()
-        await inline_files(self.chat._http, [m.content for m in self.messages if role_of(m) == "user"])
+        await inline_files(self.chat._http, self.chat.id, [m.content for m in self.messages if role_of(m) == "user"])
         replied = max((at + 1 for at, message in enumerate(self.messages) if role_of(message) != "user"), default=0)
         has_history = any(role_of(message) == "assistant" for message in self.messages)
         if self._needs_turn():

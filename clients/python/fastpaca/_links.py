@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import re
 from typing import Any
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, unquote
 
 from ._http import Http, Refused
 
@@ -13,32 +13,52 @@ from ._http import Http, Refused
 LINK = re.compile(r"(https?://[^?\s]*)?(?P<path>/v1/conversations/[^/?]+/events/\d+/files/\w+)(\?(?P<query>\S*))?")
 # The fields in which providers and frameworks take a file, and what precedes its base64 there.
 PREFIXES = {"base64": "", "data": ""} | dict.fromkeys(("url", "image_url", "file_data"), "data:{};base64,")
+# The fields in which the server replaces a link by its file, and whatever it would take for a link there.
+FILE_FIELD = re.compile(r".*url|data|bytes|file_data|image|base64|result")
+RETURNED = re.compile(r"[^?]*/v1/conversations/(?P<id>[^/?]*)/events/[^/?]*/files/[^/?]*(\?|$)")
+FOREIGN = "a link to a file of another conversation needs its signature: send the file itself"
 
 
-async def download(http: Http, link: str) -> tuple[bytes, str]:
+async def download(http: Http, link: str, *, by_signature: bool = False) -> tuple[bytes, str]:
     """The file and its media type. Only the link's path counts, so the key is never sent to another host."""
     if not (found := LINK.fullmatch(link)):
         raise ValueError(f"{link!r:.80} is not a link to a file in Fastpaca")
     # A key outlasts the link's signature.
-    query = {} if "authorization" in http.headers else dict(parse_qsl(found["query"] or ""))
+    query = {} if "authorization" in http.headers and not by_signature else dict(parse_qsl(found["query"] or ""))
     file: tuple[bytes, str] = (await http.exchange("GET", found["path"], None, query, is_file=True))[0]
     return file
 
 
-async def linked_file(http: Http, url: str) -> tuple[bytes, str] | None:
-    """`None` for any other URL, and for a file that is gone: a history may still have a redacted message."""
+def is_foreign(url: str, conversation: str) -> bool:
+    found = RETURNED.match(url)
+    return found is not None and unquote(found["id"]) != conversation
+
+
+async def linked_file(http: Http, conversation: str, url: str) -> tuple[bytes, str] | None:
+    """`None` for any other URL, and for a file that is gone: a history may still have a redacted message.
+
+    The URL may come from a user, who must not read other conversations with the application's key.
+    """
+    found, by_signature = LINK.fullmatch(url), is_foreign(url, conversation)
+    # A server without keys checks no signature.
+    if by_signature and not (
+        found and "link" in dict(parse_qsl(found["query"] or "")) and "authorization" in http.headers
+    ):
+        raise ValueError(FOREIGN)
     try:
-        return await download(http, url) if LINK.fullmatch(url) else None
+        return await download(http, url, by_signature=by_signature) if found else None
     except Refused as rejection:
         if rejection.status not in (404, 410):
             raise
         return None
 
 
-async def inline_files(http: Http, value: Any) -> None:
+async def inline_files(http: Http, conversation: str, value: Any) -> None:
     """Replaces the links in JSON by their files, which a model can read and an adapter can compare with the log."""
     for name, item in value.items() if isinstance(value, dict) else enumerate(value):
         if isinstance(item, dict | list):
-            await inline_files(http, item)
-        elif isinstance(item, str) and name in PREFIXES and (file := await linked_file(http, item)):
+            await inline_files(http, conversation, item)
+        elif isinstance(item, str) and name in PREFIXES and (file := await linked_file(http, conversation, item)):
             value[name] = PREFIXES[name].format(file[1]) + base64.b64encode(file[0]).decode()
+        elif isinstance(item, str) and FILE_FIELD.fullmatch(str(name)) and is_foreign(item, conversation):
+            raise ValueError(FOREIGN)

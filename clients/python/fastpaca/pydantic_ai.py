@@ -390,8 +390,9 @@ class RunHistory(AbstractCapability[Any]):
     async def _with_files(self, prompt: str | Sequence[m.UserContent]) -> str | Sequence[m.UserContent]:
         """Replaces Fastpaca's links by their files, which a model can read and a retry can compare with the log."""
         store, content = self._history._store, [] if isinstance(prompt, str) else list(prompt)
+        http = store.client._http
         for at, item in enumerate(content):
-            if isinstance(item, m.FileUrl) and (file := await store.run(linked_file(store.client._http, item.url))):
+            if isinstance(item, m.FileUrl) and (file := await store.run(linked_file(http, self._id, item.url))):
                 content[at] = m.BinaryContent(file[0], media_type=item._media_type or file[1])
                 prompt = content
         return prompt

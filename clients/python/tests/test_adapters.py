@@ -138,14 +138,21 @@ def test_the_model_gets_the_file_of_a_link(fastpaca, framework):
     album.append(PHOTO)
     image = album.messages(media="link")[0]["content"][0]
     link = fastpaca.file_url(image["image_url"]["url"])
-    prompts = {
-        LangChain: [image],
-        OpenAIAgents: [user([{"type": "input_text", "text": "Look."}, {"type": "input_image", "image_url": link}])],
-        PydanticAI: [ImageUrl(link)],
-    }
-    for prompt in (prompts[framework], "And now?"):
+
+    def prompt_with(link):
+        return {
+            LangChain: [{"type": "image_url", "image_url": {"url": link}}],
+            OpenAIAgents: [user([{"type": "input_text", "text": "Look."}, {"type": "input_image", "image_url": link}])],
+            PydanticAI: [ImageUrl(link)],
+        }[framework]
+
+    for prompt in (prompt_with(link), "And now?"):
         agent.ask(prompt)
         assert "/files/" not in str(agent.raw) and (GIF in str(agent.raw) or "GIF89a" in str(agent.raw))
+    # The application's key must not open another conversation for a user.
+    for unsigned in (link.split("?")[0], link.replace("link=1", "link=2")):
+        with pytest.raises((ValueError, Refused), match=r"another conversation|401"):
+            agent.ask(prompt_with(unsigned))
 
 
 def test_policies_that_change_messages_are_rejected(create):

@@ -2,6 +2,19 @@
 
 const LINK = /^\/v1\/conversations\/[^/]+\/events\/(\d+)\/files\/[0-9a-f]{32}(\?|$)/;
 
+/** The fields in which the server replaces a link by its file, and whatever it would take for a link there. */
+const FILE_FIELD = /url$|^(data|bytes|file_data|image|base64|result)$/;
+const RETURNED = /^[^?]*\/v1\/conversations\/([^/?]*)\/events\/[^/?]*\/files\/[^/?]*(\?|$)/;
+
+/** Whether storing these messages would copy a file from another conversation. */
+export function hasForeignLink(value: unknown, id: string): boolean {
+  return typeof value === "object" && Object.entries(value ?? {}).some(([name, item]) => {
+    if (typeof item !== "string") return name !== "input" && hasForeignLink(item, id);
+    const named = FILE_FIELD.test(name) ? RETURNED.exec(item)?.[1] : undefined;
+    return named !== undefined && new URLSearchParams(`id=${named.replace(/[+&]/g, encodeURIComponent)}`).get("id") !== id;
+  });
+}
+
 /** Whether events may have links that expire. */
 export function hasSignedLinks(events: object[]): boolean {
   return events.some((event) => /\/files\/[0-9a-f]{32}\?/.test(JSON.stringify(event)));

@@ -289,6 +289,11 @@ test("a link that comes back from the page stands for its file", async () => {
     { messages: [{ ...linked, parts: [...linked.parts, { type: "text", text: "Edited" }] }], messageId: "u1" },
   ];
   for (const body of requests) assert.match((await post("links", undefined, says("Yes"), body)).input, /R0lGODlhAQABAAAAACw=/);
+
+  const { url } = linked.parts[0];
+  for (const part of [linked.parts[0], { ...file, url: `x${url.split("?")[0]}` }, { type: "data-photo", data: { image: url } }]) {
+    await assert.rejects(post("other-links", { id: "u1", role: "user", parts: [part] }, says("No")), { status: 400, message: /another chat/ });
+  }
 });
 
 test("a history can be read in pages, and with a share token", async () => {

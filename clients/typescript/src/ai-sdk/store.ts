@@ -3,6 +3,7 @@
 
 import type { Fastpaca } from "../client.js";
 import { isRefused, Refused } from "../http.js";
+import { hasForeignLink } from "../links.js";
 import type { Conversation, EventsOptions, FormattedEvent, Settings, SyncOptions } from "../types.js";
 import { callsOf, ConvertDataPart, invalid, UIMessage, userMessage, withResponses } from "./message.js";
 
@@ -220,6 +221,8 @@ export class Store {
 
   private async sync(list: UIMessage[], options: SyncOptions = {}): Promise<{ version: number; appended: number[] }> {
     const { create, if_replying, estimator } = this.options;
+    // The route has checked only who owns this chat, while its key may read all of them.
+    if (hasForeignLink(list, this.body.id)) throw invalid("a link names a file of another chat");
     const if_version = this.conversation?.version;
     const { version, appended, rewound } = await this.client.sync(this.body.id, list, { create, if_replying, estimator, if_version, ...options, format: "ai-sdk" });
     // The server checks `if_version` only if there is something to write, but the checks here relied on it.
