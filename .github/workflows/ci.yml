@@ -42,6 +42,18 @@ jobs:
           printf '%s/libexec/gnubin\n' "$(brew --prefix coreutils)" "$(brew --prefix gnu-tar)" >>"$GITHUB_PATH"
       - run: .ci/portable
 
+  container:
+    name: Container image
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+        with: { persist-credentials: false }
+      - run: sudo apt-get update -qq && sudo apt-get install -y -qq dnsmasq-base
+      # On the real base images, as a user builds it.
+      - run: docker build -f docker/Dockerfile -t fastpaca-test .
+      - run: sudo env FASTPACA_IMAGE=fastpaca-test make test-container
+
   chart-and-site:
     name: Chart and site
     runs-on: ubuntu-24.04
