@@ -76,6 +76,11 @@ impl<'a> Rescue<'a> {
         if lost.len() == usize::from(GROUPS) { Err(ClientError::Outage(why.to_owned())) } else { Ok(()) }
     }
 
+    /// Gives up a group that has another source. Unlike with [`Self::lose`], it may be the last one.
+    pub(super) fn pass_over(&self, group: u16, why: String) {
+        self.lost.lock().insert(group, why);
+    }
+
     fn lose_without_quorum(&self, status: &Availability) -> Result<(), ClientError> {
         let groups = status.groups_without_quorum.iter().copied();
         self.lose(groups.filter(|group| !self.stale.contains(group)), &status.problem().unwrap_or_default())

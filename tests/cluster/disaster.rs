@@ -6,6 +6,7 @@ use std::process::Output;
 use fastpaca::conversation::ConversationId;
 use fastpaca::shards::placement::group_of;
 use serde_json::{Value, json};
+use support::client::Response;
 use support::cluster::{Cluster, Shape};
 use support::process::{program, server};
 
@@ -124,6 +125,36 @@ async fn the_last_of_three_disks_leads_back_to_three_nodes() {
         assert_eq!(cluster.client(2).everything(id).await, before, "{id}");
     }
     append_to_all(&cluster, &ids, "after").await;
+}
+
+/// The survivor was down between two backups. It has more than the first, and less than the second.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rescue_takes_the_newer_of_a_replica_and_the_earlier_backup() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let mut cluster = Cluster::start(Shape::of(3)).expect("loopback needs nothing special");
+    let saved = |cluster: &Cluster, node, arguments: &[&str]| {
+        let summary = succeeds(cluster, node, &[&["backup", "--json"], arguments].concat());
+        let summary: Value = serde_json::from_str(&summary).unwrap();
+        ["conversations", "versions"].map(|count| summary[count].as_u64().unwrap())
+    };
+    let ids = ids(6);
+    append_to_all(&cluster, &ids[..2], "first").await;
+    assert_eq!(saved(&cluster, 0, &["first"]), [2, 4]);
+    append_to_all(&cluster, &ids[..3], "second").await;
+    cluster.terminate(2);
+    // Of the survivor's conversations, one is erased, one stays, and one grows. Three are new.
+    let erase = format!("/v1/conversations/{}?erase=true", ids[0]);
+    let is_erased = |response: &Response| response.status != 503;
+    cluster.client(0).ask_until(reqwest::Method::DELETE, &erase, None, is_erased).await;
+    append_to_all(&cluster, &ids[2..], "third").await;
+    assert_eq!(saved(&cluster, 0, &["third"]), [5, 12]);
+
+    (0..2).for_each(|node| cluster.kill(node));
+    cluster.spawn(2);
+    settled(&cluster, 2).await;
+    assert_eq!(saved(&cluster, 2, &["--local", "--fill-from", "third", "from-backup"]), [5, 12]);
+    assert_eq!(saved(&cluster, 2, &["--local", "--fill-from", "first", "from-replica"]), [3, 8]);
+    assert!(succeeds(&cluster, 2, &["backup", "verify", "from-backup"]).contains("is whole"));
 }
 
 /// Some groups keep their quorum, some keep one replica, and some keep none.

@@ -17,7 +17,7 @@ use crate::api::wire::query::{FromQuery, Query, whole_number};
 use crate::api::wire::response;
 use crate::conversation::{Action, Command, ConversationId, FrameLocation, Outcome};
 use crate::shards::placement::GROUPS;
-use crate::shards::{Cursor, DigestPage, Erased, ErasurePage, ErasuresQuery, ReadOptions};
+use crate::shards::{Consistency, Cursor, DigestPage, Erased, ErasurePage, ErasuresQuery, ReadOptions};
 
 /// Digests of the replicas on this node.
 pub(crate) async fn replica_digests(
@@ -77,7 +77,8 @@ pub(crate) async fn erasures(
     State(scope): State<Scope>,
     Params(ErasuresSince(query)): Params<ErasuresSince>,
 ) -> Result<Response, ApiError> {
-    let ErasurePage { erased, next, forgotten_ms } = scope.app.shards.erasures(query).await?;
+    let ErasurePage { erased, next, forgotten_ms, applied_entries } =
+        scope.app.shards.erasures(query).await?;
     let mut json = Json::with_capacity(64 + 128 * erased.len());
     json.raw(r#"{"erasures":"#).list(&erased, |json, Erased { id, seq, below_version, at_ms }| {
         json.raw(format!(r#"{{"digest":"{:032x}""#, u128::from_be_bytes(*id)));
@@ -87,7 +88,8 @@ pub(crate) async fn erasures(
         json.raw(r#","below_version":"#).number(*below_version);
         json.raw(r#","erased_at":"#).time(*at_ms).raw("}");
     });
-    json.raw(r#","next":"#).optional(next).raw(r#","forgotten_ms":"#).number(forgotten_ms).raw("}");
+    json.raw(r#","next":"#).optional(next).raw(r#","forgotten_ms":"#).number(forgotten_ms);
+    json.raw(r#","applied_entries":"#).optional(applied_entries).raw("}");
     Ok(response::respond(StatusCode::OK, json))
 }
 
@@ -153,7 +155,7 @@ impl FromQuery for Groups {
     }
 }
 
-/// `?group=&after=&since_ms=`.
+/// `?group=&after=&since_ms=&consistency=`.
 pub(crate) struct ErasuresSince(ErasuresQuery);
 
 impl FromQuery for ErasuresSince {
@@ -161,7 +163,8 @@ impl FromQuery for ErasuresSince {
         let group = params.number("group", 0..=GROUPS - 1)?;
         let group = group.ok_or_else(|| ApiError::InvalidRequest("group is missing".into()))?;
         let (after, since_ms) = (number(params, "after")?, number(params, "since_ms")?);
-        Ok(ErasuresSince(ErasuresQuery { group, after, since_ms }))
+        let is_local = ReadOptions::from_query(params)?.consistency == Consistency::Local;
+        Ok(ErasuresSince(ErasuresQuery { group, after, since_ms, is_local }))
     }
 }
 

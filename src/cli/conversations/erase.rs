@@ -200,7 +200,7 @@ pub(crate) async fn erasures(args: &ErasuresArgs, config: &Config) -> Result<Str
     let client = args.node.client(config)?;
     let Some(number) = args.number else {
         let rescue = Rescue::begin(&client).await?;
-        let erasures = erased::since(&rescue, args.since.unwrap_or_default()).await?;
+        let (erasures, _) = erased::since(&rescue, args.since.unwrap_or_default()).await?;
         let missing = Missing::of_groups(rescue.lost(|_| true));
         show::put(erased::file_of(&erasures, missing.clone()).as_bytes())?;
         return missing.check("the list").map(|()| String::new());

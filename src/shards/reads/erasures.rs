@@ -1,5 +1,5 @@
-//! Lists what was erased, for backups that may still have it. Only the leader of a group is asked: it has
-//! applied everything that is known.
+//! Lists what was erased, for backups that may still have it. The leader of a group is asked, because it has
+//! applied everything that is known. Only a rescue asks another replica.
 
 use crate::shards::blocking::run_blocking;
 use crate::shards::routing::attached::Attached;
@@ -23,7 +23,12 @@ impl Shards {
         let deadline = Deadline::after(self.0.request_timeout);
         let mut search = Search::new(attached, query.group);
         loop {
-            let page = match search.leader() {
+            let route = match query.is_local {
+                false => search.leader(),
+                true if attached.readable(query.group).is_some() => Route::Here,
+                true => search.host(),
+            };
+            let page = match route {
                 Route::Here => attached.erasures_here(query, &deadline).await,
                 Route::To(node) => attached.links.erasures(node, query, deadline.left()).await,
                 Route::Nowhere => Err(attached.why_no_leader(query.group).into()),
@@ -41,14 +46,18 @@ impl Shards {
 }
 
 impl Attached {
-    /// The same on the node that is expected to lead the group.
+    /// Lists the erasures of the replica on this node.
     pub(in crate::shards) async fn erasures_here(
         &self,
         query: ErasuresQuery,
         deadline: &Deadline,
     ) -> Result<ErasurePage, Missed> {
         let replica = self.local.replica(query.group).ok_or(Unavailable::PeerNotHost)?;
-        self.confirm_leader(&*replica, deadline).await?;
+        if query.is_local {
+            self.readable(query.group).ok_or(Unavailable::PeerNotHost)?;
+        } else {
+            self.confirm_leader(&*replica, deadline).await?;
+        }
         let page = run_blocking(move || page(replica.store(), query)).await;
         page.map_err(|error| Unavailable::Reported(error.to_string()).into())
     }
@@ -63,5 +72,6 @@ fn page(store: &GroupStore, query: ErasuresQuery) -> Result<ErasurePage, StoreEr
         next: records.last().map(|(at, _)| *at),
         erased: erased.filter(|erased| erased.at_ms >= since_ms).collect(),
         forgotten_ms: store.done_erasures()?.forgotten_ms(),
+        applied_entries: Some(store.applied().map_or(0, |at| at.index + 1)),
     })
 }

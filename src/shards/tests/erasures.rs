@@ -107,16 +107,21 @@ async fn a_page_tells_that_an_event_was_found_in_an_earlier_conversation() {
 async fn any_node_lists_what_was_erased() {
     let id = id("chat");
     let cluster = cluster_with(&id).await;
-    let query = ErasuresQuery { group: group_of(&id), after: 0, since_ms: 0 };
+    let query = ErasuresQuery { group: group_of(&id), after: 0, since_ms: 0, is_local: false };
     let list = async |node, query| cluster.node(node).erasures(query).await.unwrap();
-    assert_eq!(list(3, query).await, ErasurePage::default());
+    let before = list(3, query).await;
+    assert_eq!((before.erased.len(), before.next), (0, None));
     erase(&cluster, &id).await;
     for node in [1, 3] {
         let page = list(node, query).await;
         let [erased] = &page.erased[..] else { panic!("{page:?}") };
         assert_eq!((erased.id, erased.seq, erased.below_version), (id.digest(), 0, 2));
         let rest = ErasuresQuery { after: page.next.unwrap(), ..query };
-        assert_eq!(list(node, rest).await, ErasurePage::default());
+        let end = ErasurePage { applied_entries: page.applied_entries, ..ErasurePage::default() };
+        assert_eq!(list(node, rest).await, end);
+        assert!(page.applied_entries > before.applied_entries);
+        let local = list(node, ErasuresQuery { is_local: true, ..query }).await;
+        assert_eq!(local.erased.is_empty(), local.applied_entries < page.applied_entries, "{local:?}");
         assert!(list(node, ErasuresQuery { since_ms: u64::MAX, ..query }).await.erased.is_empty());
     }
     // An older leader knows no erasures. Any other rejection says nothing.

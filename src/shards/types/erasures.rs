@@ -64,6 +64,9 @@ pub struct ErasuresQuery {
     pub after: u64,
     /// Only those since this time.
     pub since_ms: u64,
+    /// Any replica may respond, with what it has applied. Older nodes respond only if they lead.
+    #[serde(default)]
+    pub is_local: bool,
 }
 
 /// A part of what a group remembers of its erasures, oldest first. Nodes send it to each other.
@@ -74,6 +77,9 @@ pub struct ErasurePage {
     pub next: Option<u64>,
     /// All that was erased after this time is remembered.
     pub forgotten_ms: u64,
+    /// How many entries of the group's log the replica had applied. Older nodes do not report it.
+    #[serde(default)]
+    pub applied_entries: Option<u64>,
 }
 
 /// Something that was erased. Nothing here tells whose it was, since backups keep this.

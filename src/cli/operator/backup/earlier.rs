@@ -1,20 +1,23 @@
-//! `fastpaca backup --local --fill-from`: takes the groups that cannot be read from an earlier backup.
+//! `fastpaca backup --local --fill-from`: takes groups from an earlier backup, if it is their best source.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 
-use super::erased::Erasure;
+use super::erased::{Applied, Erasure};
 use super::file::Reader;
 use super::walk::Walk;
 use crate::cli::missing::Missing;
 use crate::cli::rescue::group;
 use crate::shards::Excerpt;
 
-/// The conversations of the lost groups in an earlier backup, in the order of their ids.
+/// The conversations of some groups in an earlier backup, in the order of their ids.
 pub(super) struct Earlier {
     reader: Reader,
     walk: Walk,
+    /// The groups to take from it. Set before the first excerpt is read.
     pub(super) groups: BTreeSet<u16>,
+    /// How far the groups were applied when it ended.
+    pub(super) applied: Applied,
     /// What was erased while that backup was taken. A restore must still leave it out.
     pub(super) erasures: Vec<Erasure>,
     waiting: VecDeque<Excerpt>,
@@ -22,21 +25,23 @@ pub(super) struct Earlier {
 }
 
 impl Earlier {
-    pub(super) fn open(path: &Path, cluster: &str, groups: BTreeSet<u16>) -> Result<Earlier, String> {
+    pub(super) fn open(path: &Path, cluster: &str) -> Result<Earlier, String> {
         let reader = Reader::open(path)?;
         let other = &reader.header().cluster_id;
         if other != cluster {
             return Err(format!("{}: a backup of cluster {other}, not of {cluster}", path.display()));
         }
         let (mut trailer, mut erasures) = (Reader::open(path)?, Vec::new());
-        while let Some(more) = trailer.next_erased().map_err(|why| format!("{}: {why}", path.display()))? {
+        let failed = |why| format!("{}: {why}", path.display());
+        while let Some(more) = trailer.next_erased().map_err(failed)? {
             erasures.extend(more);
         }
         Ok(Earlier {
             erasures,
             reader,
             walk: Walk::default(),
-            groups,
+            groups: BTreeSet::new(),
+            applied: trailer.end().map_err(failed)?.applied,
             waiting: VecDeque::new(),
             has_ended: false,
         })

@@ -57,23 +57,31 @@ struct End {
 }
 
 /// A part of what a group of the cluster remembers.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 struct Page {
     erasures: Vec<Erasure>,
     /// The field is required, so that other JSON does not pass for a last page.
     #[serde(deserialize_with = "Option::deserialize")]
     next: Option<u64>,
     forgotten_ms: u64,
+    applied_entries: Option<u64>,
 }
 
-/// Returns everything that was erased since then, in the groups that have a leader. Those that cannot be read
-/// are given up.
+/// For each group, how many entries of its log were applied.
+pub(in crate::cli) type Applied = BTreeMap<u16, u64>;
+
+/// Returns everything that was erased since then, in the groups that have a leader, and how far these were
+/// applied. Groups that cannot be read are given up.
 ///
 /// # Errors
 /// Also if the cluster has forgotten some of it.
-pub(in crate::cli) async fn since(rescue: &Rescue<'_>, since: Timestamp) -> Result<Vec<Erasure>, String> {
+pub(in crate::cli) async fn since(
+    rescue: &Rescue<'_>,
+    since: Timestamp,
+) -> Result<(Vec<Erasure>, Applied), String> {
     let since_ms = since.as_millisecond().max(0) as u64;
-    let groups = stream::iter(rescue.groups().0).map(async |group| {
+    let groups = rescue.groups().0;
+    let pages = stream::iter(groups.clone()).map(async |group| {
         match of_group(async |path| rescue.get(path).await, group, since_ms.saturating_sub(CLOCKS_DIFFER_MS))
             .await
         {
@@ -81,8 +89,8 @@ pub(in crate::cli) async fn since(rescue: &Rescue<'_>, since: Timestamp) -> Resu
             found => found,
         }
     });
-    let groups: Vec<(Vec<Erasure>, u64)> = groups.buffered(CONCURRENCY).try_collect().await?;
-    let forgotten_ms = groups.iter().map(|(_, forgotten_ms)| *forgotten_ms).max().unwrap_or(0);
+    let pages: Vec<Page> = pages.buffered(CONCURRENCY).try_collect().await?;
+    let forgotten_ms = pages.iter().map(|page| page.forgotten_ms).max().unwrap_or(0);
     if forgotten_ms > since_ms {
         let forgotten =
             Timestamp::from_millisecond(forgotten_ms as i64).map_err(|error| error.to_string())?;
@@ -90,23 +98,32 @@ pub(in crate::cli) async fn since(rescue: &Rescue<'_>, since: Timestamp) -> Resu
             "the cluster has forgotten erasures until {forgotten:.0}, and knows only later ones"
         ));
     }
-    Ok(groups.into_iter().flat_map(|(erasures, _)| erasures).collect())
+    let applied = groups.into_iter().zip(&pages);
+    let applied = applied.filter_map(|(group, page)| Some((group, page.applied_entries?))).collect();
+    Ok((pages.into_iter().flat_map(|page| page.erasures).collect(), applied))
 }
 
-/// Returns what a group remembers of erasures since then, and up to which time it may have forgotten some.
+/// How many entries of its log a replica of this group has applied. Needs no leader.
+pub(super) async fn applied_locally(rescue: &Rescue<'_>, group: u16) -> Result<Option<u64>, ClientError> {
+    let path = format!("/internal/erasures?group={group}&after={}&consistency=local", u64::MAX);
+    let page: Page = responses::parse(&rescue.get(&path).await?, &path)?;
+    Ok(page.applied_entries)
+}
+
+/// Returns what a group remembers of erasures since then, as one page.
 async fn of_group(
     get: impl AsyncFn(&str) -> Result<Bytes, ClientError>,
     group: u16,
     since_ms: u64,
-) -> Result<(Vec<Erasure>, u64), ClientError> {
+) -> Result<Page, ClientError> {
     let (mut all, mut after) = (Vec::new(), 0);
     loop {
         let path = format!("/internal/erasures?group={group}&after={after}&since_ms={since_ms}");
-        let Page { erasures, next, forgotten_ms } = responses::parse(&get(&path).await?, &path)?;
-        all.extend(erasures);
-        match next {
+        let mut page: Page = responses::parse(&get(&path).await?, &path)?;
+        all.append(&mut page.erasures);
+        match page.next {
             Some(next) => after = next,
-            None => return Ok((all, forgotten_ms)),
+            None => return Ok(Page { erasures: all, ..page }),
         }
     }
 }
@@ -171,8 +188,8 @@ impl Erased {
         }
         let get = async |path: &str| client.patiently(Method::GET, path, Bytes::new()).await;
         let mut groups = stream::iter(0..GROUPS).map(|group| of_group(&get, group, 0)).buffered(CONCURRENCY);
-        while let Some((erasures, _)) = groups.try_next().await? {
-            erased.add(&erasures)?;
+        while let Some(page) = groups.try_next().await? {
+            erased.add(&page.erasures)?;
         }
         Ok(erased)
     }

@@ -6,7 +6,7 @@
 //! data block*     length-prefixed excerpts, compressed
 //! missing block*  what could not be read, as JSON; among the other blocks, before the data that lacks it
 //! erased block*   what was erased since the backup began, as lines of JSON
-//! end block       what the backup holds, as JSON; nothing follows
+//! end block       what the backup holds and how far the groups were applied, as JSON; nothing follows
 //!
 //! block: kind u8, 3 zeros, stored u32, raw u32, 4 zeros, digest u128, payload (stored bytes, zstd);
 //!        all numbers are little-endian
@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::erased::{self, Erased, Erasure};
+use super::erased::{self, Applied, Erased, Erasure};
 use super::local::Gaps;
 use super::walk::{Sum, Walk};
 use crate::cli::missing::Missing;
@@ -76,6 +76,17 @@ impl Header {
             local: None,
         }
     }
+}
+
+/// The end block.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct End {
+    #[serde(flatten)]
+    pub(super) sum: Sum,
+    /// The backup has nothing from later entries. Lacks the groups that were not read through a leader, and
+    /// all groups in backups of older versions.
+    #[serde(default)]
+    pub(super) applied: Applied,
 }
 
 /// Writes a backup.
@@ -149,9 +160,9 @@ impl Writer {
     }
 
     /// Ends the backup and syncs it to disk. Returns its size in bytes.
-    pub(super) fn finish(mut self, sum: Sum) -> Result<u64, String> {
+    pub(super) fn finish(mut self, end: End) -> Result<u64, String> {
         self.flush()?;
-        self.block(END, &serde_json::to_vec(&sum).expect("plain values become JSON"))?;
+        self.block(END, &serde_json::to_vec(&end).expect("plain values become JSON"))?;
         self.file.sync_all().map_err(|error| self.failed(&error))?;
         Ok(self.offset)
     }
@@ -293,7 +304,12 @@ impl Reader {
         erased
     }
 
-    /// Skips other blocks.
+    /// Reads the end block, once [`Self::next_erased`] has returned `None`.
+    pub(super) fn end(mut self) -> Result<End, String> {
+        serde_json::from_slice(&self.checked_block()?.1).map_err(|error| error.to_string())
+    }
+
+    /// Skips other blocks, and stops before the end block.
     pub(super) fn next_erased(&mut self) -> Result<Option<Vec<Erasure>>, String> {
         let failed = |error: io::Error| error.to_string();
         loop {
@@ -301,7 +317,7 @@ impl Reader {
             self.file.read_exact(&mut head).map_err(failed)?;
             let stored = u32::from_le_bytes([head[4], head[5], head[6], head[7]]);
             match head[0] {
-                END => return Ok(None),
+                END => return self.file.seek_relative(-(HEAD_BYTES as i64)).map(|()| None).map_err(failed),
                 ERASED => {
                     self.file.seek_relative(-(HEAD_BYTES as i64)).map_err(failed)?;
                     return erasures(&self.checked_block()?.1).map(Some);
@@ -348,8 +364,8 @@ impl Reader {
                 if let Some(gaps) = self.header.local.as_ref().filter(|_| walk.missing().is_empty()) {
                     walk.take_missing(gaps.missing());
                 }
-                let sum: Sum = serde_json::from_slice(&raw).map_err(|error| error.to_string())?;
-                walk.check_end(sum)?;
+                let end: End = serde_json::from_slice(&raw).map_err(|error| error.to_string())?;
+                walk.check_end(end.sum)?;
                 if self.offset != self.size {
                     return Err("something follows the end of the backup".to_owned());
                 }
@@ -505,7 +521,7 @@ mod tests {
         let erasures = erased::parse(erasures).unwrap();
         walk.take_erased(&erasures).unwrap();
         writer.add_erased(&erasures).unwrap();
-        writer.finish(walk.sum()).unwrap();
+        writer.finish(End { sum: walk.sum(), ..End::default() }).unwrap();
 
         let (mut reader, mut walk) = (Reader::open(path).unwrap(), Walk::default());
         while reader.next(&mut walk)?.is_some() {}
@@ -525,6 +541,17 @@ mod tests {
         assert!(erased.has(&a, 0) && !erased.has(&a, 2) && !erased.has(&b, 0));
         let rejected = broken_off(&dir.path().join("other"), &erasure(&b)).unwrap_err();
         assert!(rejected.contains("a is not whole"), "{rejected}");
+    }
+
+    #[test]
+    fn end_blocks_with_and_without_log_positions_are_read() {
+        let older = r#"{"conversations":1,"versions":2,"keys":3,"erasures":4}"#;
+        let mut end: End = serde_json::from_str(older).unwrap();
+        assert_eq!((end.sum.keys, end.applied.len()), (3, 0));
+        end.applied.insert(7, 9);
+        let newer = serde_json::to_string(&end).unwrap();
+        assert_eq!(newer, r#"{"conversations":1,"versions":2,"keys":3,"erasures":4,"applied":{"7":9}}"#);
+        assert_eq!(serde_json::from_str::<Sum>(&newer).unwrap(), end.sum, "as older versions read it");
     }
 
     #[test]

@@ -2,24 +2,29 @@
 //!
 //! Each group is read from the best source that remains:
 //! 1. its leader, as in any backup;
-//! 2. its surviving replica, which may not have applied the last writes;
+//! 2. its surviving replica, unless that has applied less of the log than the earlier backup;
 //! 3. an earlier backup, if the operator names one.
+//!
+//! A replica may be of any age. Its node may have been down for days. It may also have an entry in its log
+//! and never apply it: a crash loses the last commit positions, and only a leader can confirm them again.
 //!
 //! The result is an ordinary backup whose header records the [`Gaps`]. It is not resumed after an
 //! interruption, because the gaps may be different by then.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::earlier::Earlier;
+use super::erased::{Applied, applied_locally};
 use super::file::Header;
 use super::summary;
 use super::take::Backup;
-use crate::cli::client::Client;
+use crate::cli::client::{Client, ClientError};
 use crate::cli::missing::Missing;
 use crate::cli::quorum::STATUS_PATH;
 use crate::cli::rescue::Rescue;
@@ -28,13 +33,19 @@ use crate::files;
 use crate::shards::placement::GROUPS;
 
 const NO_REPLICA: &str = "no replica is reachable";
+const OLDER_REPLICA: &str = "its replica is older than the earlier backup";
+/// Number of replicas that are asked concurrently how far they have applied.
+const CONCURRENCY: usize = 16;
 
 /// The groups that a local backup could not read from a leader.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Gaps {
     /// Read from a replica without a leader.
     stale_groups: Vec<u16>,
-    /// No replica could be read.
+    /// Stale groups that may be older than the earlier backup.
+    #[serde(default)]
+    uncompared_groups: Vec<u16>,
+    /// No replica could be read, or only one that is older than the earlier backup.
     lost_groups: Vec<u16>,
     /// When the earlier backup began from which the lost groups were taken.
     filled_from: Option<String>,
@@ -59,12 +70,19 @@ impl fmt::Display for Gaps {
                  of the last seconds before the outage may be missing, or more if that node was down or lagging."
             )?;
         }
+        if let uncompared @ 1.. = self.uncompared_groups.len() {
+            writeln!(
+                f,
+                "{uncompared} of these replicas may be OLDER than the earlier backup. That is unknown, because an \
+                 older version is involved, or the backup did not read their groups from a leader."
+            )?;
+        }
         match &self.filled_from {
             _ if lost == 0 => Ok(()),
             Some(time) => writeln!(
                 f,
-                "{lost} of {GROUPS} groups had no readable replica. Their conversations come from the backup begun \
-                 at {time}, and lack all later writes and erasures."
+                "{lost} of {GROUPS} groups had no readable replica, or an older one than the backup begun at \
+                 {time}. Their conversations come from that backup, and lack all later writes and erasures."
             ),
             None => writeln!(
                 f,
@@ -99,6 +117,24 @@ async fn survey(client: &Client) -> Result<(String, Rescue<'_>), String> {
     Ok((cluster, rescue))
 }
 
+/// Gives up the stale groups whose replica has applied less than the earlier backup, or cannot be read any
+/// more. Returns those that cannot be compared.
+async fn pass_over_older(rescue: &Rescue<'_>, earlier: &Applied) -> Result<Vec<u16>, ClientError> {
+    let (known, mut uncompared): (Vec<u16>, Vec<u16>) =
+        rescue.groups().1.into_iter().partition(|group| earlier.contains_key(group));
+    let replicas = stream::iter(known).map(async |group| (group, applied_locally(rescue, group).await));
+    let mut replicas = replicas.buffered(CONCURRENCY);
+    while let Some((group, applied)) = replicas.next().await {
+        match applied {
+            Ok(Some(applied)) if applied >= earlier[&group] => {}
+            Ok(Some(_)) => rescue.pass_over(group, OLDER_REPLICA.to_owned()),
+            Ok(None) => uncompared.push(group),
+            Err(error) => rescue.pass_over(group, rescue.reason(error).await?),
+        }
+    }
+    Ok(uncompared)
+}
+
 pub(super) async fn run(
     client: &Client,
     path: &Path,
@@ -106,10 +142,15 @@ pub(super) async fn run(
     json: bool,
 ) -> Result<(), Failed> {
     let (cluster, rescue) = survey(client).await?;
-    let lost: BTreeSet<u16> = rescue.lost(|_| true).into_keys().collect();
-    let earlier = fill_from.map(|path| Earlier::open(path, &cluster, lost.clone())).transpose()?;
+    let mut earlier = fill_from.map(|path| Earlier::open(path, &cluster)).transpose()?;
+    let mut uncompared_groups = Vec::new();
+    if let Some(earlier) = &mut earlier {
+        uncompared_groups = pass_over_older(&rescue, &earlier.applied).await?;
+        earlier.groups = rescue.lost(|_| true).into_keys().collect();
+    }
+    let lost_groups = rescue.lost(|_| true).into_keys().collect();
     let filled_from = earlier.as_ref().map(|earlier| earlier.begun_at().to_owned());
-    let gaps = Gaps { stale_groups: rescue.groups().1, lost_groups: Vec::from_iter(lost), filled_from };
+    let gaps = Gaps { stale_groups: rescue.groups().1, uncompared_groups, lost_groups, filled_from };
 
     // A name of its own, so that an ordinary backup never resumes this one.
     let partial = PathBuf::from(format!("{}.local.partial", path.display()));
@@ -137,6 +178,20 @@ mod tests {
     const PAGE: &str = r#"{"next_cursor":null,"conversations":[{"id":"fork","status":"active","version":0,
         "last_seq":0,"token_budget":1,"policy":{"strategy":"manual"},"created_at":"1","updated_at":"2"}]}"#;
     const BEING_COPIED: (u16, &str) = (503, r#"{"error":"unavailable","message":"still being copied"}"#);
+
+    #[tokio::test]
+    async fn only_a_replica_that_has_applied_as_much_wins_over_the_earlier_backup() {
+        for (applied, lost, uncompared) in
+            [("8", vec![0], vec![1]), ("9", vec![], vec![1]), ("null", vec![], vec![1, 0])]
+        {
+            let page =
+                format!(r#"{{"erasures":[],"next":null,"forgotten_ms":0,"applied_entries":{applied}}}"#);
+            let (client, _) = node_with(&[(200, &page)]);
+            let rescue = Rescue::after_outage(&client, [0, 1].into());
+            assert_eq!(pass_over_older(&rescue, &[(0, 9), (2, 9)].into()).await.unwrap(), uncompared);
+            assert_eq!(Vec::from_iter(rescue.lost(|_| true).into_keys()), lost, "{applied}");
+        }
+    }
 
     #[tokio::test]
     async fn a_fork_whose_source_is_unreadable_is_named_in_the_file() {

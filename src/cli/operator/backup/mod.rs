@@ -40,7 +40,7 @@ pub(crate) struct BackupArgs {
     /// After a lost majority: save what the reachable nodes still have, and report what may be missing.
     #[arg(long)]
     local: bool,
-    /// Take the groups that have no readable replica from this earlier backup.
+    /// Take a group from this earlier backup if it has no readable replica, or only an older one.
     #[arg(long, value_name = "BACKUP", requires = "local")]
     fill_from: Option<PathBuf>,
     #[command(subcommand)]

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::earlier::Earlier;
 use super::erased;
-use super::file::{Header, Writer};
+use super::file::{End, Header, Writer};
 use super::summary;
 use super::walk::Walk;
 use crate::cli::client::{Client, ClientError, encoded};
@@ -71,7 +71,8 @@ impl<'a> Backup<'a> {
     pub(super) async fn write(mut self, path: &Path) -> Result<(Walk, u64), String> {
         self.fetch().await?;
         let begun_at = self.writer.begun_at().parse().map_err(|error: jiff::Error| error.to_string())?;
-        let mut erasures = erased::since(self.rescue, begun_at).await?;
+        // After all else was read, so that the backup has nothing beyond `applied`.
+        let (mut erasures, applied) = erased::since(self.rescue, begun_at).await?;
         self.note_lost_groups()?;
         if let Some(earlier) = self.earlier.take() {
             self.note_missing(earlier.missing())?;
@@ -85,7 +86,7 @@ impl<'a> Backup<'a> {
         let Backup { partial, walk, mut writer, .. } = self;
         writer.add_erased(&erasures)?;
         walk.check_end(walk.sum())?;
-        let bytes = writer.finish(walk.sum())?;
+        let bytes = writer.finish(End { sum: walk.sum(), applied })?;
         files::rename(&partial, path).map_err(|error| format!("{}: {error}", path.display()))?;
         Ok((walk, bytes))
     }
