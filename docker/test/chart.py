@@ -25,7 +25,7 @@ CHART = DOCKER / "helm/fastpaca"
 SECRETS = {"FASTPACA_API_KEY": "key-of-the-chart-test", "FASTPACA_CLUSTER_SECRET": "secret-of-the-chart-test"}
 OFFLINE = "--kube-version=1.30.0"
 # Values that remove a default, or that add to a list which the chart fills too.
-CHANGES = {
+CHANGES: dict[str, Any] = {
     "resources": {"limits": {"cpu": None}},
     "filesSecret": "certificates",
     "podSpec": {
