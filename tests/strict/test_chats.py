@@ -1,0 +1,87 @@
+"""Whole chats through every client, against the strict provider. `SEEDS=N` runs N of each, and `SEED=N` replays one."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+from applications import APPLICATIONS, TypeScript
+from chats import LATE_GAP, SUMMARISED_THINKING, Chat
+from fastpaca import Fastpaca
+from record import BACKUP, KEY, SETUPS, command
+
+PACKAGE = Path(__file__).parents[2] / "clients/typescript"
+SEEDS = [os.environ["SEED"]] if "SEED" in os.environ else [str(n + 1) for n in range(int(os.environ.get("SEEDS", 1)))]
+
+pytestmark = [
+    pytest.mark.parametrize("client", APPLICATIONS),
+    # The provider has older models on purpose.
+    pytest.mark.filterwarnings("ignore:.*is deprecated"),
+]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def typescript(tmp_path_factory):
+    """Builds the package into a project. Node finds the SDKs in the directory above that."""
+    outer = tmp_path_factory.mktemp("typescript")
+    (outer / "node_modules").symlink_to(PACKAGE / "node_modules")
+    TypeScript.directory = project = outer / "project"
+    subprocess.run(["tsc", "--project", PACKAGE, "--outDir", project / "node_modules/fastpaca/dist"], check=True)
+    shutil.copy(PACKAGE / "package.json", project / "node_modules/fastpaca")
+    shutil.copy(Path(__file__).with_name("applications.js"), project)
+    (project / "package.json").write_text('{"type": "module"}')
+
+
+@pytest.fixture(scope="module", params=SEEDS)
+def seed(request):
+    return request.param
+
+
+@pytest.fixture
+def fp():
+    with Fastpaca.embedded() as fp:
+        yield fp
+
+
+@pytest.fixture(scope="module")
+def upgraded(seed):
+    """A server with the release's chats, which each seed continues in its own way."""
+    with Fastpaca.embedded(api_key=KEY) as fp:
+        command(fp, "restore", "--from-backup", BACKUP)
+        yield fp
+
+
+def assert_no_faults(chat):
+    report = "\n".join([f"Replay with SEED={chat.seed}.", *map(": ".join, chat.faults[:20])])
+    if {kind for kind, _ in chat.faults} - {SUMMARISED_THINKING, LATE_GAP}:
+        pytest.fail(report, pytrace=False)
+    if chat.faults:
+        pytest.xfail(report)
+
+
+def test_a_long_chat_is_accepted_cached_and_recalled_through_every_change(fp, client, seed):
+    with Chat(fp, client, seed, APPLICATIONS[client]) as chat:
+        chat.run(200, changes=True)
+    counts = chat.counts
+    assert chat.cached_share() > 0.5 and counts["extensions"] > 50 and counts["overflows"], (counts, chat.faults)
+    assert chat.script.recalled
+    assert_no_faults(chat)
+
+
+def test_a_chat_without_a_cut_keeps_all_its_reasoning(fp, client, seed):
+    with Chat(fp, client, seed, APPLICATIONS[client]) as chat:
+        chat.change(context_tokens=200_000)
+        chat.run(30, changes=False)
+    assert not chat.faults and not any(chat.lost_reasoning(call.prompt) for call in chat.calls)
+    assert sum(block.kind == "reasoning" for block in chat.calls[-1].prompt.blocks) > 1
+
+
+@pytest.mark.parametrize("kind", SETUPS)
+def test_a_chat_of_the_last_release_continues(upgraded, client, seed, kind):
+    with Chat(upgraded, f"{client}-{kind}", seed, APPLICATIONS[client]) as chat:
+        chat.change(**SETUPS[kind])
+        chat.ask()
+        chat.change(**SETUPS[kind] | {"recalls": True})
+        chat.run(4, changes=False)
+    assert not chat.faults

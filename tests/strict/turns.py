@@ -1,0 +1,56 @@
+"""What a chat asks of an application."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Protocol
+
+OUTPUT_TOKENS = 1_100
+SUMMARISER = "claude-haiku-4-5"
+TOOLS = {"look_up": "Describes a crate.", "weigh": "Weighs a crate."}
+
+
+@dataclass(frozen=True)
+class Setup:
+    """What an application changes between turns."""
+
+    model: str
+    context_tokens: int = 9_000
+    instructions: str = "You work in a warehouse."
+    # Descriptions by name. Each takes the name of a `crate`.
+    tools: dict[str, str] = field(default_factory=TOOLS.copy)
+    recalls: bool = True
+    summarises: bool = True
+    # The lifetime of the application's own breakpoints, on two tools or on its instructions.
+    tools_ttl: str | None = None
+    instructions_ttl: str | None = None
+    # What Fastpaca cannot know: tokens of tools that the read does not name, and by how much the context is smaller.
+    unnamed_tokens: int = 0
+    overstated_tokens: int = 0
+
+
+@dataclass(frozen=True)
+class Turn:
+    chat: str
+    setup: Setup
+    id: str
+    text: str
+    # The lifetime of a breakpoint on the user message.
+    ttl: str | None
+    streams: bool
+    # The user message is the newest in the transcript already.
+    regenerates: bool
+    # What the tools return, by crate.
+    results: dict[str, str]
+
+
+class Application(Protocol):
+    @property
+    def models(self) -> Sequence[str]:
+        """The first is the usual one."""
+
+    def run(self, turn: Turn) -> None:
+        """Returns when the turn's last reply is stored."""
+
+    def is_summarising(self) -> bool: ...
+
+    def close(self) -> None: ...
