@@ -25,7 +25,7 @@ use crate::config::Config;
 use crate::files;
 use crate::journal::{self, OnBatch, Options, RealDisk};
 use crate::metrics::Metrics;
-use crate::peer::{self, KNOWS_PLANNED_TRIMS, KNOWS_TRIMS, PeerSettings, Peers};
+use crate::peer::{self, PeerSettings, Peers};
 use crate::platform;
 use crate::raft::{Node, NodeSettings, ReclaimSettings, RecoverySettings, request_rebuild};
 use crate::shards::placement::{GROUPS, META_GROUP, group_of};
@@ -373,14 +373,6 @@ struct ArchivedCluster(Cluster);
 impl ClusterView for ArchivedCluster {
     fn id(&self) -> Option<u128> {
         self.0.id()
-    }
-
-    fn understands_trims(&self) -> bool {
-        self.0.speaks(KNOWS_TRIMS)
-    }
-
-    fn understands_planned_trims(&self) -> bool {
-        self.0.speaks(KNOWS_PLANNED_TRIMS)
     }
 }
 

@@ -95,7 +95,7 @@ const IMPURE: &[&str] = &[
 fn dependencies_point_downwards() {
     let mut faults = Vec::new();
     for source in sources().into_iter().filter(|source| !CRATES.contains(&source.module.as_str())) {
-        for used in source.paths_from("crate") {
+        for used in paths_from(&source.words, "crate") {
             if !may_use(&source.module, &used) {
                 faults.push(format!("{}: {} must not use {used}", source.path.display(), source.module));
             }
@@ -114,9 +114,9 @@ fn the_parts_of_the_api_form_no_import_circle() {
         let module = path.trim_end_matches("/mod.rs").trim_end_matches(".rs");
         let (part, _) = module.split_once('/').unwrap_or((module, ""));
         let used = imports.entry(part.to_owned()).or_default();
-        used.extend(source.paths_from("api"));
+        used.extend(paths_from(&source.words, "api"));
         if module == part {
-            used.extend(source.paths_from("super"));
+            used.extend(paths_from(&source.words, "super"));
         }
         used.remove(part);
     }
@@ -131,6 +131,37 @@ fn the_parts_of_the_api_form_no_import_circle() {
 }
 
 #[test]
+fn the_parts_of_conversation_form_no_import_circle() {
+    let is_in_crate = |source: &Source| source.module == "conversation" && !is_test_file(&source.path);
+    let (root, parts): (Vec<_>, Vec<_>) =
+        sources().into_iter().filter(is_in_crate).partition(|source| source.path.ends_with("lib.rs"));
+    let layers = layers_in(&root[0].text);
+    let layer = |part: &str| layers.iter().position(|layer| layer.contains(&part));
+    // `crate::Name` is an export of the root, and stands for the part that defines it.
+    let exports = root[0].words.split(|word| word == "use").skip(1);
+    let homes: BTreeMap<&String, &String> = exports
+        .flat_map(|path| path.iter().filter(|name| layer(name).is_none()).map(|name| (name, &path[0])))
+        .collect();
+    let mut faults = Vec::new();
+    for source in &parts {
+        let path = source.path.strip_prefix("src/conversation").unwrap().to_string_lossy();
+        let module = path.trim_end_matches("/mod.rs").trim_end_matches(".rs");
+        let (part, _) = module.split_once('/').unwrap_or((module, ""));
+        let mut names = paths_from(source.production(), "crate");
+        if module == part {
+            names.extend(paths_from(source.production(), "super"));
+        }
+        for name in &names {
+            let used = homes.get(name).unwrap_or(&name).as_str();
+            if used != part && layer(part).zip(layer(used)).is_none_or(|(from, to)| from >= to) {
+                faults.push(format!("{path}: {part} must not use {name} of {used}"));
+            }
+        }
+    }
+    assert!(parts.len() > 50 && faults.is_empty(), "against the layers in lib.rs:\n{}", faults.join("\n"));
+}
+
+#[test]
 fn every_module_has_its_layer() {
     let known: BTreeSet<&str> = LAYERS.iter().flat_map(|layer| layer.iter().copied()).collect();
     let modules = sources().into_iter().map(|source| source.module);
@@ -141,11 +172,14 @@ fn every_module_has_its_layer() {
 #[test]
 fn the_crate_documents_these_layers() {
     let text = fs::read_to_string("src/lib.rs").expect("tests run in the root of the package");
+    assert_eq!(layers_in(&text), LAYERS);
+}
+
+/// The layers that the documentation of a crate lists.
+fn layers_in(text: &str) -> Vec<Vec<&str>> {
     let (_, rest) = text.split_once("//! ```text\n").expect("a block of layers");
     let (block, _) = rest.split_once("//! ```").expect("the block ends");
-    let said: Vec<Vec<&str>> =
-        block.lines().map(|line| line.trim_start_matches("//! ").split(", ").collect()).collect();
-    assert_eq!(said, LAYERS);
+    block.lines().map(|line| line.trim_start_matches("//! ").split(", ").collect()).collect()
 }
 
 #[test]
@@ -222,7 +256,7 @@ fn the_reader_of_sources_finds_what_it_should() {
     );
     assert_eq!(source.module, "store");
     assert_eq!(
-        source.paths_from("crate"),
+        paths_from(&source.words, "crate"),
         BTreeSet::from(["config", "journal", "metrics"].map(str::to_owned))
     );
     assert!(source.names_library("openraft") && !source.names_library("sled"));
@@ -255,21 +289,6 @@ impl Source {
         Source { path, module, text, words }
     }
 
-    /// The first segments of all paths that begin with `root::`, including those in `root::{a, b::c}`.
-    fn paths_from(&self, root: &str) -> BTreeSet<String> {
-        let mut found = BTreeSet::new();
-        let starts = self.words.windows(3).enumerate().filter(|(_, w)| w[0] == root && w[1] == "::");
-        for (at, path) in starts {
-            if path[2] == "{" {
-                found.extend(group_heads(&self.words[at + 3..]));
-            } else {
-                found.insert(path[2].clone());
-            }
-        }
-        found.remove("self");
-        found
-    }
-
     fn names_library(&self, library: &str) -> bool {
         let begins = |at: usize| at == 0 || self.words[at - 1] != "::";
         let path = |at: usize| self.words.get(at + 1).is_some_and(|word| word == "::");
@@ -292,6 +311,21 @@ impl Source {
         let is_listed = in_dir || PURE_FILES.iter().any(|file| self.path.ends_with(file));
         is_listed && self.path != Path::new(NOT_CHECKED)
     }
+}
+
+/// The first segments of all paths that begin with `root::`, including those in `root::{a, b::c}`.
+fn paths_from(words: &[String], root: &str) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    let starts = words.windows(3).enumerate().filter(|(_, w)| w[0] == root && w[1] == "::");
+    for (at, path) in starts {
+        if path[2] == "{" {
+            found.extend(group_heads(&words[at + 3..]));
+        } else {
+            found.insert(path[2].clone());
+        }
+    }
+    found.remove("self");
+    found
 }
 
 /// The first name of each item in a group. `words` begins after the group's `{`.

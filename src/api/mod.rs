@@ -17,7 +17,6 @@ mod error;
 mod extract;
 mod frames;
 mod handlers;
-mod mixed_cluster;
 mod openapi;
 mod origin;
 mod precondition;

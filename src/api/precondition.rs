@@ -13,7 +13,6 @@ use http::header;
 use http::request::Parts as Head;
 
 use super::error::ApiError;
-use super::mixed_cluster;
 use super::scope::Scope;
 use super::wire::etag;
 use super::wire::query::Query;
@@ -111,16 +110,7 @@ impl Preconditions {
         if_version: Option<u64>,
         action: Action,
     ) -> Result<Outcome, ApiError> {
-        let shards = &scope.app.shards;
-        let guard = self.guard(if_version)?;
-        if guard.is_empty() {
-            return Ok(shards.propose(id, action).await?);
-        }
-        // Such a cluster never took `if_version` here, so only the headers go on working.
-        if guard.version.is_none() && shards.has_older_nodes().await? {
-            return mixed_cluster::propose(scope, id, &guard, action).await;
-        }
-        Ok(shards.propose_if(id, guard, action).await?)
+        Ok(scope.app.shards.propose_if(id, self.guard(if_version)?, action).await?)
     }
 
     /// As [`Preconditions::propose`], for an action that creates the conversation if there is none. A new

@@ -41,10 +41,6 @@ pub struct ArchiveSettings {
 pub trait ClusterView: Send + Sync + 'static {
     /// The cluster's id, which the rows carry; `None` until it is known.
     fn id(&self) -> Option<u128>;
-    /// Whether every node can apply trims.
-    fn understands_trims(&self) -> bool;
-    /// Whether every node can apply trims that name the state they were planned from.
-    fn understands_planned_trims(&self) -> bool;
 }
 
 /// FASTPACA_POSTGRES_URL cannot be parsed. The text does not contain the URL.

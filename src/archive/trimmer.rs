@@ -69,7 +69,7 @@ impl Trimmer {
     pub(super) async fn run(self, stop: CancellationToken) {
         let passes = async {
             loop {
-                let moved = if self.cluster.understands_trims() { self.pass().await } else { 0 };
+                let moved = self.pass().await;
                 sleep(self.flush_interval * if moved > 0 { 1 } else { IDLE_INTERVALS }).await;
             }
         };
@@ -109,8 +109,7 @@ impl Trimmer {
         let mut after: Option<ConversationId> = None;
         loop {
             let begun = Instant::now();
-            let first_rules = !self.cluster.understands_planned_trims();
-            let (found, last) = self.shards.look_for_trimmable(group, after, self.keep, first_rules).await?;
+            let (found, last) = self.shards.look_for_trimmable(group, after, self.keep).await?;
             sleep(begun.elapsed() * SCAN_PAUSE).await;
             for entry in entries(found) {
                 self.trim(group, entry, pass).await?;

@@ -87,12 +87,6 @@ impl Cluster {
         self.bootstrap.cluster().map(|ClusterId(id)| id)
     }
 
-    /// Whether every node of the cluster speaks this version of the peer protocol or a newer one, as far as
-    /// this node knows.
-    pub fn speaks(&self, protocol: u16) -> bool {
-        self.known.document().is_some_and(|document| document.state.all_speak(protocol))
-    }
-
     /// What operators may see and change.
     pub fn control(&self) -> Arc<dyn ClusterControl> {
         self.control.clone()

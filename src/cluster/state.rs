@@ -178,11 +178,6 @@ impl ClusterState {
         self.members().count() == 1
     }
 
-    /// Whether every member speaks this version of the peer protocol or a newer one.
-    pub fn all_speak(&self, protocol: u16) -> bool {
-        self.older_than(protocol).is_none()
-    }
-
     /// The first member by id that does not speak this version of the peer protocol yet.
     pub fn older_than(&self, protocol: u16) -> Option<&NodeRecord> {
         self.members().map(|(_, record)| record).find(|record| record.protocol.1 < protocol)

@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use sha2::{Digest, Sha256};
 
 /// Longest id in bytes, after percent-decoding.
 pub const MAX_ID_BYTES: usize = 512;
@@ -83,6 +84,24 @@ impl fmt::Debug for ConversationId {
 impl Borrow<str> for ConversationId {
     fn borrow(&self) -> &str {
         &self.0
+    }
+}
+
+/// Stands for a conversation's id where the id itself must not remain.
+pub type IdDigest = [u8; 16];
+
+impl ConversationId {
+    /// The first half of the id's SHA-256.
+    pub fn digest(&self) -> IdDigest {
+        let mut digest = [0; 16];
+        digest.copy_from_slice(&Sha256::digest(self.as_str().as_bytes())[..16]);
+        digest
+    }
+
+    /// Names the conversation in errors and logs, which outlive what is erased.
+    pub fn alias(&self) -> String {
+        let [a, b, c, d, e, f, g, h, ..] = self.digest();
+        format!("{:016x}", u64::from_be_bytes([a, b, c, d, e, f, g, h]))
     }
 }
 

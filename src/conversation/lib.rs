@@ -2,9 +2,22 @@
 //!
 //! It is pure: no clock, no randomness, no environment, no IO, no iteration over hash maps. So the same
 //! commands give the same state, outcomes and windows on every replica.
+//!
+//! A module uses only those in lower lines:
+//!
+//! ```text
+//! commands
+//! fork, restore, retention
+//! window
+//! record
+//! replies
+//! messages, policy
+//! codec, new_id
+//! id
+//! ```
 
+mod codec;
 mod commands;
-mod encoding;
 mod fork;
 mod id;
 mod messages;
@@ -16,19 +29,22 @@ mod restore;
 mod retention;
 mod window;
 
+pub use codec::{CodecError, Reader};
 pub use commands::apply::{ApplyContext, Effects, apply};
-pub use commands::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put, Rules};
-pub use commands::compaction::Counted;
+pub use commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, Put, Rules};
+pub use commands::dry_run::DryRun;
 pub use commands::group_command::GroupCommand;
 pub use commands::guard::{Guard, Revision, Revisions};
-pub use commands::outcome::{Description, Outcome, Rejection, Status, Written};
+pub use commands::outcome::{Outcome, Written};
 pub use commands::patch_event::PatchEvent;
+pub use commands::replies::apply::ChunksWritten;
+pub use commands::replies::turns::IfReplying;
+pub use commands::replies::{BeginReply, ChangeReply, EndReply, ReplyStep};
 pub use commands::switch::Switch;
 pub use commands::write::Write;
-pub use encoding::codec::{CodecError, Reader};
-pub use fork::pins::{ForkPin, ForkRef, MAX_PINS};
-pub use fork::{Fill, FillPart, Fork, ForkPlan, ForkSource, Origin, Records, SourceRef, Uncopied};
-pub use id::{ConversationId, InvalidId, MAX_ID_BYTES};
+pub use fork::{Fill, FillPart, Fork, ForkPlan, Records};
+pub use id::{ConversationId, IdDigest, InvalidId, MAX_ID_BYTES};
+pub use messages::codec::FrameLocation;
 pub use messages::hints::{Hints, Receipt};
 pub use messages::message::{
     CallRef, EventRef, Location, MessageMeta, NewMessage, Parts, RoleKind, Speaker, StoredPart, ToolLink,
@@ -45,46 +61,51 @@ pub use policy::{
 };
 pub use record::annotations::{MAX_PATCHES_BYTES, Patches};
 pub use record::base::{Age, BaseStart, Compared};
+pub use record::description::{Description, Status};
 pub use record::edits::LogEdit;
 pub use record::event_ids::{EventId, EventIds};
+pub use record::generation::Hidden;
 pub use record::idempotency::{IdempotencyIndex, IdempotencyRecord, KEPT_KEYS, KEPT_MS, MAX_KEYS};
 pub use record::log::{
     EventRange, StreamedVersion, Version, VersionKind, changes_after, part_tokens, plan_events,
     plan_events_without, version_after_event, versions_from,
 };
 pub use record::metadata::{field_texts, patched};
+pub use record::origin::{ForkSource, Origin, SourceRef, Uncopied};
 pub use record::outline::{Outline, STRETCH_RUNS};
+pub use record::pins::{ForkPin, ForkRef, MAX_PINS};
+pub use record::progress::ArchiveProgress;
 pub use record::recounted::Batch;
+pub use record::rejection::Rejection;
 pub use record::relations::{Relation, RelationKind, Relations};
+pub use record::replies::{
+    CHUNK_PAGE_BYTES, RepliesPage, RepliesPlan, RepliesQuery, ReplyNeed, ReplyOptions,
+};
 pub use record::rewound::RewoundSet;
 pub use record::runs::{
-    Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, History, HistoryError, Summary, run_of,
+    Change, ChangeKind, ChangeRun, CompactRange, EVENT_RUN, EventRun, History, HistoryError, Summary, run_of,
 };
 pub use record::state::{
-    Conversation, MAX_METADATA_BYTES, MAX_RANGES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS,
-    PROGRESS_BYTES, unarchived,
+    Conversation, Counted, MAX_METADATA_BYTES, MAX_RANGES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES,
+    MAX_SUMMARY_PARTS, PROGRESS_BYTES, unarchived,
 };
 pub use record::times::{Expiry, NewExpiry};
-pub use record::tree::{Branch, Tree};
-pub use replies::apply::ChunksWritten;
+pub use record::transcript::Transcript;
+pub use record::tree::Tree;
 pub use replies::chunks::{ChunkWrite, Chunks, MAX_CHUNK_WRITES};
-pub use replies::read::{CHUNK_PAGE_BYTES, RepliesPage, RepliesPlan, RepliesQuery, ReplyNeed, ReplyOptions};
-pub use replies::turns::IfReplying;
 pub use replies::{
-    BeginReply, ChangeReply, EndReply, InvalidReplyId, MAX_OPEN_REPLIES, MAX_REPLY_BYTES, MAX_REPLY_ID_BYTES,
-    ReplyEnd, ReplyId, ReplyInfo, ReplyStatus, ReplyStep,
+    InvalidReplyId, MAX_OPEN_REPLIES, MAX_REPLY_BYTES, MAX_REPLY_ID_BYTES, ReplyEnd, ReplyId, ReplyInfo,
+    ReplyStatus,
 };
 pub use restore::{
-    DryRun, Lookahead, Recorded, Replay, Restore, RestoreEnd, RestoredKeys, RestoredSummary, RestoredVersion,
+    Lookahead, Recorded, Replay, Restore, RestoreEnd, RestoredKeys, RestoredSummary, RestoredVersion,
     ToolLinks,
 };
 pub use retention::done_erasures::{DoneErasures, DonePortion};
-pub use retention::due::{IMMEDIATELY, REPLIES_DUE, TIMES_END, fork_lookup_key, source_lookup_key};
-pub use retention::erasure::{
-    Erasure, ErasureRecord, Erasures, ErasuresDone, Hidden, IdDigest, MAX_LEFT_WITH,
-};
+pub use retention::due::Due;
+pub use retention::erasure::{Erasure, ErasureRecord, Erasures, ErasuresDone, MAX_LEFT_WITH};
 pub use retention::overdue::{MAX_OVERDUE, OverdueConversation, OverdueConversations};
-pub use retention::trims::{ArchiveProgress, MAX_TRIMS, Trim, Trims};
+pub use retention::trims::{MAX_TRIMS, Trim, Trims};
 pub use retention::watermarks::{MAX_WATERMARKS, Watermark, Watermarks};
 pub use window::render::render_edited;
 pub use window::{

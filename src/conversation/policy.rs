@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
-use super::encoding::codec::{CodecError, Reader, Writer};
+use crate::codec::{CodecError, Reader, Writer};
 
 /// Most tokens in a window, unless the client sets another budget.
 pub const DEFAULT_TOKEN_BUDGET: u64 = 8_000;

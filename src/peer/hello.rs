@@ -17,29 +17,14 @@ use bytes::{Buf, BufMut};
 
 use super::Lane;
 use super::secrets::{KEYS_MAX, KeyId, Tag};
+use crate::conversation::OLDEST_PROTOCOL;
 use crate::metrics::REJECTIONS;
 
 /// Largest message of a handshake.
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 /// The lowest and the highest protocol version that this build speaks. A build that raises the highest still
 /// speaks the one before, so that nodes can be upgraded one after the other.
-pub const PROTOCOLS: (u16, u16) = (1, 12);
-/// From this version on, a node understands trimmed conversations, in logs, snapshots and responses.
-pub const KNOWS_TRIMS: u16 = 2;
-/// From this version on, a node understands trims that say what they were planned from.
-pub const KNOWS_PLANNED_TRIMS: u16 = 3;
-/// From this version on, a node understands generations of ids: commands with guards and of new kinds, and
-/// records that begin at another version than 0. It accepts any text as an id, and keeps the version that a
-/// cluster state requires.
-pub const KNOWS_GENERATIONS: u16 = 4;
-/// From this version on, a node understands forks and sources that know each other by their pin instead of
-/// their ids.
-pub const KNOWS_PINS: u16 = 5;
-/// From this version on, a node understands forks that bring superseded summaries, and restores that keep
-/// what was recorded.
-pub const KNOWS_EXACT_COPIES: u16 = 6;
-/// From this version on, a node understands streamed replies, appends that rewind, and planned summaries.
-pub const KNOWS_CHAT: u16 = 7;
+pub const PROTOCOLS: (u16, u16) = (OLDEST_PROTOCOL, 12);
 /// From this version on, a node applies the corrected rules for writes and replies, and understands the
 /// reports and signals of replies.
 pub const KNOWS_REPORTS: u16 = 8;

@@ -45,10 +45,7 @@ use crate::metrics::LANES;
 use crate::tls::{Dialler, TlsError};
 
 pub(crate) use beats::Beats;
-pub use hello::{
-    KNOWS_AUTO, KNOWS_CHAT, KNOWS_EXACT_COPIES, KNOWS_GENERATIONS, KNOWS_PINS, KNOWS_PLANNED_TRIMS,
-    KNOWS_RECEIPTS, KNOWS_REPORTS, KNOWS_SYNC, KNOWS_TREES, KNOWS_TRIMS, PROTOCOLS,
-};
+pub use hello::{KNOWS_AUTO, KNOWS_RECEIPTS, KNOWS_REPORTS, KNOWS_SYNC, KNOWS_TREES, PROTOCOLS};
 pub use hello::{Reason, Rejection};
 pub use links::{LinkInfo, LinkState};
 pub use peers::Peers;

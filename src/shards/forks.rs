@@ -17,7 +17,6 @@ use super::routing::placement::group_of;
 use super::types::request::{ReadRequest, ReadResponse};
 use super::{Consistency, ReadError, ReadOptions, Shards, UnknownOutcome, WriteError};
 use crate::conversation::{Action, ConversationId, ForkPin, ForkRef, Guard, Outcome, Rejection, SourceRef};
-use crate::peer::KNOWS_PINS;
 use crate::trace::{self, Kind};
 
 /// Why creating a fork has no outcome. Only [`WriteError::UnknownOutcome`] means that it may exist.
@@ -87,7 +86,6 @@ impl Shards {
         at_seq: u64,
     ) -> Result<Outcome, ForkError> {
         let _unfinished = Forking::begin(self);
-        self.require_protocol(KNOWS_PINS).await.map_err(WriteError::from)?;
         let fork = ForkRef::In(group_of(id));
         let pinned = self.propose(source, Action::Pin { fork: fork.clone(), at_seq }).await?;
         let Outcome::Pinned { version, number, first_pin } = pinned else { return Ok(pinned) };

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::handle::Shards;
 use super::types::errors::{ReadError, Unavailable, WriteError};
 use crate::conversation::{Action, Rules};
-use crate::peer::{KNOWS_AUTO, KNOWS_CHAT, KNOWS_GENERATIONS, KNOWS_RECEIPTS, KNOWS_REPORTS, KNOWS_TREES};
+use crate::peer::{KNOWS_AUTO, KNOWS_RECEIPTS, KNOWS_REPORTS, KNOWS_TREES, PROTOCOLS};
 
 /// Longest wait until the cluster requires a version.
 const ASK_MAX: Duration = Duration::from_secs(5);
@@ -48,17 +48,6 @@ impl Shards {
     /// Notes which version the cluster state requires.
     pub fn protocol_is_required(&self, protocol: u16) {
         self.0.protocol.known.fetch_max(protocol, Ordering::Relaxed);
-    }
-
-    /// Whether the cluster has a node that cannot judge a [`Guard`](crate::conversation::Guard). If not,
-    /// it never will. Fails if that is unknown, so that no client's condition is dropped on a guess.
-    pub async fn has_older_nodes(&self) -> Result<bool, WriteError> {
-        Ok(is_older(self.require_protocol(KNOWS_GENERATIONS).await)?)
-    }
-
-    /// Whether every node can read the commands of chats, so that using them no longer prevents a rollback.
-    pub fn requires_chat_commands(&self) -> bool {
-        self.requires_protocol(KNOWS_CHAT)
     }
 
     /// The newest rules that every node can apply. So writes go on during a rolling upgrade.
@@ -110,9 +99,9 @@ impl Shards {
         }
     }
 
-    /// Whether the cluster is known to require a version already. Never makes it do so.
+    /// Whether every node is known to speak a version. Never makes the cluster require it.
     fn requires_protocol(&self, protocol: u16) -> bool {
-        self.0.protocol.known.load(Ordering::Relaxed) >= protocol
+        self.0.protocol.known.load(Ordering::Relaxed).max(PROTOCOLS.0) >= protocol
     }
 
     /// Fails if a member speaks less than `protocol`. For reads, which must not make an upgrade final.

@@ -11,7 +11,7 @@ use super::routing::placement::group_of;
 use super::types::errors::{Unavailable, WriteError};
 use crate::clock::now_ms;
 use crate::conversation::{
-    Action, Command, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Guard, IfReplying, Outcome,
+    Action, Command, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Guard, Outcome,
     OverdueConversations, Rejection, Trims, Watermarks,
 };
 use crate::metrics::Metrics;
@@ -28,19 +28,15 @@ impl Shards {
     }
 
     /// As [`Shards::propose`], but the command changes something only if the conversation is as `guard`
-    /// requires it. Not applied while the cluster has nodes that cannot judge that.
+    /// requires it.
     pub async fn propose_if(
         &self,
         id: &ConversationId,
-        mut guard: Guard,
+        guard: Guard,
         mut action: Action,
     ) -> Result<Outcome, WriteError> {
         if self.rejects_writes() {
             return Err(WriteError::Draining);
-        }
-        // Boxed, like all that most writes do without, so that they take no memory for it.
-        if guard.if_replying != IfReplying::Reject {
-            Box::pin(self.fit_guard(&mut guard)).await;
         }
         self.fit_hints(&mut action).await;
         let command = {

@@ -2,7 +2,7 @@
 
 use crate::ONE_AT_A_TIME;
 use crate::fault::{NEXT_PROTOCOLS, protocol_of, speak};
-use fastpaca::peer::{KNOWS_AUTO, KNOWS_GENERATIONS, KNOWS_REPORTS, PROTOCOLS};
+use fastpaca::peer::{KNOWS_AUTO, KNOWS_REPORTS, KNOWS_TREES, PROTOCOLS};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::fs;
@@ -42,11 +42,11 @@ async fn links_speak_the_newest_version_that_both_ends_know() {
     for (name, versions) in ["node-1", "node-2", "node-3"].into_iter().zip(spoken) {
         cluster.wait_view("known", |view| protocol_of(view, name) == Some(versions)).await;
     }
-    // The oldest one would stop at a log entry with an id that it does not accept.
+    // The oldest one would stop at a log entry with a policy that it does not know.
     for node in 0..NODES {
-        let rejected = cluster.client(node).put("/v1/conversations/users%2F7", &json!({})).await;
+        let rejected = cluster.client(node).put("/v1/conversations/7", &json!({"policy": "auto"})).await;
         assert_eq!((rejected.status, rejected.error()), (503, "unavailable"), "{rejected:?}");
-        cluster.client(node).create("user:7").await;
+        cluster.client(node).create("users%2F7").await;
     }
 }
 
@@ -92,40 +92,16 @@ async fn a_version_that_is_too_new_is_rejected_until_others_are_upgraded() {
 async fn what_older_nodes_cannot_read_waits_until_they_are_upgraded() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = prepared();
-    let older = (PROTOCOLS.0, KNOWS_GENERATIONS - 1);
+    let older = (PROTOCOLS.0, KNOWS_TREES - 1);
     speak(&mut cluster, 2, older);
     cluster.start_all();
     cluster.wait_ready();
     cluster.wait_view("known", |view| protocol_of(view, "node-3") == Some(older)).await;
     let client = cluster.client(0);
     let path = "/v1/conversations/kept";
-    let absent = ("if-none-match", "*");
-    client.put_if(path, absent, &json!({"token_budget": 5})).await.expect(201);
-    client.put_if(path, absent, &json!({"token_budget": 6})).await.expect(412);
-    // Older nodes ignore this, so it has to be sent again later.
-    let dated = json!({"created_at": "2001-02-03T04:05:06.000Z"});
-    assert_ne!(client.put(path, &dated).await.expect(200).json["created_at"], dated["created_at"]);
-    // Older nodes cannot tell that a message is there already.
     let events = format!("{path}/events");
-    let named = json!({"event": {"id": "m1", "role": "user", "parts": []}, "format": "ai-sdk"});
-    for _ in 0..2 {
-        client.post(&events, &named).await.expect(201);
-    }
-    let version = client.get(path).await.expect(200).json["version"].clone();
-    let next = json!({"token_budget": 7, "if_version": version});
-    let rejected = client.put(path, &next).await.expect(503).json;
-    let why = rejected["message"].as_str().unwrap();
-    assert!(why.contains(&format!("node-3 speaks protocol {}: upgrade it", older.1)), "{why}");
-    let replacing = json!({"event": named["event"], "format": "ai-sdk", "replace": true});
-    let rejected = client.post(&events, &replacing).await.expect(503).json;
-    assert!(rejected["message"].as_str().unwrap().contains("node-3"), "{rejected}");
-    let (compact, plan) = (format!("{path}/compact"), format!("{path}/compaction"));
-    let as_read = json!({"summary": "So far.", "read_version": version});
-    let untouched = format!("{path}/metadata?touch=false");
-    let untouched = client.request(Method::PATCH, &untouched, Some(&json!({"a": 1}))).await.unwrap();
-    for rejected in [client.get(&plan).await, client.post(&compact, &as_read).await, untouched] {
-        assert!(rejected.expect(503).json["message"].as_str().unwrap().contains("node-3 speaks protocol"));
-    }
+    client.create("kept").await;
+    client.append("kept", "Hello.").await.expect(201);
     let rated =
         client.request(Method::PATCH, &format!("{events}/1/metadata"), Some(&json!({"a": 1}))).await.unwrap();
     let mut of_trees = vec![rated, client.post(&format!("{path}/switch"), &json!({"to_seq": 1})).await];
@@ -141,22 +117,13 @@ async fn what_older_nodes_cannot_read_waits_until_they_are_upgraded() {
     for rejected in of_trees {
         assert!(rejected.expect(503).json["message"].as_str().unwrap().contains("node-3 speaks protocol"));
     }
-    client.create("summarised").await;
-    client.append("summarised", "Hello.").await.expect(201);
-    client.post("/v1/conversations/summarised/compact", &json!({"summary": "So far."})).await.expect(200);
 
     cluster.terminate(2);
     speak(&mut cluster, 2, PROTOCOLS);
     cluster.spawn(2);
     cluster.wait_ready();
     cluster.wait_view("upgraded", |view| protocol_of(view, "node-3") == Some(PROTOCOLS)).await;
-    client.put(path, &next).await.expect(200);
-    client.put(path, &next).await.expect(409);
-    assert_eq!(client.put(path, &dated).await.expect(200).json["created_at"], dated["created_at"]);
-    client.post(&events, &named).await.expect(201);
-    client.post(&events, &named).await.expect(200);
-    client.post(&events, &replacing).await.expect(200);
-    client.post(&compact, &as_read).await.expect(200);
+    client.post(&format!("{path}/switch"), &json!({"to_seq": 1})).await.expect(200);
 
     // From then on, no older node can join.
     cluster.terminate(2);

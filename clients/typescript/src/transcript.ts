@@ -76,6 +76,7 @@ async function* fromLog(client: Fastpaca, id: string, { last, signal, ...show }:
   const hasExpiredLinks = () => show.media === "link" && hasSignedLinks(transcript.events);
   for await (const frame of follow(client.http, id, version, { replies: true, media: show.media, signal }, hasExpiredLinks)) {
     if (frame.type === "gap" || frame.type === "reset" || (frame.type === "erased" && frame.seq)) return;
+    if (frame.type === "compaction" && frame.removed) return;
     if (show.branch !== undefined && ["event", "rewind", "metadata"].includes(frame.type)) return;
     let next = apply(transcript, frame);
     if (frame.type === "event" && show.versions) next = { ...next, events: await addVersions(next.events) };

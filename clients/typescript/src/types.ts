@@ -366,7 +366,8 @@ export interface FollowOptions extends Pick<ShowOptions, "media"> {
 export type Frame =
   | { type: "event"; version: number; seq: number; event: LogEvent }
   | { type: "window"; version: number; used_tokens: number; needs_compaction: boolean }
-  | { type: "compaction" | "rewind"; version: number; range: { from_seq: number; to_seq: number } }
+  | { type: "compaction"; version: number; range: { from_seq: number; to_seq: number }; removed?: true }
+  | { type: "rewind"; version: number; range: { from_seq: number; to_seq: number } }
   | { type: "metadata"; version: number; seq: number; metadata: Metadata }
   | { type: "gap"; version: number; expected: number; actual: number }
   | { type: "erased"; version: number; seq?: number }

@@ -62,6 +62,15 @@ test("replies side by side are versions of each other until one is chosen", asyn
   await shows("Rome?", "Pantheon 2/2");
 });
 
+test("a page drops removed messages", async (t) => {
+  const chat = open("removed");
+  await chat.append(user("Rome?"), assistant("Forum"), user("Then?"));
+  const shows = page(t, chat);
+  await shows("Rome?", "Forum", "Then?");
+  await fp.http.json("POST", "/v1/conversations/removed/compact", { from_seq: 2, to_seq: 2, replacement: [] });
+  await shows("Rome?", "Then?");
+});
+
 test("a page learns why a reply left no message, also after a reload", async (t) => {
   const chat = open("outcome");
   await chat.append(user("Hello"));

@@ -39,15 +39,15 @@ impl FramedChange {
                 let visible = include_events.then(|| viewer.event(&event)).flatten();
                 (version, Kind::Content(visible.map(|event| Frame::event(dialect, version, &event))))
             }
-            StreamedVersion::Compaction { version, .. }
+            StreamedVersion::Compaction { version, removed: false, .. }
             | StreamedVersion::Settings { version }
             | StreamedVersion::Related { version, .. }
                 if viewer.view != View::All =>
             {
                 (version, Kind::Content(None))
             }
-            StreamedVersion::Compaction { version, from_seq, to_seq } => {
-                content(Frame::compaction(version, from_seq, to_seq))
+            StreamedVersion::Compaction { version, from_seq, to_seq, removed } => {
+                content(Frame::compaction(version, from_seq, to_seq, removed))
             }
             StreamedVersion::Rewound { version, from_seq, to_seq } => {
                 content(Frame::rewind(version, from_seq, to_seq))

@@ -36,9 +36,13 @@ impl Frame {
         })
     }
 
-    pub(crate) fn compaction(version: u64, from_seq: u64, to_seq: u64) -> Frame {
+    /// `removed`: there is no summary, and the client takes these events out of what it shows.
+    pub(crate) fn compaction(version: u64, from_seq: u64, to_seq: u64, removed: bool) -> Frame {
         Frame::new("compaction", version, 128, |json| {
             json.raw(r#","range":{"#).range(from_seq..=to_seq).raw("}");
+            if removed {
+                json.raw(r#","removed":true"#);
+            }
         })
     }
 
@@ -187,8 +191,12 @@ mod tests {
     fn frames_without_words_of_a_dialect() {
         let text = |frame: Frame| frame.text;
         assert_eq!(
-            text(Frame::compaction(5, 1, 4)),
+            text(Frame::compaction(5, 1, 4, false)),
             r#"{"type":"compaction","version":5,"range":{"from_seq":1,"to_seq":4}}"#
+        );
+        assert_eq!(
+            text(Frame::compaction(5, 1, 4, true)),
+            r#"{"type":"compaction","version":5,"range":{"from_seq":1,"to_seq":4},"removed":true}"#
         );
         assert_eq!(
             text(Frame::rewind(5, 1, 4)),

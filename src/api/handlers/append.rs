@@ -14,7 +14,6 @@ use crate::api::body_parser::Counter;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, MessageBytes, PacedBody};
-use crate::api::mixed_cluster;
 use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::{self, Preconditions};
 use crate::api::returned::{self, Purpose};
@@ -23,7 +22,7 @@ use crate::api::transport::body::Received;
 use crate::api::wire::request::{self, AppendOptions, Extras};
 use crate::api::wire::response;
 use crate::conversation::{
-    Action, ConversationId, Idempotency, IfReplying, NewMessage, Outcome, Rejection, Write, Written,
+    Action, ConversationId, Guard, Idempotency, IfReplying, NewMessage, Outcome, Rejection, Write, Written,
 };
 
 /// Where the appended messages are in the log.
@@ -207,22 +206,12 @@ async fn propose(
     older_action: Option<Box<Action>>,
     if_version: Option<u64>,
 ) -> Result<Outcome, ApiError> {
-    let reply = attempt(scope, id, action, if_version).await?;
+    // `Append` carries its condition itself.
+    let version = if matches!(action, Action::Write(_)) { if_version } else { None };
+    let guard = || Guard { version, ..Guard::default() };
+    let reply = scope.app.shards.propose_if(id, guard(), action).await?;
     if let (Outcome::Rejected(Rejection::IdempotencyConflict), Some(older)) = (&reply, older_action) {
-        return attempt(scope, id, *older, if_version).await;
+        return Ok(scope.app.shards.propose_if(id, guard(), *older).await?);
     }
     Ok(reply)
-}
-
-async fn attempt(
-    scope: &Scope,
-    id: &ConversationId,
-    action: Action,
-    if_version: Option<u64>,
-) -> Result<Outcome, ApiError> {
-    match action {
-        // Boxed, since most appends do without it and should not take memory for it.
-        Action::Write(write) => Box::pin(mixed_cluster::append_new(scope, id, write, if_version)).await,
-        action => Ok(scope.app.shards.propose(id, action).await?),
-    }
 }

@@ -151,15 +151,12 @@ impl Compaction {
         range: CompactRange,
         if_version: Option<u64>,
     ) -> Result<Outcome, ApiError> {
-        let (shards, replacement) = (&scope.app.shards, self.replacement.clone());
-        let read_version = self.options.read_version;
-        // A request that older nodes understand must not make an upgrade final.
-        let action = if read_version.is_some() || shards.requires_chat_commands() {
-            Action::Summarise { range, replacement, if_version, read_version }
-        } else {
-            Action::Compact { range, replacement, if_version }
-        };
-        Ok(shards.propose(id, action).await?)
+        let (replacement, read_version) = (self.replacement.clone(), self.options.read_version);
+        Ok(scope
+            .app
+            .shards
+            .propose(id, Action::Summarise { range, replacement, if_version, read_version })
+            .await?)
     }
 }
 

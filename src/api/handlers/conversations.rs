@@ -9,7 +9,6 @@ use utoipa::ToSchema;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody, Params, VersionInBody};
-use crate::api::mixed_cluster;
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
@@ -40,8 +39,7 @@ pub(crate) async fn put(
         let forked = Box::pin(conditions.fork(&scope, &id, if_version, &fork_of)).await?;
         return settled(&scope, &id, forked);
     }
-    let action = Action::Put(mixed_cluster::storable(&scope, put).await?);
-    settled(&scope, &id, conditions.propose_or_create(&scope, &id, if_version, action).await?)
+    settled(&scope, &id, conditions.propose_or_create(&scope, &id, if_version, Action::Put(put)).await?)
 }
 
 pub(crate) fn put_doc(dialect: Dialect) -> Operation {

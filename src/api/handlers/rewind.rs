@@ -13,7 +13,7 @@ use crate::api::scope::Scope;
 use crate::api::transport::admission::hold_until_sent;
 use crate::api::wire::request::Rewind;
 use crate::api::wire::response;
-use crate::conversation::{Action, ConversationId, IfReplying, Outcome, Rejection};
+use crate::conversation::{Action, ConversationId, IfReplying, Outcome};
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions};
 
 pub(crate) async fn rewind(
@@ -28,17 +28,8 @@ pub(crate) async fn rewind(
     if conditions.if_replying() == IfReplying::Proceed {
         return Err(ApiError::InvalidRequest("if_replying of a rewind must be reject or stop".into()));
     }
-    let propose = async |action| conditions.clone().propose(&scope, &id, if_version, action).await;
-    let once = Action::RewindOnce { to_seq, idempotency };
-    let outcome = if idempotency.is_some() || scope.app.shards.requires_chat_commands() {
-        propose(once).await?
-    } else {
-        // A request that older nodes can serve must not make an upgrade final.
-        match propose(Action::Rewind { to_seq }).await? {
-            Outcome::Rejected(Rejection::TooManySummaries) => propose(once).await?,
-            outcome => outcome,
-        }
-    };
+    let outcome =
+        conditions.propose(&scope, &id, if_version, Action::RewindOnce { to_seq, idempotency }).await?;
     let Outcome::Rewound { version, from_seq, to_seq, earlier } = outcome else {
         return Err(ApiError::unexpected(outcome));
     };

@@ -116,16 +116,16 @@ fn a_new_node_gets_its_fair_share_and_no_more() {
 #[test]
 fn a_protocol_version_counts_once_all_nodes_speak_it() {
     let mut state = initial_state(3);
-    assert!(state.all_speak(1) && !state.all_speak(2));
+    assert!(state.older_than(1).is_none() && state.older_than(2).is_some());
     let versions = [(1, 2), (2, 3), (1, 2)];
     for (n, (node, protocol)) in state.nodes.clone().keys().zip(versions).enumerate() {
-        assert!(!state.all_speak(2), "{n} of 3 do");
+        assert!(state.older_than(2).is_some(), "{n} of 3 do");
         state.nodes.get_mut(node).unwrap().protocol = protocol;
     }
-    assert!(state.all_speak(2) && !state.all_speak(3));
+    assert!(state.older_than(2).is_none() && state.older_than(3).is_some());
     let removed = state.nodes.values_mut().next().unwrap();
     (removed.protocol, removed.state) = ((1, 1), NodeState::Removed);
-    assert!(state.all_speak(2), "removed nodes do not count");
+    assert!(state.older_than(2).is_none(), "removed nodes do not count");
 }
 
 #[test]

@@ -10,28 +10,29 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::command::{Action, Command, Idempotency, Put};
-use super::compaction::Counted;
-use super::outcome::{Outcome, Rejection, Status};
-use super::write;
-use crate::fork::pins;
+use super::outcome::Outcome;
+use super::{erase, fork, pins, restore, times, write};
+use crate::Conversation;
 use crate::messages::message::{Location, MessageMeta, NewMessage, Parts, RoleKind};
 use crate::messages::pairing::RecentCalls;
 use crate::policy::Settings;
+use crate::record::description::Status;
 use crate::record::event_ids::{EventId, EventIds};
+use crate::record::history::Log;
 use crate::record::idempotency::{IdempotencyIndex, IdempotencyRecord};
 use crate::record::metadata;
+use crate::record::rejection::{Rejection, Stopped};
 use crate::record::runs::{
-    CHANGE_RUN_BYTES, Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, History, HistoryError,
-    MAX_CHANGES_PER_RUN,
+    CHANGE_RUN_BYTES, Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, HistoryError, MAX_CHANGES_PER_RUN,
 };
-use crate::retention::erasure::{self, Erasure, ErasureRecord, Erasures};
-use crate::{Conversation, fork, restore};
+use crate::record::state::Counted;
+use crate::retention::erasure::{Erasure, ErasureRecord, Erasures};
 
 /// What apply reads other than the record: sealed runs, idempotency keys, ids of events, and what erasures
 /// have left behind.
-pub trait ApplyContext: History + IdempotencyIndex + EventIds + Erasures {}
+pub trait ApplyContext: IdempotencyIndex + EventIds + Erasures {}
 
-impl<T: History + IdempotencyIndex + EventIds + Erasures> ApplyContext for T {}
+impl<T: IdempotencyIndex + EventIds + Erasures> ApplyContext for T {}
 
 /// The result of a command, and what the store must do with it.
 #[derive(Clone, PartialEq, Debug)]
@@ -90,15 +91,6 @@ impl Effects {
     }
 }
 
-/// Why a command could not be applied: it was rejected, or history could not be read.
-#[derive(Debug, PartialEq, thiserror::Error)]
-pub(crate) enum Stopped {
-    #[error(transparent)]
-    Rejected(#[from] Rejection),
-    #[error(transparent)]
-    History(#[from] HistoryError),
-}
-
 impl Stopped {
     /// Turns a rejection into an outcome that changes nothing. Other errors stay errors.
     pub(crate) fn effects(self) -> Result<Effects, HistoryError> {
@@ -153,7 +145,7 @@ impl Applying<'_> {
             },
             Action::Restore(piece) => restore::apply(conversation, piece, self),
             Action::Write(write) => write::apply(conversation, write, self),
-            Action::Erase | Action::Expire => erasure::erase(conversation, self),
+            Action::Erase | Action::Expire => erase::erase(conversation, self),
             Action::Fork(fork) => fork::begin(conversation, fork, self),
             // All others need one.
             Action::PatchMetadata { patch } => self.change_existing(conversation)?.patch(patch),
@@ -237,10 +229,7 @@ impl Applying<'_> {
             if put.policy.is_none() && settings == *default { default } else { Arc::new(settings) };
         let metadata = metadata.unwrap_or_else(|| Bytes::from_static(b"{}"));
         let mut created = self.new_conversation(settings, metadata)?;
-        created.set_expiry(
-            put.expiry,
-            crate::record::times::last_write_ms(put.updated_at_ms, self.command.now_ms),
-        );
+        created.set_expiry(put.expiry, times::last_write_ms(put.updated_at_ms, self.command.now_ms));
         created.date_back(put.created_at_ms, put.updated_at_ms);
         Ok(created)
     }
@@ -277,6 +266,10 @@ pub(crate) struct ChangeTo<'a> {
 }
 
 impl ChangeTo<'_> {
+    pub(crate) fn log(&self) -> Log<'_> {
+        Log::new(self.conversation, &self.entry.command.id, self.entry.outside)
+    }
+
     fn put(&mut self, put: &Put) -> Result<Effects, Stopped> {
         self.may_write(None)?;
         let current = &*self.conversation;
@@ -440,7 +433,7 @@ impl ChangeTo<'_> {
         conversation.renew_expiry(self.at_ms);
         let version = conversation.version;
         debug_assert!(conversation.changes.last().is_none_or(|last| last.version < version), "versions rise");
-        if let (Some(known), Some(range)) = (conversation.rewound.get_mut(), kind.rewound()) {
+        if let (Some(known), Some(range)) = (conversation.rewound.get_mut(), kind.gap()) {
             known.insert(range);
         }
         if let ChangeKind::Related(relation) = kind {

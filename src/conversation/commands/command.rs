@@ -5,17 +5,21 @@ use bytes::Bytes;
 
 use super::guard::Guard;
 use super::patch_event::PatchEvent;
+use super::replies::{BeginReply, ChangeReply};
 use super::switch::Switch;
 use super::write::Write;
 use crate::ConversationId;
-use crate::fork::pins::{ForkPin, ForkRef};
 use crate::fork::{Fill, Fork};
 use crate::messages::message::NewMessage;
 use crate::policy::Policy;
+use crate::record::pins::{ForkPin, ForkRef};
 use crate::record::relations::Relation;
+use crate::record::runs::CompactRange;
 use crate::record::times::NewExpiry;
-use crate::replies::{BeginReply, ChangeReply};
 use crate::restore::Restore;
+
+/// Every node speaks this version of the peer protocol or a newer one.
+pub const OLDEST_PROTOCOL: u16 = 7;
 
 /// One replicated command.
 #[derive(Clone, PartialEq, Debug)]
@@ -166,19 +170,4 @@ impl Put {
 pub struct Idempotency {
     pub key: [u8; 16],
     pub body: [u8; 16],
-}
-
-/// The seqs to compact, both included. By default from the first message to the last one at the time of
-/// apply.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct CompactRange {
-    pub from: Option<u64>,
-    pub to: Option<u64>,
-}
-
-/// Where the first byte of an encoded command is in the journal.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct FrameLocation {
-    pub segment: u32,
-    pub offset: u32,
 }

@@ -6,24 +6,14 @@
 
 use std::ops::Range;
 
-use super::apply::{ChangeTo, Effects, Stopped};
-use super::command::CompactRange;
-use super::outcome::{Outcome, Rejection};
+use super::apply::{ChangeTo, Effects};
+use super::outcome::Outcome;
 use crate::messages::message::{Location, MessageMeta, NewMessage};
 use crate::messages::pairing::RecentCalls;
-use crate::record::history::Changes;
 use crate::record::in_force::join_rewound;
-use crate::record::runs::{Change, ChangeKind, ChangeRun, Summary};
-use crate::record::state::{MAX_RANGES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS};
-
-/// What counts against [`MAX_SUMMARIES`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Counted {
-    Summaries,
-    /// Rewound ranges count too. Commands up to protocol 6 are judged like this, also when they are replayed.
-    #[default]
-    AlsoRewinds,
-}
+use crate::record::rejection::{Rejection, Stopped};
+use crate::record::runs::{ChangeKind, ChangeRun, CompactRange, Summary};
+use crate::record::state::{Counted, MAX_RANGES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS};
 
 impl ChangeTo<'_> {
     pub(crate) fn compact(
@@ -64,18 +54,16 @@ impl ChangeTo<'_> {
             return Err(Rejection::StaleSummary.into());
         }
         let read_version = conversation.inner(read_version);
-        let changes = Changes::new(conversation, &self.entry.command.id, self.entry.outside);
         let (from, to) =
-            (range.from.unwrap_or(1), range.to.map_or_else(|| changes.last_seq_at(read_version), Ok)?);
-        let touches_range = |change: &Change| match change.kind {
-            _ if change.version <= read_version => false,
-            ChangeKind::Compaction(Summary { from_seq, to_seq, .. })
-            | ChangeKind::Rewound { from_seq, to_seq } => from_seq <= to && from <= to_seq,
-            ChangeKind::Redacted { seq } => (from..=to).contains(&seq),
-            _ => false,
-        };
-        for number in changes.chunk_at(read_version)?..=changes.last_chunk() {
-            if changes.chunk(number)?.changes().iter().any(touches_range) {
+            (range.from.unwrap_or(1), range.to.map_or_else(|| self.log().last_seq_at(read_version), Ok)?);
+        for change in self.log().changes(read_version + 1..)? {
+            let touches_range = match change?.1.kind {
+                ChangeKind::Compaction(Summary { from_seq, to_seq, .. })
+                | ChangeKind::Rewound { from_seq, to_seq } => from_seq <= to && from <= to_seq,
+                ChangeKind::Redacted { seq } => (from..=to).contains(&seq),
+                _ => false,
+            };
+            if touches_range {
                 return Err(Rejection::StaleSummary.into());
             }
         }
@@ -190,7 +178,7 @@ pub(crate) fn check_room(
         return Err(Rejection::TooManySummaries);
     }
     if ranges > MAX_RANGES && replacement.is_empty() {
-        let message = format!("{MAX_RANGES} separate ranges are taken back: compact over some of them");
+        let message = format!("{MAX_RANGES} separate ranges are rewound: compact over some of them");
         return Err(Rejection::InvalidRange { message, covering: None });
     }
     Ok(())

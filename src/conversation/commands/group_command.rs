@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 
-use super::command::{Action, Command, FrameLocation};
-use crate::encoding::codec::CodecError;
+use super::command::{Action, Command, OLDEST_PROTOCOL};
+use crate::codec::CodecError;
+use crate::messages::codec::FrameLocation;
 use crate::messages::message::Location;
 use crate::replies::chunks::{self, ChunkWrite};
 use crate::retention::erasure::{self, ErasuresDone};
@@ -31,10 +32,7 @@ impl GroupCommand {
     pub fn required_protocol(&self) -> u16 {
         match self {
             GroupCommand::Command(command, _) => command.required_protocol(),
-            // The trimmer chooses the encoding that all nodes know.
-            GroupCommand::Watermarks(_) | GroupCommand::Trims(_) => 1,
-            GroupCommand::Overdue(_) | GroupCommand::ErasuresDone(_) => 4,
-            GroupCommand::Chunks(_) => 7,
+            _ => OLDEST_PROTOCOL,
         }
     }
 
@@ -64,5 +62,12 @@ impl GroupCommand {
             _ => Command::decode(bytes, base)
                 .map(|(command, locations)| GroupCommand::Command(command, locations)),
         }
+    }
+}
+
+impl OverdueConversations {
+    /// What ends each of the conversations.
+    pub fn action(&self) -> Action {
+        if self.erases() { Action::Erase } else { Action::Expire }
     }
 }

@@ -3,10 +3,11 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::outcome::{Description, Rejection};
+use super::replies::turns::IfReplying;
 use crate::Conversation;
-use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::replies::turns::IfReplying;
+use crate::codec::{CodecError, Reader, Writer};
+use crate::record::description::Description;
+use crate::record::rejection::Rejection;
 
 /// A version of a conversation, as a client has seen it.
 ///

@@ -1,7 +1,7 @@
 //! Records that a provider rejected a request as too long. The window planner reads that from the log.
 
-use super::apply::{ChangeTo, Effects, Stopped};
-use crate::record::history::Changes;
+use super::apply::{ChangeTo, Effects};
+use crate::record::rejection::Stopped;
 use crate::record::runs::ChangeKind;
 
 impl ChangeTo<'_> {
@@ -10,9 +10,8 @@ impl ChangeTo<'_> {
         self.may_write(None)?;
         let (last_seq, kind) = (self.conversation.last_seq, ChangeKind::Overflow { max_tokens });
         let version = self.conversation.version;
-        let changes = Changes::new(self.conversation, &self.entry.command.id, self.entry.outside);
-        let newest = changes.chunk(changes.chunk_at(version)?)?;
-        if newest.changes().last().is_some_and(|newest| newest.version == version && newest.kind == kind) {
+        let newest = self.log().changes(version..=version)?.next_back().transpose()?;
+        if newest.is_some_and(|(_, newest)| newest.kind == kind) {
             return Ok(self.wrote(last_seq, false));
         }
         let sealed_changes = self.record(kind);

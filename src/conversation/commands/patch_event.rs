@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 
-use super::apply::{ChangeTo, Effects, Stopped};
-use super::outcome::Rejection;
-use crate::encoding::codec::{CodecError, Reader, Writer};
+use super::apply::{ChangeTo, Effects};
+use crate::codec::{CodecError, Reader, Writer};
 use crate::record::annotations::{MAX_PATCHES_BYTES, Patches};
 use crate::record::metadata::merge;
+use crate::record::rejection::{Rejection, Stopped};
 use crate::record::runs::ChangeKind;
 
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -11,18 +11,18 @@
 //!   newer save. One that was redacted is left out, and so is a rewound one if the conversation went on.
 //! - It is rejected.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::apply::{ChangeTo, Effects, Stopped};
+use super::apply::{ChangeTo, Effects};
 use super::command::Rules;
-use super::outcome::{Outcome, Rejection, Written};
+use super::outcome::{Outcome, Written};
 use super::rewind::RewindPlan;
 use super::write::Write;
 use crate::record::event_ids::EventId;
-use crate::record::history::Events;
-use crate::{Conversation, NewMessage, RewoundSet};
+use crate::record::rejection::{Rejection, Stopped};
+use crate::record::transcript::Transcript;
+use crate::{Conversation, NewMessage};
 
 /// What a write does to the log.
 #[derive(Default)]
@@ -90,7 +90,7 @@ impl Plan {
 
     /// Completes the plan with the token counts. Messages that are there already keep theirs.
     pub(crate) fn counted(mut self, write: &Write, change: &ChangeTo<'_>) -> Result<Plan, Stopped> {
-        let mut events = Events::new(change.conversation, &change.entry.command.id, change.entry.outside);
+        let mut events = change.log().events();
         for (seq, message) in self.seqs.iter().zip(&write.messages) {
             let is_new = *seq > change.conversation.last_seq;
             self.token_counts.push(if is_new { message.token_count } else { events.get(*seq)?.token_count });
@@ -113,12 +113,6 @@ impl Plan {
     pub(crate) fn new_messages<'m>(&self, all: &'m [NewMessage]) -> impl Iterator<Item = &'m NewMessage> {
         self.new.iter().flat_map(|range| &all[range.clone()])
     }
-}
-
-/// The log as the sender of a command knew it.
-pub(crate) struct Transcript<'a> {
-    pub(crate) last_seq: u64,
-    pub(crate) rewound: Cow<'a, RewoundSet>,
 }
 
 /// The saves of one message's ID, oldest first.
@@ -241,8 +235,8 @@ impl ChangeTo<'_> {
         plan.rewound =
             self.rewound_after(plan.keeps).or_else(|e| self.check_writable(created).and(Err(e)))?;
         let keeps = plan.keeps.unwrap_or(u64::MAX);
-        let last_kept = transcript.rewound.at_or_before(keeps.min(transcript.last_seq));
-        let rewound_by_now = self.transcript_at(None)?.rewound;
+        let last_kept = transcript.last_upto(keeps);
+        let rewound_by_now = self.log().transcript()?.skipped;
         plan.assign_seqs(write, |position| {
             let Some(saves) = &saves[position] else { return Ok(None) };
             let stopped = saves.stopped.filter(|save| save.seq <= keeps);
@@ -263,7 +257,7 @@ impl ChangeTo<'_> {
             let save = |(seq, saved): (u64, EventId)| Save {
                 seq,
                 content: saved.content,
-                is_rewound: of.rewound.contains(seq),
+                is_rewound: of.skipped.contains(seq),
             };
             let (all, mut later): (Vec<_>, _) =
                 events.into_iter().map(save).partition(|save| save.seq <= of.last_seq);
@@ -312,7 +306,7 @@ fn repetition(write: &Write, saves: &[Option<Saves>], transcript: &Transcript<'_
         Some(_) if write.idempotency.is_some() => false,
         // One of the messages directly follows a rewind that this write could have made.
         Some(to_seq) => saves.iter().flat_map(|saves| saves.repeated(write.replace)).any(|save| {
-            let (before, kept) = (save.seq - 1, transcript.rewound.at_or_before(save.seq - 1));
+            let (before, kept) = (save.seq - 1, transcript.last_upto(save.seq - 1));
             kept < before && u64::try_from(to_seq).ok().is_none_or(|to_seq| (kept..before).contains(&to_seq))
         }),
     };

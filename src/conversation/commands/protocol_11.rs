@@ -2,11 +2,11 @@
 //! Protocol 12 has added receipts to these, and overflows.
 
 use super::command::{Action, Put};
+use super::replies::{EndReply, ReplyStep};
 use crate::messages::hints::{Hints, Receipt};
 use crate::messages::kinds::is_reasoning;
 use crate::messages::message::NewMessage;
 use crate::record::runs::ChangeKind;
-use crate::replies::{EndReply, ReplyStep};
 use crate::restore::RestoredVersion;
 
 impl Action {

@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use super::apply::{Applying, ChangeTo, Effects, Stopped};
-use super::compaction::Counted;
-use super::outcome::Rejection;
+use super::apply::{Applying, ChangeTo, Effects};
 use super::plan::Plan;
 use super::rewind::RewindPlan;
 use super::write::Write;
 use crate::record::event_ids::EventId;
+use crate::record::history::Log;
+use crate::record::rejection::{Rejection, Stopped};
+use crate::record::state::Counted;
 use crate::{Conversation, HistoryError, Summary};
 
 impl ChangeTo<'_> {
@@ -77,13 +78,13 @@ impl ChangeTo<'_> {
         if !write.may_rewind() {
             return Ok(None);
         }
-        let (conversation, Applying { command, outside, .. }) = (&*self.conversation, self.entry);
+        let conversation = &*self.conversation;
         let mut upto_seq = match write.rewind_to {
             Some(to_seq) if !self.is_retry(write, to_seq)? => Some(self.last_seq_kept(to_seq)?),
             _ => None,
         };
         if write.replace {
-            let rewound = conversation.rewound(&command.id, *outside)?;
+            let rewound = self.log().transcript()?.skipped;
             for own in write.event_ids.iter().flatten() {
                 let saves = conversation.saves_of(*own, self.entry)?;
                 if let Some((seq, _)) = saves.last().filter(|(seq, _)| !rewound.contains(*seq))
@@ -93,8 +94,7 @@ impl ChangeTo<'_> {
                 }
             }
         }
-        let plan =
-            |upto_seq| RewindPlan::plan(upto_seq, Counted::Summaries, conversation, &command.id, *outside);
+        let plan = |upto_seq| RewindPlan::plan(upto_seq, Counted::Summaries, self.log());
         Ok(upto_seq.map(plan).transpose()?.filter(RewindPlan::changes))
     }
 
@@ -105,7 +105,7 @@ impl ChangeTo<'_> {
             return Ok(false);
         }
         let conversation = &*self.conversation;
-        let rewound = conversation.rewound(&self.entry.command.id, self.entry.outside)?;
+        let rewound = self.log().transcript()?.skipped;
         let mut follows_rewind = false;
         for own in &write.event_ids {
             let Some(own) = own else { return Ok(false) };
@@ -148,7 +148,7 @@ impl Conversation {
     ) -> Result<Option<(u64, EventId)>, Stopped> {
         let saves = self.saves_of(own, entry)?;
         let Some(&(seq, newest)) = saves.last() else { return Ok(None) };
-        let stands = !self.rewound(&entry.command.id, entry.outside)?.contains(seq);
+        let stands = Log::new(self, &entry.command.id, entry.outside).transcript()?.contains(seq);
         if !write.replace {
             return Ok((stands && seq <= upto_seq).then_some((seq, newest)));
         }

@@ -4,17 +4,18 @@
 //! messages, so that what is appended later goes on from what is left. `in_force` says what becomes of other
 //! summaries. Old changes are read only if one of them is lifted.
 
-use super::apply::{Applying, ChangeTo, Effects, Stopped};
+use super::apply::{ChangeTo, Effects};
 use super::command::Idempotency;
-use super::compaction::{Counted, check_room};
-use super::outcome::{Outcome, Rejection};
-use super::plan::Transcript;
-use crate::record::history::Changes;
+use super::compaction::check_room;
+use super::outcome::Outcome;
+use crate::Conversation;
+use crate::record::history::Log;
 use crate::record::idempotency::IdempotencyRecord;
 use crate::record::in_force::{join_rewound, summaries_upto};
-use crate::record::rewound::RewoundSet;
-use crate::record::runs::{ChangeKind, ChangeRun, History, Summary};
-use crate::{Conversation, ConversationId};
+use crate::record::rejection::{Rejection, Stopped};
+use crate::record::runs::{ChangeKind, ChangeRun, Summary};
+use crate::record::state::Counted;
+use crate::record::transcript::Transcript;
 
 /// What a conversation is like without its newest events.
 pub(crate) struct RewindPlan {
@@ -29,24 +30,15 @@ pub(crate) struct RewindPlan {
 
 impl RewindPlan {
     /// Works out what is left if every event after `upto_seq` is rewound.
-    pub(crate) fn plan(
-        upto_seq: u64,
-        counted: Counted,
-        conversation: &Conversation,
-        id: &ConversationId,
-        history: &dyn History,
-    ) -> Result<RewindPlan, Stopped> {
-        let Conversation { last_seq, summaries: current, .. } = conversation;
+    pub(crate) fn plan(upto_seq: u64, counted: Counted, log: Log<'_>) -> Result<RewindPlan, Stopped> {
+        let Conversation { last_seq, summaries: current, .. } = log.conversation;
         if upto_seq > *last_seq {
             let message = format!("to_seq {upto_seq} is after the last event ({last_seq})");
             return Err(Rejection::InvalidRange { message, covering: None }.into());
         }
         let is_lifted = |summary: &Summary| !summary.is_rewound() && summary.to_seq > upto_seq;
-        let summaries = if current.iter().any(is_lifted) {
-            summaries_upto(upto_seq, conversation, id, history)?
-        } else {
-            current.clone()
-        };
+        let summaries =
+            if current.iter().any(is_lifted) { summaries_upto(upto_seq, log)? } else { current.clone() };
         Ok(RewindPlan::within(upto_seq, *last_seq, summaries, counted)?)
     }
 
@@ -64,7 +56,7 @@ impl RewindPlan {
     ) -> Result<RewindPlan, Rejection> {
         let around = |range: &&Summary| range.from_seq <= upto_seq && upto_seq < range.to_seq;
         if let Some(Summary { from_seq: from, to_seq: to, .. }) = summaries.iter().find(around) {
-            let message = format!("to_seq {upto_seq} is in what was taken back before: {from} to {to}");
+            let message = format!("to_seq {upto_seq} is in what was rewound before: {from} to {to}");
             return Err(Rejection::InvalidRange { message, covering: Some((*from, *to)) });
         }
         let to_seq = match summaries.last() {
@@ -117,12 +109,12 @@ impl ChangeTo<'_> {
         })
     }
 
-    /// The last seq that a rewind to `to_seq` keeps. A negative one counts back from the newest event that
-    /// still stands.
+    /// The last seq that a rewind to `to_seq` keeps. A negative one counts back from the newest event of
+    /// the transcript.
     pub(crate) fn last_seq_kept(&self, to_seq: i64) -> Result<u64, Stopped> {
         let Ok(seq) = u64::try_from(to_seq) else {
-            let Transcript { last_seq, rewound } = self.transcript_at(self.entry.command.guard.stopped_at)?;
-            return Ok(rewound.before_newest(to_seq.unsigned_abs(), last_seq));
+            let Transcript { last_seq, skipped } = self.transcript_at(self.entry.command.guard.stopped_at)?;
+            return Ok(skipped.before_newest(to_seq.unsigned_abs(), last_seq));
         };
         Ok(seq)
     }
@@ -134,19 +126,17 @@ impl ChangeTo<'_> {
     }
 
     fn plan_rewind(&self, mut upto_seq: u64, counted: Counted) -> Result<RewindPlan, Stopped> {
-        let Applying { command, outside, .. } = *self.entry;
         // A stopped reply that replaced its message may have extended the rewound range that ended here.
-        if command.guard.stopped_at.is_some() {
-            upto_seq = self.conversation.rewound(&command.id, outside)?.at_or_before(upto_seq);
+        if self.entry.command.guard.stopped_at.is_some() {
+            upto_seq = self.log().transcript()?.skipped.at_or_before(upto_seq);
         }
-        RewindPlan::plan(upto_seq, counted, self.conversation, &command.id, outside)
+        RewindPlan::plan(upto_seq, counted, self.log())
     }
 
     /// The outcome of a rewind that was applied before.
     fn rewound_before(&self, first: &IdempotencyRecord) -> Result<Outcome, Stopped> {
         let (from_seq, to_seq) = first.rewound.ok_or(Rejection::IdempotencyConflict)?;
-        let changes = Changes::new(self.conversation, &self.entry.command.id, self.entry.outside);
-        let before = RewoundSet::as_of(first.version.saturating_sub(1), &changes)?;
+        let before = Transcript::at(self.log(), first.version.saturating_sub(1))?.skipped;
         let earlier = before.ranges().iter().filter(|(from, to)| from_seq <= *from && *to < to_seq);
         let version = self.conversation.outer(first.version);
         Ok(Outcome::Rewound { version, from_seq, to_seq, earlier: earlier.copied().collect() })

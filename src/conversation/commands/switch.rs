@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::apply::{Applying, ChangeTo, Effects, Stopped};
-use super::outcome::{Outcome, Rejection, Written};
-use crate::encoding::codec::{CodecError, Reader, Writer};
+use super::apply::{Applying, ChangeTo, Effects};
+use super::outcome::{Outcome, Written};
+use crate::codec::{CodecError, Reader, Writer};
 use crate::messages::kinds::is_whole_exchange;
 use crate::messages::message::{CallRef, MessageMeta, NewMessage, ToolLink};
 use crate::messages::pairing::PAIR_REACH;
 use crate::messages::part::{PartKind, PartMeta, ToolRef};
-use crate::record::history::{Changes, Events};
+use crate::record::rejection::{Rejection, Stopped};
 use crate::record::relations::{Relation, RelationKind, Relations};
-use crate::record::rewound::RewoundSet;
 use crate::record::runs::ChangeKind;
+use crate::record::transcript::Transcript;
 use crate::record::tree::{Span, spans};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -38,9 +38,9 @@ struct Path {
 }
 
 impl Path {
-    fn new(last_seq: u64, skipped: &RewoundSet, relations: &Relations) -> Path {
+    fn new(transcript: &Transcript<'_>, relations: &Relations) -> Path {
         let mut path = Path { spans: Vec::new(), len: 0 };
-        for span in spans(1, last_seq, skipped, relations) {
+        for span in spans(1, transcript.last_seq, &transcript.skipped, relations) {
             path.spans.push((path.len, span));
             path.len += span.len;
         }
@@ -85,8 +85,8 @@ impl ChangeTo<'_> {
         let (id, conversation) = (&command.id, &*self.conversation);
         let relations = conversation.relations(id, outside)?;
         let branch = conversation.tree(id, outside)?.branch(switch.to_seq);
-        let target = Path::new(branch.last_seq, &branch.skipped, relations);
-        let current = Path::new(conversation.last_seq, conversation.rewound(id, outside)?, relations);
+        let target = Path::new(&branch, relations);
+        let current = Path::new(&self.log().transcript()?, relations);
         let (common, first_copy) = (target.common(&current), conversation.last_seq + 1);
         // Where an event of the branch is after the switch.
         let moved = |seq: u64| match target.position_of(seq)? {
@@ -98,7 +98,7 @@ impl ChangeTo<'_> {
             return Err(Rejection::InvalidRange { message, covering: None }.into());
         };
 
-        let mut events = Events::new(conversation, id, outside);
+        let mut events = self.log().events();
         let (mut copies, mut copied, mut event_ids) = (Vec::new(), Vec::<Relation>::new(), Vec::new());
         while let Some(span) = target.span_from(common + copies.len() as u64) {
             let from_seq = first_copy + copies.len() as u64;
@@ -125,9 +125,11 @@ impl ChangeTo<'_> {
         let rewound = self.rewound_after(Some(keeps))?;
         let changed = rewound.is_some() || !copies.is_empty();
         // A reply that began before this event would end in the branch, although another one was chosen.
-        let changes = Changes::new(conversation, id, outside);
-        let rival =
-            conversation.replies.oldest_open_version().map(|began| changes.last_seq_at(began)).transpose()?;
+        let rival = conversation
+            .replies
+            .oldest_open_version()
+            .map(|began| self.log().last_seq_at(began))
+            .transpose()?;
         if changed || rival.is_some_and(|after_seq| after_seq < seq) {
             self.check_no_reply(Some(keeps))?;
         }

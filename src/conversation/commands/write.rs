@@ -6,19 +6,22 @@
 
 use bytes::Bytes;
 
-use super::apply::{Applying, ChangeTo, Effects, Stopped};
-use super::command::{FrameLocation, Idempotency, Put};
-use super::outcome::{Outcome, Rejection, Status, Written};
-use super::rewind;
+use super::apply::{Applying, ChangeTo, Effects};
+use super::command::{Idempotency, Put};
+use super::encoding::commands::{read_idempotency, write_idempotency};
+use super::outcome::{Outcome, Written};
+use super::retries::returned_seqs;
+use super::{rewind, times};
 use crate::Conversation;
-use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::encoding::commands::{read_idempotency, read_messages, write_idempotency, write_messages};
+use crate::codec::{CodecError, Reader, Writer};
+use crate::messages::codec::{FrameLocation, read_messages, write_messages};
 use crate::messages::message::{Location, NewMessage};
-use crate::record::event_ids::{EventId, read_event_ids, returned_seqs, write_event_ids};
+use crate::record::description::Status;
+use crate::record::event_ids::{EventId, read_event_ids, write_event_ids};
 use crate::record::idempotency::IdempotencyRecord;
 use crate::record::metadata::merged;
+use crate::record::rejection::{Rejection, Stopped};
 use crate::record::runs::ChangeKind;
-use crate::record::times;
 use crate::retention::erasure::ErasureRecord;
 
 /// Everything that one write does.
@@ -160,8 +163,7 @@ const CLOSES: u64 = 1 << 4;
 const REWINDS: u64 = 1 << 5;
 const REPLACES: u64 = 1 << 6;
 const KEEPS_IDS: u64 = 1 << 7;
-const KNOWN: u64 = HAS_EVENT_IDS | HAS_KEY | CREATES | HAS_METADATA | CLOSES | OF_PROTOCOL_7;
-const OF_PROTOCOL_7: u64 = REWINDS | REPLACES | KEEPS_IDS;
+const KNOWN: u64 = HAS_EVENT_IDS | HAS_KEY | CREATES | HAS_METADATA | CLOSES | REWINDS | REPLACES | KEEPS_IDS;
 
 impl Write {
     pub fn may_rewind(&self) -> bool {
@@ -170,10 +172,6 @@ impl Write {
 
     pub(crate) fn event_id(&self, position: usize) -> Option<EventId> {
         self.event_ids.get(position).copied().flatten()
-    }
-
-    pub(crate) fn needs_protocol_7(&self) -> bool {
-        self.flags() & OF_PROTOCOL_7 != 0
     }
 
     fn flags(&self) -> u64 {

@@ -1,20 +1,18 @@
-//! Encodings of what forks need: two commands, a part of the record, and a response between nodes.
+//! Encodings of what forks need: two commands, and a response between nodes.
 
 use bytes::Bytes;
 
 use super::lineage::is_lineage;
-use super::{Fill, FillPart, Fork, ForkSource, Origin, Records, SourceRef, Uncopied};
-use crate::commands::command::FrameLocation;
-use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::encoding::commands::{
-    read_body, read_one_message, read_some, write_body, write_messages, write_some,
-};
+use super::{Fill, FillPart, Fork, Records};
+use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
+use crate::messages::codec::{FrameLocation, read_body, read_one_message, write_body, write_messages};
 use crate::messages::message::{Location, read_metas, write_metas};
 use crate::messages::pairing::RecentCalls;
 use crate::policy::{read_settings, write_settings};
 use crate::record::annotations::Patches;
 use crate::record::event_ids::{read_event_ids, write_event_ids};
-use crate::record::runs::{MAX_COUNT, Summary, read_changes, run_of, write_changes};
+use crate::record::origin::{ForkSource, read_seq};
+use crate::record::runs::{Summary, read_changes, run_of, write_changes};
 use crate::record::state::read_summaries;
 use crate::record::times::Expiry;
 
@@ -26,42 +24,6 @@ const FORMAT_WITH_SUPERSEDED: u8 = 2;
 const FORMAT_WITH_LINEAGE: u8 = 3;
 /// The same layout, for a source with pinned messages.
 const FORMAT_WITH_PINNED: u8 = 4;
-/// Nodes up to protocol 5 stop at a fork with more summaries and rewound ranges than this.
-const SUMMARIES_OF_PROTOCOL_5: usize = 1_000;
-
-impl ForkSource {
-    fn write_to(&self, out: &mut Writer) {
-        match &self.reference {
-            SourceRef::Id { id, first_version } => {
-                out.bytes(id.as_str().as_bytes());
-                out.varint(*first_version);
-            }
-            SourceRef::Pin { group, first_pin, pin } => {
-                out.bytes(b"");
-                out.raw(&group.to_le_bytes());
-                out.varint(*first_pin);
-                out.varint(*pin);
-            }
-        }
-        out.varint(self.at_seq);
-    }
-
-    fn read_from(input: &mut Reader) -> Result<ForkSource, CodecError> {
-        let reference = match input.id_unless_empty()? {
-            Some(id) => SourceRef::Id { id, first_version: input.varint()? },
-            None => {
-                SourceRef::Pin { group: input.fixed_u16()?, first_pin: input.varint()?, pin: input.varint()? }
-            }
-        };
-        let at_seq = input.varint()?;
-        let is_too_high =
-            matches!(reference, SourceRef::Id { first_version, .. } if first_version > MAX_COUNT);
-        if at_seq > MAX_COUNT || is_too_high {
-            return Err(CodecError::Invalid("source of a fork"));
-        }
-        Ok(ForkSource { reference, at_seq })
-    }
-}
 
 impl Fork {
     /// Encodes the fork for the node that was asked for it.
@@ -86,11 +48,6 @@ impl Fork {
         let fork = Fork::read_from(&mut input, has_superseded, has_lineage, base, &mut Vec::new())?;
         input.expect_end()?;
         Ok(Fork { has_pinned: format == FORMAT_WITH_PINNED, ..fork })
-    }
-
-    /// Whether nodes up to protocol 5 cannot read the fork.
-    pub(crate) fn needs_protocol_6(&self) -> bool {
-        !self.superseded.is_empty() || self.summaries.len() > SUMMARIES_OF_PROTOCOL_5
     }
 
     pub(crate) fn write_to(&self, out: &mut Writer) {
@@ -254,13 +211,6 @@ impl Fill {
     }
 }
 
-fn read_seq(input: &mut Reader) -> Result<u64, CodecError> {
-    match input.varint()? {
-        seq @ 1..=MAX_COUNT => Ok(seq),
-        _ => Err(CodecError::Invalid("seq")),
-    }
-}
-
 fn write_bodies(out: &mut Writer, bodies: &[Bytes]) {
     out.count(bodies.len());
     bodies.iter().for_each(|body| write_body(out, body));
@@ -278,50 +228,4 @@ fn read_bodies(
         locations.push(location);
     }
     Ok(bodies)
-}
-
-const KNOWN: u8 = 0;
-const FORGOTTEN: u8 = 1;
-
-impl Origin {
-    pub(crate) fn write_to(&self, out: &mut Writer) {
-        match self {
-            Origin::Known { source, uncopied } => {
-                out.u8(KNOWN);
-                source.write_to(out);
-                uncopied.write_to(out);
-            }
-            Origin::Forgotten { source, at_seq } => {
-                out.u8(FORGOTTEN);
-                out.raw(source);
-                out.varint(*at_seq);
-            }
-        }
-    }
-
-    pub(crate) fn read_from(input: &mut Reader) -> Result<Origin, CodecError> {
-        Ok(match input.u8()? {
-            KNOWN => {
-                Origin::Known { source: ForkSource::read_from(input)?, uncopied: Uncopied::read_from(input)? }
-            }
-            FORGOTTEN => Origin::Forgotten { source: input.digest()?, at_seq: input.varint()? },
-            other => return Err(CodecError::UnknownOrdinal { what: "origin", value: other.into() }),
-        })
-    }
-}
-
-impl Uncopied {
-    pub(crate) fn write_to(self, out: &mut Writer) {
-        out.varint(self.records_before);
-        out.varint(self.bodies_before);
-        out.varint(self.erased_after);
-    }
-
-    pub(crate) fn read_from(input: &mut Reader) -> Result<Uncopied, CodecError> {
-        Ok(Uncopied {
-            records_before: read_seq(input)?,
-            bodies_before: read_seq(input)?,
-            erased_after: input.varint()?,
-        })
-    }
 }

@@ -2,10 +2,11 @@
 //!
 //! A fork at a rewound event gets that event's branch: it inherits the source as it was before that rewind.
 
-use crate::record::history::Changes;
+use crate::record::history::Log;
 use crate::record::relations::Relation;
 use crate::record::rewound::RewoundSet;
 use crate::record::runs::{Change, ChangeKind, HistoryError, Summary};
+use crate::record::transcript::ChangedRange;
 
 #[derive(Default)]
 pub(super) struct Lineage {
@@ -16,32 +17,36 @@ pub(super) struct Lineage {
 }
 
 impl Lineage {
-    pub(super) fn of(source: &Changes<'_>, at_seq: u64) -> Result<Lineage, HistoryError> {
+    pub(super) fn of(source: Log<'_>, at_seq: u64) -> Result<Lineage, HistoryError> {
         let (mut lineage, mut rewound) = (Lineage::default(), RewoundSet::default());
-        source.each(|after_seq, change| {
+        for change in source.changes(..)? {
+            let (after_seq, change) = change?;
             let after_seq = after_seq.min(at_seq);
-            let kind = match (&change.kind, change.kind.rewound()) {
+            let kind = match (&change.kind, change.kind.range()) {
                 (ChangeKind::Related(relation), _) if relation.from_seq <= at_seq => {
                     ChangeKind::Related(Relation { to_seq: relation.to_seq.min(at_seq), ..*relation })
                 }
-                (_, Some((from_seq, to_seq))) if from_seq <= at_seq && lineage.rewound_at.is_none() => {
+                _ if lineage.rewound_at.is_some() => continue,
+                (_, Some(ChangedRange::Removed((from_seq, to_seq)))) if from_seq <= at_seq => {
+                    ChangeKind::Compaction(Summary::rewound(from_seq, to_seq.min(at_seq)))
+                }
+                (_, Some(ChangedRange::Rewound((from_seq, _)))) if from_seq <= at_seq => {
                     // Without the summaries that once separated them, rewound ranges are joined. A restore
                     // checks each rewind against those.
-                    let (first, last) = (rewound.at_or_after(from_seq), rewound.at_or_before(after_seq));
-                    match change.kind {
-                        ChangeKind::Compaction(_) => {
-                            ChangeKind::Compaction(Summary::rewound(from_seq, to_seq.min(at_seq)))
-                        }
-                        _ if last == at_seq => return lineage.rewound_at = Some(change.version),
-                        _ if first > last => return,
-                        _ => ChangeKind::Rewound { from_seq: first, to_seq: last },
+                    let (from_seq, to_seq) = (rewound.at_or_after(from_seq), rewound.at_or_before(after_seq));
+                    if to_seq == at_seq {
+                        lineage.rewound_at = Some(change.version);
                     }
+                    if to_seq == at_seq || from_seq > to_seq {
+                        continue;
+                    }
+                    ChangeKind::Rewound { from_seq, to_seq }
                 }
-                _ => return,
+                _ => continue,
             };
-            kind.rewound().into_iter().for_each(|range| rewound.insert(range));
+            kind.gap().into_iter().for_each(|range| rewound.insert(range));
             lineage.changes.push(Change { version: after_seq + lineage.changes.len() as u64 + 1, kind });
-        })?;
+        }
         // Removals alone make no tree, and the summaries of the fork have them.
         if lineage.changes.iter().all(|change| matches!(change.kind, ChangeKind::Compaction(_))) {
             lineage.changes.clear();
@@ -56,7 +61,7 @@ pub(super) fn is_lineage(changes: &[Change], at_seq: u64) -> bool {
     (1..).zip(changes).all(|(count, change)| {
         let last_named = match change.kind {
             ChangeKind::Related(relation) => Some(relation.to_seq),
-            _ => change.kind.rewound().map(|(_, to_seq)| to_seq),
+            _ => change.kind.gap().map(|(_, to_seq)| to_seq),
         };
         let after_seq = change.version.checked_sub(count);
         last_named.zip(after_seq).is_some_and(|(named, after_seq)| named <= after_seq && after_seq <= at_seq)

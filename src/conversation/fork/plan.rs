@@ -6,12 +6,15 @@ use bytes::Bytes;
 
 use super::lineage::Lineage;
 use super::summaries::Inherited;
-use super::{Fork, ForkSource, Records, SourceRef};
+use super::{Fork, Records};
 use crate::messages::message::{Location, MessageMeta, NewMessage};
 use crate::messages::pairing::RecentCalls;
-use crate::record::history::{Changes, Events};
-use crate::record::runs::{ChangeKind, History, HistoryError, run_of};
-use crate::{ApplyContext, Conversation, ConversationId};
+use crate::record::event_ids::EventIds;
+use crate::record::history::{Events, Log};
+use crate::record::origin::{ForkSource, SourceRef};
+use crate::record::rewound::RewoundSet;
+use crate::record::runs::{Change, ChangeKind, History, HistoryError, run_of};
+use crate::{Conversation, ConversationId};
 
 /// A fork begins with the records of this many events, if its source has as many. The default window needs
 /// fewer. If the fork ends within its source's log, results can only belong to calls in these events.
@@ -61,18 +64,15 @@ impl Conversation {
     pub fn plan_fork(
         &self,
         id: &ConversationId,
-        outside: &dyn ApplyContext,
+        outside: &dyn EventIds,
         at_seq: u64,
     ) -> Result<ForkPlan, HistoryError> {
         let first_seq = run_of(at_seq.saturating_sub(INITIAL_EVENTS - 1).max(1));
+        let log = Log::new(self, id, outside);
         let is_straight = self.summaries.is_empty() && self.annotations.is_none();
-        let Lineage { rewound_at, changes: lineage } = if is_straight {
-            Lineage::default()
-        } else {
-            Lineage::of(&Changes::new(self, id, outside), at_seq)?
-        };
-        let Inherited { rewound, superseded, summaries } =
-            Inherited::of(self, id, outside, at_seq, rewound_at)?;
+        let Lineage { rewound_at, changes: lineage } =
+            if is_straight { Lineage::default() } else { Lineage::of(log, at_seq)? };
+        let Inherited { rewound, superseded, summaries } = Inherited::of(log, at_seq, rewound_at)?;
         let mut calls = Vec::new();
         let recent = if at_seq == self.last_seq && rewound_at.is_none() {
             self.calls.clone()
@@ -83,9 +83,10 @@ impl Conversation {
             let inherited =
                 rewound.iter().chain(&summaries).filter(|summary| is_fork && summary.is_rewound());
             let rewinds = lineage.iter().filter(|change| matches!(change.kind, ChangeKind::Rewound { .. }));
-            let ranges = rewinds.filter_map(|change| change.kind.rewound());
+            let ranges = rewinds.filter_map(|change| change.kind.gap());
             let ranges = ranges.chain(inherited.map(|summary| (summary.from_seq, summary.to_seq)));
-            let recent = RecentCalls::of_links(first_seq, &events, &ranges.collect());
+            let ranges: RewoundSet = ranges.collect();
+            let recent = RecentCalls::of_links(first_seq, &events, |seq| ranges.contains(seq));
             let message = |seq: u64| (seq, events[(seq - first_seq) as usize].clone());
             calls.extend(recent.messages().into_iter().map(message));
             recent
@@ -119,7 +120,7 @@ impl Conversation {
     pub fn records(
         &self,
         id: &ConversationId,
-        outside: &dyn ApplyContext,
+        outside: &dyn EventIds,
         seqs: Range<u64>,
     ) -> Result<Records, HistoryError> {
         let mut events = self.messages(id, outside, seqs.clone())?;
@@ -152,17 +153,11 @@ impl Conversation {
         after_version: u64,
         upto_seq: u64,
     ) -> Result<Option<(u64, u64)>, HistoryError> {
-        let changes = Changes::new(self, id, history);
-        let after = self.inner(after_version);
-        for number in changes.chunk_at(after)?..=changes.last_chunk() {
-            let chunk = changes.chunk(number)?;
-            let mut later = chunk.changes().iter().filter(|change| change.version > after);
-            let redacted = later.find_map(|change| match change.kind {
-                ChangeKind::Redacted { seq } if seq <= upto_seq => Some((self.outer(change.version), seq)),
-                _ => None,
-            });
-            if redacted.is_some() {
-                return Ok(redacted);
+        for change in Log::new(self, id, history).changes(self.inner(after_version).saturating_add(1)..)? {
+            if let (_, Change { version, kind: ChangeKind::Redacted { seq } }) = change?
+                && seq <= upto_seq
+            {
+                return Ok(Some((self.outer(version), seq)));
             }
         }
         Ok(None)

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use crate::messages::message::metas_encoded_len;
-use crate::record::history::Changes;
+use crate::record::history::Log;
 use crate::record::in_force::InForce;
-use crate::record::runs::{ChangeKind, History, HistoryError, Summary};
-use crate::{Conversation, ConversationId};
+use crate::record::runs::{Change, ChangeKind, HistoryError, Summary};
+use crate::record::transcript::ChangedRange;
 
 /// Most bytes of superseded summaries that a fork inherits. A long chat has any number of them, and creating
 /// a fork must stay cheap.
@@ -24,15 +24,10 @@ pub(super) struct Inherited {
 }
 
 impl Inherited {
-    /// What a fork with the first `at_seq` events of `source` inherits. If the last of them was rewound at a
+    /// What a fork with the first `at_seq` events of a log inherits. If the last of them was rewound at a
     /// version, only the changes before it count.
-    pub(super) fn of(
-        source: &Conversation,
-        id: &ConversationId,
-        history: &dyn History,
-        at_seq: u64,
-        rewound_at: Option<u64>,
-    ) -> Result<Inherited, HistoryError> {
+    pub(super) fn of(log: Log<'_>, at_seq: u64, rewound_at: Option<u64>) -> Result<Inherited, HistoryError> {
+        let source = log.conversation;
         let is_plain = |summary: &Summary| summary.is_rewound() || summary.from_seq > at_seq;
         if rewound_at.is_none() && source.summaries.iter().all(is_plain) {
             let summaries = cut_off(source.summaries.clone(), at_seq);
@@ -40,36 +35,29 @@ impl Inherited {
         }
         let (mut in_force, mut rewound) = (InForce::upto(at_seq), InForce::upto(0));
         let (mut superseded, mut bytes, mut redacted) = (Vec::new(), 0, BTreeSet::new());
-        let changes = Changes::new(source, id, history);
-        for number in (0..=changes.last_chunk()).rev() {
-            for change in changes.chunk(number)?.changes().iter().rev() {
-                match &change.kind {
-                    ChangeKind::Redacted { seq } => drop(redacted.insert(*seq)),
-                    _ if rewound_at.is_some_and(|version| change.version >= version) => continue,
-                    // The rewind has lifted it, so no response named it when one of its events was redacted.
-                    ChangeKind::Compaction(summary)
-                        if rewound_at.is_some()
-                            && !summary.is_rewound()
-                            && is_redacted(&redacted, summary) =>
-                    {
-                        continue;
-                    }
-                    // A summary inside a rewound range never returns.
-                    ChangeKind::Compaction(summary)
-                        if !summary.is_rewound()
-                            && in_force.has_replaced(summary)
-                            && !rewound.covers(summary) =>
-                    {
-                        bytes += bytes_of(summary);
-                        if bytes <= SUPERSEDED_BYTES_MAX {
-                            superseded.push(summary.clone());
-                        }
-                    }
-                    _ => {}
-                }
-                in_force.read(&change.kind);
-                rewound.read(&change.kind);
+        for change in log.changes(..)?.rev() {
+            let (_, Change { version, kind }) = change?;
+            if let ChangeKind::Redacted { seq } = kind {
+                redacted.insert(seq);
             }
+            if rewound_at.is_some_and(|rewound_at| version >= rewound_at) {
+                continue;
+            }
+            if let Some(ChangedRange::Summarised(summary)) = kind.range() {
+                // The rewind has lifted it, so no response named it when one of its events was redacted.
+                if rewound_at.is_some() && is_redacted(&redacted, summary) {
+                    continue;
+                }
+                // A summary inside a rewound range never returns.
+                if in_force.has_replaced(summary) && !rewound.covers(summary) {
+                    bytes += bytes_of(summary);
+                    if bytes <= SUPERSEDED_BYTES_MAX {
+                        superseded.push(summary.clone());
+                    }
+                }
+            }
+            in_force.read(&kind);
+            rewound.read(&kind);
         }
         // These may repeat what was redacted, and no response would name them in the fork.
         superseded.retain(|summary| !is_redacted(&redacted, summary));

@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 use serde::{Deserialize, Serialize};
 
 use super::message::RoleKind;
-use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::codec::{CodecError, Reader, Writer};
 
 /// Bit of an encoded role. Set if hints follow it, which nodes up to peer protocol 10 cannot read.
 const HAS_HINTS: u8 = 0x08;

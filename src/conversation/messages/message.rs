@@ -7,7 +7,7 @@ use super::hints::{Hints, read_head, write_head};
 use super::part::{PartKind, PartMeta};
 use super::side::Side;
 use super::tool_use::{PackedToolUse, ToolUse};
-use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::codec::{CodecError, Reader, Writer};
 
 /// Where the body of a message is in the journal. `crc` is the CRC32C of exactly these bytes, so a body can
 /// be verified without reading its whole frame.

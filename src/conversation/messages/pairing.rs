@@ -28,8 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::kinds::is_whole_exchange;
 use super::message::{CallRef, MessageMeta, NewMessage, Parts, RoleKind, StoredPart, ToolLink};
 use super::part::{PartKind, PartMeta, ToolRef};
-use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::record::rewound::RewoundSet;
+use crate::codec::{CodecError, Reader, Writer};
 
 /// How many messages after its call a result may come.
 pub const PAIR_REACH: u64 = 16 * 1024;
@@ -260,11 +259,15 @@ impl RecentCalls {
 /// For a fork that ends in the middle of its source's log. The record only has the calls at the end.
 impl RecentCalls {
     /// The calls among these messages that later results may resolve, as their links tell it. Their ids are
-    /// missing: see [`Self::name`]. Calls that were `rewound` are left out.
+    /// missing: see [`Self::name`]. Calls that were rewound are left out.
     ///
     /// The source may have forgotten some of these calls: it forgets the oldest when too many follow. If the
     /// newer ones are rewound, the old ones stay forgotten in the source, but not in the fork.
-    pub(crate) fn of_links(first_seq: u64, metas: &[MessageMeta], rewound: &RewoundSet) -> RecentCalls {
+    pub(crate) fn of_links(
+        first_seq: u64,
+        metas: &[MessageMeta],
+        is_rewound: impl Fn(u64) -> bool,
+    ) -> RecentCalls {
         let mut recent = RecentCalls::default();
         for (seq, meta) in (first_seq..).zip(metas) {
             let parts = meta.parts.listed().unwrap_or_default();
@@ -286,7 +289,7 @@ impl RecentCalls {
                 }
             }
         }
-        recent.calls.retain(|call| !rewound.contains(call.seq));
+        recent.calls.retain(|call| !is_rewound(call.seq));
         let (mut resolved, mut pending) = (0, 0);
         recent.calls.reverse();
         recent.calls.retain(|call| {

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use super::cached::Cached;
 use super::relations::{Relation, Relations};
 use crate::Conversation;
-use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::codec::{CodecError, Reader, Writer};
 
 /// Most bytes of patched metadata in one conversation. The record holds all of it.
 pub const MAX_PATCHES_BYTES: usize = 128 * 1024;

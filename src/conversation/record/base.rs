@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::history::{Changes, Events};
-use super::rewound::RewoundSet;
-use super::runs::{ChangeKind, History, HistoryError};
+use super::history::Log;
+use super::runs::{History, HistoryError};
+use super::transcript::Transcript;
 use crate::{Conversation, ConversationId, EventRef};
 
 /// How an event relates to the base. Nodes exchange it, so the names must not change.
@@ -58,39 +58,30 @@ impl Conversation {
         start: BaseStart<'_>,
         limit: usize,
     ) -> Result<Option<Vec<Compared<EventRef>>>, HistoryError> {
-        let (changes, rewound) = (Changes::new(self, id, history), self.rewound(id, history)?);
+        let log = Log::new(self, id, history);
         let version = if self.has_version(base_version) { self.inner(base_version) } else { 0 };
-        let base_end = changes.last_seq_at(version)?;
+        let (now, base_end) = (log.transcript()?, log.last_seq_at(version)?);
         let relations = self.relations(id, history)?;
-        let needs_no_base = matches!(start, BaseStart::End) && relations.since(base_end + 1).is_empty();
-        let earlier_set;
-        let rewound_then = if version == self.version || needs_no_base {
-            rewound
-        } else {
-            earlier_set = RewoundSet::as_of(version, &changes)?;
-            &earlier_set
-        };
+        // An earlier transcript takes every change to find.
+        let needs_base = !matches!(start, BaseStart::End) || !relations.since(base_end + 1).is_empty();
+        let then = if needs_base { Transcript::at(log, version)? } else { Transcript::default() };
         let first = match start {
-            BaseStart::OneOf(seqs) => seqs.iter().copied().find(|seq| !rewound_then.contains(*seq)),
+            BaseStart::OneOf(seqs) => seqs.iter().copied().find(|seq| !then.skipped.contains(*seq)),
             BaseStart::End => Some(base_end + 1),
         };
-        let standing = |seq: u64| Some(rewound_then.at_or_after(seq));
-        let base = std::iter::successors(standing(first.unwrap_or(1)), |seq| standing(seq + 1));
-        let base = base.take_while(|seq| *seq <= base_end).map(|seq| (seq, Age::Base));
+        let base = then.after(first.map_or(0, |seq| seq - 1)).map(|seq| (seq, Age::Base));
         let in_base = |seq: u64| {
             relations.at(seq)?;
-            relations.instances(seq).into_iter().find(|it| *it <= base_end && !rewound_then.contains(*it))
+            relations.instances(seq).into_iter().find(|it| then.contains(*it))
         };
-        let stands = |seq: &u64| !rewound.contains(*seq);
-        let copies =
-            (base_end + 1..=self.last_seq).filter(stands).map_while(|seq| Some((in_base(seq)?, seq)));
+        let copies = now.after(base_end).map_while(|seq| Some((in_base(seq)?, seq)));
         let copies: BTreeMap<u64, u64> = copies.collect();
         let last_copy = copies.values().copied().max().unwrap_or(0);
-        let is_new = |seq: &u64| *seq > last_copy && stands(seq) || in_base(*seq).is_none();
+        let is_new = |seq: &u64| *seq > last_copy && now.contains(*seq) || in_base(*seq).is_none();
         let later = (base_end + 1..=self.last_seq).filter(is_new).map(|seq| (seq, Age::Later));
         let mut seqs: Vec<_> = base.chain(later).take(limit + 1).collect();
         if self.events_with_id() > 0 {
-            let earlier = redacted(&changes)?.into_iter().filter(|seq| *seq <= base_end);
+            let earlier = log.redacted(..)?.into_iter().filter(|seq| *seq <= base_end);
             seqs.extend(earlier.map(|seq| (seq, Age::Earlier)));
             seqs.sort_by_key(|(seq, _)| *seq);
             seqs.dedup_by_key(|(seq, _)| *seq);
@@ -98,10 +89,10 @@ impl Conversation {
         if seqs.len() > limit {
             return Ok(None);
         }
-        let mut events = Events::new(self, id, history);
+        let mut events = log.events();
         let compared = |(seq, age)| {
             let seq = copies.get(&seq).copied().filter(|_| age == Age::Base).unwrap_or(seq);
-            Ok(Compared { seq, age, is_rewound: rewound.contains(seq), message: events.get(seq)?.event(seq) })
+            Ok(Compared { seq, age, is_rewound: !now.contains(seq), message: events.get(seq)?.event(seq) })
         };
         seqs.into_iter().map(compared).collect::<Result<_, _>>().map(Some)
     }
@@ -112,14 +103,4 @@ impl<E> Compared<E> {
     pub fn with<T>(&self, message: T) -> Compared<T> {
         Compared { seq: self.seq, age: self.age, is_rewound: self.is_rewound, message }
     }
-}
-
-fn redacted(changes: &Changes<'_>) -> Result<Vec<u64>, HistoryError> {
-    let mut seqs = Vec::new();
-    changes.each(|_, change| {
-        if let ChangeKind::Redacted { seq } = change.kind {
-            seqs.push(seq);
-        }
-    })?;
-    Ok(seqs)
 }

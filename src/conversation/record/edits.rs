@@ -2,10 +2,11 @@
 //!
 //! Summaries that are no longer in force are left out: they may repeat what was redacted since.
 
-use super::history::{Changes, Events};
+use super::history::{Events, Log};
 use super::in_force::InForce;
 use super::log::StreamedVersion;
-use super::runs::{ChangeKind, History, HistoryError, Summary};
+use super::runs::{Change, ChangeKind, History, HistoryError, Summary};
+use super::transcript::ChangedRange;
 use crate::messages::side::Side;
 use crate::{Conversation, ConversationId};
 
@@ -24,42 +25,37 @@ impl Conversation {
         history: &dyn History,
         at_version: u64,
     ) -> Result<(Vec<LogEdit>, Vec<SummaryAt>), HistoryError> {
-        let changes = Changes::new(self, id, history);
-        let at_version = self.inner(at_version).min(self.version);
-        let mut events = Events::new(self, id, history);
-        let has_lineage = self.has_inherited_rewinds(&changes, &mut events)?;
+        let log = Log::new(self, id, history);
+        let mut old_fork = OldFork::of(log)?;
         let (mut edits, mut summaries) = (Vec::new(), Vec::new());
         let (mut in_force, mut has_settings) = (InForce::upto(u64::MAX), false);
-        for number in (0..=changes.chunk_at(at_version)?).rev() {
-            let chunk = changes.chunk(number)?;
-            for change in chunk.changes().iter().rev().filter(|change| change.version <= at_version) {
-                let after_seq = change.version + 1 - chunk.count_up_to(change.version);
-                let version = self.outer(change.version);
-                let is_needed = match &change.kind {
-                    ChangeKind::Settings(_) => !std::mem::replace(&mut has_settings, true),
-                    ChangeKind::Compaction(summary) if !summary.is_rewound() => {
-                        let counts = in_force.admits(summary);
-                        summaries.extend(counts.then(|| (version, summary.clone())));
-                        counts
+        for change in log.changes(..=self.inner(at_version))?.rev() {
+            let (after_seq, Change { version, kind }) = change?;
+            let version = self.outer(version);
+            let is_needed = match (kind.range(), &kind) {
+                (Some(ChangedRange::Summarised(summary)), _) => {
+                    let is_in_force = in_force.admits(summary);
+                    summaries.extend(is_in_force.then(|| (version, summary.clone())));
+                    is_in_force
+                }
+                (Some(ChangedRange::Removed((from_seq, to_seq))), _) => {
+                    if let Some(fork) = &mut old_fork
+                        && fork.was_rewound_in_source(to_seq, after_seq)?
+                    {
+                        edits.push((to_seq, StreamedVersion::Rewound { version, from_seq, to_seq }));
                     }
-                    ChangeKind::Compaction(range @ Summary { from_seq, to_seq, .. }) => {
-                        if !has_lineage && self.was_rewound_in_source(range, after_seq, &mut events)? {
-                            let (from_seq, to_seq) = (*from_seq, *to_seq);
-                            edits.push((to_seq, StreamedVersion::Rewound { version, from_seq, to_seq }));
-                        }
-                        true
-                    }
-                    ChangeKind::Rewound { .. } | ChangeKind::Redacted { .. } | ChangeKind::Related(_) => true,
-                    ChangeKind::Created(_)
-                    | ChangeKind::Metadata
-                    | ChangeKind::Tombstoned
-                    | ChangeKind::Patched { .. }
-                    | ChangeKind::Overflow { .. } => false,
-                };
-                let edit = StreamedVersion::of(version, &change.kind).filter(|_| is_needed);
-                edits.extend(edit.map(|edit| (after_seq, edit)));
-                in_force.read(&change.kind);
+                    true
+                }
+                (_, ChangeKind::Settings(_)) => !std::mem::replace(&mut has_settings, true),
+                (_, kind) => matches!(
+                    kind,
+                    ChangeKind::Rewound { .. } | ChangeKind::Redacted { .. } | ChangeKind::Related(_)
+                ),
+            };
+            if is_needed {
+                edits.extend(StreamedVersion::of(version, &kind).map(|edit| (after_seq, edit)));
             }
+            in_force.read(&kind);
         }
         edits.sort_by_key(|(after_seq, edit)| {
             (*after_seq, edit.version(), matches!(edit, StreamedVersion::Compaction { .. }))
@@ -67,34 +63,37 @@ impl Conversation {
         summaries.reverse();
         Ok((edits, summaries))
     }
+}
 
-    /// Whether this is a fork that has the rewinds of its source as such. Inherited events follow them.
-    fn has_inherited_rewinds(
-        &self,
-        changes: &Changes<'_>,
-        events: &mut Events<'_>,
-    ) -> Result<bool, HistoryError> {
-        let mut first = None;
-        changes.each(|after_seq, change| {
-            if matches!(change.kind, ChangeKind::Rewound { .. }) && after_seq < self.last_seq {
-                first.get_or_insert(after_seq + 1);
+/// A fork without a lineage has the rewinds of its source as removals. Only the times of its events tell
+/// them apart: inherited events are older than their conversation.
+struct OldFork<'a> {
+    events: Events<'a>,
+    created_at_ms: u64,
+}
+
+impl<'a> OldFork<'a> {
+    /// `None` if the conversation has a lineage: an inherited event follows its first rewind.
+    fn of(log: Log<'a>) -> Result<Option<OldFork<'a>>, HistoryError> {
+        let mut fork = OldFork { events: log.events(), created_at_ms: log.conversation.created_at_ms };
+        for change in log.changes(..)? {
+            let (after_seq, change) = change?;
+            if matches!(change.kind, ChangeKind::Rewound { .. }) && after_seq < log.conversation.last_seq {
+                return Ok((!fork.is_inherited(after_seq + 1)?).then_some(fork));
             }
-        })?;
-        first.map_or(Ok(false), |seq| Ok(events.get(seq)?.inserted_at_ms < self.created_at_ms))
+        }
+        Ok(Some(fork))
     }
 
-    /// Whether a range without a summary stands for a rewind that a fork has inherited. Only inherited events
-    /// are older than their conversation. If a tool result follows directly, the range may hold its call, so
-    /// it was more likely compacted away.
-    fn was_rewound_in_source(
-        &self,
-        range: &Summary,
-        after_seq: u64,
-        events: &mut Events<'_>,
-    ) -> Result<bool, HistoryError> {
-        let is_inherited = events.get(range.to_seq)?.inserted_at_ms < self.created_at_ms
-            && events.get(after_seq)?.inserted_at_ms <= self.created_at_ms;
-        let is_last = range.to_seq == after_seq;
-        Ok(is_inherited && (is_last || events.get(range.to_seq + 1)?.side() != Some(Side::Results)))
+    fn is_inherited(&mut self, seq: u64) -> Result<bool, HistoryError> {
+        Ok(self.events.get(seq)?.inserted_at_ms < self.created_at_ms)
+    }
+
+    /// Whether the removal up to `to_seq` stands for a rewind. If a tool result follows directly, the range
+    /// may hold its call, so it was more likely removed.
+    fn was_rewound_in_source(&mut self, to_seq: u64, after_seq: u64) -> Result<bool, HistoryError> {
+        Ok(self.is_inherited(to_seq)?
+            && self.events.get(after_seq)?.inserted_at_ms <= self.created_at_ms
+            && (to_seq == after_seq || self.events.get(to_seq + 1)?.side() != Some(Side::Results)))
     }
 }

@@ -4,17 +4,12 @@
 //!
 //! IDs are kept as digests, alongside the log. The store has them all.
 
-use std::collections::BTreeMap;
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::runs::HistoryError;
-use crate::commands::apply::Applying;
-use crate::commands::command::Rules;
-use crate::commands::write::Write;
-use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::encoding::commands::{read_some, write_some};
+use super::runs::{History, HistoryError};
+use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
 use crate::{Conversation, ConversationId};
 
 /// A message's own id. Sent again with the same content, it is the same event.
@@ -27,7 +22,7 @@ pub struct EventId {
 }
 
 /// Looks up events by the ids that clients gave them.
-pub trait EventIds {
+pub trait EventIds: History {
     /// The events with this id (see [`EventId::digest`]) and their seqs, oldest first. They are asked for
     /// only while a command with ids is applied, never by reads.
     fn events_with(&self, id: &ConversationId, event_id: u64) -> Result<Vec<(u64, EventId)>, HistoryError>;
@@ -93,53 +88,4 @@ impl Conversation {
     pub fn events_with_id(&self) -> u64 {
         self.generation.events_with_id
     }
-
-    /// A redacted event whose message a write may bring once more.
-    pub(crate) fn redacted_event_in(
-        &self,
-        write: &Write,
-        entry: &Applying<'_>,
-    ) -> Result<Option<u64>, HistoryError> {
-        for own in write.event_ids.iter().flatten() {
-            let saves = if write.may_rewind() || entry.command.rules == Rules::Current {
-                entry.outside.events_with(&entry.command.id, own.id)?
-            } else {
-                self.event_under(own.id, entry)?.into_iter().collect()
-            };
-            if let Some((seq, _)) = saves.iter().rfind(|(_, save)| save.content == EventId::ERASED) {
-                return Ok(Some(*seq));
-            }
-        }
-        Ok(None)
-    }
-}
-
-/// The seqs that a write returned when it appended the events `appended`.
-pub(crate) fn returned_seqs(
-    write: &Write,
-    appended: RangeInclusive<u64>,
-    entry: &Applying<'_>,
-) -> Result<Vec<u64>, HistoryError> {
-    let (first_seq, last_seq) = (*appended.start(), *appended.end());
-    // Without ids, nothing tells which older events the first request has named.
-    if write.event_ids.is_empty() || last_seq + 1 - first_seq == write.messages.len() as u64 {
-        return Ok(appended.collect());
-    }
-    let id = &entry.command.id;
-    let named = entry.outside.event_ids(id, first_seq..last_seq + 1)?;
-    let by_id: BTreeMap<u64, u64> = named.iter().map(|(seq, own)| (own.id, *seq)).collect();
-    let mut nameless = appended.filter(|seq| named.binary_search_by_key(seq, |(named, _)| *named).is_err());
-    let seq = |own: &Option<EventId>| {
-        let found = match own {
-            None => nameless.next(),
-            Some(own) => match by_id.get(&own.id) {
-                Some(seq) => Some(*seq),
-                None => entry.outside.events_with(id, own.id)?.pop().map(|(seq, _)| seq),
-            },
-        };
-        // Every message has its event, unless this is another request under the same key. It gets here only
-        // if a message of the first one was redacted: then nothing tells them apart.
-        Ok(found.unwrap_or(first_seq.min(last_seq)))
-    };
-    write.event_ids.iter().map(seq).collect()
 }

@@ -4,14 +4,12 @@
 //! Versions in a record count from 0 in every generation. `first_version` is added wherever one leaves the
 //! record, and taken off wherever one enters it.
 
+use super::origin::Origin;
+use super::pins::{ForkPin, MAX_PINS};
 use super::runs::MAX_COUNT;
 use super::times::Expiry;
 use crate::Conversation;
-use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::encoding::commands::{read_some, write_some};
-use crate::fork::Origin;
-use crate::fork::pins::{ForkPin, MAX_PINS};
-use crate::retention::erasure::Hidden;
+use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Generation {
@@ -90,5 +88,25 @@ impl Conversation {
     /// creation.
     pub(crate) fn inner(&self, version: u64) -> u64 {
         version.saturating_sub(self.generation.first_version)
+    }
+}
+
+/// The erasure of a conversation that others still read from. It is hidden immediately, and removed when they
+/// have finished.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Hidden {
+    /// The Raft index of the entry that hid the conversation.
+    pub index: u64,
+    pub at_ms: u64,
+}
+
+impl Hidden {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
+        out.varint(self.index);
+        out.varint(self.at_ms);
+    }
+
+    pub(crate) fn read_from(input: &mut Reader) -> Result<Hidden, CodecError> {
+        Ok(Hidden { index: input.varint()?, at_ms: input.varint()? })
     }
 }

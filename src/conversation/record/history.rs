@@ -1,11 +1,12 @@
 //! Reads the whole history of a conversation: the open messages and changes in its record, and the sealed
 //! runs in the store.
 
-use std::ops::RangeInclusive;
+use std::collections::BTreeSet;
+use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 
 use super::outline::{Outline, STRETCH_RUNS};
-use super::runs::{Change, ChangeRun, EVENT_RUN, EventRun, History, HistoryError, run_of};
+use super::runs::{Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, History, HistoryError, run_of};
 use crate::messages::message::MessageMeta;
 use crate::{Conversation, ConversationId};
 
@@ -104,52 +105,100 @@ impl<'a> Events<'a> {
     }
 }
 
-/// Reads changes by version.
-pub(crate) struct Changes<'a> {
-    conversation: &'a Conversation,
-    id: &'a ConversationId,
-    history: &'a dyn History,
+/// A conversation with its sealed history.
+#[derive(Clone, Copy)]
+pub(crate) struct Log<'a> {
+    pub(crate) conversation: &'a Conversation,
+    pub(crate) id: &'a ConversationId,
+    pub(crate) history: &'a dyn History,
 }
 
 /// One run of changes: a sealed one, or the open changes in the record.
-pub(crate) enum Chunk<'a> {
+pub(super) enum Chunk<'a> {
     Sealed(Arc<ChangeRun>),
     Open { before: u64, changes: &'a [Change] },
 }
 
 impl Chunk<'_> {
-    pub(crate) fn changes(&self) -> &[Change] {
+    pub(super) fn changes(&self) -> &[Change] {
         match self {
             Chunk::Sealed(run) => run.changes(),
             Chunk::Open { changes, .. } => changes,
         }
     }
 
-    /// Number of changes up to `version`, creation included. `version` must not be older than this chunk.
-    pub(crate) fn count_up_to(&self, version: u64) -> u64 {
-        let before = match self {
+    /// Number of changes in earlier chunks, creation included.
+    fn before(&self) -> u64 {
+        match self {
             Chunk::Sealed(run) => run.before(),
             Chunk::Open { before, .. } => *before,
-        };
-        before + self.changes().partition_point(|change| change.version <= version) as u64
+        }
+    }
+
+    /// Number of changes up to `version`, creation included. `version` must not be older than this chunk.
+    pub(super) fn count_up_to(&self, version: u64) -> u64 {
+        self.before() + self.changes().partition_point(|change| change.version <= version) as u64
     }
 }
 
-impl<'a> Changes<'a> {
+impl<'a> Log<'a> {
     pub(crate) fn new(
         conversation: &'a Conversation,
         id: &'a ConversationId,
         history: &'a dyn History,
-    ) -> Changes<'a> {
-        Changes { conversation, id, history }
+    ) -> Log<'a> {
+        Log { conversation, id, history }
+    }
+
+    pub(crate) fn events(self) -> Events<'a> {
+        Events::new(self.conversation, self.id, self.history)
+    }
+
+    /// The changes with these versions of the record, each after the seq of the last event before it. A
+    /// sealed run is read when the iterator reaches it.
+    pub(crate) fn changes(
+        self,
+        versions: impl RangeBounds<u64> + Clone,
+    ) -> Result<impl DoubleEndedIterator<Item = Result<(u64, Change), HistoryError>>, HistoryError> {
+        let chunk_at = |bound: Bound<&u64>, unbounded| match bound {
+            Bound::Included(version) | Bound::Excluded(version) => self.chunk_at(*version),
+            Bound::Unbounded => Ok(unbounded),
+        };
+        let numbers =
+            chunk_at(versions.start_bound(), 0)?..=chunk_at(versions.end_bound(), self.last_chunk())?;
+        let changes = numbers.flat_map(move |number| {
+            let chunk = self.chunk(number);
+            // A run that cannot be read yields its error once.
+            (0..chunk.as_ref().map_or(1, |chunk| chunk.changes().len())).map(move |at| {
+                let chunk = chunk.as_ref().map_err(HistoryError::clone)?;
+                let change = chunk.changes()[at].clone();
+                Ok((change.version.saturating_sub(chunk.before() + at as u64), change))
+            })
+        });
+        Ok(changes
+            .filter(move |read| read.as_ref().map_or(true, |(_, change)| versions.contains(&change.version))))
+    }
+
+    /// The events that these versions have redacted.
+    pub(crate) fn redacted(
+        self,
+        versions: impl RangeBounds<u64> + Clone,
+    ) -> Result<BTreeSet<u64>, HistoryError> {
+        let mut seqs = BTreeSet::new();
+        for change in self.changes(versions)? {
+            if let ChangeKind::Redacted { seq } = change?.1.kind {
+                seqs.insert(seq);
+            }
+        }
+        Ok(seqs)
     }
 
     /// Number of the last chunk, which is the open one. Chunks are numbered from 0.
-    pub(crate) fn last_chunk(&self) -> u64 {
+    pub(super) fn last_chunk(&self) -> u64 {
         self.conversation.sealed_change_runs
     }
 
-    pub(crate) fn chunk(&self, number: u64) -> Result<Chunk<'a>, HistoryError> {
+    pub(super) fn chunk(&self, number: u64) -> Result<Chunk<'a>, HistoryError> {
         if number >= self.last_chunk() {
             let before = self.conversation.sealed_changes;
             return Ok(Chunk::Open { before, changes: &self.conversation.changes });
@@ -161,18 +210,6 @@ impl<'a> Changes<'a> {
         Ok(Chunk::Sealed(run))
     }
 
-    /// Calls `visit` with every change in order, and the seq of the last event before it.
-    pub(crate) fn each(&self, mut visit: impl FnMut(u64, &Change)) -> Result<(), HistoryError> {
-        let mut before = 0;
-        for number in 0..=self.last_chunk() {
-            for change in self.chunk(number)?.changes() {
-                visit(change.version.saturating_sub(before), change);
-                before += 1;
-            }
-        }
-        Ok(())
-    }
-
     /// Seq of the newest message as of `version`. The conversation must have reached that version.
     pub(crate) fn last_seq_at(&self, version: u64) -> Result<u64, HistoryError> {
         // Of the versions 0 to `version`, all that are not changes are messages. Creation is a change.
@@ -180,7 +217,7 @@ impl<'a> Changes<'a> {
     }
 
     /// Number of the chunk that contains the newest change up to `version`.
-    pub(crate) fn chunk_at(&self, version: u64) -> Result<u64, HistoryError> {
+    pub(super) fn chunk_at(&self, version: u64) -> Result<u64, HistoryError> {
         let begins_by = |chunk: &[Change]| chunk.first().is_some_and(|first| first.version <= version);
         if begins_by(&self.conversation.changes) {
             return Ok(self.last_chunk());

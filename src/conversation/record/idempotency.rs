@@ -6,14 +6,10 @@
 
 use bytes::Bytes;
 
-use super::history::Events;
+use super::rejection::{Rejection, Stopped};
 use super::runs::{HistoryError, MAX_COUNT};
 use crate::ConversationId;
-use crate::commands::apply::{ChangeTo, Effects, Stopped};
-use crate::commands::command::Idempotency;
-use crate::commands::outcome::{Outcome, Rejection};
-use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::retention::erasure::ErasureRecord;
+use crate::codec::{CodecError, Reader, Writer};
 
 /// Number of newest keys that are kept, however old they are.
 pub const KEPT_KEYS: u64 = 1_000;
@@ -129,62 +125,6 @@ pub trait IdempotencyIndex {
 pub(crate) struct Remembered {
     pub(crate) put: Option<(u64, [u8; 16], IdempotencyRecord)>,
     pub(crate) remove: Vec<(u64, [u8; 16])>,
-}
-
-impl ChangeTo<'_> {
-    /// What is remembered of this request, if it was applied before. If so, it must not be applied again.
-    pub(crate) fn applied_before(
-        &self,
-        request: Option<Idempotency>,
-    ) -> Result<Option<IdempotencyRecord>, Stopped> {
-        let Some(request) = request.filter(|_| !self.conversation.keys.is_empty()) else { return Ok(None) };
-        let first = self.entry.outside.get(&self.entry.command.id, &request.key)?;
-        if first.is_some_and(|first| ![request.body, IdempotencyRecord::ERASED].contains(&first.body)) {
-            return Err(Rejection::IdempotencyConflict.into());
-        }
-        Ok(first)
-    }
-
-    /// The effects of a request that was applied before: it gets its first outcome again.
-    pub(crate) fn repeat_outcome(&self, first: &IdempotencyRecord, outcome: Outcome) -> Effects {
-        let is_erased = first.body == IdempotencyRecord::ERASED;
-        let id = &self.entry.command.id;
-        let redacted_event =
-            is_erased.then(|| ErasureRecord::of_repeated_event(id, first.first_seq, self.at_ms));
-        Effects { redacted_event, ..Effects::of(outcome) }
-    }
-
-    /// The token counts of these events, which must exist.
-    pub(crate) fn token_counts(&self, seqs: impl IntoIterator<Item = u64>) -> Result<Vec<u32>, HistoryError> {
-        let mut events = Events::new(self.conversation, &self.entry.command.id, self.entry.outside);
-        seqs.into_iter().map(|seq| events.get(seq).map(|meta| meta.token_count)).collect()
-    }
-
-    /// Remembers a request that is about to add this number of messages and versions. `complete` adds what
-    /// only the caller knows.
-    pub(crate) fn remember(
-        &mut self,
-        request: Option<Idempotency>,
-        messages: usize,
-        versions: usize,
-        complete: impl FnOnce(IdempotencyRecord) -> IdempotencyRecord,
-    ) -> Result<Remembered, Stopped> {
-        let Some(request) = request else { return Ok(Remembered::default()) };
-        let conversation = &mut *self.conversation;
-        let record = complete(IdempotencyRecord {
-            first_seq: conversation.last_seq + 1,
-            count: messages as u32,
-            version: conversation.version + versions as u64,
-            body: request.body,
-            at_ms: self.at_ms,
-            created: false,
-            rewound: None,
-        });
-        let (id, outside) = (&self.entry.command.id, self.entry.outside);
-        let remembered = conversation.keys.remember(id, request.key, record, outside)?;
-        conversation.changed_index = self.entry.index;
-        Ok(remembered)
-    }
 }
 
 /// The range of numbers of the remembered keys.

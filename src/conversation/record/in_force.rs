@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use super::history::Changes;
-use super::runs::{ChangeKind, History, HistoryError, Summary};
-use crate::{Conversation, ConversationId};
+use super::history::Log;
+use super::runs::{ChangeKind, HistoryError, Summary};
+use super::transcript::ChangedRange;
 
 pub(crate) struct InForce {
     /// Summaries of older changes are in force only if they end here or before.
@@ -26,15 +26,18 @@ impl InForce {
 
     /// Reads the next older change.
     pub(crate) fn read(&mut self, change: &ChangeKind) {
-        match change {
-            ChangeKind::Compaction(summary) if summary.is_rewound() || summary.to_seq <= self.upto_seq => {
-                self.insert_unless_covered(summary);
+        match change.range() {
+            Some(ChangedRange::Summarised(summary)) if summary.to_seq <= self.upto_seq => {
+                self.insert_unless_covered(summary)
             }
-            ChangeKind::Rewound { from_seq, to_seq } => {
-                self.insert_unless_covered(&Summary::rewound(*from_seq, *to_seq));
+            Some(ChangedRange::Removed((from_seq, to_seq))) => {
+                self.insert_unless_covered(&Summary::rewound(from_seq, to_seq))
+            }
+            Some(ChangedRange::Rewound((from_seq, to_seq))) => {
+                self.insert_unless_covered(&Summary::rewound(from_seq, to_seq));
                 self.upto_seq = self.upto_seq.min(from_seq - 1);
             }
-            _ => {}
+            Some(ChangedRange::Summarised(_)) | None => {}
         }
     }
 
@@ -69,16 +72,10 @@ impl InForce {
 }
 
 /// The summaries that would be in force if everything after `upto_seq` were rewound. Reads every change.
-pub(crate) fn summaries_upto(
-    upto_seq: u64,
-    conversation: &Conversation,
-    id: &ConversationId,
-    history: &dyn History,
-) -> Result<Vec<Summary>, HistoryError> {
-    let changes = Changes::new(conversation, id, history);
+pub(crate) fn summaries_upto(upto_seq: u64, log: Log<'_>) -> Result<Vec<Summary>, HistoryError> {
     let mut in_force = InForce::upto(upto_seq);
-    for number in (0..=changes.last_chunk()).rev() {
-        changes.chunk(number)?.changes().iter().rev().for_each(|change| in_force.read(&change.kind));
+    for change in log.changes(..)?.rev() {
+        in_force.read(&change?.1.kind);
     }
     Ok(in_force.finish())
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::history::{Changes, Events};
+use super::history::{Events, Log};
 use super::relations::Relation;
 use super::rewound::RewoundSet;
 use super::runs::{ChangeKind, History, HistoryError, Summary};
@@ -83,6 +83,9 @@ pub enum StreamedVersion<E> {
         version: u64,
         from_seq: u64,
         to_seq: u64,
+        /// There is no summary: the events have left the transcript.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        removed: bool,
     },
     /// Settings or metadata changed. Streams send this as a `window` frame.
     Settings {
@@ -124,7 +127,7 @@ impl<E> StreamedVersion<E> {
                 Self::Settings { version }
             }
             ChangeKind::Compaction(Summary { from_seq, to_seq, .. }) => {
-                Self::Compaction { version, from_seq, to_seq }
+                Self::Compaction { version, from_seq, to_seq, removed: change.gap().is_some() }
             }
             ChangeKind::Tombstoned => Self::Tombstoned { version },
             ChangeKind::Rewound { from_seq, to_seq } => Self::Rewound { version, from_seq, to_seq },
@@ -154,7 +157,9 @@ impl<E> StreamedVersion<E> {
         use StreamedVersion as To;
         match self {
             Self::Event { version, event } => To::Event { version, event: convert(event) },
-            Self::Compaction { version, from_seq, to_seq } => To::Compaction { version, from_seq, to_seq },
+            Self::Compaction { version, from_seq, to_seq, removed } => {
+                To::Compaction { version, from_seq, to_seq, removed }
+            }
             Self::Settings { version } => To::Settings { version },
             Self::Tombstoned { version } => To::Tombstoned { version },
             Self::Rewound { version, from_seq, to_seq } => To::Rewound { version, from_seq, to_seq },
@@ -265,7 +270,7 @@ pub(crate) fn version_of_event(
     history: &dyn History,
     seq: u64,
 ) -> Result<u64, HistoryError> {
-    let changes = Changes::new(conversation, id, history);
+    let changes = Log::new(conversation, id, history);
     // Binary search for the version that appended the event. It cannot be lower than its seq.
     let (mut low, mut high) = (seq, conversation.version);
     while low < high {
@@ -301,7 +306,7 @@ fn walk(
         return Ok(());
     }
     let mut events = Events::new(conversation, id, history);
-    let changes = Changes::new(conversation, id, history);
+    let changes = Log::new(conversation, id, history);
     let before = first.checked_sub(1);
     let mut number = before.map_or(Ok(0), |before| changes.chunk_at(before))?;
     let mut chunk = changes.chunk(number)?;

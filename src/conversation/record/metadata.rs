@@ -12,8 +12,8 @@ use serde::de::{MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use super::rejection::Rejection;
 use super::state::MAX_METADATA_BYTES;
-use crate::commands::outcome::Rejection;
 
 /// A copy of the metadata, if it is a JSON object and not too long.
 pub(crate) fn checked(metadata: &Bytes) -> Result<Bytes, Rejection> {

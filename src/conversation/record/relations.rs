@@ -6,9 +6,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::history::Changes;
+use super::history::Log;
 use super::runs::{ChangeKind, History, HistoryError, MAX_COUNT};
-use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::codec::{CodecError, Reader, Writer};
 use crate::{Conversation, ConversationId};
 
 /// How the events from `from_seq` to `to_seq` relate to earlier ones. Nodes exchange it, so the names must
@@ -117,11 +117,11 @@ impl Conversation {
         };
         annotations.relations.get_or_find(|| {
             let mut found = Vec::new();
-            Changes::new(self, id, history).each(|_, change| {
-                if let ChangeKind::Related(relation) = change.kind {
+            for change in Log::new(self, id, history).changes(..)? {
+                if let ChangeKind::Related(relation) = change?.1.kind {
                     found.push(relation);
                 }
-            })?;
+            }
             Ok(Relations(found))
         })
     }

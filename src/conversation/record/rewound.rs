@@ -1,33 +1,14 @@
-//! Which events were rewound, including those that a summary has covered since.
-//!
-//! The record lists only the ranges that no summary covers. The others are found in the changes, once, and
-//! then kept in memory. So nothing is stored for this, and it works for the records of every release.
+//! Sets of events, kept as ranges of seqs.
 
-use super::history::Changes;
-use super::runs::{ChangeKind, History, HistoryError, Summary};
-use crate::{Conversation, ConversationId};
-
-/// A set of rewound events. An event that is not in it *stands*.
+/// The events that a transcript lacks, because they were rewound or removed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RewoundSet {
-    /// First and last seq, by position. At least one standing event lies between two ranges.
+    /// First and last seq, by position. At least one other event lies between two ranges.
     ranges: Vec<(u64, u64)>,
 }
 
 impl RewoundSet {
     pub const NONE: RewoundSet = RewoundSet { ranges: Vec::new() };
-
-    /// What had been rewound at `version`, as the record counts it. Reads every change up to there.
-    pub(crate) fn as_of(version: u64, changes: &Changes<'_>) -> Result<RewoundSet, HistoryError> {
-        let mut ranges = Vec::new();
-        for number in 0..=changes.chunk_at(version)? {
-            let chunk = changes.chunk(number)?;
-            let until_then = chunk.changes().iter().filter(|change| change.version <= version);
-            ranges.extend(until_then.filter_map(|change| change.kind.rewound()));
-        }
-        ranges.sort_unstable();
-        Ok(ranges.into_iter().collect())
-    }
 
     /// The first and the last seq of each range, by position.
     pub fn ranges(&self) -> &[(u64, u64)] {
@@ -38,18 +19,18 @@ impl RewoundSet {
         self.around(seq).is_some()
     }
 
-    /// The oldest standing event from `seq` on. It may lie beyond the end of the log.
+    /// The oldest event from `seq` on that is not in the set. It may lie beyond the end of the log.
     pub fn at_or_after(&self, seq: u64) -> u64 {
         self.around(seq).map_or(seq, |(_, to_seq)| to_seq + 1)
     }
 
-    /// The newest standing event up to `seq`. 0 if there is none.
+    /// The newest event up to `seq` that is not in the set. 0 if there is none.
     pub fn at_or_before(&self, seq: u64) -> u64 {
         self.around(seq).map_or(seq, |(from_seq, _)| from_seq.saturating_sub(1))
     }
 
-    /// The last seq that remains without the newest `count` standing events up to `last_seq`. 0 if there are
-    /// not as many.
+    /// The last seq that remains without the newest `count` other events up to `last_seq`. 0 if there are not
+    /// as many.
     pub fn before_newest(&self, count: u64, last_seq: u64) -> u64 {
         let (mut seq, mut left) = (last_seq, count);
         let begun = self.ranges.partition_point(|(from_seq, _)| *from_seq <= last_seq);
@@ -89,33 +70,5 @@ impl FromIterator<(u64, u64)> for RewoundSet {
         let mut all = RewoundSet::default();
         ranges.into_iter().for_each(|range| all.insert(range));
         all
-    }
-}
-
-impl ChangeKind {
-    /// The events that this change rewinds. A compaction without messages does that, too.
-    pub(crate) fn rewound(&self) -> Option<(u64, u64)> {
-        match self {
-            ChangeKind::Rewound { from_seq, to_seq } => Some((*from_seq, *to_seq)),
-            ChangeKind::Compaction(summary) if summary.is_rewound() => {
-                Some((summary.from_seq, summary.to_seq))
-            }
-            _ => None,
-        }
-    }
-}
-
-impl Conversation {
-    /// All rewound events.
-    pub fn rewound(&self, id: &ConversationId, history: &dyn History) -> Result<&RewoundSet, HistoryError> {
-        if self.summaries.is_empty() {
-            return Ok(const { &RewoundSet::NONE });
-        }
-        self.rewound.get_or_find(|| {
-            if self.summaries.iter().all(Summary::is_rewound) {
-                return Ok(self.summaries.iter().map(|range| (range.from_seq, range.to_seq)).collect());
-            }
-            RewoundSet::as_of(self.version, &Changes::new(self, id, history))
-        })
     }
 }

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::outline::Outline;
 use super::relations::Relation;
 use crate::ConversationId;
-use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::codec::{CodecError, Reader, Writer};
 use crate::messages::message::{Location, MessageMeta, metas_encoded_len, read_metas, write_metas};
 use crate::policy::{Settings, read_settings, write_settings};
 
@@ -218,13 +218,22 @@ impl<S> ChangeKind<S> {
     }
 }
 
-/// A range of the log, and the messages that replace it in windows. If there are none, the range was rewound.
+/// A range of the log, and the messages that replace it in windows. Without any it is a
+/// [gap](super::transcript).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Summary {
     pub from_seq: u64,
     pub to_seq: u64,
     /// Links between these messages count positions within the replacement.
     pub replacement: Arc<[MessageMeta]>,
+}
+
+/// The seqs to compact, both included. By default from the first message to the last one at the time of
+/// apply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct CompactRange {
+    pub from: Option<u64>,
+    pub to: Option<u64>,
 }
 
 /// A sealed run: consecutive changes that left the record.

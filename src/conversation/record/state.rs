@@ -32,19 +32,19 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::annotations::Annotations;
 use super::cached::Cached;
+use super::description::Status;
 use super::generation::Generation;
 use super::idempotency::KeyWindow;
+use super::progress::ArchiveProgress;
 use super::rewound::RewoundSet;
 use super::runs::{
     Change, ChangeKind, EVENT_RUN, MAX_COUNT, Summary, metas_heap_bytes, read_changes, write_changes,
 };
-use crate::commands::outcome::{Description, Status};
-use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::codec::{CodecError, Reader, Writer};
 use crate::messages::message::{Location, MessageMeta, RoleKind, read_metas, write_metas};
 use crate::messages::pairing::RecentCalls;
 use crate::policy::{Settings, read_settings, write_settings};
 use crate::replies::state::Replies;
-use crate::retention::trims::ArchiveProgress;
 
 /// Most summaries that a conversation has at one time. Compacting over some of them makes room.
 pub const MAX_SUMMARIES: usize = 1_000;
@@ -59,6 +59,15 @@ pub const MAX_SUMMARY_PARTS: usize = 64 * 1024;
 pub const MAX_METADATA_BYTES: usize = 64 * 1024;
 /// [`Conversation::peek`] needs no more than this many bytes of a record.
 pub const PROGRESS_BYTES: usize = 80;
+
+/// What counts against [`MAX_SUMMARIES`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Counted {
+    Summaries,
+    /// Rewound ranges count too. Commands up to protocol 6 are judged like this, also when they are replayed.
+    #[default]
+    AlsoRewinds,
+}
 
 /// Format 2 added the archived version. Records of format 1 have none.
 const FORMAT: u8 = 2;
@@ -213,29 +222,6 @@ impl Conversation {
     /// The numbers of the remembered idempotency keys, oldest first.
     pub fn key_numbers(&self) -> std::ops::Range<u64> {
         self.keys.numbers()
-    }
-
-    pub fn describe(&self) -> Description {
-        Description {
-            token_budget: self.settings.token_budget,
-            trigger_ratio: self.settings.trigger_ratio,
-            policy: self.settings.policy.json().clone(),
-            metadata: self.metadata.clone(),
-            status: self.status,
-            version: self.version(),
-            last_seq: self.last_seq,
-            created_at_ms: self.created_at_ms,
-            updated_at_ms: self.updated_at_ms,
-            first_version: self.generation.first_version,
-            expires_at_ms: self.generation.expiry.map(|expiry| expiry.due_ms),
-            expires_after_ms: self.generation.expiry.and_then(|expiry| expiry.after_ms),
-            is_replying: false,
-        }
-    }
-
-    /// The description as a row of a listing.
-    pub fn describe_in_list(&self) -> Description {
-        Description { is_replying: self.open_replies() > 0, ..self.describe() }
     }
 
     /// Seq of the first open message. If none is open, the seq of the next message.

@@ -1,5 +1,5 @@
-//! Reads the log as a tree. An event's *parent* is the last event that stood when it was appended, and the
-//! children of one parent are *versions* of each other. Nothing is stored for this but [`Relations`].
+//! Reads the log as a tree. An event's *parent* is the last event of the transcript when it was appended, and
+//! the children of one parent are *versions* of each other. Nothing is stored for this but [`Relations`].
 //!
 //! ```text
 //! 1  user       Plan a day.            1 ─┬─ 2 ── 3
@@ -15,20 +15,16 @@
 //! Events that were compacted without a summary are *removed*: they belong to no branch, and their children
 //! take their place.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::history::{Changes, Events};
+use super::event_ids::EventIds;
+use super::history::{Events, Log};
 use super::relations::{Relation, Relations};
 use super::rewound::RewoundSet;
-use super::runs::{ChangeKind, EVENT_RUN, History, HistoryError, run_of};
-use crate::{ApplyContext, Conversation, ConversationId, RoleKind};
-
-/// One path through the log: the events up to `last_seq`, without the `skipped` ones.
-#[derive(Clone, Debug)]
-pub struct Branch {
-    pub skipped: RewoundSet,
-    pub last_seq: u64,
-}
+use super::runs::{EVENT_RUN, History, HistoryError, run_of};
+use super::transcript::{ChangedRange, Transcript};
+use crate::{Conversation, ConversationId, RoleKind};
 
 /// Consecutive events whose originals are consecutive, too.
 #[derive(Clone, Copy, Debug)]
@@ -73,17 +69,6 @@ pub struct Tree<'a> {
 }
 
 impl Conversation {
-    /// The transcript as it stood at a version of this generation.
-    pub fn branch_at(
-        &self,
-        id: &ConversationId,
-        history: &dyn History,
-        version: u64,
-    ) -> Result<Branch, HistoryError> {
-        let (changes, version) = (Changes::new(self, id, history), self.inner(version));
-        Ok(Branch { skipped: RewoundSet::as_of(version, &changes)?, last_seq: changes.last_seq_at(version)? })
-    }
-
     /// Reads every change, unless nothing was ever rewound.
     pub fn tree(&self, id: &ConversationId, history: &dyn History) -> Result<Tree<'_>, HistoryError> {
         let relations = self.relations(id, history)?;
@@ -93,9 +78,13 @@ impl Conversation {
             return Ok(tree);
         }
         let mut rewound = RewoundSet::default();
-        Changes::new(self, id, history).each(|after_seq, change| {
-            let Some(range) = change.kind.rewound() else { return };
-            let is_removal = matches!(change.kind, ChangeKind::Compaction(_));
+        for change in Log::new(self, id, history).changes(..)? {
+            let (after_seq, change) = change?;
+            let (range, is_removal) = match change.kind.range() {
+                Some(ChangedRange::Rewound(range)) => (range, false),
+                Some(ChangedRange::Removed(range)) => (range, true),
+                Some(ChangedRange::Summarised(_)) | None => continue,
+            };
             if is_removal {
                 for Span { original, len, .. } in spans(range.0, range.1, &rewound, relations) {
                     tree.removed.insert((original, original + len - 1));
@@ -104,7 +93,7 @@ impl Conversation {
             rewound.insert(range);
             tree.cuts.push(Cut { after_seq, range, is_removal });
             tree.parents.insert(after_seq + 1, rewound.at_or_before(after_seq));
-        })?;
+        }
         Ok(tree)
     }
 }
@@ -112,7 +101,7 @@ impl Conversation {
 impl Tree<'_> {
     /// The branch through an event, continued by its most recent descendants. That is the transcript as it
     /// was when the last event was appended below the newest instance of this one.
-    pub fn branch(&self, seq: u64) -> Branch {
+    pub fn branch(&self, seq: u64) -> Transcript<'static> {
         let newest = self.relations.newest_instance(seq);
         let takes_it = |cut: &Cut| !cut.is_removal && (cut.range.0..=cut.range.1).contains(&newest);
         let (before, later) =
@@ -132,7 +121,7 @@ impl Tree<'_> {
             ranges.extend(overlapping.map(|(from, to)| (first.max(*from) + offset, last.min(*to) + offset)));
         }
         ranges.sort_unstable();
-        Branch { skipped: ranges.into_iter().collect(), last_seq }
+        Transcript { last_seq, skipped: Cow::Owned(ranges.into_iter().collect()) }
     }
 
     /// For each of these events, the seqs of its versions: the oldest first, itself included. Empty if there
@@ -140,7 +129,7 @@ impl Tree<'_> {
     pub fn versions(
         &self,
         id: &ConversationId,
-        context: &dyn ApplyContext,
+        context: &dyn EventIds,
         seqs: impl Iterator<Item = u64>,
     ) -> Result<Vec<Vec<u64>>, HistoryError> {
         let mut children = self.children();
@@ -222,7 +211,7 @@ impl Tree<'_> {
         &self,
         children: BTreeSet<u64>,
         id: &ConversationId,
-        context: &dyn ApplyContext,
+        context: &dyn EventIds,
     ) -> Result<Vec<u64>, HistoryError> {
         if self.conversation.events_with_id() == 0 {
             return Ok(children.into_iter().collect());

@@ -4,8 +4,8 @@ use bytes::{BufMut, Bytes};
 
 use super::ReplyId;
 use super::codec::read_reply_id;
-use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::encoding::commands::{read_body, write_body};
+use crate::codec::{CodecError, Reader, Writer};
+use crate::messages::codec::{read_body, write_body};
 use crate::{ConversationId, FrameLocation, Location};
 
 /// First byte of an entry with chunks.
@@ -66,7 +66,7 @@ impl Chunks {
     }
 
     /// Where the chunks after the first `skipped` are, if all are at `location`.
-    pub(super) fn location_after(&self, skipped: u64, location: Location) -> Location {
+    pub(crate) fn location_after(&self, skipped: u64, location: Location) -> Location {
         if skipped == 0 {
             return location;
         }
@@ -76,11 +76,11 @@ impl Chunks {
         Location { offset, len: rest.len() as u32, crc: crc32c::crc32c(rest), ..location }
     }
 
-    pub(super) fn write_to(&self, out: &mut Writer) {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
         write_body(out, &self.stored);
     }
 
-    pub(super) fn read_from(
+    pub(crate) fn read_from(
         input: &mut Reader,
         base: FrameLocation,
     ) -> Result<(Chunks, Location), CodecError> {

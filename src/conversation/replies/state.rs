@@ -3,18 +3,18 @@
 use super::chunks::Chunks;
 use super::{ReplyEnd, ReplyId, ReplyInfo, ReplyStatus};
 use crate::messages::kinds::is_silent;
-use crate::{Conversation, Location, NewMessage, Rejection};
+use crate::{Location, NewMessage};
 
 /// How long the chunks of a reply stay after its end, and how long the rest does.
-pub(super) const CHUNKS_KEPT_MS: u64 = 2 * 60 * 1_000;
-pub(super) const OUTCOME_KEPT_MS: u64 = 10 * 60 * 1_000;
+pub(crate) const CHUNKS_KEPT_MS: u64 = 2 * 60 * 1_000;
+pub(crate) const OUTCOME_KEPT_MS: u64 = 10 * 60 * 1_000;
 
 // The record is written as a whole, so its size needs bounds.
 
 /// Most pieces of one reply. Leaders pack them long before.
-pub(super) const MAX_PIECES: usize = 4_096;
+pub(crate) const MAX_PIECES: usize = 4_096;
 /// Most ended replies that a conversation remembers. The oldest are forgotten early.
-pub(super) const MAX_ENDED: usize = 256;
+pub(crate) const MAX_ENDED: usize = 256;
 /// Most pieces of all ended replies together, and most seqs. The same applies.
 const MAX_ENDED_ITEMS: usize = 8_192;
 
@@ -22,67 +22,59 @@ const MAX_ENDED_ITEMS: usize = 8_192;
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Replies {
     /// Open and ended, in the order in which they began.
-    pub(super) list: Vec<Reply>,
+    pub(crate) list: Vec<Reply>,
     /// The last reply and its report, if it ended without events. Nothing else would tell a page that loads
     /// later what happened, so it stays until the conversation goes on.
-    pub(super) last: Option<Box<(ReplyInfo, Location)>>,
+    pub(crate) last: Option<Box<(ReplyInfo, Location)>>,
 }
 
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Reply {
-    pub(super) info: ReplyInfo,
-    /// What assembling needs other than the chunks, see [`super::read::ReplyOptions`]. After the end, the
+pub(crate) struct Reply {
+    pub(crate) info: ReplyInfo,
+    /// What assembling needs other than the chunks, see [`crate::ReplyOptions`]. After the end, the
     /// report.
-    pub(super) options: Option<Location>,
-    pub(super) continues: Option<u64>,
+    pub(crate) options: Option<Location>,
+    pub(crate) continues: Option<u64>,
     /// The Raft index of the last entry that came from the writer.
-    pub(super) heard: u64,
+    pub(crate) heard: u64,
     /// When the reply began, or when it ended once it has.
-    pub(super) since_ms: u64,
+    pub(crate) since_ms: u64,
     /// The chunks, in order and without a gap.
-    pub(super) pieces: Vec<Piece>,
+    pub(crate) pieces: Vec<Piece>,
     /// How many of the first pieces are the result of packing.
-    pub(super) packed: usize,
+    pub(crate) packed: usize,
     /// An event with the reply's text that was redacted.
-    pub(super) redacted: Option<u64>,
+    pub(crate) redacted: Option<u64>,
     /// `None` if the reply began under [`Rules::Protocol7`](crate::Rules), which then apply until its end.
-    pub(super) details: Option<Details>,
+    pub(crate) details: Option<Details>,
 }
 
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Details {
+pub(crate) struct Details {
     /// The version of the record when the reply began.
-    pub(super) began_at: u64,
+    pub(crate) began_at: u64,
     /// How many versions its end has made.
-    pub(super) versions_made: u64,
+    pub(crate) versions_made: u64,
     /// The note of the writer's end, until the reply is finished.
-    pub(super) note: Option<Location>,
+    pub(crate) note: Option<Location>,
 }
 
 /// Chunks that lie together in the journal, see [`Chunks`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Piece {
+pub(crate) struct Piece {
     /// The number of its first chunk.
-    pub(super) from: u64,
-    pub(super) location: Location,
+    pub(crate) from: u64,
+    pub(crate) location: Location,
 }
 
 impl Reply {
     /// Whether the events are still to be appended.
-    pub(super) fn is_unfinished(&self) -> bool {
+    pub(crate) fn is_unfinished(&self) -> bool {
         self.info.end.is_none()
     }
 
-    /// Rejects unless the reply takes chunks.
-    pub(super) fn check_open(&self) -> Result<(), Rejection> {
-        match self.info.status {
-            ReplyStatus::Open => Ok(()),
-            status => Err(Rejection::ReplyEnded { status }),
-        }
-    }
-
     /// Adds the chunks after the first `skipped`.
-    pub(super) fn add(&mut self, chunks: &Chunks, skipped: u64, location: Location) {
+    pub(crate) fn add(&mut self, chunks: &Chunks, skipped: u64, location: Location) {
         if skipped < chunks.count() {
             let location = chunks.location_after(skipped, location);
             self.pieces.push(Piece { from: self.info.next, location });
@@ -91,19 +83,19 @@ impl Reply {
         }
     }
 
-    pub(super) fn finish(&mut self, status: ReplyStatus, end: ReplyEnd, at_ms: u64) {
+    pub(crate) fn finish(&mut self, status: ReplyStatus, end: ReplyEnd, at_ms: u64) {
         (self.info.status, self.info.end) = (status, Some(end));
         (self.options, self.since_ms) = (None, at_ms);
         self.details.iter_mut().for_each(|details| details.note = None);
     }
 
-    pub(super) fn drop_chunks(&mut self) {
+    pub(crate) fn drop_chunks(&mut self) {
         (self.pieces, self.packed, self.info.has_chunks) = (Vec::new(), 0, false);
     }
 
     /// When the next part of an ended reply is forgotten. 0 for an unfinished one, which leaders always
     /// watch.
-    pub(super) fn due_ms(&self) -> u64 {
+    pub(crate) fn due_ms(&self) -> u64 {
         let kept_ms = if self.info.has_chunks { CHUNKS_KEPT_MS } else { OUTCOME_KEPT_MS };
         if self.is_unfinished() { 0 } else { self.since_ms.saturating_add(kept_ms) }
     }
@@ -129,11 +121,11 @@ impl Replies {
     }
 
     /// Looks from the end, where the open replies are.
-    pub(super) fn position(&self, id: &ReplyId) -> Option<usize> {
+    pub(crate) fn position(&self, id: &ReplyId) -> Option<usize> {
         self.list.iter().rposition(|reply| reply.info.id == *id)
     }
 
-    pub(super) fn unfinished(&self) -> impl Iterator<Item = &Reply> {
+    pub(crate) fn unfinished(&self) -> impl Iterator<Item = &Reply> {
         self.list.iter().filter(|reply| reply.is_unfinished())
     }
 
@@ -148,7 +140,7 @@ impl Replies {
     }
 
     /// Forgets early what does not fit the bounds for ended replies.
-    pub(super) fn make_room(&mut self) {
+    pub(crate) fn make_room(&mut self) {
         let (mut ended, mut pieces, mut seqs) = (0, 0, 0);
         for at in (0..self.list.len()).rev() {
             let reply = &mut self.list[at];
@@ -199,12 +191,5 @@ impl Replies {
         };
         let last = self.last.as_ref().map_or(0, |last| size_of_val(&**last) + last.0.id.as_str().len());
         last + self.list.capacity() * size_of::<Reply>() + self.list.iter().map(of_one).sum::<usize>()
-    }
-}
-
-impl Conversation {
-    /// Number of replies whose events are still to be appended.
-    pub fn open_replies(&self) -> usize {
-        self.replies.unfinished().count()
     }
 }

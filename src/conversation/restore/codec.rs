@@ -1,16 +1,15 @@
 //! Encodes restored versions within a command.
 
 use super::{Recorded, Restore, RestoreEnd, RestoredKeys, RestoredSummary, RestoredVersion, ToolLinks};
-use crate::commands::command::FrameLocation;
-use crate::commands::compaction::Counted;
-use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::encoding::commands::{read_messages, read_some, write_messages, write_some};
+use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
+use crate::messages::codec::{FrameLocation, read_messages, write_messages};
 use crate::messages::message::Location;
 use crate::policy::{read_settings, write_settings};
 use crate::record::event_ids::EventId;
 use crate::record::idempotency::IdempotencyRecord;
 use crate::record::relations::Relation;
 use crate::record::runs::{ChangeKind, MAX_COUNT};
+use crate::record::state::Counted;
 use crate::record::times::Expiry;
 
 const CREATED: u8 = 0;

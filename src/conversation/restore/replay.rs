@@ -14,12 +14,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Restore, RestoredVersion};
-use crate::commands::compaction::Counted;
-use crate::encoding::codec::{Reader, Writer};
+use crate::codec::{Reader, Writer};
 use crate::messages::message::{MessageMeta, NewMessage, Parts, ToolLink};
 use crate::messages::pairing::{PAIR_REACH, RecentCalls};
 use crate::record::runs::ChangeKind;
-use crate::record::state::MAX_SUMMARIES;
+use crate::record::state::{Counted, MAX_SUMMARIES};
 
 const FORMAT: u8 = 1;
 
@@ -61,7 +60,7 @@ pub struct Recorded {
 }
 
 impl Recorded {
-    pub(super) fn link(&self, calls: &mut RecentCalls, seq: u64, message: &NewMessage) -> Parts {
+    pub(crate) fn link(&self, calls: &mut RecentCalls, seq: u64, message: &NewMessage) -> Parts {
         let parts = match self.links.get(&seq).and_then(|links| links.read(seq, message)) {
             Some(links) => calls.relink(seq, message, &links),
             None => calls.link(seq, message),

@@ -8,7 +8,7 @@
 use bytes::Bytes;
 
 use super::erasure::ErasuresDone;
-use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::codec::{CodecError, Reader, Writer};
 
 /// How long an erasure is remembered once it is done.
 const KEPT_MS: u64 = 30 * 24 * 3_600 * 1_000;

@@ -1,48 +1,104 @@
 //! When a conversation needs attention without a request, and how a group finds it by a pin.
 //!
-//! The store keeps a list of these times, so that the leader of a group finds what is due without looking at
-//! every conversation. The record tells what has to be done then.
-//!
-//! The same list also finds the source and the fork of a pin that has no ids (see `pins`). Each has a lookup
-//! key in the list: a number larger than any time.
+//! The store keeps an ordered list of these keys, so that the leader of a group finds what is due without
+//! looking at every conversation. The record tells what has to be done then.
 
 use std::collections::BTreeSet;
 
 use crate::Conversation;
-use crate::fork::pins::ForkRef;
+use crate::record::pins::ForkRef;
 
-/// The due time of work that must be done immediately. It comes before all others.
-pub const IMMEDIATELY: u64 = 0;
-/// All times are below this number. The lookup keys of pins begin here.
-pub const TIMES_END: u64 = 1 << 63;
-/// A conversation with replies is listed under this key plus the time at which they need attention, or under
-/// exactly this key while one is open. It is above the lookup keys of pins.
-pub const REPLIES_DUE: u64 = TIMES_END | 1 << 62;
-/// The lowest bits of a lookup key are the number of the pin. The bits above are for the source's group.
-const PIN_BITS: u32 = 52;
-
-/// Where a group finds the source of one of its pins.
-pub fn source_lookup_key(pin: u64) -> u64 {
-    TIMES_END | pin
+/// Why a conversation is listed. Times are in ms since 1970.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Due {
+    /// Forks copy from it, or it is hidden.
+    Pinned,
+    Expires {
+        at_ms: u64,
+    },
+    /// It is the source of a [pin](crate::record::pins) that has no IDs.
+    Source {
+        pin: u64,
+    },
+    /// It is the fork of such a pin. `group` is that of the source.
+    Fork {
+        group: u16,
+        pin: u64,
+    },
+    /// Its replies need attention at this time. 0 while one is open.
+    Replies {
+        at_ms: u64,
+    },
 }
 
-/// Where a group finds the fork of a pin. `group` is that of the source.
-pub fn fork_lookup_key(group: u16, pin: u64) -> u64 {
-    TIMES_END | (u64::from(group) + 1) << PIN_BITS | pin
+const PINS: u64 = 1 << 63;
+const REPLIES: u64 = PINS | 1 << 62;
+/// The lowest bits of a pin's key are its number. The bits above are for the source's group.
+const PIN_BITS: u32 = 52;
+
+impl Due {
+    /// As the index stores it and nodes exchange it. Keys have the order of their values.
+    pub fn key(self) -> u64 {
+        match self {
+            Due::Pinned => 0,
+            Due::Expires { at_ms } => at_ms.max(1),
+            Due::Source { pin } => PINS | pin,
+            Due::Fork { group, pin } => PINS | (u64::from(group) + 1) << PIN_BITS | pin,
+            Due::Replies { at_ms } => REPLIES.saturating_add(at_ms),
+        }
+    }
+
+    /// 0 if it has no time.
+    pub fn at_ms(self) -> u64 {
+        if let Due::Expires { at_ms } | Due::Replies { at_ms } = self { at_ms } else { 0 }
+    }
+
+    pub fn of_key(key: u64) -> Due {
+        let pin = key & ((1 << PIN_BITS) - 1);
+        match key {
+            0 => Due::Pinned,
+            1..PINS => Due::Expires { at_ms: key },
+            PINS..REPLIES => match ((key - PINS) >> PIN_BITS) as u16 {
+                0 => Due::Source { pin },
+                group => Due::Fork { group: group - 1, pin },
+            },
+            REPLIES.. => Due::Replies { at_ms: key - REPLIES },
+        }
+    }
 }
 
 impl Conversation {
-    /// The times in ms since 1970 at which the conversation needs attention: [`IMMEDIATELY`] while forks copy
-    /// from it or it is hidden, and when it expires. The lookup keys of its pins and its replies follow. Most
-    /// conversations have none of all this.
-    pub fn due_times(&self) -> BTreeSet<u64> {
-        let pins = (self.is_hidden() || !self.generation.pins.is_empty()).then_some(IMMEDIATELY);
+    /// Most conversations have none.
+    pub fn due(&self) -> BTreeSet<Due> {
+        let pinned = (self.is_hidden() || !self.generation.pins.is_empty()).then_some(Due::Pinned);
         // A hidden conversation has ended already.
-        let ends = self.due_ms().filter(|_| !self.is_hidden()).map(|due_ms| due_ms.max(IMMEDIATELY + 1));
+        let expires =
+            self.due_ms().filter(|_| !self.is_hidden()).map(|at_ms| Due::Expires { at_ms: at_ms.max(1) });
         let unnamed = self.generation.pins.iter().filter(|pin| matches!(pin.fork, ForkRef::In(_)));
-        let as_source = unnamed.map(|pin| source_lookup_key(pin.number));
-        let as_fork = self.source_pin().map(|(group, pin)| fork_lookup_key(group, pin));
-        let replies = self.replies.due_ms().map(|due_ms| REPLIES_DUE.saturating_add(due_ms));
-        pins.into_iter().chain(ends).chain(as_source).chain(as_fork).chain(replies).collect()
+        let as_source = unnamed.map(|pin| Due::Source { pin: pin.number });
+        let as_fork = self.source_pin().map(|(group, pin)| Due::Fork { group, pin });
+        let replies = self.replies.due_ms().map(|at_ms| Due::Replies { at_ms });
+        pinned.into_iter().chain(expires).chain(as_source).chain(as_fork).chain(replies).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_keys() {
+        let keys = [
+            (Due::Pinned, 0),
+            (Due::Expires { at_ms: 9 }, 9),
+            (Due::Source { pin: 9 }, 0x8000_0000_0000_0009),
+            (Due::Fork { group: 0, pin: 9 }, 0x8010_0000_0000_0009),
+            (Due::Fork { group: 255, pin: 9 }, 0x9000_0000_0000_0009),
+            (Due::Replies { at_ms: 0 }, 0xc000_0000_0000_0000),
+        ];
+        assert!(keys.is_sorted_by_key(|(due, _)| due));
+        for (due, key) in keys {
+            assert_eq!((due.key(), Due::of_key(key)), (key, due));
+        }
     }
 }

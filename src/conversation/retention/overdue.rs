@@ -4,15 +4,15 @@
 
 use bytes::Bytes;
 
-use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::{Action, ConversationId};
+use crate::ConversationId;
+use crate::codec::{CodecError, Reader, Writer};
 
 /// Most conversations in one entry. Applying it loads the record of each under the group's lock.
 pub const MAX_OVERDUE: usize = 512;
 
-/// First byte of the entry. [`Action::Expire`] ends the conversations.
+/// First byte of the entry. `Expire` ends the conversations.
 pub(crate) const FORMAT: u8 = 0x86;
-/// First byte of an entry that a node of an earlier build wrote. [`Action::Erase`] ends the conversations.
+/// First byte of an entry that a node of an earlier build wrote. `Erase` ends the conversations.
 pub(crate) const FORMAT_ERASING: u8 = 0x84;
 
 /// A conversation whose time is over.
@@ -46,9 +46,9 @@ impl OverdueConversations {
         OverdueConversations { format: FORMAT, now_ms, conversations }
     }
 
-    /// What ends each of the conversations.
-    pub fn action(&self) -> Action {
-        if self.format == FORMAT_ERASING { Action::Erase } else { Action::Expire }
+    /// Whether its conversations count as erased by a client, rather than as expired.
+    pub(crate) fn erases(&self) -> bool {
+        self.format == FORMAT_ERASING
     }
 
     pub fn now_ms(&self) -> u64 {
@@ -97,7 +97,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{FrameLocation, GroupCommand};
+    use crate::{Action, FrameLocation, GroupCommand};
 
     fn overdue(id: &str, due_ms: u64) -> OverdueConversation {
         OverdueConversation { id: ConversationId::parse(id).unwrap(), due_ms }

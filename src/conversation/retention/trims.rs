@@ -25,10 +25,9 @@
 
 use bytes::Bytes;
 
-use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::record::history::Changes;
+use crate::codec::{CodecError, Reader, Writer};
+use crate::record::history::Log;
 use crate::record::runs::{EVENT_RUN, EventRun, History, HistoryError};
-use crate::record::state::unarchived;
 use crate::window::{first_shown, pinned_task};
 use crate::{Conversation, ConversationId};
 
@@ -121,66 +120,20 @@ impl Trims {
     }
 }
 
-/// How far a conversation is written, archived and trimmed. The fields are as in its record.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ArchiveProgress {
-    pub(crate) first_version: u64,
-    pub(crate) version: u64,
-    pub(crate) last_seq: u64,
-    pub(crate) archived_version: Option<u64>,
-    pub(crate) trimmed_seq: u64,
-}
-
-impl ArchiveProgress {
-    /// See [`Conversation::first_version`].
-    pub fn first_version(&self) -> u64 {
-        self.first_version
-    }
-
-    /// The archive holds everything up to this version. `None`: it holds nothing yet.
-    pub fn archived_version(&self) -> Option<u64> {
-        self.archived_version.map(|version| self.first_version + version)
-    }
-
-    /// Number of versions that the archive lacks.
-    pub fn unarchived(&self) -> u64 {
-        unarchived(self.version, self.archived_version)
-    }
-
-    /// Whether there may be a run to trim. This is a quick check: it ignores the window and takes every
-    /// archived version for a message.
-    pub fn may_be_trimmed(&self, keep: u64) -> bool {
-        let archived = self.archived_version.unwrap_or(0).min(self.last_seq);
-        archived.min(self.last_seq.saturating_sub(keep)) >= self.trimmed_seq + EVENT_RUN
-    }
-}
-
 impl Conversation {
-    pub fn standing(&self) -> ArchiveProgress {
-        ArchiveProgress {
-            first_version: self.generation.first_version,
-            version: self.version,
-            last_seq: self.last_seq,
-            archived_version: self.archived_version,
-            trimmed_seq: self.trimmed_seq,
-        }
-    }
-
-    /// The trim that one entry can do now, if there is any. `first_rules` is for clusters with nodes of the
-    /// first release, which know only those rules.
+    /// The trim that one entry can do now, if there is any.
     pub fn trimmable(
         &self,
         id: &ConversationId,
         history: &dyn History,
         keep: u64,
-        first_rules: bool,
     ) -> Result<Option<Trim>, HistoryError> {
         let upto_seq = self.archived_seq(id, history, keep)?;
         if upto_seq <= self.trimmed_seq {
             return Ok(None);
         }
-        let upto_seq = upto_seq.min(whole_runs(first_shown(self, id, history, first_rules)? - 1));
-        let changes = (!first_rules).then(|| self.changes_so_far());
+        let upto_seq = upto_seq.min(whole_runs(first_shown(self, id, history, false)? - 1));
+        let changes = Some(self.changes_so_far());
         Ok((upto_seq > self.trimmed_seq).then(|| Trim { id: id.clone(), upto_seq, changes }))
     }
 
@@ -199,7 +152,7 @@ impl Conversation {
             self.last_seq.saturating_sub(keep),
             self.open_first_seq() - 1,
             self.trimmed_seq + MAX_RUNS * EVENT_RUN,
-            Changes::new(self, id, history).last_seq_at(archived)?,
+            Log::new(self, id, history).last_seq_at(archived)?,
         ];
         Ok(whole_runs(bounds.into_iter().min().unwrap_or(0)).max(self.trimmed_seq))
     }

@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 
-use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::codec::{CodecError, Reader, Writer};
 use crate::{Conversation, ConversationId};
 
 /// Most watermarks in one entry. Applying it loads the record of each conversation under the group's lock.

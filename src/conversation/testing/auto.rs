@@ -476,7 +476,7 @@ fn hints_and_the_policy_need_protocol_11() {
     let policy = Some(Policy::parse_new(AUTO.into()).unwrap());
     let actions =
         [append(vec![billed]), append(vec![pinned(text(1))]), Action::Put(Put { policy, ..Put::default() })];
-    for (mut action, (asks, without_hints)) in actions.into_iter().zip([(false, 1), (true, 1), (true, 11)]) {
+    for (mut action, (asks, without_hints)) in actions.into_iter().zip([(false, 7), (true, 7), (true, 11)]) {
         let required =
             |action: &Action| Harness::new().command(Guard::default(), action.clone()).required_protocol();
         assert_eq!((required(&action), action.asks_for_protocol_11()), (11, asks));

@@ -525,36 +525,22 @@ fn changes_of_generation() -> ChangeRun {
     ChangeRun::new(2, 130, vec![rewound, redacted])
 }
 
-/// A cluster may still have nodes of the first release. They must be able to read what needs nothing new.
 #[test]
 fn only_what_needs_it_is_written_in_a_new_format() {
     for (name, command) in commands() {
         let encoded = command.encode();
-        assert_eq!((encoded[0], command.required_protocol()), (1, 1), "{name}");
+        assert_eq!((encoded[0], command.required_protocol()), (1, 7), "{name}");
     }
     for (name, command) in commands_of_generations() {
         let encoded = command.encode();
-        assert_eq!((encoded[0], command.required_protocol()), (2, 4), "{name}");
+        assert_eq!((encoded[0], command.required_protocol()), (2, 7), "{name}");
     }
-    let needs_6 = |command: Command| command.required_protocol() == 6;
-    assert!(commands_of_protocol_6().into_iter().all(|(_, command)| needs_6(command)));
-    assert!(commands_that_summarise().into_iter().all(|(_, command)| command.required_protocol() == 7));
-    for (ranges, needs) in [(1_000, false), (1_001, true)] {
-        let summaries = (1..=ranges).map(|n| Summary::rewound(2 * n, 2 * n)).collect();
-        assert_eq!(needs_6(command(Action::Fork(Box::new(Fork { summaries, ..fork() })))), needs);
+    for (name, command) in commands_of_protocol_6().into_iter().chain(commands_that_summarise()) {
+        assert_eq!(command.required_protocol(), 7, "{name}");
     }
     let any_id = Command { id: ConversationId::parse("users/7").unwrap(), ..command(Action::Tombstone) };
-    assert_eq!(any_id.required_protocol(), 4);
+    assert_eq!(any_id.encode()[0], 2);
     assert_eq!(Command::decode(any_id.encode(), FrameLocation::default()).unwrap().0, any_id);
-    for (entry, stops) in [
-        (Watermarks::default().encode(), false),
-        (Trims::new(0, Vec::new()).encode(), false),
-        (OverdueConversations::new(0, Vec::new()).encode(), true),
-        (ErasuresDone { upto_index: 0, at_ms: 0, left_with: Vec::new() }.encode(), true),
-    ] {
-        let entry = GroupCommand::decode(entry, FrameLocation::default()).unwrap();
-        assert_eq!(entry.required_protocol() > 1, stops, "{entry:?}");
-    }
     let first = |conversation: &Conversation| conversation.encode()[0];
     assert_eq!([first(&archived()), first(trimmed().current()), first(&in_a_later_generation())], [2, 3, 4]);
     assert_eq!(first(&with_pins()), 5);

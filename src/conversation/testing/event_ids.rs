@@ -187,7 +187,9 @@ fn run(real: &mut Harness, model: &mut Model, op: Op) {
     model.rewound = match real.rules {
         // A summary over a rewound message kept its ID taken.
         Rules::Protocol7 => rewound.map(|summary| (summary.from_seq, summary.to_seq)).collect(),
-        Rules::Current => real.current().rewound(&real.id, &real.store).unwrap().ranges().to_vec(),
+        Rules::Current => {
+            real.current().transcript_at(&real.id, &real.store, u64::MAX).unwrap().skipped.ranges().to_vec()
+        }
     };
 }
 

@@ -276,8 +276,8 @@ proptest! {
         assert!(events.iter().all(|event| event.location.is_local()));
         assert!(fork.current().copied_from().is_none());
         assert_eq!(fork.current().was_fork_of(source.id.digest(), at_seq), has_id);
-        let lookup_keys = if has_id { Vec::new() } else { vec![fork_lookup_key(7, 30)] };
-        assert_eq!(fork.current().due_times().into_iter().collect::<Vec<_>>(), lookup_keys);
+        let lookup_keys = if has_id { Vec::new() } else { vec![Due::Fork { group: 7, pin: 30 }] };
+        assert_eq!(fork.current().due().into_iter().collect::<Vec<_>>(), lookup_keys);
     }
 }
 
@@ -347,7 +347,7 @@ fn forked(source: &Harness, messages: &[NewMessage], at_seq: u64) -> Harness {
 
 /// The summaries in force, each with the token count by which it is told from others.
 fn in_force(chat: &Harness, upto_seq: u64) -> Vec<(u64, u64, Option<u32>)> {
-    let summaries = in_force::summaries_upto(upto_seq, chat.current(), &chat.id, &chat.store).unwrap();
+    let summaries = in_force::summaries_upto(upto_seq, chat.log()).unwrap();
     let shown = summaries.iter().filter(|summary| summary.from_seq <= upto_seq);
     let tokens = |summary: &Summary| summary.replacement.first().map(|meta| meta.token_count);
     shown.map(|summary| (summary.from_seq, summary.to_seq.min(upto_seq), tokens(summary))).collect()
@@ -360,7 +360,7 @@ proptest! {
     ) {
         let (source, messages) = amended(&changes);
         // A fork at a rewound event gets another branch.
-        let rewound = source.current().rewound(&source.id, &source.store).unwrap();
+        let rewound = source.current().transcript_at(&source.id, &source.store, u64::MAX).unwrap().skipped;
         let [at_seq, last_seq] = [at, 100].map(|at| rewound.at_or_before(messages.len() as u64 * at / 100));
         let fork = forked(&source, &messages, last_seq);
         let of_fork = forked(&fork, &messages, at_seq);
@@ -368,7 +368,7 @@ proptest! {
             let expected = in_force(&source, upto_seq);
             assert_eq!([in_force(&fork, upto_seq), in_force(&of_fork, upto_seq)], [expected.clone(), expected]);
         }
-        let from_history = in_force::summaries_upto(at_seq, of_fork.current(), &of_fork.id, &of_fork.store);
+        let from_history = in_force::summaries_upto(at_seq, of_fork.log());
         assert_eq!(of_fork.current().summaries(), from_history.unwrap());
     }
 }

@@ -323,7 +323,7 @@ fn changes(real: &Harness, options: &Options) -> String {
     let items = changes_after(real.current(), &real.id, &real.store, after, 1_000, u64::MAX).unwrap();
     let line = |item: &StreamedVersion<EventRef>| match *item {
         StreamedVersion::Event { version, event } => format!("{version}: event {}\n", event.seq),
-        StreamedVersion::Compaction { version, from_seq, to_seq } => {
+        StreamedVersion::Compaction { version, from_seq, to_seq, .. } => {
             format!("{version}: compaction {from_seq}..{to_seq}\n")
         }
         StreamedVersion::Settings { version } => format!("{version}: Settings\n"),

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::*;
+use crate::record::history::Log;
 
 /// First versions with which tests run: that of an id's first generation, and that of a later one.
 pub(super) const FIRST_VERSIONS: [u64; 2] = [0, 1_000];
@@ -172,7 +173,7 @@ impl Harness {
     /// Trims as far as the rules and `upto_seq` allow. Returns the number of trimmed messages.
     pub(super) fn trim(&mut self, keep: u64, upto_seq: u64) -> u64 {
         let changes = self.current().changes_so_far();
-        let planned = self.current().trimmable(&self.id, &self.store, keep, false).unwrap();
+        let planned = self.current().trimmable(&self.id, &self.store, keep).unwrap();
         let upto_seq = planned.map_or(0, |trim| trim.upto_seq).min(upto_seq);
         self.apply_trim(keep, Trim { id: self.id.clone(), upto_seq, changes: Some(changes) })
     }
@@ -221,10 +222,13 @@ impl Harness {
         self.conversation.as_ref().expect("the conversation was created")
     }
 
-    /// The seqs of the events that are not rewound.
+    pub(super) fn log(&self) -> Log<'_> {
+        Log::new(self.current(), &self.id, &self.store)
+    }
+
+    /// The seqs of the transcript.
     pub(super) fn standing(&self) -> Vec<u64> {
-        let rewound = self.current().rewound(&self.id, &self.store).unwrap();
-        (1..=self.current().last_seq()).filter(|seq| !rewound.contains(*seq)).collect()
+        self.log().transcript().unwrap().after(0).collect()
     }
 
     pub(super) fn window(&self, query: &WindowQuery) -> Result<WindowPlan, PlanError> {

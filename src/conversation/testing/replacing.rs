@@ -243,5 +243,5 @@ fn the_most_ranges_fit_into_the_smallest_segment() {
     let room =
         |count| commands::compaction::check_room(&full.summaries[..count], 0..0, &[], Counted::Summaries);
     assert_eq!(room(MAX_RANGES - 1), Ok(()));
-    assert!(room(MAX_RANGES).unwrap_err().to_string().contains("taken back"));
+    assert!(room(MAX_RANGES).unwrap_err().to_string().contains("ranges are rewound"));
 }

@@ -14,10 +14,10 @@ use super::{CallPosition, ChangedBy, Edit, OverBudget, PartEdit, PlanError, Plan
 use crate::messages::kinds::{is_reasoning, is_silent, is_text, is_whole_exchange, needs_result};
 use crate::messages::message::{MessageMeta, RoleKind, ToolLink};
 use crate::messages::side::Side;
-use crate::record::history::{Changes, Events};
+use crate::record::history::{Events, Log};
 use crate::record::rewound::RewoundSet;
 use crate::record::runs::{History, HistoryError};
-use crate::{Conversation, ConversationId};
+use crate::{Conversation, ConversationId, Transcript};
 
 /// How many messages at the beginning of a log are searched for its task and its first bill.
 const OPENING_MESSAGES_MAX: usize = 16;
@@ -70,11 +70,7 @@ impl<'a> Standing<'a> {
         id: &'a ConversationId,
         history: &'a dyn History,
     ) -> Result<Standing<'a>, HistoryError> {
-        let rewound = if view.version == conversation.version {
-            Cow::Borrowed(conversation.rewound(id, history)?)
-        } else {
-            Cow::Owned(RewoundSet::as_of(view.version, &Changes::new(conversation, id, history))?)
-        };
+        let rewound = Transcript::at(Log::new(conversation, id, history), view.version)?.skipped;
         Ok(Standing { events: Events::new(conversation, id, history), rewound, last_seq: view.last_seq })
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
-use crate::encoding::codec::CodecError;
+use crate::codec::CodecError;
 use crate::messages::part::marker_text;
 use crate::window::PartEdit;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::PlanError;
 use crate::policy::Settings;
-use crate::record::history::Changes;
+use crate::record::history::Log;
 use crate::record::in_force::InForce;
 use crate::record::runs::{ChangeKind, History, HistoryError, Summary};
 use crate::{Conversation, ConversationId};
@@ -72,24 +72,18 @@ impl<'a> View<'a> {
         id: &ConversationId,
         history: &dyn History,
     ) -> Result<View<'a>, HistoryError> {
-        let changes = Changes::new(conversation, id, history);
-        let newest = changes.chunk_at(version)?;
-        let count = changes.chunk(newest)?.count_up_to(version);
-        let mut settings = None;
-        let mut in_force = InForce::upto(u64::MAX);
-        for number in (0..=newest).rev() {
-            let chunk = changes.chunk(number)?;
-            for change in chunk.changes().iter().rev().filter(|change| change.version <= version) {
-                if let ChangeKind::Created(then) | ChangeKind::Settings(then) = &change.kind {
-                    settings.get_or_insert_with(|| then.clone());
-                }
-                in_force.read(&change.kind);
+        let log = Log::new(conversation, id, history);
+        let (mut settings, mut in_force) = (None, InForce::upto(u64::MAX));
+        for change in log.changes(..=version)?.rev() {
+            let (_, change) = change?;
+            if let ChangeKind::Created(then) | ChangeKind::Settings(then) = &change.kind {
+                settings.get_or_insert_with(|| then.clone());
             }
+            in_force.read(&change.kind);
         }
         Ok(View {
             version,
-            // Of the versions 0 to `version`, all that are not changes are messages. Creation is a change.
-            last_seq: (version + 1).saturating_sub(count).min(conversation.last_seq),
+            last_seq: log.last_seq_at(version)?.min(conversation.last_seq),
             settings: settings.unwrap_or_else(|| conversation.settings.clone()),
             summaries: Cow::Owned(in_force.finish()),
         })
@@ -106,38 +100,32 @@ impl<'a> View<'a> {
         id: &ConversationId,
         history: &dyn History,
     ) -> Result<Changed, HistoryError> {
-        let changes = Changes::new(conversation, id, history);
         let (mut newest, mut upto_seq) = (0, u64::MAX);
         let (mut copied_upto, mut oldest_original) = (0, u64::MAX);
-        for number in (0..=changes.chunk_at(self.version)?).rev() {
-            let chunk = changes.chunk(number)?;
-            for change in chunk.changes().iter().rev().filter(|change| change.version <= self.version) {
-                let changes_the_beginning = match &change.kind {
-                    ChangeKind::Created(_) | ChangeKind::Metadata | ChangeKind::Tombstoned => continue,
-                    ChangeKind::Related(relation) if relation.is_copy() => {
-                        copied_upto = copied_upto.max(relation.to_seq.min(upto_seq));
-                        oldest_original = oldest_original.min(relation.of_seq);
-                        continue;
-                    }
-                    ChangeKind::Related(_) | ChangeKind::Patched { .. } => continue,
-                    ChangeKind::Settings(_) | ChangeKind::Redacted { .. } | ChangeKind::Overflow { .. } => {
-                        true
-                    }
-                    ChangeKind::Compaction(summary) => summary.to_seq <= upto_seq || copied_upto > 0,
-                    ChangeKind::Rewound { from_seq, .. } => {
-                        upto_seq = upto_seq.min(from_seq - 1);
-                        false
-                    }
-                };
-                newest = newest.max(change.version);
-                if changes_the_beginning {
-                    let last_seq = (change.version + 1).saturating_sub(chunk.count_up_to(change.version));
-                    let is_lifted =
-                        matches!(&change.kind, ChangeKind::Compaction(summary) if summary.to_seq > upto_seq);
-                    let reaches_copies = is_lifted || last_seq > 0 && last_seq + 1 >= oldest_original;
-                    let last_seq = if reaches_copies { last_seq.max(copied_upto) } else { last_seq };
-                    return Ok(Changed { version: newest, last_seq });
+        for change in Log::new(conversation, id, history).changes(..=self.version)?.rev() {
+            let (last_seq, change) = change?;
+            let changes_the_beginning = match &change.kind {
+                ChangeKind::Created(_) | ChangeKind::Metadata | ChangeKind::Tombstoned => continue,
+                ChangeKind::Related(relation) if relation.is_copy() => {
+                    copied_upto = copied_upto.max(relation.to_seq.min(upto_seq));
+                    oldest_original = oldest_original.min(relation.of_seq);
+                    continue;
                 }
+                ChangeKind::Related(_) | ChangeKind::Patched { .. } => continue,
+                ChangeKind::Settings(_) | ChangeKind::Redacted { .. } | ChangeKind::Overflow { .. } => true,
+                ChangeKind::Compaction(summary) => summary.to_seq <= upto_seq || copied_upto > 0,
+                ChangeKind::Rewound { from_seq, .. } => {
+                    upto_seq = upto_seq.min(from_seq - 1);
+                    false
+                }
+            };
+            newest = newest.max(change.version);
+            if changes_the_beginning {
+                let is_lifted =
+                    matches!(&change.kind, ChangeKind::Compaction(summary) if summary.to_seq > upto_seq);
+                let reaches_copies = is_lifted || last_seq > 0 && last_seq + 1 >= oldest_original;
+                let last_seq = if reaches_copies { last_seq.max(copied_upto) } else { last_seq };
+                return Ok(Changed { version: newest, last_seq });
             }
         }
         Ok(Changed { version: newest, last_seq: 0 })
@@ -152,19 +140,12 @@ impl<'a> View<'a> {
         history: &dyn History,
         since_seq: u64,
     ) -> Result<Option<Overflow>, HistoryError> {
-        let changes = Changes::new(conversation, id, history);
-        for number in (0..=changes.chunk_at(self.version)?).rev() {
-            let chunk = changes.chunk(number)?;
-            for change in chunk.changes().iter().rev().filter(|change| change.version <= self.version) {
-                let after_seq = (change.version + 1).saturating_sub(chunk.count_up_to(change.version));
-                if after_seq < since_seq {
-                    return Ok(None);
-                } else if let ChangeKind::Overflow { max_tokens } = change.kind {
-                    return Ok(self
-                        .covering(after_seq)
-                        .is_none()
-                        .then_some(Overflow { after_seq, max_tokens }));
-                }
+        for change in Log::new(conversation, id, history).changes(..=self.version)?.rev() {
+            let (after_seq, change) = change?;
+            if after_seq < since_seq {
+                break;
+            } else if let ChangeKind::Overflow { max_tokens } = change.kind {
+                return Ok(self.covering(after_seq).is_none().then_some(Overflow { after_seq, max_tokens }));
             }
         }
         Ok(None)

@@ -85,16 +85,14 @@ impl Shards {
 
     /// Looks for conversations that could be trimmed to their newest `keep` messages, among the next records
     /// after `after`, in a group led here. Also returns the last id it looked at if more follow.
-    /// `first_rules` is for clusters with nodes that know no other rules.
     pub async fn look_for_trimmable(
         &self,
         group: u16,
         after: Option<ConversationId>,
         keep: u64,
-        first_rules: bool,
     ) -> Result<(Vec<Trimmable>, Option<ConversationId>), ReadError> {
         let Some(replica) = self.led(group)? else { return Ok((Vec::new(), None)) };
-        let look = move || replica.store().look_for_trimmable(after.as_ref(), SCAN_STEP, keep, first_rules);
+        let look = move || replica.store().look_for_trimmable(after.as_ref(), SCAN_STEP, keep);
         run_blocking(look).await
     }
 

@@ -10,10 +10,8 @@ use crate::conversation::{
     Conversation, ConversationId, Harm, History, Source, SummaryDraft, check_summary, plan_compaction,
 };
 use crate::formats::request::Transcript;
-use crate::peer::KNOWS_CHAT;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::{BodyReader, next_batch};
-use crate::shards::protocol::is_older;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{CompactionRead, CompactionStep, ReadError, ReadOptions, Shards};
 use crate::tokens::Estimator;
@@ -26,23 +24,18 @@ impl Shards {
         asked: CompactionRead,
         options: ReadOptions,
     ) -> Result<Option<Option<CompactionStep>>, ReadError> {
-        self.check_protocol(KNOWS_CHAT)?;
         match self.ask(id, options, ReadRequest::Compaction(asked)).await? {
             Some(ReadResponse::Compaction(step)) => Ok(Some(step)),
             other => none(other),
         }
     }
 
-    /// Returns the conversation's version, and the harm that a summary would do at that version. `None` also
-    /// while the cluster has nodes that cannot tell.
+    /// Returns the conversation's version, and the harm that a summary would do at that version.
     pub async fn check_summary(
         &self,
         id: &ConversationId,
         draft: SummaryDraft,
     ) -> Result<Option<(u64, Option<Harm>)>, ReadError> {
-        if is_older(self.check_protocol(KNOWS_CHAT))? {
-            return Ok(None);
-        }
         match self.ask(id, ReadOptions::default(), ReadRequest::Harm(draft)).await? {
             Some(ReadResponse::Harm { version, harm }) => Ok(Some((version, harm))),
             other => none(other),

@@ -60,9 +60,8 @@ pub(super) async fn edits(
     let planned = bodies.store.read(bodies.id, |c, history| {
         let version = at_version.unwrap_or(c.version());
         let is_patched = !c.patches().is_empty();
-        let branch =
-            is_patched.then(|| c.branch_at(bodies.id, history, version.min(c.version()))).transpose()?;
-        let last_seq = branch.map(|branch| branch.last_seq);
+        let transcript = is_patched.then(|| c.transcript_at(bodies.id, history, version)).transpose()?;
+        let last_seq = transcript.map(|transcript| transcript.last_seq);
         Ok::<_, HistoryError>((
             (last_seq, c.patches().upto(last_seq.unwrap_or(0)).collect()),
             c.edits(bodies.id, history, version)?,

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::conversation::{
-    ApplyContext, Branch, Conversation, ConversationId, EventRange, EventRef, HistoryError, Location,
-    Relations, RewoundSet, Status, changes_after, part_tokens, plan_events_without,
+    ApplyContext, Conversation, ConversationId, EventRange, EventRef, HistoryError, Location, Relations,
+    RewoundSet, Status, Transcript, changes_after, part_tokens, plan_events_without,
 };
 use crate::formats::json::fields_of;
 use crate::shards::blocking::run_blocking;
@@ -68,7 +68,7 @@ pub(super) fn plan(
     context: &dyn ApplyContext,
     query: &EventsQuery,
 ) -> Result<Option<PlannedPage>, HistoryError> {
-    let (rewound, relations) = (c.rewound(id, context)?, c.relations(id, context)?);
+    let (current, relations) = (c.transcript_at(id, context, c.version())?, c.relations(id, context)?);
     let needs_tree = query.with_versions || matches!(query.selection, Some(Selection::Branch(_)));
     let tree = needs_tree.then(|| c.tree(id, context)).transpose()?;
     let (mut version, mut last_seq) = (c.version(), c.last_seq());
@@ -77,17 +77,17 @@ pub(super) fn plan(
             return Ok(None);
         }
         (Some(Selection::Snapshot(at)), _) => {
-            let branch = c.branch_at(id, context, at)?;
+            let branch = c.transcript_at(id, context, at)?;
             (version, last_seq) = (at, branch.last_seq);
             Some(branch)
         }
         (Some(Selection::Branch(seq)), Some(tree)) if (1..=last_seq).contains(&seq) => Some(tree.branch(seq)),
-        (Some(Selection::Branch(_)), _) => Some(Branch { skipped: RewoundSet::NONE, last_seq: 0 }),
+        (Some(Selection::Branch(_)), _) => Some(Transcript::default()),
         (None, _) => None,
     };
     let (skipped, end) = match &branch {
-        Some(branch) => (&branch.skipped, branch.last_seq),
-        None => (if query.skip_rewound { rewound } else { const { &RewoundSet::NONE } }, last_seq),
+        Some(branch) => (&*branch.skipped, branch.last_seq),
+        None => (if query.skip_rewound { &*current.skipped } else { const { &RewoundSet::NONE } }, last_seq),
     };
     let range = resolve(query, end, skipped);
     let metas = plan_events_without(skipped, c, id, context, &range)?;
@@ -100,7 +100,7 @@ pub(super) fn plan(
     let is_snapshot = matches!(query.selection, Some(Selection::Snapshot(_)));
     for event in &mut events {
         // A snapshot shows nothing that happened later. A copy of the log gets patches with the edits.
-        event.rewound = !is_snapshot && rewound.contains(event.seq);
+        event.rewound = !is_snapshot && !current.contains(event.seq);
         event.patch.take_if(|_| !is_snapshot && query.with_part_tokens);
     }
     if query.with_part_tokens {

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-use crate::conversation::{Fork, ForkSource, HistoryError, SourceRef, source_lookup_key};
-use crate::peer::{KNOWS_EXACT_COPIES, KNOWS_TREES};
+use crate::conversation::{Due, Fork, ForkSource, HistoryError, SourceRef};
+use crate::peer::KNOWS_TREES;
 use crate::shards::bodies::BodyReader;
 use crate::shards::bodies::source::Sources;
 use crate::shards::history::restore_pieces::new_message;
@@ -63,12 +63,9 @@ pub(super) async fn bodies_from_source(
 }
 
 impl Shards {
-    /// Drops the superseded summaries and the versions of a fork while the cluster has a node that cannot
-    /// read them. So forks keep working during an upgrade.
+    /// Drops the versions of a fork while the cluster has a node that cannot read them. So forks keep
+    /// working during an upgrade.
     pub(in crate::shards) async fn fit_to_cluster(&self, fork: &mut Fork) -> Result<(), Unavailable> {
-        if !fork.superseded.is_empty() && is_older(self.require_protocol(KNOWS_EXACT_COPIES).await)? {
-            fork.drop_superseded();
-        }
         if fork.has_lineage() && is_older(self.require_protocol(KNOWS_TREES).await)? {
             fork.drop_versions();
         }
@@ -85,9 +82,7 @@ impl Sources for Shards {
         Box::pin(async move {
             let id = match source.reference {
                 SourceRef::Id { ref id, .. } => Some(id.clone()),
-                SourceRef::Pin { group, pin, .. } => {
-                    self.by_lookup_key(group, source_lookup_key(pin)).await?
-                }
+                SourceRef::Pin { group, pin, .. } => self.by_lookup_key(group, Due::Source { pin }).await?,
             };
             // Without a pin, the fork has everything, and this replica is about to learn of it.
             let id = id.ok_or(Unavailable::BeingCopied)?;

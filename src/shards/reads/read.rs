@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use crate::conversation::{ConversationId, Description, EventId};
-use crate::peer::{KNOWS_CHAT, KNOWS_SYNC};
+use crate::conversation::{ConversationId, Description, Due, EventId};
+use crate::peer::KNOWS_SYNC;
 use crate::shards::WindowRead;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
@@ -186,10 +186,10 @@ impl Shards {
     pub(in crate::shards) async fn by_lookup_key(
         &self,
         group: u16,
-        lookup_key: u64,
+        lookup_key: Due,
     ) -> Result<Option<ConversationId>, ReadError> {
         let Some(any) = any_id_in(group) else { return Ok(None) };
-        match self.ask(&any, ReadOptions::default(), ReadRequest::ByLookupKey(lookup_key)).await? {
+        match self.ask(&any, ReadOptions::default(), ReadRequest::ByLookupKey(lookup_key.key())).await? {
             Some(ReadResponse::ByLookupKey(id)) => Ok(Some(id)),
             other => none(other),
         }
@@ -268,9 +268,6 @@ impl Shards {
                     }
                 }
                 None => {
-                    if request.needs_protocol_7() {
-                        self.require_protocol(KNOWS_CHAT).await?;
-                    }
                     if matches!(request, ReadRequest::Compared(_)) {
                         self.check_protocol(KNOWS_SYNC)?;
                     }

@@ -8,7 +8,7 @@ use super::edits::edits;
 use super::events::{changes, events, find};
 use super::fork::{bodies_from_source, fork};
 use super::window::{usage, window};
-use crate::conversation::ConversationId;
+use crate::conversation::{ConversationId, Due};
 use crate::shards::bodies::BodyReader;
 use crate::shards::history::{backup, page};
 use crate::shards::routing::copy_wait::CopyWait;
@@ -94,7 +94,7 @@ impl Shards {
                 replies::serve_replies(bodies().within(memory), query).await?.map(ReadResponse::Replies)
             }
             ReadRequest::ByLookupKey(lookup_key) => {
-                store.by_lookup_key(lookup_key)?.map(ReadResponse::ByLookupKey)
+                store.by_lookup_key(Due::of_key(lookup_key))?.map(ReadResponse::ByLookupKey)
             }
             ReadRequest::ForkOf { source, at_seq } => {
                 let described = store.read(id, |c, _| c.was_fork_of(source, at_seq).then(|| c.describe()))?;

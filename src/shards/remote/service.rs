@@ -16,7 +16,7 @@ use super::wire::{
 };
 use crate::conversation::{ConversationId, GroupCommand};
 use crate::guarded_bytes::hold;
-use crate::peer::KNOWS_EXACT_COPIES;
+use crate::peer::PROTOCOLS;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
 use crate::shards::routing::freshness::await_version;
@@ -118,8 +118,8 @@ impl Shards {
         let entry = self.admit(&command).map_err(|error| error.to_string())?;
         let protocol = entry.required_protocol();
         check(group, entry)?;
-        // A node of protocol 5 forwards forks that it cannot read itself.
-        if protocol >= KNOWS_EXACT_COPIES
+        // An older node forwards forks that it cannot read itself.
+        if protocol > PROTOCOLS.0
             && let Err(why) = Box::pin(self.require_protocol(protocol)).await
         {
             return Ok(WriteOutcome::NotApplied(why));

@@ -4,8 +4,7 @@ use bytes::Bytes;
 
 use super::ReplyError;
 use crate::clock::now_ms;
-use crate::conversation::{Command, FrameLocation, Guard, IfReplying, Outcome, Rejection, Rules};
-use crate::peer::KNOWS_CHAT;
+use crate::conversation::{Command, FrameLocation, Outcome, Rejection, Rules};
 use crate::shards::routing::placement::group_of;
 use crate::shards::{Shards, Unavailable, WriteError};
 
@@ -13,13 +12,6 @@ use crate::shards::{Shards, Unavailable, WriteError};
 const ROUNDS_MAX: usize = 4;
 
 impl Shards {
-    /// Leaves out `if_replying` while some node cannot read it. No reply can be open then.
-    pub(in crate::shards) async fn fit_guard(&self, guard: &mut Guard) {
-        if matches!(self.require_protocol(KNOWS_CHAT).await, Err(Unavailable::OlderNode { .. })) {
-            guard.if_replying = IfReplying::Reject;
-        }
-    }
-
     /// Goes on with a command whose `outcome` is that replies are open.
     pub(in crate::shards) async fn take_turn(
         &self,

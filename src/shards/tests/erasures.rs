@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::fake::{CallFault, Cluster, FRESH, id};
 use crate::conversation::{Action, ConversationId, Outcome, Rejection};
-use crate::peer::KNOWS_GENERATIONS;
 use crate::shards::remote::transport::Method;
 use crate::shards::routing::placement::group_of;
 use crate::shards::{
@@ -21,7 +20,6 @@ use crate::store::WipeReport;
 /// Three nodes that know generations, with one conversation that has one message.
 async fn cluster_with(id: &ConversationId) -> Cluster {
     let cluster = Cluster::of_three();
-    cluster.nodes.iter().for_each(|node| node.protocol_is_required(KNOWS_GENERATIONS));
     cluster.create(id).await;
     cluster.say(1, id, "hello").await.unwrap();
     cluster

@@ -7,7 +7,6 @@ use tokio::time::{sleep, timeout};
 
 use super::fake::{Cluster, id};
 use crate::conversation::{Action, ConversationId, NewExpiry, Put};
-use crate::peer::KNOWS_GENERATIONS;
 use crate::shards::routing::local::LocalReplica;
 
 async fn until(is_so: impl Fn() -> bool) {
@@ -20,7 +19,6 @@ async fn until(is_so: impl Fn() -> bool) {
 #[tokio::test(start_paused = true)]
 async fn a_conversation_ends_in_time_after_a_long_rest() {
     let (cluster, id) = (Cluster::of_three(), id("chat"));
-    cluster.node(1).protocol_is_required(KNOWS_GENERATIONS);
     let ended = || cluster.metrics(1).expired_conversations_total.get();
     for before in [0, 1] {
         sleep(Duration::from_secs(10)).await;
@@ -42,7 +40,6 @@ async fn a_leader_with_a_wrong_clock_ends_nothing() {
         cluster.replica(node, id).store().read(id, |_, _| ()).unwrap().is_some()
     };
     for (node, id) in [(1, &waits), (2, &ends)] {
-        cluster.node(node).protocol_is_required(KNOWS_GENERATIONS);
         let put = Put { expiry: Some(NewExpiry::At { due_ms: 0 }), ..Put::default() };
         cluster.node(node).propose(id, Action::Put(put)).await.unwrap();
     }

@@ -14,11 +14,10 @@ use crate::conversation::{
     Action, CompactRange, ConversationId, ForkRef, Guard, Outcome, Rejection, Revisions, WindowQuery,
 };
 use crate::formats::redacted::stand_in;
-use crate::peer::{KNOWS_GENERATIONS, KNOWS_PINS};
 use crate::shards::remote::transport::Method;
 use crate::shards::routing::local::LocalReplica;
 use crate::shards::routing::placement::group_of;
-use crate::shards::{AskMembers, MemberReports, RequireProtocol, Shards, Unavailable};
+use crate::shards::{AskMembers, MemberReports, Shards, Unavailable};
 use crate::store::WipeReport;
 
 const NODES: u128 = 4;
@@ -33,16 +32,10 @@ struct Family {
 
 impl Family {
     async fn new() -> Family {
-        Family::speaking(KNOWS_PINS).await
-    }
-
-    /// All nodes know that the cluster requires this version of the peer protocol.
-    async fn speaking(protocol: u16) -> Family {
         let (source, fork) = (id("source"), id("fork"));
         let of_source = group_of(&source);
         let hosts = |group| if group == of_source { vec![1, 2, 3] } else { vec![4, 3, 2] };
         let cluster = Cluster::new(NODES, hosts);
-        cluster.nodes.iter().for_each(|node| node.protocol_is_required(protocol));
         cluster.create(&source).await;
         for n in 1..=EVENTS {
             cluster.say(1, &source, &format!("event {n}")).await.unwrap();
@@ -156,52 +149,17 @@ async fn neither_group_has_the_id_of_the_other_conversation() {
     assert!(!family.knows(source, fork) && !family.knows(fork, source));
 }
 
-/// What the cluster returns while `node-3` is of an older build.
-#[derive(Default)]
-struct Mixed {
-    is_upgraded: AtomicBool,
-}
-
-impl RequireProtocol for Mixed {
-    fn require(&self, protocol: u16) -> BoxFuture<'_, Result<(), Unavailable>> {
-        Box::pin(async move { self.check(protocol) })
-    }
-
-    fn check(&self, protocol: u16) -> Result<(), Unavailable> {
-        if protocol <= KNOWS_GENERATIONS || self.is_upgraded.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        Err(Unavailable::OlderNode { name: "node-3".into(), protocol: KNOWS_GENERATIONS })
-    }
-}
-
 #[tokio::test(start_paused = true)]
-async fn forks_inherit_superseded_summaries_once_all_nodes_can_read_them() {
-    for (is_upgraded, summaries) in [(false, 1), (true, 2)] {
-        let (family, mixed) = (Family::new().await, Arc::new(Mixed { is_upgraded: is_upgraded.into() }));
-        family.cluster.nodes.iter().for_each(|node| node.require_protocol_by(mixed.clone()));
-        for to in [2, 4] {
-            let Action::Append { messages, .. } = say("summary") else { unreachable!("it appends") };
-            let range = CompactRange { from: None, to: Some(to) };
-            let compact = Action::Compact { range, replacement: messages, if_version: None };
-            family.cluster.node(1).propose(&family.source, compact).await.unwrap();
-        }
-        let Outcome::Settled { description, .. } = family.fork(4, EVENTS).await else { panic!("no fork") };
-        assert_eq!(description.version, EVENTS + summaries);
+async fn forks_inherit_superseded_summaries() {
+    let family = Family::new().await;
+    for to in [2, 4] {
+        let Action::Append { messages, .. } = say("summary") else { unreachable!("it appends") };
+        let range = CompactRange { from: None, to: Some(to) };
+        let compact = Action::Compact { range, replacement: messages, if_version: None };
+        family.cluster.node(1).propose(&family.source, compact).await.unwrap();
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn forks_wait_for_nodes_that_know_pins() {
-    let (family, mixed) = (Family::speaking(KNOWS_GENERATIONS).await, Arc::new(Mixed::default()));
-    let Family { cluster, source, fork } = &family;
-    cluster.nodes.iter().for_each(|node| node.require_protocol_by(mixed.clone()));
-    let rejected = cluster.node(2).fork(fork, Guard::default(), source, 4).await.unwrap_err();
-    assert!(rejected.to_string().contains("node-3"), "{rejected}");
-    assert_eq!(family.pins(), 0);
-
-    mixed.is_upgraded.store(true, Ordering::Relaxed);
-    assert!(matches!(family.fork(3, 4).await, Outcome::Settled { created: true, .. }));
+    let Outcome::Settled { description, .. } = family.fork(4, EVENTS).await else { panic!("no fork") };
+    assert_eq!(description.version, EVENTS + 2);
 }
 
 #[tokio::test(start_paused = true)]

@@ -69,14 +69,6 @@ pub(in crate::shards) enum ReadRequest {
 }
 
 impl ReadRequest {
-    /// Whether an older host would reject the request, or ignore a part of it.
-    pub(in crate::shards) fn needs_protocol_7(&self) -> bool {
-        matches!(
-            self,
-            ReadRequest::Events(EventsQuery { skip_rewound: true, .. }) | ReadRequest::Edits { .. }
-        )
-    }
-
     /// Whether a read of a fork waits for the response. Such requests have limits of their own.
     pub(in crate::shards) fn is_for_a_fork(&self) -> bool {
         matches!(self, ReadRequest::Bodies(_) | ReadRequest::ByLookupKey(_))

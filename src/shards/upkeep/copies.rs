@@ -25,9 +25,8 @@ use tracing::warn;
 
 use crate::clock::now_ms;
 use crate::conversation::{
-    Action, Conversation, ConversationId, EVENT_RUN, EventRange, Fill, FillPart, ForkPin, ForkRef,
-    ForkSource, HistoryError, Outcome, OverdueConversations, Records, Rejection, Uncopied, fork_lookup_key,
-    plan_events,
+    Action, Conversation, ConversationId, Due, EVENT_RUN, EventRange, Fill, FillPart, ForkPin, ForkRef,
+    ForkSource, HistoryError, Outcome, OverdueConversations, Records, Rejection, Uncopied, plan_events,
 };
 use crate::formats::redacted::stand_in;
 use crate::logging::Retried;
@@ -205,7 +204,11 @@ impl Shards {
         match &pending.pin.fork {
             ForkRef::Id(id) => Ok(Some(id.clone())),
             ForkRef::In(group) => {
-                self.by_lookup_key(*group, fork_lookup_key(group_of(&pending.id), pending.pin.number)).await
+                self.by_lookup_key(
+                    *group,
+                    Due::Fork { group: group_of(&pending.id), pin: pending.pin.number },
+                )
+                .await
             }
         }
     }

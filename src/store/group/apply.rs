@@ -8,7 +8,7 @@ use parking_lot::MutexGuard;
 
 use super::GroupStore;
 use crate::conversation::{
-    Command, Conversation, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Location, Outcome,
+    Command, Conversation, ConversationId, Due, ErasuresDone, FrameLocation, GroupCommand, Location, Outcome,
     OverdueConversation, OverdueConversations, Trims, Watermarks,
 };
 use crate::store::lists::Listed;
@@ -22,7 +22,7 @@ use crate::store::{Applied, CONVERSATION_GROUPS, StoreError, Topic};
 struct Before {
     listed: Option<Listed>,
     unarchived: u64,
-    due: BTreeSet<u64>,
+    due: BTreeSet<Due>,
 }
 
 impl GroupStore {
@@ -98,7 +98,7 @@ impl GroupStore {
                 let before = Before {
                     listed: Some(live.listed(lists)),
                     unarchived: live.conversation().unarchived(),
-                    due: live.conversation().due_times(),
+                    due: live.conversation().due(),
                 };
                 let effects = live.apply(index, command, locations, view)?;
                 (live, before, effects)
@@ -131,7 +131,7 @@ impl GroupStore {
         live.count_changed_bytes(&self.shared.record_memory, command);
         if effects.changed {
             lists.moved(self.group(), id, before.listed.as_ref(), Some(&live.listed(lists)));
-            let is_due = live.conversation().due_times();
+            let is_due = live.conversation().due();
             self.note_due(&is_due);
             due.moved(id, before.due, is_due);
             match effects.hidden {

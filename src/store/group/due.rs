@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
 use super::GroupStore;
-use crate::conversation::{ConversationId, IMMEDIATELY, REPLIES_DUE, TIMES_END};
+use crate::conversation::{ConversationId, Due};
 use crate::store::StoreError;
 use crate::store::state::GroupState;
 
@@ -16,9 +16,9 @@ impl GroupStore {
     /// need not be verified yet: that would read all of it.
     pub(super) fn due(
         &self,
-        times: RangeInclusive<u64>,
+        times: RangeInclusive<Due>,
         limit: usize,
-    ) -> Result<Vec<(u64, ConversationId)>, StoreError> {
+    ) -> Result<Vec<(Due, ConversationId)>, StoreError> {
         let state = self.lock_readable()?;
         self.due_in(&state, &times, limit)
     }
@@ -26,18 +26,19 @@ impl GroupStore {
     fn due_in(
         &self,
         state: &GroupState,
-        times: &RangeInclusive<u64>,
+        times: &RangeInclusive<Due>,
         limit: usize,
-    ) -> Result<Vec<(u64, ConversationId)>, StoreError> {
+    ) -> Result<Vec<(Due, ConversationId)>, StoreError> {
         let mut due = state.due.within(times);
         let mut saved = 0;
-        for entry in self.index.due_from(*times.start()) {
-            let (at_ms, id) = entry?;
-            if saved == limit || !times.contains(&at_ms) {
+        for entry in self.index.due_from(times.start().key()) {
+            let (key, id) = entry?;
+            let key = Due::of_key(key);
+            if saved == limit || !times.contains(&key) {
                 break;
             }
             if !state.due.has_changed(&id) {
-                due.insert((at_ms, id));
+                due.insert((key, id));
                 saved += 1;
             }
         }
@@ -53,18 +54,14 @@ impl GroupStore {
     /// Returns up to `limit` conversations that are pinned by forks, or hidden. Reads the index.
     pub(crate) fn pinned(&self, limit: usize) -> Result<Vec<ConversationId>, StoreError> {
         let state = self.lock_readable()?;
-        let pinned = self.due_in(&state, &(IMMEDIATELY..=IMMEDIATELY), limit)?;
+        let pinned = self.due_in(&state, &(Due::Pinned..=Due::Pinned), limit)?;
         // Pins are applied under the same lock. So this is never false while there is one.
         self.may_be_pinned.store(!pinned.is_empty(), Ordering::Relaxed);
         Ok(pinned.into_iter().map(|(_, id)| id).collect())
     }
 
-    /// The conversation that a pin refers to by a lookup key, see [`source_lookup_key`] and
-    /// [`fork_lookup_key`].
-    ///
-    /// [`source_lookup_key`]: crate::conversation::source_lookup_key
-    /// [`fork_lookup_key`]: crate::conversation::fork_lookup_key
-    pub(crate) fn by_lookup_key(&self, lookup_key: u64) -> Result<Option<ConversationId>, StoreError> {
+    /// The source or the fork of a pin.
+    pub(crate) fn by_lookup_key(&self, lookup_key: Due) -> Result<Option<ConversationId>, StoreError> {
         let mut found = self.due(lookup_key..=lookup_key, 1)?;
         if found.is_empty() {
             // If a fork is not found, its source releases the events that the fork may need. So "not found"
@@ -76,20 +73,23 @@ impl GroupStore {
     }
 
     /// A conversation has changed, and is due at these times.
-    pub(super) fn note_due(&self, times: &BTreeSet<u64>) {
-        if times.contains(&IMMEDIATELY) {
-            self.may_be_pinned.store(true, Ordering::Relaxed);
-            self.shared.new_pins.send_replace(());
-        }
-        if let Some(time) = times.range(REPLIES_DUE..).next() {
-            self.next_reply_ms.fetch_min(time - REPLIES_DUE, Ordering::Relaxed);
-        }
-        if let Some(end_ms) = times.range(IMMEDIATELY + 1..TIMES_END).next() {
-            let known = self.next_end_ms.fetch_min(*end_ms, Ordering::Relaxed);
-            // It is 0 until the first look. That may come long after the start, since only hosted groups are
-            // looked at.
-            if known == 0 || *end_ms < known {
-                self.shared.earlier_ends.send_replace(());
+    pub(super) fn note_due(&self, times: &BTreeSet<Due>) {
+        for due in times {
+            match *due {
+                Due::Pinned => {
+                    self.may_be_pinned.store(true, Ordering::Relaxed);
+                    self.shared.new_pins.send_replace(());
+                }
+                Due::Replies { at_ms } => _ = self.next_reply_ms.fetch_min(at_ms, Ordering::Relaxed),
+                Due::Expires { at_ms } => {
+                    let known = self.next_end_ms.fetch_min(at_ms, Ordering::Relaxed);
+                    // It is 0 until the first scan. That may come long after the start, since only hosted
+                    // groups are scanned.
+                    if known == 0 || at_ms < known {
+                        self.shared.earlier_ends.send_replace(());
+                    }
+                }
+                Due::Source { .. } | Due::Fork { .. } => {}
             }
         }
     }
@@ -123,10 +123,10 @@ mod tests {
         }
 
         /// What is due, by looking at every conversation.
-        fn scan_due(&self) -> Vec<(u64, ConversationId)> {
+        fn scan_due(&self) -> Vec<(Due, ConversationId)> {
             let mut due = BTreeSet::new();
             for id in (0..NAMES).map(|name| id(&format!("c{name}"))) {
-                let times = self.store.read_also_hidden(&id, |c, _| c.due_times()).unwrap();
+                let times = self.store.read_also_hidden(&id, |c, _| c.due()).unwrap();
                 due.extend(times.into_iter().flatten().map(|at_ms| (at_ms, id.clone())));
             }
             due.into_iter().collect()
@@ -164,14 +164,14 @@ mod tests {
                     fixture.command(&format!("c{name}"), action);
                 }
                 let scanned = fixture.scan_due();
-                let due = |limit| fixture.store.due(0..=u64::MAX, limit).unwrap();
+                let due = |limit| fixture.store.due(Due::Pinned..=Due::Replies { at_ms: u64::MAX }, limit).unwrap();
                 prop_assert_eq!(&due(usize::MAX), &scanned);
                 prop_assert_eq!(due(2), &scanned[..scanned.len().min(2)]);
-                for (lookup_key, id) in scanned.iter().filter(|(at_ms, _)| *at_ms >= TIMES_END) {
+                for (lookup_key, id) in scanned.iter().filter(|(due, _)| matches!(due, Due::Source { .. })) {
                     let found = fixture.store.by_lookup_key(*lookup_key).unwrap();
                     prop_assert_eq!(found.as_ref(), Some(id));
                 }
-                let pinned = scanned.iter().filter(|(at_ms, _)| *at_ms == IMMEDIATELY);
+                let pinned = scanned.iter().filter(|(due, _)| *due == Due::Pinned);
                 let pinned: Vec<ConversationId> = pinned.map(|(_, id)| id.clone()).collect();
                 prop_assert!(fixture.store.may_be_pinned() || pinned.is_empty());
                 prop_assert_eq!(fixture.store.pinned(NAMES).unwrap(), pinned);

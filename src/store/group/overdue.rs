@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::GroupStore;
-use crate::conversation::{IMMEDIATELY, OverdueConversation, TIMES_END};
+use crate::conversation::{Due, OverdueConversation};
 use crate::store::StoreError;
 
 impl GroupStore {
@@ -25,11 +25,11 @@ impl GroupStore {
         }
         // A change that is applied from here on lowers it again.
         self.next_end_ms.store(u64::MAX, Ordering::Relaxed);
-        let ends = self.due(IMMEDIATELY + 1..=TIMES_END - 1, limit);
-        let next = ends.as_ref().map_or(0, |ends| ends.first().map_or(u64::MAX, |(due_ms, _)| *due_ms));
+        let ends = self.due(Due::Expires { at_ms: 0 }..=Due::Expires { at_ms: u64::MAX }, limit);
+        let next = ends.as_ref().map_or(0, |ends| ends.first().map_or(u64::MAX, |(due, _)| due.at_ms()));
         self.next_end_ms.fetch_min(next, Ordering::Relaxed);
-        let over = ends?.into_iter().take_while(|(due_ms, _)| *due_ms <= now_ms);
-        Ok(over.map(|(due_ms, id)| OverdueConversation { id, due_ms }).collect())
+        let over = ends?.into_iter().take_while(|(due, _)| due.at_ms() <= now_ms);
+        Ok(over.map(|(due, id)| OverdueConversation { id, due_ms: due.at_ms() }).collect())
     }
 }
 

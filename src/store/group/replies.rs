@@ -1,10 +1,11 @@
 //! The replies of a group: applying entries with chunks, and finding the replies that need their leader.
 
+use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
 use super::GroupStore;
 use crate::conversation::{
-    ChunkWrite, ConversationId, Location, Outcome, REPLIES_DUE, Rejection, ReplyInfo, ReplyNeed,
+    ChunkWrite, ConversationId, Due, Location, Outcome, Rejection, ReplyInfo, ReplyNeed,
 };
 use crate::store::state::GroupState;
 use crate::store::{Applied, StoreError, Topic};
@@ -63,9 +64,10 @@ impl GroupStore {
     ) -> Result<Vec<(ConversationId, ReplyInfo, ReplyNeed)>, StoreError> {
         // A change that is applied from here on lowers it again.
         self.next_reply_ms.store(u64::MAX, Ordering::Relaxed);
-        let found = self.due(REPLIES_DUE..=REPLIES_DUE + now_ms, DUE_MAX).and_then(|due| {
-            let next = if due.is_empty() { self.due(REPLIES_DUE..=u64::MAX, 1)? } else { due[..1].to_vec() };
-            Ok((due, next.first().map_or(u64::MAX, |(time, _)| time - REPLIES_DUE)))
+        let found = self.due(replies_due_by(now_ms), DUE_MAX).and_then(|due| {
+            let next =
+                if due.is_empty() { self.due(replies_due_by(u64::MAX), 1)? } else { due[..1].to_vec() };
+            Ok((due, next.first().map_or(u64::MAX, |(due, _)| due.at_ms())))
         });
         self.next_reply_ms.fetch_min(found.as_ref().map_or(0, |(_, next_ms)| *next_ms), Ordering::Relaxed);
         let mut replies = Vec::new();
@@ -81,9 +83,13 @@ impl GroupStore {
         if !self.may_have_due_replies(0) {
             return Ok(0);
         }
-        let replying = self.due(REPLIES_DUE..=REPLIES_DUE, DUE_MAX)?;
+        let replying = self.due(replies_due_by(0), DUE_MAX)?;
         replying.iter().map(|(_, id)| Ok(self.read(id, |c, _| c.open_replies())?.unwrap_or(0))).sum()
     }
+}
+
+fn replies_due_by(at_ms: u64) -> RangeInclusive<Due> {
+    Due::Replies { at_ms: 0 }..=Due::Replies { at_ms }
 }
 
 #[cfg(test)]

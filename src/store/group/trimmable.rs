@@ -14,14 +14,12 @@ pub struct Trimmable {
 impl GroupStore {
     /// Looks for conversations to trim among up to `limit` records of the index, from the first id after
     /// `after`. Also returns the last id it looked at, or `None` after the last record. Changes since the
-    /// last checkpoint are found after the next one. For `first_rules` see
-    /// [`crate::conversation::Conversation::trimmable`].
+    /// last checkpoint are found after the next one.
     pub(crate) fn look_for_trimmable(
         &self,
         after: Option<&ConversationId>,
         limit: usize,
         keep: u64,
-        first_rules: bool,
     ) -> Result<(Vec<Trimmable>, Option<ConversationId>), StoreError> {
         let (mut found, mut last, mut looked) = (Vec::new(), None, 0);
         for head in self.index.heads_after(after) {
@@ -32,7 +30,7 @@ impl GroupStore {
             looked += 1;
             if head.progress()?.may_be_trimmed(keep) {
                 let trimmable = self.read(&head.id, |c, history| {
-                    let trim = c.trimmable(&head.id, history, keep, first_rules)?;
+                    let trim = c.trimmable(&head.id, history, keep)?;
                     Ok::<_, HistoryError>(trim.map(|trim| (trim.upto_seq - c.trimmed_seq(), trim)))
                 })?;
                 if let Some((events, trim)) = trimmable.transpose()?.flatten() {

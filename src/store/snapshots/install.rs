@@ -240,8 +240,8 @@ impl Importer<'_> {
         }
         let before = old.as_ref().map(|old| self.lists.listed(old));
         self.lists.moved(group, &id, before.as_ref(), Some(&self.lists.listed(state)));
-        let was_due = old.as_ref().map(Conversation::due_times).unwrap_or_default();
-        due::replace(group, &id, &was_due, &state.due_times(), &mut self.writer)?;
+        let was_due = old.as_ref().map(Conversation::due).unwrap_or_default();
+        due::replace(group, &id, &was_due, &state.due(), &mut self.writer)?;
         if let Some(old) = old {
             let forgotten =
                 key_runs_of(old.key_numbers()).filter(|run| !key_runs_of(numbers.clone()).contains(run));
@@ -324,7 +324,7 @@ impl Importer<'_> {
         if let Some(old) = self.index.conversation(id)? {
             let group = self.index.group();
             self.lists.moved(group, id, Some(&self.lists.listed(&old)), None);
-            due::replace(group, id, &old.due_times(), &BTreeSet::new(), &mut self.writer)?;
+            due::replace(group, id, &old.due(), &BTreeSet::new(), &mut self.writer)?;
             self.caches.forget_all(id, RunCounts::of(&old));
         }
         Ok(self.index.erase(&mut self.writer, id)?)

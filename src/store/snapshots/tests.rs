@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::conversation::{
-    Action, EVENT_RUN, Fill, FillPart, FrameLocation, Outcome, Records, SourceRef, Uncopied, fork_lookup_key,
+    Action, Due, EVENT_RUN, Fill, FillPart, FrameLocation, Outcome, Records, SourceRef, Uncopied,
 };
 use crate::store::Applied;
 use crate::store::testing::{Fixture, id};
@@ -61,7 +61,7 @@ fn a_snapshot_has_what_a_fork_has_so_far() {
     let mut there = Fixture::new(0);
     there.store.install(None, at, Bytes::new(), &mut blocks).unwrap();
     there.store.verify().unwrap();
-    assert_eq!(there.store.by_lookup_key(fork_lookup_key(7, 30)).unwrap(), Some(id("fork")));
+    assert_eq!(there.store.by_lookup_key(Due::Fork { group: 7, pin: 30 }).unwrap(), Some(id("fork")));
     there.index = here.index;
     assert_eq!(there.store.logical_digest().unwrap(), here.store.logical_digest().unwrap());
 

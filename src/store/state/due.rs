@@ -1,21 +1,20 @@
 //! When the conversations of a group are due, as far as the index does not have it yet.
 //!
-//! The index has one key for each time of each conversation (see [`Conversation::due_times`]). A checkpoint
+//! The index has one key for each time of each conversation (see [`Conversation::due`]). A checkpoint
 //! changes these keys together with the records, so they always agree.
 //!
-//! [`Conversation::due_times`]: crate::conversation::Conversation::due_times
+//! [`Conversation::due`]: crate::conversation::Conversation::due
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::conversation::ConversationId;
+use crate::conversation::{ConversationId, Due};
 use crate::store::index::IndexError;
 use crate::store::index::keys;
 use crate::store::index::records::Writer;
 
-/// Times in ms since 1970.
-type Times = BTreeSet<u64>;
+type Times = BTreeSet<Due>;
 
 /// Conversations whose times have changed since the last checkpoint.
 #[derive(Default)]
@@ -54,11 +53,11 @@ impl DueTimes {
     }
 
     /// The conversations that have changed, each with its times within a range.
-    pub(in crate::store) fn within(&self, times: &RangeInclusive<u64>) -> BTreeSet<(u64, ConversationId)> {
+    pub(in crate::store) fn within(&self, times: &RangeInclusive<Due>) -> BTreeSet<(Due, ConversationId)> {
         let older = self.writing.0.iter().filter(|(id, _)| !self.newest.0.contains_key(*id));
         let changed = self.newest.0.iter().chain(older);
         let due = changed
-            .flat_map(|(id, change)| change.now.range(times.clone()).map(move |at_ms| (*at_ms, id.clone())));
+            .flat_map(|(id, change)| change.now.range(times.clone()).map(move |due| (*due, id.clone())));
         due.collect()
     }
 
@@ -88,6 +87,6 @@ pub(in crate::store) fn replace(
     now: &Times,
     writer: &mut Writer<'_>,
 ) -> Result<(), IndexError> {
-    saved.difference(now).try_for_each(|at_ms| writer.remove(&keys::due(group, *at_ms, id)))?;
-    now.difference(saved).try_for_each(|at_ms| writer.put(&keys::due(group, *at_ms, id), &[]))
+    saved.difference(now).try_for_each(|due| writer.remove(&keys::due(group, due.key(), id)))?;
+    now.difference(saved).try_for_each(|due| writer.put(&keys::due(group, due.key(), id), &[]))
 }

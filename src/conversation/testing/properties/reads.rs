@@ -258,7 +258,7 @@ impl Pair {
             if newest_first {
                 expected.reverse();
             }
-            let skipped = conversation.rewound(id, store).unwrap();
+            let skipped = conversation.transcript_at(id, store, u64::MAX).unwrap().skipped;
             let all = EventRange {
                 from_seq: 0,
                 to_seq: u64::MAX,
@@ -266,7 +266,7 @@ impl Pair {
                 limit: usize::MAX,
                 limit_bytes: u64::MAX,
             };
-            let page = plan_events_without(skipped, conversation, id, store, &all).unwrap();
+            let page = plan_events_without(&skipped, conversation, id, store, &all).unwrap();
             assert_eq!(page.iter().map(|event| event.seq).collect::<Vec<_>>(), expected);
         }
     }

@@ -1,13 +1,14 @@
 //! Applies the commands of replies. Only finishing makes a version, see `finish`.
 
-use super::chunks::{ChunkWrite, Chunks};
-use super::state::{Details, MAX_PIECES, OUTCOME_KEPT_MS, Piece, Reply};
 use super::turns::IfReplying;
-use super::{
-    BeginReply, ChangeReply, EndReply, MAX_OPEN_REPLIES, MAX_REPLY_BYTES, MAX_REPLY_BYTES_OF_PROTOCOL_7,
-    ReplyInfo, ReplyStatus, ReplyStep,
+use super::{BeginReply, ChangeReply, EndReply, ReplyStep};
+use crate::commands::apply::{ChangeTo, Effects};
+use crate::record::rejection::Stopped;
+use crate::replies::chunks::{ChunkWrite, Chunks};
+use crate::replies::state::{Details, MAX_PIECES, OUTCOME_KEPT_MS, Piece, Reply};
+use crate::replies::{
+    MAX_OPEN_REPLIES, MAX_REPLY_BYTES, MAX_REPLY_BYTES_OF_PROTOCOL_7, ReplyInfo, ReplyStatus,
 };
-use crate::commands::apply::{ChangeTo, Effects, Stopped};
 use crate::{Conversation, ConversationId, ErasureRecord, EventId, Location, Outcome, Rejection, Rules};
 
 impl ChangeTo<'_> {
@@ -34,7 +35,7 @@ impl ChangeTo<'_> {
                 return Ok(self.repeating(Some(seq), rejected));
             }
             // Replacing an outdated save would rewind all turns after it.
-            if entry.command.rules == Rules::Current && self.transcript_at(None)?.rewound.contains(seq) {
+            if entry.command.rules == Rules::Current && !self.log().transcript()?.contains(seq) {
                 let message = format!("event {seq} was rewound or replaced, so it cannot be continued");
                 return Err(Rejection::InvalidRange { message, covering: None }.into());
             }
@@ -169,6 +170,14 @@ impl ChangeTo<'_> {
 }
 
 impl Reply {
+    /// Rejects unless the reply takes chunks.
+    fn check_open(&self) -> Result<(), Rejection> {
+        match self.info.status {
+            ReplyStatus::Open => Ok(()),
+            status => Err(Rejection::ReplyEnded { status }),
+        }
+    }
+
     /// Replaces the first pieces that are not packed yet with one piece. Returns false if the chunks
     /// are not exactly those of some such pieces.
     fn pack(&mut self, from: u64, chunks: &Chunks, location: Location) -> bool {

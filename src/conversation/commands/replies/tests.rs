@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::read::PACK_FROM;
-use super::state::{CHUNKS_KEPT_MS, MAX_ENDED, MAX_PIECES, OUTCOME_KEPT_MS};
+use crate::record::replies::PACK_FROM;
+use crate::replies::state::{CHUNKS_KEPT_MS, MAX_ENDED, MAX_PIECES, OUTCOME_KEPT_MS};
 use crate::shared_testing::hex;
 use crate::testing::{Harness, append, put, text};
 use crate::*;
@@ -452,7 +452,7 @@ fn the_report_of_an_empty_reply_stays_until_the_conversation_goes_on() {
         assert_eq!(rig.read(RepliesQuery::Options(id("r"))).chunks, ["report"]);
         rig.real.now_ms += OUTCOME_KEPT_MS;
         rig.step("r", ReplyStep::Forget).unwrap();
-        assert_eq!((rig.info("r"), rig.real.current().due_times().len()), (None, 0));
+        assert_eq!((rig.info("r"), rig.real.current().due().len()), (None, 0));
         rig.real.apply(next.clone());
         assert_eq!(rig.read(RepliesQuery::Last).chunks, ["report"][..stays.into()], "{next:?}");
     }
@@ -521,10 +521,7 @@ fn chunks_are_forgotten_first_and_then_the_outcome() {
         rig.step("r", ReplyStep::Forget).unwrap();
         assert_eq!(rig.info("r").map(|info| info.has_chunks), has_chunks);
     }
-    assert_eq!(
-        (rig.real.current().encode().len(), rig.real.current().due_times().len()),
-        (without_replies, 0)
-    );
+    assert_eq!((rig.real.current().encode().len(), rig.real.current().due().len()), (without_replies, 0));
 }
 
 #[test]
@@ -602,7 +599,7 @@ fn encodings(rules: Rules) -> Vec<Bytes> {
 
 #[test]
 fn encodings_have_not_changed() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/replies/golden_bytes.txt");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/commands/replies/golden_bytes.txt");
     let both = [Rules::Protocol7, Rules::Current].map(encodings);
     let stopping = Guard { stopped_at: Some(300), ..guard(IfReplying::Stop) };
     let stopping = Harness::new().command(stopping, Action::Tombstone).encode();

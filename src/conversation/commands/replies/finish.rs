@@ -3,10 +3,10 @@
 //! Nobody can correct and repeat this write, so nothing rejects it. It loses neither the reply's messages nor
 //! what others wrote while the reply was open.
 
-use super::{ReplyEnd, ReplyInfo, ReplyStatus};
-use crate::commands::apply::{ChangeTo, Effects, Stopped};
+use crate::commands::apply::{ChangeTo, Effects};
 use crate::commands::plan::Plan;
-use crate::record::history::Changes;
+use crate::record::rejection::Stopped;
+use crate::replies::{ReplyEnd, ReplyInfo, ReplyStatus};
 use crate::{
     ChangeKind, CompactRange, Counted, Location, Outcome, Rejection, Relation, RelationKind, RewoundSet,
     Write,
@@ -67,14 +67,13 @@ impl ChangeTo<'_> {
         continues: Option<u64>,
         began_at: u64,
     ) -> Result<(Option<u64>, Effects), Stopped> {
-        let changes = Changes::new(self.conversation, &self.entry.command.id, self.entry.outside);
-        let transcript = self.transcript_at(None)?;
-        let last_before = transcript.rewound.at_or_before(changes.last_seq_at(began_at)?);
-        let continued = continues.filter(|seq| !transcript.rewound.contains(*seq));
+        let transcript = self.log().transcript()?;
+        let last_before = transcript.last_upto(self.log().last_seq_at(began_at)?);
+        let continued = continues.filter(|seq| transcript.contains(*seq));
         let is_saved_for_reply = |seq: u64| seq > last_before || seq == last_before && continued.is_none();
 
         let saves = self.saves(events, &transcript)?;
-        let redactions = redacted_since(began_at, &changes)?;
+        let redactions = self.log().redacted(began_at + 1..)?;
         // A continued message has replaced its older saves, so their redaction does not concern it.
         let is_redacted_meanwhile = |seq: &u64| Some(*seq) > continues && redactions.contains(seq);
         let (mut plan, mut redacted) = (Plan::new(self.conversation), None);
@@ -91,8 +90,8 @@ impl ChangeTo<'_> {
         }
         let mut sealed_changes = Vec::new();
         let replaced = continued.filter(|_| plan.new_messages(&events.messages).next().is_some());
-        let beside = self.first_beside(last_before, &transcript.rewound)?.filter(|_| continues.is_none());
-        let has_newer_events = transcript.rewound.at_or_before(transcript.last_seq) > last_before;
+        let beside = self.first_beside(last_before, &transcript.skipped)?.filter(|_| continues.is_none());
+        let has_newer_events = transcript.last_upto(transcript.last_seq) > last_before;
         // If the continued message cannot be removed, both stay.
         match replaced {
             None => {}
@@ -126,28 +125,14 @@ impl ChangeTo<'_> {
         {
             return Ok(None);
         }
-        let changes = Changes::new(conversation, &self.entry.command.id, self.entry.outside);
         let (first, mut count) = (rewound.at_or_after(last_before + 1), 0);
         for reply in &conversation.replies.list {
             if let (Some(end), Some(details)) = (&reply.info.end, &reply.details)
-                && rewound.at_or_before(changes.last_seq_at(details.began_at)?) == last_before
+                && rewound.at_or_before(self.log().last_seq_at(details.began_at)?) == last_before
             {
                 count += end.seqs.iter().filter(|seq| **seq >= first).count() as u64;
             }
         }
         Ok((count > 0 && first + count == conversation.last_seq + 1).then_some(first))
     }
-}
-
-/// The events that were redacted after this version of the record.
-fn redacted_since(version: u64, changes: &Changes<'_>) -> Result<Vec<u64>, Stopped> {
-    let mut seqs = Vec::new();
-    for number in changes.chunk_at(version)?..=changes.last_chunk() {
-        for change in changes.chunk(number)?.changes().iter().filter(|change| change.version > version) {
-            if let ChangeKind::Redacted { seq } = change.kind {
-                seqs.push(seq);
-            }
-        }
-    }
-    Ok(seqs)
 }

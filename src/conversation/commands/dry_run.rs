@@ -1,4 +1,4 @@
-//! Restores a conversation in memory, by the same code that replicas run.
+//! Restores a conversation in memory, by the same code that replicas run, to prove that a cluster can.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::commands::apply::apply;
+use super::apply::apply;
 use crate::{
     ChangeRun, Command, Conversation, ConversationId, Erasure, Erasures, EventId, EventIds, EventRun, Expiry,
     FrameLocation, History, HistoryError, IdempotencyIndex, IdempotencyRecord, Outcome,

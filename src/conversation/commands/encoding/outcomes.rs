@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 
-use super::codec::{CodecError, Reader, Writer};
-use super::commands::{read_some, write_some};
-use crate::commands::outcome::{Description, Outcome, Rejection, Status, Written};
-use crate::fork::Uncopied;
+use crate::codec::{CodecError, Reader, Writer, read_list, read_some, write_list, write_some};
+use crate::commands::outcome::{Outcome, Written};
+use crate::record::description::{Description, Status};
+use crate::record::origin::Uncopied;
+use crate::record::rejection::Rejection;
 use crate::replies::ReplyInfo;
-use crate::replies::codec::{read_list, read_reply_id, read_status, write_list, write_reply_id};
+use crate::replies::codec::{read_reply_id, read_status, write_reply_id};
 
 const FORMAT: u8 = 1;
 

@@ -258,3 +258,37 @@ impl Reader {
         self.id().map(Some)
     }
 }
+
+pub(crate) fn write_some<T>(out: &mut Writer, value: &Option<T>, write: impl FnOnce(&mut Writer, &T)) {
+    out.flag(value.is_some());
+    if let Some(value) = value {
+        write(out, value);
+    }
+}
+
+pub(crate) fn read_some<T>(
+    input: &mut Reader,
+    read: impl FnOnce(&mut Reader) -> Result<T, CodecError>,
+) -> Result<Option<T>, CodecError> {
+    if input.flag()? { read(input).map(Some) } else { Ok(None) }
+}
+
+pub(crate) fn write_list<T>(out: &mut Writer, items: &[T], write: impl Fn(&mut Writer, &T)) {
+    out.count(items.len());
+    items.iter().for_each(|item| write(out, item));
+}
+
+pub(crate) fn read_list<T>(
+    input: &mut Reader,
+    read: impl Fn(&mut Reader) -> Result<T, CodecError>,
+) -> Result<Vec<T>, CodecError> {
+    (0..input.count()?).map(|_| read(input)).collect()
+}
+
+pub(crate) fn write_number(out: &mut Writer, number: Option<u64>) {
+    write_some(out, &number, |out, number| out.varint(*number));
+}
+
+pub(crate) fn read_number(input: &mut Reader) -> Result<Option<u64>, CodecError> {
+    read_some(input, Reader::varint)
+}

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 
-use super::{Fill, FillPart, Fork, Origin, Records, Uncopied};
+use super::apply::{Applying, ChangeTo, Effects};
+use super::outcome::Outcome;
 use crate::Conversation;
-use crate::commands::apply::{Applying, ChangeTo, Effects, Stopped};
-use crate::commands::outcome::{Outcome, Rejection};
+use crate::fork::{Fill, FillPart, Fork, Records};
 use crate::messages::message::RoleKind;
+use crate::record::origin::{Origin, Uncopied};
+use crate::record::rejection::{Rejection, Stopped};
 use crate::record::runs::{ChangeKind, EVENT_RUN, EventRun, HistoryError, Summary, run_of};
 use crate::record::times::Expiry;
 

@@ -1,107 +1,16 @@
-//! Pins say which forks still copy from a conversation.
-//!
-//! A pin begins before its fork is created, and ends when the fork has everything or is erased. Until then
-//! the conversation stays, also if it is erased: it is *hidden*, so that only its forks still see it.
-//!
-//! Source and fork often belong to different groups, and to different nodes. If one of them is erased, only
-//! the nodes of its own group wipe their files. So the other group never has its id. It knows the group and
-//! the number of the pin instead, by which that group finds the conversation (see `due`).
+//! Begins and ends [fork pins](crate::record::pins), and keeps an erased conversation while it has one.
 
-use crate::commands::apply::{Applying, ChangeTo, Effects, Stopped};
-use crate::commands::command::{Action, Command};
-use crate::commands::outcome::{Outcome, Rejection};
-use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::fork::{ForkSource, SourceRef, Uncopied};
+use super::apply::{Applying, ChangeTo, Effects};
+use super::command::{Action, Command};
+use super::erase;
+use super::outcome::Outcome;
+use crate::Conversation;
+use crate::record::generation::Hidden;
+use crate::record::origin::Uncopied;
+use crate::record::pins::{ForkPin, ForkRef, MAX_PINS};
+use crate::record::rejection::{Rejection, Stopped};
 use crate::replies::state::Replies;
-use crate::retention::erasure::{self, Erasure, Hidden};
-use crate::{Conversation, ConversationId};
-
-/// Most forks that copy from one conversation at the same time.
-pub const MAX_PINS: usize = 64;
-
-/// Says that a fork still copies from a conversation.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct ForkPin {
-    pub fork: ForkRef,
-    /// The last event that is copied.
-    pub at_seq: u64,
-    /// The Raft index of the entry that began the pin. If the fork is known by its id, the time in ms. Each
-    /// request for a fork has a pin of its own, so none ends that of another.
-    pub number: u64,
-}
-
-/// What a source knows its fork by.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum ForkRef {
-    /// Its id. No longer proposed, but found in data that nodes of protocol 4 wrote.
-    Id(ConversationId),
-    /// The group that the fork is in, or will be in.
-    In(u16),
-}
-
-impl ForkRef {
-    pub(crate) fn write_to(&self, out: &mut Writer) {
-        match self {
-            ForkRef::Id(id) => out.bytes(id.as_str().as_bytes()),
-            ForkRef::In(group) => {
-                out.bytes(b"");
-                out.raw(&group.to_le_bytes());
-            }
-        }
-    }
-
-    pub(crate) fn read_from(input: &mut Reader) -> Result<ForkRef, CodecError> {
-        Ok(match input.id_unless_empty()? {
-            Some(id) => ForkRef::Id(id),
-            None => ForkRef::In(input.fixed_u16()?),
-        })
-    }
-
-    pub(crate) fn heap_bytes(&self) -> usize {
-        match self {
-            ForkRef::Id(id) => id.as_str().len(),
-            ForkRef::In(_) => 0,
-        }
-    }
-}
-
-impl ForkPin {
-    pub(crate) fn write_to(&self, out: &mut Writer) {
-        self.fork.write_to(out);
-        out.varint(self.at_seq);
-        out.varint(self.number);
-    }
-
-    pub(crate) fn read_from(input: &mut Reader) -> Result<ForkPin, CodecError> {
-        Ok(ForkPin { fork: ForkRef::read_from(input)?, at_seq: input.varint()?, number: input.varint()? })
-    }
-}
-
-impl Conversation {
-    /// The forks that still copy from this conversation.
-    pub fn pins(&self) -> &[ForkPin] {
-        &self.generation.pins
-    }
-
-    /// What the fork of a pin knows this conversation by, whose id and group are given.
-    pub fn source_of(&self, pin: &ForkPin, id: &ConversationId, group: u16) -> ForkSource {
-        let reference = match pin.fork {
-            ForkRef::Id(_) => SourceRef::Id { id: id.clone(), first_version: self.first_version() },
-            ForkRef::In(_) => SourceRef::Pin { group, first_pin: self.generation.first_pin, pin: pin.number },
-        };
-        ForkSource { reference, at_seq: pin.at_seq }
-    }
-
-    /// Whether it is erased, and only stays for the forks that copy from it.
-    pub fn is_hidden(&self) -> bool {
-        self.generation.hidden.is_some()
-    }
-
-    /// The Raft index of the entry that has erased it, if it is hidden.
-    pub fn hidden_by(&self) -> Option<u64> {
-        self.generation.hidden.map(|hidden| hidden.index)
-    }
-}
+use crate::retention::erasure::Erasure;
 
 impl ChangeTo<'_> {
     /// Pins the events up to `at_seq` for a fork.
@@ -174,7 +83,7 @@ pub(crate) fn stay_while_copied(
         if !is_erased || !is_fork && conversation.pins().is_empty() {
             return Ok(None);
         }
-        let effects = erasure::erase(Some(&mut *conversation), entry)?;
+        let effects = erase::erase(Some(&mut *conversation), entry)?;
         conversation.generation.hidden = Some(Hidden { index: entry.index, at_ms: *now_ms });
         // Forks copy only events.
         conversation.replies = Replies::default();
@@ -189,7 +98,7 @@ pub(crate) fn stay_while_copied(
         _ => None,
     };
     if let Some(outcome) = last_outcome {
-        let effects = erasure::erase(Some(conversation), entry)?;
+        let effects = erase::erase(Some(conversation), entry)?;
         // The outcome of `Erase` has named the entry that hid the conversation.
         let of_request = |erasure| Erasure { index: hidden.index, at_ms: hidden.at_ms, ..erasure };
         return Ok(Some(Effects { erased: effects.erased.map(of_request), outcome, ..effects }));
@@ -213,7 +122,7 @@ mod tests {
 
     use super::*;
     use crate::testing::{Harness, append, put, text};
-    use crate::{IMMEDIATELY, fork_lookup_key, source_lookup_key};
+    use crate::{ConversationId, Due, ForkSource, SourceRef};
 
     fn id(name: &str) -> ConversationId {
         ConversationId::parse(name).unwrap()
@@ -238,7 +147,7 @@ mod tests {
     #[test]
     fn no_pin_ends_another_one() {
         let mut real = pinned_by(&["b", "a"]);
-        assert!(real.current().due_times().contains(&IMMEDIATELY));
+        assert!(real.current().due().contains(&Due::Pinned));
         let number = real.now_ms + 1;
         assert_eq!(pin(&mut real, "a", 2), Outcome::Pinned { version: 3, number, first_pin: 0 });
         let pins = real.current().pins().to_vec();
@@ -249,7 +158,7 @@ mod tests {
         assert_eq!(real.current().pins(), &pins[1..]);
         assert_eq!(real.apply(Action::Unpin(pins[2].clone())), Outcome::Unpinned { left: 1 });
         assert_eq!(real.apply(Action::Unpin(pins[1].clone())), Outcome::Unpinned { left: 0 });
-        assert!(real.current().due_times().is_empty());
+        assert!(real.current().due().is_empty());
         assert_eq!(real.current().version(), 3, "pins are no part of the history");
     }
 
@@ -265,17 +174,16 @@ mod tests {
         let (first, _) = pin(&mut real);
         let (second, first_pin) = pin(&mut real);
         assert_eq!(first_pin, first);
-        let expected = [IMMEDIATELY, source_lookup_key(first), source_lookup_key(second)];
-        assert_eq!(real.current().due_times(), BTreeSet::from(expected));
+        let expected = [Due::Pinned, Due::Source { pin: first }, Due::Source { pin: second }];
+        assert_eq!(real.current().due(), BTreeSet::from(expected));
         for pin in real.current().pins().to_vec() {
             let source = real.current().source_of(&pin, &real.id, 3);
             let reference = SourceRef::Pin { group: 3, first_pin, pin: pin.number };
             assert_eq!(source, ForkSource { reference, at_seq: 2 });
             real.apply(Action::Unpin(pin));
         }
-        assert!(real.current().due_times().is_empty());
+        assert!(real.current().due().is_empty());
         assert_eq!(pin(&mut real).1, first, "it is still the same generation");
-        assert!(fork_lookup_key(0, second) > source_lookup_key(second));
     }
 
     #[test]

@@ -5,15 +5,11 @@
 //! [`Guard::stopped_at`](crate::Guard::stopped_at). The second attempt is judged by the log at that version,
 //! so the events of the stopped replies do not change what the command means.
 
-use std::borrow::Cow;
-
-use crate::commands::apply::{Applying, ChangeTo, Stopped};
-use crate::commands::plan::Transcript;
+use crate::commands::apply::ChangeTo;
 use crate::messages::kinds::{is_silent, is_whole_exchange};
-use crate::record::history::Changes;
-use crate::{
-    Action, Command, Conversation, NewMessage, Rejection, Revisions, RewoundSet, RoleKind, Rules, ToolRef,
-};
+use crate::record::rejection::Stopped;
+use crate::record::transcript::Transcript;
+use crate::{Action, Command, Conversation, NewMessage, Rejection, Revisions, RoleKind, Rules, ToolRef};
 
 /// What a beginning, a rewind or a message of the user does while a reply is open. The ordinals are
 /// persisted.
@@ -77,16 +73,8 @@ impl ChangeTo<'_> {
 
     /// The log at a version of this generation. Otherwise the current log.
     pub(crate) fn transcript_at(&self, version: Option<u64>) -> Result<Transcript<'_>, Stopped> {
-        let (conversation, Applying { command, outside, .. }) = (&*self.conversation, self.entry);
-        let earlier = conversation.first_version()..conversation.version();
-        let Some(version) = version.filter(|version| earlier.contains(version)) else {
-            let rewound = Cow::Borrowed(conversation.rewound(&command.id, *outside)?);
-            return Ok(Transcript { last_seq: conversation.last_seq, rewound });
-        };
-        let (version, changes) =
-            (conversation.inner(version), Changes::new(conversation, &command.id, *outside));
-        let rewound = Cow::Owned(RewoundSet::as_of(version, &changes)?);
-        Ok(Transcript { last_seq: changes.last_seq_at(version)?, rewound })
+        let version = version.filter(|version| self.conversation.has_version(*version));
+        Ok(Transcript::at(self.log(), version.map_or(u64::MAX, |version| self.conversation.inner(version)))?)
     }
 }
 

@@ -1,50 +1,40 @@
 //! Encodes commands.
 //!
-//! Each message body is one contiguous range of bytes. So the location of the command gives the location of
-//! each body.
-//!
-//! A command without a guard, whose id and action the first release knew, is still written in format 1, byte
-//! for byte. All others are in format 2, which has a guard before the action. So are compactions that take
-//! events out of the window: older nodes would plan other windows after them.
+//! A command without a guard, whose id and action the first release knew, is written in format 1. All
+//! others are in format 2, which has a guard before the action.
 //!
 //! `Pin`, `Unpin`, `Fork` and `Fill` are about a conversation of another group, too. An empty id says that
-//! they do not name it. Nodes up to protocol 4 cannot read that.
+//! they do not name it.
 //!
 //! Format 3 has the layout of format 2, and stands for [`Rules::Current`].
 
 use bytes::Bytes;
 
-use super::codec::{CodecError, Reader, Writer};
 use crate::ConversationId;
-use crate::commands::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put, Rules};
-use crate::commands::compaction::Counted;
+use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
+use crate::commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, Put, Rules};
 use crate::commands::guard::Guard;
 use crate::commands::patch_event::PatchEvent;
-use crate::commands::rewind;
+use crate::commands::replies::turns::IfReplying;
+use crate::commands::replies::{BeginReply, ChangeReply};
 use crate::commands::switch::Switch;
 use crate::commands::write::Write;
-use crate::fork::pins::{ForkPin, ForkRef};
+use crate::commands::{rewind, times};
 use crate::fork::{Fill, FillPart, Fork};
-use crate::messages::hints::{read_head, write_head};
-use crate::messages::message::{Location, NewMessage, read_kind, write_kind};
-use crate::messages::part::{PartMeta, ToolRef};
+use crate::messages::codec::{FrameLocation, read_messages, read_one_message, write_messages};
+use crate::messages::message::{Location, NewMessage};
 use crate::policy::{read_policy, read_ratio, write_policy};
 use crate::record::annotations::Patches;
+use crate::record::pins::{ForkPin, ForkRef};
 use crate::record::relations::Relation;
-use crate::record::times;
-use crate::replies::turns::IfReplying;
-use crate::replies::{BeginReply, ChangeReply};
+use crate::record::runs::CompactRange;
+use crate::record::state::Counted;
 use crate::restore::Restore;
 
 const FORMAT: u8 = 1;
 /// First byte of a command with a guard, or with an id or an action that the first release does not know.
 const FORMAT_GUARDED: u8 = 2;
 const FORMAT_OF_CURRENT_RULES: u8 = 3;
-
-/// Fewest bytes of an encoded message, and of one part. They bound how much memory is reserved before
-/// reading.
-const MIN_MESSAGE_BYTES: usize = 8;
-const MIN_PART_BYTES: usize = 4;
 
 const PUT: u8 = 0;
 const PATCH_METADATA: u8 = 1;
@@ -129,20 +119,21 @@ impl Action {
     /// The oldest version of the peer protocol whose nodes read it and carry it out alike.
     fn required_protocol(&self) -> u16 {
         match self {
-            Action::Compact { replacement, .. } if replacement.is_empty() => 4,
+            action if action.has_overflows() || action.has_receipts() => 12,
+            action if action.needs_protocol_11() => 11,
             Action::Fork(fork) if fork.has_lineage() => 10,
             Action::Restore(restore) if restore.has_annotations() => 10,
-            Action::Fork(fork) if fork.needs_protocol_6() => 6,
-            Action::Write(write) if write.needs_protocol_7() => 7,
-            Action::Restore(restore) if restore.has_keys_of_rewinds() => 7,
+            Action::Switch(_) | Action::Relate(_) | Action::PatchEvent(_) => 10,
             Action::ChangeReply(change) if change.note().is_some() => 8,
-            _ => match self.ordinal() {
-                ..=LAST_OF_FORMAT_1 => 1,
-                PUT_WITH_TIMES..=REDACT_AS_READ => 4,
-                FORK_WITH_SUPERSEDED..=RESTORE_AS_RECORDED => 6,
-                SWITCH.. => 10,
-                _ => 7,
-            },
+            _ => OLDEST_PROTOCOL,
+        }
+    }
+
+    fn fits_format_1(&self) -> bool {
+        match self {
+            Action::Compact { replacement, .. } if replacement.is_empty() => false,
+            Action::Restore(restore) if restore.has_keys_of_rewinds() => false,
+            _ => self.ordinal() <= LAST_OF_FORMAT_1 && self.required_protocol() == OLDEST_PROTOCOL,
         }
     }
 
@@ -280,37 +271,26 @@ impl Action {
 impl Command {
     /// See [`GroupCommand::required_protocol`](crate::GroupCommand::required_protocol).
     pub fn required_protocol(&self) -> u16 {
-        if self.action.has_overflows() || self.action.has_receipts() {
-            return 12;
-        }
-        if self.action.needs_protocol_11() {
-            return 11;
-        }
-        if self.guard.if_replying == IfReplying::Beside {
-            return 10;
-        }
-        if self.rules == Rules::Current {
-            return self.action.required_protocol().max(8);
-        }
-        if self.guard.if_replying != IfReplying::Reject {
-            return self.action.required_protocol().max(7);
-        }
-        let is_plain = self.guard.is_empty() && self.id.is_plain();
-        self.action.required_protocol().max(if is_plain { 1 } else { 4 })
+        let of_conditions = match self.rules {
+            _ if self.guard.if_replying == IfReplying::Beside => 10,
+            Rules::Current => 8,
+            Rules::Protocol7 => OLDEST_PROTOCOL,
+        };
+        self.action.required_protocol().max(of_conditions)
     }
 
     /// Encodes the command for the log. Copies each body once and computes its checksum.
     pub fn encode(&self) -> Bytes {
-        let is_guarded = self.required_protocol() > 1;
+        let is_plain = self.guard.is_empty() && self.id.is_plain() && self.action.fits_format_1();
         let format = match self.rules {
             Rules::Current => FORMAT_OF_CURRENT_RULES,
-            Rules::Protocol7 if is_guarded => FORMAT_GUARDED,
-            Rules::Protocol7 => FORMAT,
+            Rules::Protocol7 if is_plain => FORMAT,
+            Rules::Protocol7 => FORMAT_GUARDED,
         };
         let mut out = Writer::new(format, self.encoded_capacity());
         out.bytes(self.id.as_str().as_bytes());
         out.varint(self.now_ms);
-        if is_guarded {
+        if format != FORMAT {
             self.guard.write_to(&mut out);
         }
         if let Action::Restore(Restore { patches, .. }) = &self.action
@@ -408,131 +388,4 @@ pub(crate) fn write_idempotency(out: &mut Writer, idempotency: &Idempotency) {
 
 pub(crate) fn read_idempotency(input: &mut Reader) -> Result<Idempotency, CodecError> {
     Ok(Idempotency { key: input.digest()?, body: input.digest()? })
-}
-
-pub(crate) fn write_some<T>(out: &mut Writer, value: &Option<T>, write: impl FnOnce(&mut Writer, &T)) {
-    out.flag(value.is_some());
-    if let Some(value) = value {
-        write(out, value);
-    }
-}
-
-pub(crate) fn read_some<T>(
-    input: &mut Reader,
-    read: impl FnOnce(&mut Reader) -> Result<T, CodecError>,
-) -> Result<Option<T>, CodecError> {
-    if input.flag()? { read(input).map(Some) } else { Ok(None) }
-}
-
-const TOOL_NONE: u8 = 0;
-const TOOL_CALL: u8 = 1;
-const TOOL_RESULT: u8 = 2;
-const TOOL_EXCHANGE: u8 = 3;
-/// Bit of the ordinal. Set if the digest of a tool call's id follows.
-const TOOL_HAS_ID: u8 = 0x80;
-
-pub(crate) fn write_messages(out: &mut Writer, messages: &[NewMessage]) {
-    out.count(messages.len());
-    for message in messages {
-        write_head(out, message.role, message.hints, 0);
-        out.varint(message.token_count.into());
-        write_body(out, &message.body);
-        out.count(message.parts.len());
-        for part in &message.parts {
-            write_kind(out, &part.kind);
-            out.varint(part.tokens.into());
-            out.varint(part.marker_tokens.into());
-            write_tool(out, part.tool);
-        }
-    }
-}
-
-fn write_tool(out: &mut Writer, tool: ToolRef) {
-    let (ordinal, digest) = match tool {
-        ToolRef::None => (TOOL_NONE, None),
-        ToolRef::Call(digest) => (TOOL_CALL, digest),
-        ToolRef::Result(digest) => (TOOL_RESULT, digest),
-        ToolRef::Exchange(digest) => (TOOL_EXCHANGE, digest),
-    };
-    match digest {
-        None => out.u8(ordinal),
-        Some(digest) => {
-            out.u8(ordinal | TOOL_HAS_ID);
-            out.fixed_u64(digest);
-        }
-    }
-}
-
-pub(crate) fn read_messages(
-    input: &mut Reader,
-    base: FrameLocation,
-    locations: &mut Vec<Location>,
-) -> Result<Vec<NewMessage>, CodecError> {
-    let count = input.count()?;
-    let mut messages = Vec::with_capacity(input.plausible(count, MIN_MESSAGE_BYTES));
-    locations.reserve(messages.capacity());
-    for _ in 0..count {
-        let (role, hints, 0) = read_head(input)? else { return Err(CodecError::Invalid("role")) };
-        let token_count = input.varint_u32()?;
-        let (body, location) = read_body(input, base)?;
-        let parts = read_parts(input)?;
-        locations.push(location);
-        messages.push(NewMessage { body, token_count, role, parts, hints });
-    }
-    Ok(messages)
-}
-
-/// Writes a message body with its checksum.
-pub(crate) fn write_body(out: &mut Writer, body: &Bytes) {
-    out.fixed_u32(crc32c::crc32c(body));
-    out.bytes(body);
-}
-
-/// Reads a message body, and returns where it lies in the journal.
-pub(crate) fn read_body(input: &mut Reader, base: FrameLocation) -> Result<(Bytes, Location), CodecError> {
-    let crc = input.fixed_u32()?;
-    let len = input.count()?;
-    let offset = u32::try_from(input.position()).ok().and_then(|at| base.offset.checked_add(at));
-    let (Some(offset), Ok(len_u32)) = (offset, u32::try_from(len)) else {
-        return Err(CodecError::Invalid("message location"));
-    };
-    Ok((input.shared(len)?, Location { segment: base.segment, offset, len: len_u32, crc }))
-}
-
-/// Reads a list that must have exactly one message.
-pub(crate) fn read_one_message(
-    input: &mut Reader,
-    base: FrameLocation,
-    locations: &mut Vec<Location>,
-) -> Result<NewMessage, CodecError> {
-    match <[NewMessage; 1]>::try_from(read_messages(input, base, locations)?) {
-        Ok([message]) => Ok(message),
-        Err(_) => Err(CodecError::Invalid("number of messages")),
-    }
-}
-
-fn read_parts(input: &mut Reader) -> Result<Vec<PartMeta>, CodecError> {
-    let count = input.count()?;
-    let mut parts = Vec::with_capacity(input.plausible(count, MIN_PART_BYTES));
-    for _ in 0..count {
-        parts.push(PartMeta {
-            kind: read_kind(input)?,
-            tokens: input.varint_u32()?,
-            marker_tokens: input.varint_u32()?,
-            tool: read_tool(input)?,
-        });
-    }
-    Ok(parts)
-}
-
-fn read_tool(input: &mut Reader) -> Result<ToolRef, CodecError> {
-    let head = input.u8()?;
-    let digest = if head & TOOL_HAS_ID != 0 { Some(input.fixed_u64()?) } else { None };
-    match (head & !TOOL_HAS_ID, digest) {
-        (TOOL_NONE, None) => Ok(ToolRef::None),
-        (TOOL_CALL, digest) => Ok(ToolRef::Call(digest)),
-        (TOOL_RESULT, digest) => Ok(ToolRef::Result(digest)),
-        (TOOL_EXCHANGE, digest) => Ok(ToolRef::Exchange(digest)),
-        _ => Err(CodecError::UnknownOrdinal { what: "tool reference", value: head.into() }),
-    }
 }

@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 
-use super::chunks::Chunks;
-use super::state::Reply;
-use super::{ReplyId, ReplyInfo, ReplyStatus};
+use crate::codec::{Reader, Writer, read_list, write_list};
+use crate::replies::chunks::Chunks;
+use crate::replies::codec::{read_reply_id, write_reply_id};
+use crate::replies::state::Reply;
+use crate::replies::{ReplyId, ReplyInfo, ReplyStatus};
 use crate::{CodecError, Conversation, Location};
 
 /// Most bytes of chunks in one page, unless its first piece has more.
@@ -12,7 +14,7 @@ pub const CHUNK_PAGE_BYTES: usize = 256 << 10;
 /// A reply is abandoned this long after its beginning.
 const LONGEST_MS: u64 = 60 * 60 * 1_000;
 /// A reply is packed when it has this many loose pieces. Most end before.
-pub(super) const PACK_FROM: usize = 512;
+pub(crate) const PACK_FROM: usize = 512;
 
 /// What to read of a conversation's replies.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -69,7 +71,7 @@ pub struct ReplyOptions {
     pub estimator: Option<String>,
     pub metadata: Option<Bytes>,
     pub continues: Option<u64>,
-    /// See [`EndReply::note`](super::EndReply::note).
+    /// See [`EndReply::note`](crate::EndReply::note).
     pub note: Option<Bytes>,
 }
 
@@ -105,6 +107,11 @@ pub enum ReplyNeed {
 }
 
 impl Conversation {
+    /// Number of replies whose events are still to be appended.
+    pub fn open_replies(&self) -> usize {
+        self.replies.unfinished().count()
+    }
+
     pub fn plan_replies(&self, query: &RepliesQuery) -> RepliesPlan {
         let page = RepliesPage {
             version: self.version(),
@@ -179,5 +186,69 @@ impl Reply {
             _ if self.is_unfinished() => ReplyNeed::Finish,
             _ => ReplyNeed::Forget,
         }
+    }
+}
+
+/// First byte of a query and of a page.
+const FORMAT: u8 = 1;
+
+const ALL: u8 = 0;
+const ONE: u8 = 1;
+const CHUNKS: u8 = 2;
+const OPTIONS: u8 = 3;
+const LAST: u8 = 4;
+
+impl RepliesQuery {
+    pub fn encode(&self) -> Bytes {
+        let (kind, id, from) = match self {
+            RepliesQuery::All => (ALL, None, None),
+            RepliesQuery::One(id) => (ONE, Some(id), None),
+            RepliesQuery::Chunks(id, from) => (CHUNKS, Some(id), Some(*from)),
+            RepliesQuery::Options(id) => (OPTIONS, Some(id), None),
+            RepliesQuery::Last => (LAST, None, None),
+        };
+        let mut out = Writer::new(FORMAT, 64);
+        out.u8(kind);
+        id.into_iter().for_each(|id| write_reply_id(&mut out, id));
+        from.into_iter().for_each(|from| out.varint(from));
+        out.finish()
+    }
+
+    pub fn decode(bytes: Bytes) -> Result<RepliesQuery, CodecError> {
+        let input = &mut Reader::new(bytes, FORMAT)?;
+        let query = match input.u8()? {
+            ALL => RepliesQuery::All,
+            ONE => RepliesQuery::One(read_reply_id(input)?),
+            CHUNKS => RepliesQuery::Chunks(read_reply_id(input)?, input.varint()?),
+            OPTIONS => RepliesQuery::Options(read_reply_id(input)?),
+            LAST => RepliesQuery::Last,
+            other => {
+                return Err(CodecError::UnknownOrdinal { what: "query of replies", value: other.into() });
+            }
+        };
+        input.expect_end().map(|()| query)
+    }
+}
+
+impl RepliesPage {
+    pub fn encode(&self) -> Bytes {
+        let mut out =
+            Writer::new(FORMAT, 128 + self.chunks.iter().map(|chunk| chunk.len() + 2).sum::<usize>());
+        out.varint(self.version);
+        out.varint(self.changed_index);
+        write_list(&mut out, &self.replies, |out, reply| reply.write_to(out));
+        write_list(&mut out, &self.chunks, |out, chunk| out.bytes(chunk));
+        out.finish()
+    }
+
+    pub fn decode(bytes: Bytes) -> Result<RepliesPage, CodecError> {
+        let input = &mut Reader::new(bytes, FORMAT)?;
+        let page = RepliesPage {
+            version: input.varint()?,
+            changed_index: input.varint()?,
+            replies: read_list(input, ReplyInfo::read_from)?,
+            chunks: read_list(input, Reader::bytes)?,
+        };
+        input.expect_end().map(|()| page)
     }
 }

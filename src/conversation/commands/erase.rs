@@ -1,0 +1,285 @@
+//! Erasing a conversation, and redacting the message of one event.
+//!
+//! After the erasure of a conversation its ID is free again. The versions of the next generation start above
+//! those of the earlier ones, so a cursor or an ETag of an earlier generation never matches the new one.
+//!
+//! A redacted event stays in the log, with its seq, time, role, ID, token counts and links. A placeholder
+//! replaces its message, also in windows of older versions. If the message is sent again, the write gets its
+//! first outcome.
+
+use super::apply::{Applying, ChangeTo, Effects};
+use super::command::Action;
+use super::outcome::Outcome;
+use crate::Conversation;
+use crate::messages::message::NewMessage;
+use crate::record::event_ids::EventId;
+use crate::record::idempotency::IdempotencyRecord;
+use crate::record::rejection::{Rejection, Stopped};
+use crate::record::runs::{ChangeKind, EventRun, HistoryError, MAX_COUNT, Summary, run_of};
+use crate::retention::erasure::{Erasure, ErasureRecord};
+
+/// Applies `Erase` and `Expire`: the store removes the conversation. A retry gets the same outcome.
+pub(crate) fn erase(
+    conversation: Option<&mut Conversation>,
+    entry: &Applying<'_>,
+) -> Result<Effects, Stopped> {
+    let before = entry.outside.erasure(&entry.command.id)?;
+    let Some(conversation) = conversation else {
+        let Erasure { index, .. } = before.ok_or(Rejection::NotFound)?;
+        return Ok(Effects::of(Outcome::Erased { index }));
+    };
+    // A conversation that was restored may have lower versions than one that was erased before.
+    let next_version = before.map_or(0, |before| before.next_version).max(conversation.version() + 1);
+    let erasure = Erasure {
+        next_version: next_version.min(MAX_COUNT),
+        index: entry.index,
+        at_ms: entry.command.now_ms,
+        expired: match entry.command.action {
+            Action::Erase => false,
+            Action::Expire => true,
+            // The last pin has ended, which removes a conversation that was hidden before.
+            _ => before.is_some_and(|before| before.expired),
+        },
+    };
+    Ok(Effects {
+        changed: true,
+        erased: Some(erasure),
+        ..Effects::of(Outcome::Erased { index: entry.index })
+    })
+}
+
+impl ChangeTo<'_> {
+    /// Replaces the message of an event with a placeholder, in each of these `instances`, and removes its
+    /// patched metadata. The placeholder's token counts are ignored.
+    ///
+    /// That is always a new version for each, even if the event is redacted already. A replica cannot tell: a
+    /// snapshot may have brought it a run that is newer than the record.
+    pub(crate) fn redact(
+        &mut self,
+        seq: u64,
+        instances: &[u64],
+        stand_in: &NewMessage,
+    ) -> Result<Effects, Stopped> {
+        self.has_event(seq)?;
+        let entry = self.entry;
+        let (id, outside) = (&entry.command.id, entry.outside);
+        let first_open = self.conversation.open_first_seq();
+        let mut events = self.log().events();
+        let (mut placeholders, mut runs) = (Vec::new(), Vec::<EventRun>::new());
+        let (mut idempotency_put, mut event_ids) = (Vec::new(), Vec::new());
+        for &instance in instances {
+            let Some(redacted) = events.get(instance)?.with_body_of(stand_in, entry.locations[0]) else {
+                if instance != seq {
+                    // A client has wrongly declared it a copy.
+                    continue;
+                }
+                let message = format!("event {seq} has more or fewer parts than its stand-in");
+                return Err(Rejection::InvalidRange { message, covering: None }.into());
+            };
+            if instance < first_open && runs.last().is_none_or(|run| run.first_seq() != run_of(instance)) {
+                runs.push(EventRun::clone(&*outside.event_run(id, run_of(instance))?));
+            }
+            if let Some(meta) = runs.last_mut().and_then(|run| run.meta_mut(instance)) {
+                meta.clone_from(&redacted);
+            }
+            idempotency_put.extend(self.request_of(instance)?);
+            if self.conversation.events_with_id() > 0 {
+                event_ids.extend(outside.event_ids(id, instance..instance + 1)?);
+            }
+            placeholders.push((instance, redacted));
+        }
+        event_ids.iter_mut().for_each(|(_, own)| own.content = EventId::ERASED);
+
+        // The record changes from here on.
+        let mut sealed_changes = Vec::new();
+        for (seq, redacted) in placeholders {
+            let conversation = &mut *self.conversation;
+            if let (1, Some(leading)) = (seq, &mut conversation.leading_system) {
+                **leading = redacted.clone();
+            }
+            if let Some(at) = seq.checked_sub(first_open) {
+                conversation.open[at as usize] = redacted;
+            }
+            if let Some(annotations) = &mut conversation.annotations {
+                annotations.patches.0.remove(&seq);
+            }
+            sealed_changes.extend(self.record(ChangeKind::Redacted { seq }));
+            let version = self.conversation.version();
+            self.conversation.replies.redact(seq, version, entry.command.now_ms);
+        }
+        Ok(Effects {
+            changed: true,
+            replaced_events: runs,
+            sealed_changes,
+            idempotency_put,
+            event_ids,
+            ..self.redacted_outcome(instances)
+        })
+    }
+
+    /// The outcome of a redaction. It names the summaries that may still repeat some of the message. The
+    /// erasure names the original, since every backup that has the message has that instance.
+    fn redacted_outcome(&self, instances: &[u64]) -> Effects {
+        let Applying { index, command, .. } = *self.entry;
+        let (at_ms, conversation) = (command.now_ms, &*self.conversation);
+        let covers = |summary: &&Summary| {
+            !summary.is_rewound()
+                && instances.iter().any(|seq| (summary.from_seq..=summary.to_seq).contains(seq))
+        };
+        let summaries = conversation.summaries.iter().filter(covers);
+        let summaries = summaries.map(|summary| (summary.from_seq, summary.to_seq)).collect();
+        let version = conversation.version();
+        let record = ErasureRecord {
+            id: command.id.digest(),
+            seq: instances[0],
+            erasure: Erasure { next_version: version, index, at_ms, expired: false },
+            named_ms: at_ms,
+            is_archived: conversation.archived_version.is_some(),
+        };
+        Effects {
+            redacted_event: Some(record),
+            ..Effects::of(Outcome::Redacted { index, version, summaries })
+        }
+    }
+
+    /// Rejects a seq that no event has.
+    pub(crate) fn has_event(&self, seq: u64) -> Result<(), Rejection> {
+        if (1..=self.conversation.last_seq).contains(&seq) {
+            return Ok(());
+        }
+        Err(Rejection::InvalidRange { message: format!("there is no event {seq}"), covering: None })
+    }
+
+    /// The remembered request that has appended an event, with its number. Its digest is taken out: it would
+    /// tell a repeated request by what was said.
+    fn request_of(&self, seq: u64) -> Result<Option<(u64, [u8; 16], IdempotencyRecord)>, HistoryError> {
+        let id = &self.entry.command.id;
+        // Requests are numbered in the order of their events.
+        let mut numbers = self.conversation.keys.numbers();
+        while !numbers.is_empty() {
+            let number = numbers.start + (numbers.end - numbers.start) / 2;
+            let missing = || HistoryError::Missing { what: "idempotency key", key: number, id: id.clone() };
+            let (key, request) = self.entry.outside.nth(id, number)?.ok_or_else(missing)?;
+            if seq < request.first_seq {
+                numbers.end = number;
+            } else if seq > request.last_seq() {
+                numbers.start = number + 1;
+            } else {
+                let request = IdempotencyRecord { body: IdempotencyRecord::ERASED, ..request };
+                return Ok(Some((number, key, request)));
+            }
+        }
+        Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::testing::{Harness, append, put, text};
+    use crate::{
+        ConversationId, EVENT_RUN, ErasuresDone, FrameLocation, GroupCommand, Idempotency, PartKind, Write,
+        Written,
+    };
+
+    #[test]
+    fn golden_bytes() {
+        let done =
+            ErasuresDone { upto_index: 300, at_ms: 1_700_000_000_123, left_with: vec!["node-3".into()] };
+        let encoded = done.encode();
+        assert_eq!(&encoded[..], b"\x85\xac\x02\xfb\xd0\x95\xff\xbc\x31\x01\x06node-3");
+        for len in 0..encoded.len() {
+            assert!(GroupCommand::decode(encoded.slice(..len), FrameLocation::default()).is_err(), "{len}");
+        }
+        let erasure = Erasure { next_version: 300, index: 7, at_ms: 9, expired: false };
+        let record = ErasureRecord { id: [5; 16], seq: 0, erasure, named_ms: 10, is_archived: true };
+        let encoded = record.encode();
+        assert_eq!(encoded, [&[1][..], &[5; 16], b"\x00\xac\x02\x07\x09\x0a\x01"].concat());
+        assert_eq!(ErasureRecord::decode(encoded.clone()), Ok(record));
+        let expired = ErasureRecord { erasure: Erasure { expired: true, ..erasure }, ..record };
+        assert_eq!(expired.encode().last(), Some(&3));
+        assert_eq!(ErasureRecord::decode(expired.encode()), Ok(expired));
+        assert!((0..encoded.len()).all(|len| ErasureRecord::decode(encoded.slice(..len)).is_err()));
+        let abc = ConversationId::parse("abc").unwrap().digest();
+        assert_eq!(abc, 0xba78_16bf_8f01_cfea_4141_40de_5dae_2223_u128.to_be_bytes(), "FIPS 180-2, B.1");
+    }
+
+    #[test]
+    fn a_new_generation_begins_above_the_old_one() {
+        let mut real = Harness::new();
+        assert_eq!(real.apply(Action::Erase), Outcome::Rejected(Rejection::NotFound));
+        for first_version in [0, 4, 8] {
+            let created = real.apply(put());
+            assert!(
+                matches!(&created, Outcome::Settled { created: true, description, .. }
+                    if (description.version, description.last_seq) == (first_version, 0)),
+                "{created:?}"
+            );
+            real.apply(append(vec![text(1); 2]));
+            real.apply(Action::Tombstone);
+            let Outcome::Erased { index } = real.apply(Action::Erase) else { panic!("it exists") };
+            assert_eq!(index, real.index);
+            // Whatever comes late changes nothing.
+            assert_eq!(real.apply(Action::Erase), Outcome::Erased { index });
+            assert_eq!(real.apply(append(vec![text(1)])), Outcome::Rejected(Rejection::NotFound));
+        }
+    }
+
+    #[test]
+    fn a_redacted_message_is_recognised_when_it_is_sent_again() {
+        let mut real = Harness::new();
+        real.apply(put());
+        let write = |body, content| {
+            Action::Write(Box::new(Write {
+                messages: vec![text(5)],
+                event_ids: vec![Some(EventId { id: 7, content })],
+                idempotency: Some(Idempotency { key: [body; 16], body: [body; 16] }),
+                ..Write::default()
+            }))
+        };
+        let written = |version, deduped| {
+            let (seqs, token_counts) = (vec![1], vec![5]);
+            Outcome::Written(Written { seqs, token_counts, version, created: false, deduped })
+        };
+        assert_eq!(real.apply(write(1, 8)), written(1, false));
+        assert_eq!(real.apply(write(2, 9)), Outcome::Rejected(Rejection::EventIdTaken { seq: 1 }));
+        real.apply(append(vec![text(1); EVENT_RUN as usize]));
+        let mut stand_in = NewMessage { body: Bytes::from_static(b"(erased)"), ..text(0) };
+        stand_in.parts[0].kind = PartKind::new("data-erased").unwrap();
+        for version in [EVENT_RUN + 2, EVENT_RUN + 3] {
+            let outcome = real.apply(Action::Redact { seq: 1, stand_in: stand_in.clone(), at_version: None });
+            let (index, summaries) = (real.index, Vec::new());
+            assert_eq!(outcome, Outcome::Redacted { index, version, summaries });
+        }
+        // By its key, whatever it says now, and by its own id.
+        let Action::Write(mut other) = write(1, 9) else { unreachable!("it is a write") };
+        other.idempotency = Some(Idempotency { key: [1; 16], body: [3; 16] });
+        assert_eq!(real.apply(Action::Write(other)), written(1, true));
+        assert_eq!(real.apply(write(2, 9)), written(EVENT_RUN + 3, true));
+    }
+
+    #[test]
+    fn an_event_is_redacted_only_in_the_generation_in_which_it_was_read() {
+        let mut real = Harness::of_generation(9);
+        real.apply(put());
+        real.apply(append(vec![text(1)]));
+        let read_at = |version| Action::Redact { seq: 1, stand_in: text(0), at_version: Some(version) };
+        assert_eq!(real.apply(read_at(8)), Outcome::Rejected(Rejection::NotFound));
+        let redacted = real.apply(read_at(10));
+        assert!(matches!(redacted, Outcome::Redacted { version: 11, .. }), "{redacted:?}");
+    }
+
+    proptest! {
+        #[test]
+        fn done_erasures_survive_encoding(
+            upto_index: u64, at_ms: u64, left_with in proptest::collection::vec("[a-z0-9-]{0,20}", 0..9),
+        ) {
+            let done = ErasuresDone { upto_index, at_ms, left_with };
+            let decoded = GroupCommand::decode(done.encode(), FrameLocation::default());
+            prop_assert_eq!(decoded, Ok(GroupCommand::ErasuresDone(done)));
+        }
+    }
+}

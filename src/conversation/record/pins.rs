@@ -1,0 +1,99 @@
+//! Pins say which forks still copy from a conversation.
+//!
+//! A pin begins before its fork is created, and ends when the fork has everything or is erased. Until then
+//! the conversation stays, also if it is erased: it is *hidden*, so that only its forks still see it.
+//!
+//! Source and fork often belong to different groups, and to different nodes. If one of them is erased, only
+//! the nodes of its own group wipe their files. So the other group never has its id. It knows the group and
+//! the number of the pin instead, by which that group finds the conversation (see `due`).
+
+use super::origin::{ForkSource, SourceRef};
+use crate::codec::{CodecError, Reader, Writer};
+use crate::{Conversation, ConversationId};
+
+/// Most forks that copy from one conversation at the same time.
+pub const MAX_PINS: usize = 64;
+
+/// Says that a fork still copies from a conversation.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct ForkPin {
+    pub fork: ForkRef,
+    /// The last event that is copied.
+    pub at_seq: u64,
+    /// The Raft index of the entry that began the pin. If the fork is known by its id, the time in ms. Each
+    /// request for a fork has a pin of its own, so none ends that of another.
+    pub number: u64,
+}
+
+/// What a source knows its fork by.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum ForkRef {
+    /// Its id. No longer proposed, but found in data that nodes of protocol 4 wrote.
+    Id(ConversationId),
+    /// The group that the fork is in, or will be in.
+    In(u16),
+}
+
+impl ForkRef {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
+        match self {
+            ForkRef::Id(id) => out.bytes(id.as_str().as_bytes()),
+            ForkRef::In(group) => {
+                out.bytes(b"");
+                out.raw(&group.to_le_bytes());
+            }
+        }
+    }
+
+    pub(crate) fn read_from(input: &mut Reader) -> Result<ForkRef, CodecError> {
+        Ok(match input.id_unless_empty()? {
+            Some(id) => ForkRef::Id(id),
+            None => ForkRef::In(input.fixed_u16()?),
+        })
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        match self {
+            ForkRef::Id(id) => id.as_str().len(),
+            ForkRef::In(_) => 0,
+        }
+    }
+}
+
+impl ForkPin {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
+        self.fork.write_to(out);
+        out.varint(self.at_seq);
+        out.varint(self.number);
+    }
+
+    pub(crate) fn read_from(input: &mut Reader) -> Result<ForkPin, CodecError> {
+        Ok(ForkPin { fork: ForkRef::read_from(input)?, at_seq: input.varint()?, number: input.varint()? })
+    }
+}
+
+impl Conversation {
+    /// The forks that still copy from this conversation.
+    pub fn pins(&self) -> &[ForkPin] {
+        &self.generation.pins
+    }
+
+    /// What the fork of a pin knows this conversation by, whose id and group are given.
+    pub fn source_of(&self, pin: &ForkPin, id: &ConversationId, group: u16) -> ForkSource {
+        let reference = match pin.fork {
+            ForkRef::Id(_) => SourceRef::Id { id: id.clone(), first_version: self.first_version() },
+            ForkRef::In(_) => SourceRef::Pin { group, first_pin: self.generation.first_pin, pin: pin.number },
+        };
+        ForkSource { reference, at_seq: pin.at_seq }
+    }
+
+    /// Whether it is erased, and only stays for the forks that copy from it.
+    pub fn is_hidden(&self) -> bool {
+        self.generation.hidden.is_some()
+    }
+
+    /// The Raft index of the entry that has erased it, if it is hidden.
+    pub fn hidden_by(&self) -> Option<u64> {
+        self.generation.hidden.map(|hidden| hidden.index)
+    }
+}

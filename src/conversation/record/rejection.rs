@@ -1,0 +1,73 @@
+//! Why a command changes nothing.
+
+use super::runs::HistoryError;
+use crate::replies::{ReplyId, ReplyStatus};
+
+/// Why a command changed nothing.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Rejection {
+    #[error("no such conversation")]
+    NotFound,
+    #[error("Conversation version changed (expected {expected}, found {current})")]
+    Conflict { expected: u64, current: u64 },
+    #[error("the conversation is tombstoned and takes no more writes")]
+    Tombstoned,
+    #[error("the idempotency key was used before with another request")]
+    IdempotencyConflict,
+    /// `covering` is the existing summary that the range would cut through.
+    #[error("{message}")]
+    InvalidRange { message: String, covering: Option<(u64, u64)> },
+    /// Also if the summaries have too many messages or parts in all.
+    #[error("the conversation has too many summaries: compact a range that contains some of them")]
+    TooManySummaries,
+    /// Something in the range has changed since the summariser read it, or the conversation was erased.
+    #[error("the range has changed since it was read")]
+    StaleSummary,
+    /// The conversation already has as many keys as it may, and all of the last ten minutes must be kept.
+    #[error("too many idempotency keys within ten minutes")]
+    TooManyKeys { retry_after_ms: u64 },
+    #[error("{message}")]
+    InvalidMetadata { message: String },
+    /// The guard names other revisions. `current` is the conversation's version, or `None` if it does not
+    /// exist.
+    #[error("the conversation is not as the request requires it")]
+    PreconditionFailed { current: Option<u64> },
+    /// Somebody erased the conversation a moment ago. For this long, only a `Put` creates it again.
+    #[error("the conversation was erased a moment ago")]
+    Erased { retry_after_ms: u64 },
+    /// The event at `seq` has this id, and another content.
+    #[error("another event has this id")]
+    EventIdTaken { seq: u64 },
+    /// A fork was asked for, and the id has a conversation that is not this fork.
+    #[error("another conversation has this id")]
+    ConversationExists,
+    #[error("too many forks still copy from the conversation")]
+    TooManyPins,
+    /// A fork lacks what the command needs, or the id belongs to an erased conversation that forks copy from.
+    #[error("the conversation is still being copied")]
+    BeingCopied,
+    #[error("a reply is in progress")]
+    Replying { replies: Vec<ReplyId> },
+    /// The command asks to stop these replies. Nothing else keeps it from being applied at `version`.
+    #[error("replies must be stopped first")]
+    StopFirst { replies: Vec<ReplyId>, version: u64 },
+    #[error("the reply has ended as {}", status.as_str())]
+    ReplyEnded { status: ReplyStatus },
+    #[error("another writer has taken the reply over")]
+    TakenOver,
+    #[error("chunks are missing: the next number is {next}")]
+    ChunkGap { next: u64 },
+    #[error("no such reply")]
+    NoSuchReply,
+    #[error("too many replies are open")]
+    TooManyReplies,
+}
+
+/// Why a command could not be applied: it was rejected, or history could not be read.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(crate) enum Stopped {
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
+    #[error(transparent)]
+    History(#[from] HistoryError),
+}
