@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use memchr::memmem::find;
 
 use super::access::Right;
@@ -19,24 +20,27 @@ use crate::shards::{EventsQuery, ReadOptions, StoredEvent};
 
 /// What a body with links is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum Purpose<'a> {
     /// All of its messages are stored.
     Store,
-    /// It may repeat messages that were redacted or erased since. Those are not stored, so their links stay.
-    Sync,
+    /// A sync of this conversation. It may repeat messages that were redacted or erased since. Those are not
+    /// stored, so their links stay.
+    Sync(&'a ConversationId),
 }
 
 /// Replaces the links in a request's body by their files.
 pub(super) async fn with_files(
     scope: &Scope,
     body: Received,
-    purpose: Purpose,
+    purpose: Purpose<'_>,
 ) -> Result<Received, ApiError> {
     let Some(text) = text_with(&body, b"/files") else { return Ok(body) };
     let links = slots(text).into_iter().filter_map(|slot| Some((LinkedFile::of(&slot)?, slot.at)));
     let (limit_bytes, setting) = match purpose {
         Purpose::Store => (scope.app.limits.batch_bytes, Some(BATCH_SETTING)),
-        Purpose::Sync => (usize::try_from(scope.app.shards.window_bytes_max()).unwrap_or(usize::MAX), None),
+        Purpose::Sync(_) => {
+            (usize::try_from(scope.app.shards.window_bytes_max()).unwrap_or(usize::MAX), None)
+        }
     };
     let (mut found, mut memory, mut bytes) = (Vec::new(), Vec::new(), text.len());
     for (link, at) in links.collect::<Vec<_>>() {
@@ -55,19 +59,24 @@ pub(super) async fn with_files(
 }
 
 /// The JSON string that a link has replaced. `None` if the link is to stay.
-async fn linked(scope: &Scope, link: &LinkedFile, purpose: Purpose) -> Result<Option<String>, ApiError> {
+async fn linked(scope: &Scope, link: &LinkedFile, purpose: Purpose<'_>) -> Result<Option<String>, ApiError> {
     scope.principal.check(Right::Read)?;
     scope.principal.check_id(link.id.as_str())?;
-    let body = read(scope, &link.id, link.seq).await?.map(|event| event.body).filter(|body| !is_erased(body));
-    let stored = body.as_deref().and_then(|body| std::str::from_utf8(body).ok());
-    match stored.and_then(|stored| find_file(stored, link.digest)) {
-        Some(file) => Ok(Some(file.json.to_owned())),
-        None if purpose == Purpose::Sync && body.is_none() => Ok(None),
-        None => Err(ApiError::InvalidRequest(format!(
-            "a link names a file that event {} does not have",
-            link.seq
-        ))),
+    let file_in = |body: Option<Bytes>| {
+        let file = find_file(std::str::from_utf8(body.as_ref()?).ok()?, link.digest);
+        file.map(|file| file.json.to_owned())
+    };
+    match (unredacted(scope, &link.id, link.seq).await?, purpose) {
+        // A fork has its own copy of the file, under the same seq.
+        (None, Purpose::Sync(id)) => Ok(file_in(unredacted(scope, id, link.seq).await?)),
+        (body, _) => file_in(body).map(Some).ok_or_else(|| {
+            ApiError::InvalidRequest(format!("a link names a file that event {} does not have", link.seq))
+        }),
     }
+}
+
+async fn unredacted(scope: &Scope, id: &ConversationId, seq: u64) -> Result<Option<Bytes>, ApiError> {
+    Ok(read(scope, id, seq).await?.map(|event| event.body).filter(|body| !is_erased(body)))
 }
 
 /// In an append that deduplicates, gives events of this conversation the values that their patched keys had

@@ -294,8 +294,7 @@ fn change_of(kind: &str, payload: &str) -> Result<ChangeKind<StoredSummary>, Str
         "event_erased" => json(payload).map(|SeqPayload { seq }| ChangeKind::Redacted { seq }),
         "event_metadata" => json(payload).map(|SeqPayload { seq }| ChangeKind::Patched { seq }),
         "overflow" => json(payload).map(|OverflowPayload { max_tokens }| ChangeKind::Overflow { max_tokens }),
-        "copy" | "alternative" => {
-            let kind = if kind == "copy" { RelationKind::Copy } else { RelationKind::Alternative };
+        name if let Some(kind) = RelationKind::named(name) => {
             let RelatedPayload { from_seq, to_seq, of_seq } = json(payload)?;
             Ok(ChangeKind::Related(Relation { kind, from_seq, to_seq, of_seq }))
         }

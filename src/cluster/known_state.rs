@@ -16,6 +16,7 @@ use super::last_seen::LastSeen;
 use super::own::markers;
 use super::settings::NodeParts;
 use super::state::{ClusterState, META_GROUP, NodeId, NodeState};
+use crate::peer::KNOWS_COPIES;
 use crate::shards::Placement;
 
 /// Time between two looks for a newer state, if no replica here tells of one.
@@ -169,6 +170,9 @@ impl KnownState {
             self.parts.shards.reject_writes(false);
         }
         self.parts.shards.protocol_is_required(document.state.needs);
+        if document.state.needs >= KNOWS_COPIES {
+            self.parts.node.send_bodies_once();
+        }
         self.parts.peers.set_markers(markers::of(&document.state));
         self.last_seen.expect_members(&document.state);
         let hosts = (0..).zip(&document.state.groups).map(|(group, placement)| {

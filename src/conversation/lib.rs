@@ -32,6 +32,7 @@ mod window;
 pub use codec::{CodecError, Reader};
 pub use commands::apply::{ApplyContext, Effects, apply};
 pub use commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, Put, Rules};
+pub use commands::copies::{CopiedRange, Copies, FromBodies};
 pub use commands::dry_run::DryRun;
 pub use commands::group_command::GroupCommand;
 pub use commands::guard::{Guard, Revision, Revisions};

@@ -38,6 +38,9 @@ pub const KNOWS_TREES: u16 = 10;
 pub const KNOWS_AUTO: u16 = 11;
 /// From this version on, a node understands the receipts of replies, and reports of overflows.
 pub const KNOWS_RECEIPTS: u16 = 12;
+/// From this version on, a node understands writes with copies, removed versions, and forks and snapshots
+/// that bring each body once.
+pub const KNOWS_COPIES: u16 = 12;
 
 const MAGIC: &[u8; 4] = b"FPCP";
 const FORMAT: u8 = 1;

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::handle::Shards;
 use super::types::errors::{ReadError, Unavailable, WriteError};
 use crate::conversation::{Action, Rules};
-use crate::peer::{KNOWS_AUTO, KNOWS_RECEIPTS, KNOWS_REPORTS, KNOWS_TREES, PROTOCOLS};
+use crate::peer::{KNOWS_AUTO, KNOWS_COPIES, KNOWS_RECEIPTS, KNOWS_REPORTS, KNOWS_TREES, PROTOCOLS};
 
 /// Longest wait until the cluster requires a version.
 const ASK_MAX: Duration = Duration::from_secs(5);
@@ -72,6 +72,11 @@ impl Shards {
     /// The same for the budget of a whole request.
     pub fn check_knows_auto(&self) -> Result<(), ReadError> {
         self.check_known(KNOWS_AUTO)
+    }
+
+    /// Whether all nodes can apply a write with copies.
+    pub fn knows_copies(&self) -> Result<bool, ReadError> {
+        Ok(self.requires_protocol(KNOWS_COPIES) || !is_older(self.check_protocol(KNOWS_COPIES))?)
     }
 
     fn check_known(&self, protocol: u16) -> Result<(), ReadError> {

@@ -20,6 +20,7 @@ mod harness;
 mod hostile;
 mod http;
 mod ids;
+mod lists;
 mod operations;
 mod origins;
 mod recall;

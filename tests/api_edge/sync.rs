@@ -282,3 +282,50 @@ async fn a_translated_transcript_can_be_synced_back() {
     messages.as_array_mut().unwrap().push(message("q2"));
     assert_eq!(chat.sync("", json!({"messages": messages})).await.expect(201).json["appended"], json!([5]));
 }
+
+#[tokio::test]
+async fn a_new_turn_at_the_place_of_a_redacted_one_is_not_lost() {
+    let chat = Chat::new();
+    chat.sync("q1 a1 q2 a2", json!({})).await.expect(201);
+    for seq in [3, 4] {
+        chat.send(Method::DELETE, &format!("/events/{seq}"), json!({})).await.expect(202);
+    }
+    let message = chat.sync("q1 a1 q3", json!({})).await.fails(409, "moved_on");
+    assert!(message.contains("messages[2]") && message.contains("append it"), "{message}");
+    assert_eq!(chat.sync("q1 a1 q3", json!({"if_version": 0})).await.expect(200).json["skipped"], json!([2]));
+    chat.say("q3").await;
+    chat.sync("q1 a1 q3 a3", json!({})).await.expect(201);
+    assert_eq!(chat.transcript().await, "q1 a1 ? ? q3 a3");
+}
+
+#[tokio::test]
+async fn a_deleted_turn_leaves_what_others_have_appended() {
+    let chat = Chat::new();
+    let base = chat.sync("q1 a1 q2 a2 q3", json!({})).await.expect(201).json["version"].take();
+    chat.say("a3").await;
+    chat.say("a-operator").await;
+    let options = json!({"base_version": base, "rewind": true, "idempotency_key": "k"});
+    let synced = chat.sync("q1 a1 q3 a3 q4", options.clone()).await.expect(201).json;
+    assert_eq!(
+        [&synced["appended"], &synced["seq"], &synced["unseen"]],
+        [&json!([8, 9, 10, 11]), &json!(11), &json!(1)]
+    );
+    let again = chat.sync("q1 a1 q3 a3 q4", options).await.expect(200).json;
+    assert_eq!([&again["version"], &again["appended"]], [&synced["version"], &synced["appended"]]);
+    assert_eq!(chat.transcript().await, "q1 a1 q3 a3 a-operator q4");
+}
+
+#[tokio::test]
+async fn a_link_to_an_erased_file_is_never_stored() {
+    let (source, fork, other) = (Chat::new(), Chat::new(), Chat::new());
+    let url = "data:image/gif;base64,R0lGODlhAQABAAAAACw=";
+    let photo = json!({"role": "user", "content": [{"type": "image_url", "image_url": {"url": url}}]});
+    source.sync("", json!({"messages": [photo]})).await.expect(201);
+    let mut page =
+        source.client.get(&format!("{}/events?format=openai-chat&media=link", source.id)).await.json;
+    let list = json!({"messages": [page["events"][0]["message"].take(), message("a1")]});
+    fork.send(Method::PUT, "", json!({"fork_of": {"id": source.id, "at_seq": 1}})).await.expect(201);
+    source.send(Method::DELETE, "?erase=true", json!({})).await.expect(202);
+    assert_eq!(fork.sync("", list.clone()).await.expect(201).json["appended"], json!([2]));
+    assert!(other.sync("", list).await.fails(400, "invalid_request").contains("messages[0]"));
+}

@@ -191,3 +191,34 @@ async fn patched_metadata_has_reserved_keys_and_a_limit() {
     chat.patch("1", json!({"note": null})).await.expect(200);
     chat.patch("3", large).await.expect(200);
 }
+
+#[tokio::test]
+async fn a_failed_regenerate_leaves_a_way_back_and_a_version_can_be_removed() {
+    let chat = Chat::new().await;
+    for text in ["bad", "better"] {
+        chat.post("events", json!({"rewind_to": 1, "event": {"role": "assistant", "content": text}}))
+            .await
+            .expect(201);
+    }
+    chat.post("rewind", json!({"to_seq": 1})).await.expect(200);
+    let next = async || {
+        chat.get("/events?include_taken_back=false&versions=true").await["events"][0]["next_versions"].take()
+    };
+    assert_eq!(next().await, json!([2, 3, 4]));
+    chat.post("compact", json!({"from_seq": 3, "to_seq": 3, "replacement": []})).await.expect(200);
+    assert_eq!(next().await, json!([2, 4]));
+    chat.post("switch", json!({"to_seq": 4})).await.expect(200);
+    assert_eq!(next().await, Value::Null);
+}
+
+#[tokio::test]
+async fn a_patch_neither_pins_nor_unpins() {
+    let chat = Chat::new().await;
+    let pinned = json!({"role": "user", "content": "Rules.", "metadata": {"window": {"pinned": true}}});
+    chat.post("events", json!({"event": pinned})).await.expect(201);
+    for (event, window) in
+        [("a", json!({"pinned": true})), ("3", json!({"pinned": false})), ("3", Value::Null)]
+    {
+        chat.patch(event, json!({"window": window})).await.fails(400, "invalid_request");
+    }
+}

@@ -468,3 +468,24 @@ async fn reads_the_archive(all: &[Client], client: &Client, id: &str) -> bool {
     let path = format!("/v1/conversations/{id}/events?limit=1&consistency=local");
     client.get(&path).await.status == 200 && read().await > before
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_switch_to_a_trimmed_branch_brings_its_bodies_back() {
+    let Some(postgres) = Postgres::start() else { return };
+    let url = postgres.url();
+    let mut world = World::over(postgres, url, |node| settings(node).with_env("FASTPACA_TAIL_KEEP", "50"));
+    let path = "/v1/conversations/chat";
+    let first = json!({"create": {"policy": narrow()}, "events": [message("Rome?"), message("The Forum")]});
+    let other = json!({"rewind_to": 0, "events": vec![message("Milan?"); 200]});
+    for body in [first, other] {
+        world.client.post(&format!("{path}/events"), &body).await.expect(201);
+    }
+    trimmed_to(&world, EVENT_RUN).await;
+    world.client.post(&format!("{path}/switch"), &json!({"to_seq": 1})).await.expect(200);
+
+    world.postgres.kill();
+    let window = world.client.get(&format!("{path}/window")).await.expect(200).json;
+    let texts: Vec<&str> = window["messages"].as_array().unwrap().iter().map(text_of).collect();
+    assert_eq!(texts, ["Rome?", "The Forum"]);
+    assert_eq!(world.client.get(&format!("{path}/events?q=forum")).await.json["events"][0]["seq"], 204);
+}

@@ -384,7 +384,7 @@ impl ApiError {
             ApiError::EventIdTaken { seq } => body.seq = Some(*seq),
             ApiError::MovedOn { why, version } => {
                 body.current_version = *version;
-                body.seq = if let MovedOn::History(why) = why { Some(why.seq()) } else { None };
+                body.seq = if let MovedOn::History(why) = why { why.seq() } else { None };
             }
             ApiError::Replying(replies) => {
                 body.replies = Some(replies.iter().map(|reply| reply.as_str().to_owned()).collect());

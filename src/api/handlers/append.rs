@@ -22,7 +22,8 @@ use crate::api::transport::body::Received;
 use crate::api::wire::request::{self, AppendOptions, Extras};
 use crate::api::wire::response;
 use crate::conversation::{
-    Action, ConversationId, Guard, Idempotency, IfReplying, NewMessage, Outcome, Rejection, Write, Written,
+    Action, ConversationId, Copies, Guard, Idempotency, IfReplying, NewMessage, Outcome, Rejection, Write,
+    Written,
 };
 
 /// Where the appended messages are in the log.
@@ -163,8 +164,18 @@ async fn apply(
     if let Some(extras) = extras {
         let Extras { create, metadata, close, rewind_to, replace, keep_ids } = *extras;
         let creates = create.is_some();
-        let write =
-            Write { messages, event_ids, idempotency, create, metadata, close, rewind_to, replace, keep_ids };
+        let write = Write {
+            messages,
+            event_ids,
+            idempotency,
+            create,
+            metadata,
+            close,
+            rewind_to,
+            replace,
+            keep_ids,
+            copies: Copies::default(),
+        };
         let action = Action::Write(Box::new(write));
         // Boxed, since most appends do without it and should not take memory for it.
         let reply = if creates {

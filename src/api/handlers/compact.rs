@@ -9,16 +9,18 @@ use utoipa::ToSchema;
 use crate::api::body_parser::Counter;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
-use crate::api::extract::{AcceptsJson, BatchBody, Id, MessageBytes};
+use crate::api::extract::{AcceptsJson, BatchBody, Id, MessageBytes, Params};
 use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::{self, Preconditions};
 use crate::api::returned::{self, Purpose};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
+use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::request::{Compact, CompactOptions};
 use crate::api::wire::response;
 use crate::conversation::{
-    Action, CompactRange, ConversationId, Harm, NewMessage, Outcome, Rejection, RoleKind, SummaryDraft,
+    Action, CompactRange, ConversationId, Guard, Harm, NewMessage, Outcome, Rejection, Relation,
+    RelationKind, RoleKind, SummaryDraft, Written,
 };
 use crate::formats::json::{get_field, string};
 use crate::shards::{EventsQuery, ReadError, ReadOptions};
@@ -34,12 +36,20 @@ pub(crate) async fn compact(
     _: AcceptsJson,
     conditions: Preconditions,
     MessageBytes(one_bytes_max): MessageBytes,
+    Params(ForCopy(is_for_copy)): Params<ForCopy>,
     BatchBody(body): BatchBody,
 ) -> Result<Response, ApiError> {
     let body = returned::with_files(&scope, body, Purpose::Store).await?;
     let expected = conditions.expected_version(&scope, &id).await?;
-    match parse(&scope, &body, one_bytes_max, conditions, expected).await?.propose(&scope, &id).await? {
-        Outcome::Compacted { version } => {
+    let compaction = parse(&scope, &body, one_bytes_max, conditions, expected).await?;
+    // A copy of a log repeats its compactions as they were recorded.
+    let removal = if is_for_copy { None } else { compaction.remove_versions(&scope, &id).await? };
+    let outcome = match removal {
+        Some(outcome) => outcome,
+        None => compaction.propose(&scope, &id).await?,
+    };
+    match outcome {
+        Outcome::Compacted { version } | Outcome::Written(Written { version, .. }) => {
             scope.app.metrics.compaction_requests_total.inc();
             Ok(response::json(StatusCode::OK, &Compacted { version }))
         }
@@ -55,6 +65,14 @@ pub(crate) fn compact_doc(dialect: Dialect) -> Operation {
         .takes(body::<schema::Compact>(), true)
         .responds(200, "Compacted.", body::<Compacted>())
         .fails(&[400, 404, 408, 409, 413, 415])
+}
+
+pub(crate) struct ForCopy(bool);
+
+impl FromQuery for ForCopy {
+    fn from_query(params: &Query<'_>) -> Result<ForCopy, ApiError> {
+        params.is_for_copy().map(ForCopy)
+    }
 }
 
 /// A compaction as the client asked for it.
@@ -84,6 +102,28 @@ async fn parse(
 }
 
 impl Compaction {
+    /// Removes the range from its branches, if it has no summary and all its events are rewound. A compaction
+    /// would change nothing there.
+    async fn remove_versions(&self, scope: &Scope, id: &ConversationId) -> Result<Option<Outcome>, ApiError> {
+        let (CompactRange { from: Some(from_seq), to: Some(to_seq) }, [], None) =
+            (self.range, &self.replacement[..], self.options.read_version)
+        else {
+            return Ok(None);
+        };
+        let removal = Relation { kind: RelationKind::Removed, from_seq, to_seq, of_seq: from_seq };
+        let query = EventsQuery { to_seq: Some(to_seq), skip_rewound: true, ..EventsQuery::only(from_seq) };
+        let page = match scope.app.shards.events(id, query, ReadOptions::default()).await {
+            // The range has an event of the transcript, whose body was trimmed.
+            Err(ReadError::ArchiveUnavailable(_)) => None,
+            page => page?,
+        };
+        if !removal.is_valid() || page.is_none_or(|page| !page.events.is_empty() || to_seq > page.last_seq) {
+            return Ok(None);
+        }
+        let guard = Guard { version: self.if_version, ..Guard::default() };
+        Ok(Some(scope.app.shards.propose_if(id, guard, Action::Relate(removal)).await?))
+    }
+
     /// If the range begins with the first message of the log, and that is a system message, the range begins
     /// after it instead, so that the system message stays in force. Exceptions: it is to be replaced, or it
     /// is all there is to compact.

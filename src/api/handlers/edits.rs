@@ -38,7 +38,8 @@ struct Related {
 
 #[derive(Default, Serialize, ToSchema)]
 struct Edit {
-    /// `rewind`, `compaction`, `redaction`, `settings`, `copy`, `alternative` or `metadata`.
+    /// `rewind`, `compaction`, `redaction`, `settings`, `copy`, `moved`, `alternative`, `removed` or
+    /// `metadata`.
     r#type: &'static str,
     /// The last message of the log at that time.
     after_seq: u64,
@@ -46,7 +47,7 @@ struct Edit {
     from_seq: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     to_seq: Option<u64>,
-    /// The first original of a copy, or the first message of the reply that an alternative was written
+    /// The first event that was copied, or the first message of the reply that an alternative was written
     /// beside.
     #[serde(skip_serializing_if = "Option::is_none")]
     of_seq: Option<u64>,

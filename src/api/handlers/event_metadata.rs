@@ -28,7 +28,7 @@ const RESERVED: [&str; 5] = ["reply", "interrupted", "langchain", "openai_agents
 #[derive(Serialize, ToSchema)]
 struct PatchedMessage {
     version: u64,
-    /// The message's seq. If a switch has copied it, that of the newest copy.
+    /// The message's seq. If it was copied, that of the newest copy.
     seq: u64,
     #[schema(value_type = Object)]
     metadata: Box<RawValue>,
@@ -48,11 +48,14 @@ pub(crate) async fn patch(
         let message = format!("metadata.{} belongs to the server or an adapter", reserved.name);
         return Err(ApiError::InvalidRequest(message));
     }
-    if is_pinned(std::str::from_utf8(&patch).unwrap_or_default()) {
-        return Err(ApiError::InvalidRequest("A message can only be pinned when it is appended".into()));
-    }
     let (event, at_version) = named(&scope, &id, name, ReadOptions::default(), false).await?;
     let appended = std::str::from_utf8(&event.body).ok().and_then(|body| get_field(body, "metadata"));
+    // The pin is in the message's record, so a patch would only change what a page shows of it.
+    let is_about_pin = |window| get_field(window, "pinned").is_some() || appended.is_some_and(is_pinned);
+    if keys().any(|key| key.name == "window" && is_about_pin(key.value)) {
+        let message = "A message is pinned or not when it is appended. To change that, append it again";
+        return Err(ApiError::InvalidRequest(message.into()));
+    }
     let appended: std::collections::BTreeSet<_> =
         fields_of(appended.unwrap_or_default()).map(|key| key.name).collect();
     let keeps_nulls = keys().any(|key| key.value == "null" && appended.contains(&key.name));

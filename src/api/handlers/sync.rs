@@ -21,7 +21,7 @@ use crate::api::precondition::Preconditions;
 use crate::api::returned::{self, Purpose};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
-use crate::api::wire::request::{self, SyncRequest};
+use crate::api::wire::request::{self, Batch, SyncRequest};
 use crate::api::wire::response;
 use crate::conversation::{Action, ConversationId, IfReplying, Outcome, ReplyId, Write, Written};
 use crate::formats::sync;
@@ -35,7 +35,7 @@ const ATTEMPTS_MAX: usize = 8;
 pub(crate) struct Synced {
     /// Begin the reply with this as `if_version`, and pass it as the next `base_version`.
     version: u64,
-    /// The seqs of the messages that were appended.
+    /// The seqs of the messages that were appended, copies included.
     appended: Vec<u64>,
     /// Present if messages were rewound.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -84,7 +84,7 @@ pub(crate) async fn sync(
     conditions: Preconditions,
     BatchBody(body): BatchBody,
 ) -> Result<Response, ApiError> {
-    let body = returned::with_files(&scope, body, Purpose::Sync).await?;
+    let body = returned::with_files(&scope, body, Purpose::Sync(&id)).await?;
     let request = scope.app.body_parser.parse(&body, |bytes, _| Ok(SyncRequest::parse(bytes)?)).await?;
     let mut conditions = conditions.with_if_replying(request.if_replying)?;
     let (if_version, query) = (conditions.take_version(request.if_version)?, request.query);
@@ -165,11 +165,12 @@ impl Syncing<'_> {
         if is_base_erased && !self.query.is_partial && request.base_count.is_none() {
             return Err(ApiError::MovedOn { why: MovedOn::Erased, version });
         }
+        let may_copy = self.scope.app.shards.knows_copies()?;
         let plan = move |bytes: &[u8], counter: &Counter<'_>| {
-            plan(&request, bytes, log.as_ref(), counter, bytes_max)
+            plan(&request, bytes, log.as_ref(), counter, may_copy, bytes_max)
         };
         let planned = self.scope.app.body_parser.parse(self.body, plan).await?;
-        let changes = planned.writes.iter().any(|write| !write.messages.is_empty() || write.may_rewind());
+        let changes = planned.writes.iter().any(Write::changes_transcript);
         match (self.if_version, version) {
             (Some(_), None) => Err(ApiError::NotFound),
             (Some(expected), Some(current)) if changes && expected != current => {
@@ -196,8 +197,7 @@ impl Syncing<'_> {
                 return Ok(Synced { version, ..response });
             }
             self.scope.app.uploads.admit(&write.messages).await?;
-            let (changes, action) =
-                (!write.messages.is_empty() || write.may_rewind(), Action::Write(Box::new(write)));
+            let (changes, action) = (write.changes_transcript(), Action::Write(Box::new(write)));
             let guarded = if version.is_some() { conditions.clone() } else { conditions.clone().if_absent() };
             let written = match guarded.propose_or_create(self.scope, self.id, version, action).await? {
                 Outcome::Written(written) => written,
@@ -260,6 +260,7 @@ fn plan(
     bytes: &[u8],
     log: Option<&ComparedLog>,
     counter: &Counter<'_>,
+    may_copy: bool,
     one_bytes_max: usize,
 ) -> Result<Planned, NotParsed> {
     let (version, events) = (log.map(|log| log.version), log.map_or(&[][..], |log| &log.events));
@@ -275,16 +276,22 @@ fn plan(
         request::check_history(history)?;
         Err(ApiError::MovedOn { why: MovedOn::History(why), version })
     })?;
+    // With `if_version: 0`, a caller only asks how its list compares.
+    if let Some(why) = plan.lost_turn.filter(|_| request.if_version != Some(0)) {
+        return Err(ApiError::MovedOn { why: MovedOn::History(why), version }.into());
+    }
 
     let mut writes = Vec::new();
-    for batch in request::batches(&plan.new, one_bytes_max)? {
+    for Batch { messages: batch, copies } in
+        request::batches(&plan.new, version.filter(|_| may_copy), one_bytes_max)?
+    {
         let mut event_ids: Vec<_> = batch.iter().map(|message| message.event_id).collect();
         if event_ids.iter().all(Option::is_none) {
             event_ids.clear();
         }
         let (keep_ids, messages) = (!event_ids.is_empty(), counter.count(batch, request.estimator)?);
         // The comparison has decided what is new, so the write deduplicates nothing.
-        writes.push(Write { messages, event_ids, keep_ids, ..Write::default() });
+        writes.push(Write { messages, event_ids, keep_ids, copies, ..Write::default() });
     }
     if let Some(first) = writes.first_mut() {
         first.rewind_to = plan.rewound.map(|(from_seq, _)| from_seq.cast_signed() - 1);

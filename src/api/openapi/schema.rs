@@ -69,10 +69,10 @@ pub(crate) struct Switch {
     if_replying: Option<IfReplying>,
 }
 
-/// An edit of the type `copy` or `alternative`, as another log lists it.
+/// An edit of the type `copy`, `moved`, `alternative` or `removed`, as another log lists it.
 #[derive(ToSchema)]
 pub(crate) struct Relation {
-    #[schema(pattern = "^(copy|alternative)$")]
+    #[schema(pattern = "^(copy|moved|alternative|removed)$")]
     r#type: String,
     from_seq: u64,
     to_seq: u64,
@@ -264,6 +264,9 @@ pub(crate) struct SyncMessages {
     format: Format,
     /// Rewinds what the list has dropped or changed. Otherwise such a list gets 409.
     rewind: Option<bool>,
+    /// For clients that rewrite what they resend. Ignores whitespace around texts, the queries of files' URLs,
+    /// the content of tool results, and system messages that the list lacks.
+    loose: Option<bool>,
     /// The version at which the list was last in step. What has happened to the log since then stays.
     base_version: Option<u64>,
     /// How many of the messages were in step at `base_version`. Needed if the log was erased since.
@@ -321,7 +324,11 @@ pub(crate) struct Message {
     /// With `versions=true`: the seqs of this message and its alternatives, oldest first.
     #[schema(nullable = false)]
     versions: Option<Vec<u64>>,
-    /// With `versions=true`: the original, if a switch has appended this message again.
+    /// With `versions=true`, on the last message of the transcript: the versions of what followed it before
+    /// a rewind.
+    #[schema(nullable = false)]
+    next_versions: Option<Vec<u64>>,
+    /// With `versions=true`: the original, if a switch or a sync has appended this message again.
     #[schema(nullable = false)]
     copy_of: Option<u64>,
     /// With `q`.

@@ -118,6 +118,9 @@ impl Json {
         if !event.versions.is_empty() {
             self.raw(r#","versions":"#).list(event.versions, |json, seq| _ = json.number(*seq));
         }
+        if !event.next_versions.is_empty() {
+            self.raw(r#","next_versions":"#).list(event.next_versions, |json, seq| _ = json.number(*seq));
+        }
         if let Some(snippet) = event.hit {
             self.hit(&format!(r#""seq":{}"#, event.seq), snippet);
         }

@@ -34,6 +34,7 @@ pub(crate) struct Viewed<'a> {
     pub rewound: bool,
     pub copy_of: Option<u64>,
     pub versions: &'a [u64],
+    pub next_versions: &'a [u64],
     /// The search has applied the view.
     pub hit: Option<&'a Snippet>,
 }
@@ -81,6 +82,7 @@ impl Viewer {
             rewound,
             copy_of,
             versions,
+            next_versions: &event.next_versions,
             hit: hit.as_ref(),
         })
     }

@@ -43,7 +43,9 @@ pub(super) enum Kind {
     Redaction,
     Settings,
     Copy,
+    Moved,
     Alternative,
+    Removed,
     Metadata,
     /// A range of which an older export only says that it was rewound.
     #[serde(skip)]

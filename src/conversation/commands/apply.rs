@@ -134,7 +134,10 @@ impl Applying<'_> {
         let Command { guard, action, .. } = self.command;
         // A write that was applied before gets its first outcome, whatever its guard requires. So a write
         // looks up its key first, and checks the guard itself.
-        if !matches!(action, Action::Write(_) | Action::RewindOnce { .. } | Action::BeginReply(_)) {
+        if !matches!(
+            action,
+            Action::Write(_) | Action::RewindOnce { .. } | Action::BeginReply(_) | Action::Switch(_)
+        ) {
             guard.check(conversation.as_deref())?;
         }
         match action {
@@ -199,7 +202,12 @@ impl Applying<'_> {
             Action::Fill(fill) => self.change_existing(conversation)?.fill(fill),
             Action::BeginReply(begin) => self.change_existing(conversation)?.begin_reply(begin),
             Action::ChangeReply(change) => self.change_existing(conversation)?.change_reply(change),
-            Action::Switch(switch) => self.change_existing(conversation)?.switch(switch),
+            Action::Switch(switch) => {
+                if conversation.is_none() {
+                    guard.check(None)?;
+                }
+                self.change_existing(conversation)?.switch(switch)
+            }
             Action::Relate(relation) => self.change_existing(conversation)?.relate(*relation),
             Action::PatchEvent(change) => self.change_existing(conversation)?.patch_event(change),
             Action::Overflow { max_tokens } => self.change_existing(conversation)?.overflow(*max_tokens),

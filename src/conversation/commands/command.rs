@@ -53,7 +53,12 @@ impl Command {
     pub fn depends_on_rules(&self) -> bool {
         let is_conditional_stop = !self.guard.is_empty() && self.stops_replies();
         match &self.action {
-            Action::Write(write) => !write.event_ids.is_empty() || write.may_rewind() || is_conditional_stop,
+            Action::Write(write) => {
+                !write.event_ids.is_empty()
+                    || write.may_rewind()
+                    || !write.copies.is_empty()
+                    || is_conditional_stop
+            }
             Action::BeginReply(_) => true,
             _ => is_conditional_stop,
         }

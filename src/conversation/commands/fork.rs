@@ -1,12 +1,14 @@
 //! Creates a fork, and fills in what it lacks.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use super::apply::{Applying, ChangeTo, Effects};
 use super::outcome::Outcome;
 use crate::Conversation;
 use crate::fork::{Fill, FillPart, Fork, Records};
-use crate::messages::message::RoleKind;
+use crate::messages::message::{Location, RoleKind};
 use crate::record::origin::{Origin, Uncopied};
 use crate::record::rejection::{Rejection, Stopped};
 use crate::record::runs::{ChangeKind, EVENT_RUN, EventRun, HistoryError, Summary, run_of};
@@ -130,6 +132,7 @@ impl ChangeTo<'_> {
     /// Points the events from `first_seq` on to their bodies in this entry. Returns the sealed runs
     /// that have changed.
     fn locate_bodies(&mut self, first_seq: u64) -> Result<Vec<EventRun>, HistoryError> {
+        let located = self.body_locations(first_seq)?;
         let (conversation, entry) = (&mut *self.conversation, self.entry);
         let open_first_seq = conversation.open_first_seq();
         let sealed = run_of(first_seq)..open_first_seq.min(first_seq + entry.locations.len() as u64);
@@ -137,7 +140,7 @@ impl ChangeTo<'_> {
         for run in sealed.step_by(EVENT_RUN as usize) {
             runs.push(EventRun::clone(&*entry.outside.event_run(&entry.command.id, run)?));
         }
-        for (seq, stored) in (first_seq..).zip(entry.locations) {
+        for (seq, stored) in located {
             let meta = match seq.checked_sub(open_first_seq) {
                 Some(position) => conversation.open.get_mut(position as usize),
                 None => runs.iter_mut().find_map(|run| run.meta_mut(seq)),
@@ -146,10 +149,33 @@ impl ChangeTo<'_> {
             for meta in meta.into_iter().chain(leading) {
                 // An event that was redacted meanwhile has another body.
                 if (meta.location.len, meta.location.crc) == (stored.len, stored.crc) {
-                    meta.location = *stored;
+                    meta.location = stored;
                 }
             }
         }
         Ok(runs)
+    }
+
+    /// Where the body of each event from `first_seq` on is: in this entry, or with a newer instance.
+    fn body_locations(&self, first_seq: u64) -> Result<BTreeMap<u64, Location>, HistoryError> {
+        let mut located: BTreeMap<_, _> = (first_seq..).zip(self.entry.locations.iter().copied()).collect();
+        let shared: Vec<u64> = located.iter().filter(|(_, at)| at.len == 0).map(|(seq, _)| *seq).collect();
+        let mut events = self.log().events();
+        for seq in shared {
+            let own = events.get(seq)?.location;
+            let instances =
+                self.conversation.relations(&self.entry.command.id, self.entry.outside)?.instances(seq);
+            for newer in instances.into_iter().rev().take_while(|instance| *instance > seq) {
+                let at = located
+                    .get(&newer)
+                    .copied()
+                    .map_or_else(|| events.get(newer).map(|meta| meta.location), Ok)?;
+                if at.is_local() && (at.len, at.crc) == (own.len, own.crc) {
+                    located.insert(seq, at);
+                    break;
+                }
+            }
+        }
+        Ok(located)
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod apply;
 pub(crate) mod command;
 pub(crate) mod compaction;
+pub(crate) mod copies;
 pub(crate) mod dry_run;
 mod encoding;
 mod erase;
@@ -15,6 +16,7 @@ pub(crate) mod patch_event;
 mod pins;
 pub(crate) mod plan;
 mod protocol_11;
+mod protocol_12;
 mod protocol_7;
 pub(crate) mod replies;
 mod restore;

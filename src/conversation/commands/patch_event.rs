@@ -30,7 +30,8 @@ impl ChangeTo<'_> {
         self.may_write(None)?;
         self.has_event(change.seq)?;
         let relations = self.conversation.relations(&self.entry.command.id, self.entry.outside)?;
-        let (original, seq) = (relations.original(change.seq), relations.newest_instance(change.seq));
+        let (original, seq) =
+            (relations.original(change.seq), relations.instances(change.seq).pop().unwrap_or(change.seq));
         let patches = self.conversation.patches();
         let before = patches.get(original).map_or(&b"{}"[..], |patch| patch);
         let Some(patch) = merge(before, &change.patch, change.keeps_nulls)?.map(Bytes::from) else {

@@ -16,11 +16,14 @@ use std::ops::Range;
 
 use super::apply::{ChangeTo, Effects};
 use super::command::Rules;
+use super::copies::PlannedCopy;
 use super::outcome::{Outcome, Written};
 use super::rewind::RewindPlan;
 use super::write::Write;
 use crate::record::event_ids::EventId;
 use crate::record::rejection::{Rejection, Stopped};
+use crate::record::relations::{Relation, RelationKind, Relations};
+use crate::record::runs::ChangeKind;
 use crate::record::transcript::Transcript;
 use crate::{Conversation, NewMessage};
 
@@ -30,17 +33,25 @@ pub(crate) struct Plan {
     /// The last seq that the write keeps, if it asks for a rewind. There may be nothing after it.
     pub(crate) keeps: Option<u64>,
     pub(crate) rewound: Option<RewindPlan>,
-    /// The seq of each message, in order.
+    /// The seq of each message and copy, in order.
     seqs: Vec<u64>,
     token_counts: Vec<u32>,
-    /// The positions of the messages to append.
-    new: Vec<Range<usize>>,
+    appended: Vec<Appended>,
+    /// How many of the write's messages have a seq.
+    placed: usize,
+    relations: Relations,
     /// The IDs of the new events, each with its seq.
     new_ids: Vec<(u64, EventId)>,
     /// The seq of the last event, once the new ones are appended.
     last_seq: u64,
     /// The originals whose patched metadata goes to a new save, each with the seq of that.
     moved_patches: Vec<(u64, u64)>,
+}
+
+enum Appended {
+    /// The messages at these positions.
+    New(Range<usize>),
+    Copy(PlannedCopy),
 }
 
 impl Plan {
@@ -50,16 +61,42 @@ impl Plan {
 
     /// The next message is the event at `seq`.
     pub(crate) fn reuse(&mut self, seq: u64) {
+        self.placed += 1;
         self.seqs.push(seq);
+    }
+
+    pub(crate) fn next_seq(&self) -> u64 {
+        self.last_seq + 1
     }
 
     /// The next message is appended. Returns its seq.
     pub(crate) fn append(&mut self, own: Option<EventId>) -> u64 {
-        let position = self.seqs.len();
-        match self.new.last_mut() {
-            Some(range) if range.end == position => range.end += 1,
-            _ => self.new.push(position..position + 1),
+        let position = self.placed;
+        self.placed += 1;
+        match self.appended.last_mut() {
+            Some(Appended::New(range)) if range.end == position => range.end += 1,
+            _ => self.appended.push(Appended::New(position..position + 1)),
         }
+        self.add_event(own)
+    }
+
+    pub(crate) fn append_copy(
+        &mut self,
+        copy: PlannedCopy,
+        (kind, of_seq): (RelationKind, u64),
+        own: Option<EventId>,
+    ) {
+        self.appended.push(Appended::Copy(copy));
+        let seq = self.add_event(own);
+        match self.relations.0.last_mut() {
+            Some(last) if (last.kind, last.to_seq + 1, last.last_named() + 1) == (kind, seq, of_seq) => {
+                last.to_seq = seq
+            }
+            _ => self.relations.add(Relation { kind, from_seq: seq, to_seq: seq, of_seq }),
+        }
+    }
+
+    fn add_event(&mut self, own: Option<EventId>) -> u64 {
         self.last_seq += 1;
         self.seqs.push(self.last_seq);
         self.new_ids.extend(own.map(|own| (self.last_seq, own)));
@@ -91,6 +128,11 @@ impl Plan {
     /// Completes the plan with the token counts. Messages that are there already keep theirs.
     pub(crate) fn counted(mut self, write: &Write, change: &ChangeTo<'_>) -> Result<Plan, Stopped> {
         let mut events = change.log().events();
+        if !write.copies.is_empty() {
+            self.token_counts =
+                self.all_appended(&write.messages).map(|message| message.token_count).collect();
+            return Ok(self);
+        }
         for (seq, message) in self.seqs.iter().zip(&write.messages) {
             let is_new = *seq > change.conversation.last_seq;
             self.token_counts.push(if is_new { message.token_count } else { events.get(*seq)?.token_count });
@@ -103,7 +145,9 @@ impl Plan {
     pub(crate) fn keep_patches(&mut self, change: &ChangeTo<'_>) -> Result<(), Stopped> {
         let (id, outside) = (&change.entry.command.id, change.entry.outside);
         for (seq, own) in self.new_ids.iter().filter(|_| !change.conversation.patches().is_empty()) {
-            if let Some((before, _)) = outside.events_with(id, own.id)?.pop() {
+            if self.relations.at(*seq).is_none()
+                && let Some((before, _)) = outside.events_with(id, own.id)?.pop()
+            {
                 self.moved_patches.push((change.conversation.relations(id, outside)?.original(before), *seq));
             }
         }
@@ -111,7 +155,23 @@ impl Plan {
     }
 
     pub(crate) fn new_messages<'m>(&self, all: &'m [NewMessage]) -> impl Iterator<Item = &'m NewMessage> {
-        self.new.iter().flat_map(|range| &all[range.clone()])
+        self.appended.iter().flat_map(|appended| match appended {
+            Appended::New(range) => &all[range.clone()],
+            Appended::Copy(_) => &[],
+        })
+    }
+
+    /// The new messages and the copies.
+    pub(crate) fn all_appended<'m>(&'m self, all: &'m [NewMessage]) -> impl Iterator<Item = &'m NewMessage> {
+        self.appended.iter().flat_map(|appended| match appended {
+            Appended::New(range) => &all[range.clone()],
+            Appended::Copy(copy) => std::slice::from_ref(&copy.message),
+        })
+    }
+
+    /// Each is a version of its own.
+    pub(crate) fn relation_count(&self) -> usize {
+        self.relations.0.len()
     }
 }
 
@@ -236,6 +296,11 @@ impl ChangeTo<'_> {
             self.rewound_after(plan.keeps).or_else(|e| self.check_writable(created).and(Err(e)))?;
         let keeps = plan.keeps.unwrap_or(u64::MAX);
         let last_kept = transcript.last_upto(keeps);
+        if !write.copies.is_empty() {
+            self.plan_with_copies(write, last_kept, &mut plan)
+                .or_else(|e| self.check_writable(created).and(Err(e)))?;
+            return Ok(plan);
+        }
         let rewound_by_now = self.log().transcript()?.skipped;
         plan.assign_seqs(write, |position| {
             let Some(saves) = &saves[position] else { return Ok(None) };
@@ -273,15 +338,23 @@ impl ChangeTo<'_> {
 
     /// Rewinds and appends as planned. This cannot fail, so a plan is applied as a whole.
     pub(crate) fn carry_out(&mut self, plan: Plan, all: &[NewMessage]) -> Effects {
-        let changed = plan.rewound.is_some() || !plan.new.is_empty();
+        let changed = plan.rewound.is_some() || !plan.appended.is_empty();
         let sizes = plan.new_messages(all).map(|message| message.body.len() as u64);
         let appended = sizes.fold((0, 0), |(count, bytes), size| (count + 1, bytes + size));
-        let Plan { rewound, seqs, token_counts, new, new_ids, moved_patches, .. } = plan;
-        let sealed_changes = rewound.map(|rewound| self.apply_rewind(rewound)).unwrap_or_default();
+        let Plan { rewound, seqs, token_counts, appended: events, relations, new_ids, moved_patches, .. } =
+            plan;
+        let mut sealed_changes = rewound.map(|rewound| self.apply_rewind(rewound)).unwrap_or_default();
         let mut sealed_events = Vec::new();
-        for range in new {
-            sealed_events.extend(self.append_messages(&all[range.clone()], &self.entry.locations[range]));
+        for event in events {
+            sealed_events.extend(match event {
+                Appended::New(range) => {
+                    self.append_messages(&all[range.clone()], &self.entry.locations[range])
+                }
+                Appended::Copy(copy) => self.append_copy(copy),
+            });
         }
+        sealed_changes
+            .extend(relations.0.into_iter().flat_map(|copy| self.record(ChangeKind::Related(copy))));
         for (from, to) in moved_patches {
             let patches = &mut self.conversation.annotations.get_or_insert_default().patches.0;
             let patch = patches.remove(&from);
@@ -311,5 +384,9 @@ fn repetition(write: &Write, saves: &[Option<Saves>], transcript: &Transcript<'_
         }),
     };
     let seq = |saves: &Saves| saves.equal(u64::MAX).or(saves.current().map(|save| save.seq));
-    saves.into_iter().map(seq).collect::<Option<_>>().filter(|_| is_repetition && !write.keep_ids)
+    saves
+        .into_iter()
+        .map(seq)
+        .collect::<Option<_>>()
+        .filter(|_| is_repetition && !write.keep_ids && write.copies.is_empty())
 }

@@ -37,6 +37,13 @@ impl ChangeTo<'_> {
         Effects { redacted_event, ..Effects::of(outcome) }
     }
 
+    /// Notes that the entry has brought the text of a redacted event to the disk again.
+    pub(crate) fn repeating(&self, redacted: Option<u64>, effects: Effects) -> Effects {
+        let record =
+            redacted.map(|seq| ErasureRecord::of_repeated_event(&self.entry.command.id, seq, self.at_ms));
+        Effects { redacted_event: record.or(effects.redacted_event), ..effects }
+    }
+
     /// The token counts of these events, which must exist.
     pub(crate) fn token_counts(&self, seqs: impl IntoIterator<Item = u64>) -> Result<Vec<u32>, HistoryError> {
         let mut events = self.log().events();
@@ -99,7 +106,8 @@ pub(crate) fn returned_seqs(
 ) -> Result<Vec<u64>, HistoryError> {
     let (first_seq, last_seq) = (*appended.start(), *appended.end());
     // Without ids, nothing tells which older events the first request has named.
-    if write.event_ids.is_empty() || last_seq + 1 - first_seq == write.messages.len() as u64 {
+    let is_all_appended = !write.copies.is_empty() || last_seq + 1 - first_seq == write.messages.len() as u64;
+    if write.event_ids.is_empty() || is_all_appended {
         return Ok(appended.collect());
     }
     let id = &entry.command.id;

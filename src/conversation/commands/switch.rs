@@ -1,33 +1,33 @@
 //! Makes another branch of the [tree](crate::record::tree) the transcript.
 //!
-//! A switch rewinds to where the two part, and appends copies of the rest of the branch. So readers need to
-//! know only rewinds and appends. A copy points at the body of its original, which keeps the command small
-//! however long the branch is.
+//! A switch rewinds to where the two part, and appends [copies](super::copies) of the rest of the branch. So
+//! readers need to know only rewinds and appends.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::ops::Range;
 
 use super::apply::{Applying, ChangeTo, Effects};
+use super::copies::{Copier, FromBodies};
 use super::outcome::{Outcome, Written};
+use super::plan::Plan;
 use crate::codec::{CodecError, Reader, Writer};
-use crate::messages::kinds::is_whole_exchange;
-use crate::messages::message::{CallRef, MessageMeta, NewMessage, ToolLink};
-use crate::messages::pairing::PAIR_REACH;
-use crate::messages::part::{PartKind, PartMeta, ToolRef};
+use crate::messages::codec::FrameLocation;
+use crate::messages::message::{Location, ToolLink};
 use crate::record::rejection::{Rejection, Stopped};
 use crate::record::relations::{Relation, RelationKind, Relations};
 use crate::record::runs::ChangeKind;
 use crate::record::transcript::Transcript;
-use crate::record::tree::{Span, spans};
+use crate::record::tree::{Span, Tree, spans};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Switch {
     /// An event of the branch.
     pub to_seq: u64,
-    /// The digests of the IDs of the branch's newest tool calls, by original and part. Only their bodies have
-    /// them, and results that are appended later name them.
-    pub call_ids: BTreeMap<(u64, u32), u64>,
+    /// Read from the newest events of the branch.
+    pub from_bodies: FromBodies,
+    /// No save of a reply returns whose calls have gone further since. Switches of peer protocol 10 lack this
+    /// rule, and bring no trimmed bodies.
+    pub knows_saves: bool,
 }
 
 /// A branch whose events can be found by their position in it, counted from 0.
@@ -52,7 +52,7 @@ impl Path {
         let (first, span) =
             self.spans[..self.spans.partition_point(|(first, _)| *first <= position)].last()?;
         let passed = Some(position - first).filter(|passed| *passed < span.len)?;
-        Some(Span { seq: span.seq + passed, original: span.original + passed, len: span.len - passed })
+        Some(Span { seq: span.seq + passed, node: span.node + passed, len: span.len - passed })
     }
 
     fn position_of(&self, seq: u64) -> Option<u64> {
@@ -64,7 +64,7 @@ impl Path {
     fn common(&self, other: &Path) -> u64 {
         let mut common = 0;
         while let Some((own, other)) = self.span_from(common).zip(other.span_from(common))
-            && own.original == other.original
+            && own.node == other.node
         {
             common += own.len.min(other.len);
         }
@@ -75,16 +75,28 @@ impl Path {
 impl ChangeTo<'_> {
     /// The outcome has the seq that the event has in the transcript afterwards.
     pub(crate) fn switch(&mut self, switch: &Switch) -> Result<Effects, Stopped> {
-        self.may_write(None)?;
-        self.has_event(switch.to_seq)?;
-        // Bodies that arrive later would not reach the copies.
-        if self.conversation.copied_from().is_some() {
-            return Err(Rejection::BeingCopied.into());
-        }
+        let redacted = switch.from_bodies.redacted_since(self.log())?;
+        let effects = match self.plan_switch(switch) {
+            Ok((plan, seq)) => {
+                let effects = self.carry_out(plan, &[]);
+                Effects { outcome: self.wrote(seq, effects.changed).outcome, ..effects }
+            }
+            Err(stopped) => stopped.effects()?,
+        };
+        Ok(self.repeating(redacted, effects))
+    }
+
+    fn plan_switch(&self, switch: &Switch) -> Result<(Plan, u64), Stopped> {
         let Applying { command, outside, .. } = *self.entry;
         let (id, conversation) = (&command.id, &*self.conversation);
-        let relations = conversation.relations(id, outside)?;
-        let branch = conversation.tree(id, outside)?.branch(switch.to_seq);
+        command.guard.check(Some(conversation))?;
+        self.may_write(None)?;
+        self.has_event(switch.to_seq)?;
+        let mut copier = Copier::new(self, &switch.from_bodies, false)?;
+        let (tree, relations) = (conversation.tree(id, outside)?, conversation.relations(id, outside)?);
+        let later_save = if switch.knows_saves { tree.later_save(switch.to_seq)? } else { None };
+        let to_seq = later_save.unwrap_or(switch.to_seq);
+        let branch = tree.branch(to_seq);
         let target = Path::new(&branch, relations);
         let current = Path::new(&self.log().transcript()?, relations);
         let (common, first_copy) = (target.common(&current), conversation.last_seq + 1);
@@ -93,37 +105,22 @@ impl ChangeTo<'_> {
             position if position < common => Some(current.span_from(position)?.seq),
             position => Some(first_copy + (position - common)),
         };
-        let Some(seq) = moved(relations.newest_instance(switch.to_seq)) else {
+        let Some(seq) = moved(relations.newest_of_node(to_seq)) else {
             let message = format!("event {} was removed by a compaction", switch.to_seq);
             return Err(Rejection::InvalidRange { message, covering: None }.into());
         };
 
-        let mut events = self.log().events();
-        let (mut copies, mut copied, mut event_ids) = (Vec::new(), Vec::<Relation>::new(), Vec::new());
-        while let Some(span) = target.span_from(common + copies.len() as u64) {
-            let from_seq = first_copy + copies.len() as u64;
-            for step in 0..span.len {
-                let meta = events.get(span.seq + step)?;
-                let call_id = |part| switch.call_ids.get(&(span.original + step, part)).copied();
-                let back = |back: u32| {
-                    let back = from_seq + step - moved((span.seq + step).checked_sub(back.into())?)?;
-                    (back <= PAIR_REACH).then_some(back as u32)
-                };
-                copies.push((copy_of(meta, call_id, back), meta.location, meta.inserted_at_ms));
+        let mut plan = Plan::new(conversation);
+        while let Some(span) = target.span_from(common + (plan.next_seq() - first_copy)) {
+            let seqs = span.seq..span.seq + span.len;
+            if switch.knows_saves {
+                self.check_saves(&tree, seqs.clone())?;
             }
-            if conversation.events_with_id() > 0 {
-                let ids = outside.event_ids(id, span.seq..span.seq + span.len)?;
-                event_ids.extend(ids.into_iter().map(|(seq, own)| (from_seq + (seq - span.seq), own)));
-            }
-            let (kind, to_seq) = (RelationKind::Copy, from_seq + span.len - 1);
-            match copied.last_mut() {
-                Some(last) if last.last_original() + 1 == span.original => last.to_seq = to_seq,
-                _ => copied.push(Relation { kind, from_seq, to_seq, of_seq: span.original }),
-            }
+            copier.copy(&mut plan, seqs, |seq| (RelationKind::Copy, relations.node(seq)), moved)?;
         }
         let keeps = common.checked_sub(1).and_then(|last| current.span_from(last)).map_or(0, |last| last.seq);
-        let rewound = self.rewound_after(Some(keeps))?;
-        let changed = rewound.is_some() || !copies.is_empty();
+        plan.rewound = self.rewound_after(Some(keeps))?;
+        let changed = plan.rewound.is_some() || common < target.len;
         // A reply that began before this event would end in the branch, although another one was chosen.
         let rival = conversation
             .replies
@@ -133,39 +130,76 @@ impl ChangeTo<'_> {
         if changed || rival.is_some_and(|after_seq| after_seq < seq) {
             self.check_no_reply(Some(keeps))?;
         }
-
-        // Nothing is rejected from here on.
-        let mut sealed_changes = rewound.map(|rewound| self.apply_rewind(rewound)).unwrap_or_default();
-        let (mut sealed_events, now_ms) = (Vec::new(), self.at_ms);
-        for ((message, links), location, inserted_at_ms) in copies {
-            self.at_ms = inserted_at_ms;
-            let appended = self.append_linked(&[message], &[location], |calls, seq, message| {
-                calls.relink(seq, message, &links)
-            });
-            sealed_events.extend(appended);
-        }
-        self.at_ms = now_ms;
-        self.conversation.generation.events_with_id += event_ids.len() as u64;
-        sealed_changes.extend(copied.into_iter().flat_map(|copy| self.record(ChangeKind::Related(copy))));
-        Ok(Effects { sealed_events, sealed_changes, event_ids, ..self.wrote(seq, changed) })
+        Ok((plan, seq))
     }
 
-    /// Records a relation for a client that copies a log. One that is known changes nothing.
+    /// Rejects if a message with tool calls was saved again since, on any branch. Its old save may wait for
+    /// an approval that was given, and the tool would run twice.
+    fn check_saves(&self, tree: &Tree<'_>, seqs: Range<u64>) -> Result<(), Stopped> {
+        let relations = self.conversation.relations(&self.entry.command.id, self.entry.outside)?;
+        let mut events = self.log().events();
+        for seq in seqs {
+            let parts = events.get(seq)?.parts.listed().unwrap_or_default();
+            if !parts.iter().any(|part| part.tool == ToolLink::Call) {
+                continue;
+            }
+            for node in relations.nodes(seq) {
+                if let Some(later) = tree.later_save(node)? {
+                    let message = format!(
+                        "this branch has event {seq}, whose tool calls have gone further since: switch to {later}"
+                    );
+                    return Err(Rejection::InvalidRange { message, covering: None }.into());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a relation. One that is known changes nothing.
     pub(crate) fn relate(&mut self, relation: Relation) -> Result<Effects, Stopped> {
         self.may_write(None)?;
         self.has_event(relation.to_seq)?;
+        let is_known = match relation.kind {
+            RelationKind::Removed => self.check_removal(relation)?,
+            _ => self.check_order(relation)?,
+        };
+        let sealed_changes = if is_known { Vec::new() } else { self.record(ChangeKind::Related(relation)) };
+        Ok(Effects { sealed_changes, ..self.wrote(relation.from_seq, !is_known) })
+    }
+
+    /// Returns whether the relation is known.
+    fn check_order(&self, relation: Relation) -> Result<bool, Stopped> {
         let known = self.conversation.relations(&self.entry.command.id, self.entry.outside)?;
         if known.at(relation.from_seq) == Some(&relation) {
-            return Ok(self.wrote(relation.from_seq, false));
+            return Ok(true);
         }
-        let last_named = if relation.is_copy() { relation.last_original() } else { relation.of_seq };
+        let last_named = if relation.is_copy() { relation.last_named() } else { relation.of_seq };
         let mut named = known.since(relation.of_seq).iter().take_while(|other| other.from_seq <= last_named);
-        if !known.since(relation.from_seq).is_empty() || named.any(Relation::is_copy) {
+        // A moved message is a node, but no original.
+        let is_wrong = |named: &Relation| {
+            named.kind == RelationKind::Copy || named.is_copy() && relation.kind == RelationKind::Moved
+        };
+        if !known.since(relation.from_seq).is_empty() || named.any(is_wrong) {
             let message = "relations must be recorded in order, and name originals".to_owned();
             return Err(Rejection::InvalidRange { message, covering: None }.into());
         }
-        let sealed_changes = self.record(ChangeKind::Related(relation));
-        Ok(Effects { sealed_changes, ..self.wrote(relation.from_seq, true) })
+        Ok(false)
+    }
+
+    /// Rejects if the transcript has one of the messages. Returns whether all are removed already.
+    fn check_removal(&self, Relation { from_seq, to_seq, .. }: Relation) -> Result<bool, Stopped> {
+        let Applying { command, outside, .. } = *self.entry;
+        let (tree, relations) = (
+            self.conversation.tree(&command.id, outside)?,
+            self.conversation.relations(&command.id, outside)?,
+        );
+        let originals: BTreeSet<u64> = (from_seq..=to_seq).map(|seq| relations.original(seq)).collect();
+        let transcript = self.log().transcript()?;
+        if let Some(seq) = transcript.after(0).find(|seq| originals.contains(&relations.original(*seq))) {
+            let message = format!("the transcript has one of these messages as event {seq}: remove that one");
+            return Err(Rejection::InvalidRange { message, covering: None }.into());
+        }
+        Ok((from_seq..=to_seq).all(|seq| tree.is_removed(seq)))
     }
 
     /// The outcome of a command that is about one event.
@@ -177,55 +211,23 @@ impl ChangeTo<'_> {
     }
 }
 
-/// A message as it is appended again, without its body, and the links of its parts. `back` converts the
-/// distance from a result to its call.
-fn copy_of(
-    meta: &MessageMeta,
-    call_id: impl Fn(u32) -> Option<u64>,
-    back: impl Fn(u32) -> Option<u32>,
-) -> (NewMessage, Vec<ToolLink>) {
-    let text =
-        (PartMeta { kind: PartKind::TEXT, tokens: 0, marker_tokens: 0, tool: ToolRef::None }, ToolLink::None);
-    let listed = (0..).zip(meta.parts.listed().unwrap_or_default()).map(|(position, part)| {
-        let (tool, link) = match part.tool {
-            ToolLink::Call if is_whole_exchange(&part.kind) => {
-                (ToolRef::Exchange(call_id(position)), part.tool)
-            }
-            ToolLink::Call => (ToolRef::Call(call_id(position)), part.tool),
-            ToolLink::Result(Some(call)) => {
-                (ToolRef::None, ToolLink::Result(back(call.back).map(|back| CallRef { back, ..call })))
-            }
-            ToolLink::Result(None) | ToolLink::None => (ToolRef::None, part.tool),
-        };
-        (
-            PartMeta {
-                kind: part.kind.clone(),
-                tokens: part.tokens,
-                marker_tokens: part.marker_tokens,
-                tool,
-            },
-            link,
-        )
-    });
-    let (parts, links) = listed.chain(meta.parts.listed().is_none().then_some(text)).unzip();
-    let MessageMeta { token_count, role, hints, .. } = *meta;
-    (NewMessage { body: Bytes::new(), token_count, role, parts, hints }, links)
-}
-
 impl Switch {
     pub(crate) fn write_to(&self, out: &mut Writer) {
         out.varint(self.to_seq);
-        out.count(self.call_ids.len());
-        for ((seq, part), digest) in &self.call_ids {
-            out.varint(*seq);
-            out.varint((*part).into());
-            out.fixed_u64(*digest);
-        }
+        self.from_bodies.write_to(out, self.knows_saves);
     }
 
-    pub(crate) fn read_from(input: &mut Reader) -> Result<Switch, CodecError> {
-        let (to_seq, count) = (input.varint()?, input.count()?);
-        let call_ids = (0..count).map(|_| Ok(((input.varint()?, input.varint_u32()?), input.fixed_u64()?)));
-        Ok(Switch { to_seq, call_ids: call_ids.collect::<Result<_, CodecError>>()? })
+    pub(crate) fn read_from(
+        input: &mut Reader,
+        knows_saves: bool,
+        base: FrameLocation,
+        locations: &mut Vec<Location>,
+    ) -> Result<Switch, CodecError> {
+        let to_seq = input.varint()?;
+        Ok(Switch {
+            to_seq,
+            from_bodies: FromBodies::read_from(input, knows_saves, base, locations)?,
+            knows_saves,
+        })
     }
 }

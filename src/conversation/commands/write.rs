@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::apply::{Applying, ChangeTo, Effects};
 use super::command::{Idempotency, Put};
+use super::copies::Copies;
 use super::encoding::commands::{read_idempotency, write_idempotency};
 use super::outcome::{Outcome, Written};
 use super::retries::returned_seqs;
@@ -22,7 +23,6 @@ use crate::record::idempotency::IdempotencyRecord;
 use crate::record::metadata::merged;
 use crate::record::rejection::{Rejection, Stopped};
 use crate::record::runs::ChangeKind;
-use crate::retention::erasure::ErasureRecord;
 
 /// Everything that one write does.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -43,6 +43,8 @@ pub struct Write {
     pub replace: bool,
     /// Appends every message, also if its id is known. For copies of a log.
     pub keep_ids: bool,
+    /// With copies, every message is appended too, and the outcome has the seqs of both.
+    pub copies: Copies,
 }
 
 /// For this long after somebody has erased a conversation, no write creates it again. Its sender may not know
@@ -60,12 +62,10 @@ pub(crate) fn apply(
     let Some(conversation) = conversation else { return create(write, entry) };
     let redacted = conversation.redacted_event_in(write, entry)?;
     let mut change = entry.change_to(conversation);
-    let mut effects = change.write(write, false).or_else(Stopped::effects)?;
+    let redacted = redacted.or(write.copies.from_bodies.redacted_since(change.log())?);
+    let effects = change.write(write, false).or_else(Stopped::effects)?;
     // The log has the whole command, also if it is rejected.
-    if let (None, Some(seq)) = (effects.redacted_event, redacted) {
-        effects.redacted_event = Some(ErasureRecord::of_repeated_event(&entry.command.id, seq, change.at_ms));
-    }
-    Ok(effects)
+    Ok(if effects.redacted_event.is_some() { effects } else { change.repeating(redacted, effects) })
 }
 
 /// Creates the conversation, if the write asks for that, and applies the rest of the write to it.
@@ -101,7 +101,7 @@ impl ChangeTo<'_> {
         if write.replace || write.keep_ids && plan.rewound.is_some() {
             plan.keep_patches(self)?;
         }
-        let (appended, rewinds) = (plan.new_messages(&write.messages).count(), plan.rewound.is_some());
+        let (appended, rewinds) = (plan.all_appended(&write.messages).count(), plan.rewound.is_some());
         let patch = write.metadata.as_ref();
         let metadata = patch.map_or(Ok(None), |patch| merged(&self.conversation.metadata, patch));
         let closes = write.close && self.conversation.status == Status::Active;
@@ -115,8 +115,10 @@ impl ChangeTo<'_> {
         if closes || rewinds {
             self.check_no_reply(plan.keeps)?;
         }
-        self.check_turn_of(plan.new_messages(&write.messages), plan.keeps)?;
-        let versions = appended + [metadata.is_some(), rewinds, closes].into_iter().filter(|is| *is).count();
+        self.check_turn_of(plan.all_appended(&write.messages), plan.keeps)?;
+        let versions = appended
+            + plan.relation_count()
+            + [metadata.is_some(), rewinds, closes].into_iter().filter(|is| *is).count();
         let remembered =
             self.remember(key, appended, versions, |record| IdempotencyRecord { created, ..record })?;
         // Nothing is rejected from here on.
@@ -163,11 +165,17 @@ const CLOSES: u64 = 1 << 4;
 const REWINDS: u64 = 1 << 5;
 const REPLACES: u64 = 1 << 6;
 const KEEPS_IDS: u64 = 1 << 7;
-const KNOWN: u64 = HAS_EVENT_IDS | HAS_KEY | CREATES | HAS_METADATA | CLOSES | REWINDS | REPLACES | KEEPS_IDS;
+const HAS_COPIES: u64 = 1 << 8;
+const KNOWN: u64 =
+    HAS_COPIES | HAS_EVENT_IDS | HAS_KEY | CREATES | HAS_METADATA | CLOSES | REWINDS | REPLACES | KEEPS_IDS;
 
 impl Write {
     pub fn may_rewind(&self) -> bool {
         self.rewind_to.is_some() || self.replace
+    }
+
+    pub fn changes_transcript(&self) -> bool {
+        !self.messages.is_empty() || !self.copies.is_empty() || self.may_rewind()
     }
 
     pub(crate) fn event_id(&self, position: usize) -> Option<EventId> {
@@ -184,6 +192,7 @@ impl Write {
             | of(self.rewind_to.is_some(), REWINDS)
             | of(self.replace, REPLACES)
             | of(self.keep_ids, KEEPS_IDS)
+            | of(!self.copies.is_empty(), HAS_COPIES)
     }
 
     /// # Panics
@@ -208,6 +217,9 @@ impl Write {
         if let Some(to_seq) = self.rewind_to {
             out.varint(rewind::encoded(to_seq));
         }
+        if !self.copies.is_empty() {
+            self.copies.write_to(out);
+        }
     }
 
     pub(crate) fn read_from(
@@ -225,6 +237,7 @@ impl Write {
         if has(HAS_EVENT_IDS) && (event_ids.is_empty() || event_ids.len() != messages.len()) {
             return Err(CodecError::Invalid("number of event ids"));
         }
+        let count = messages.len();
         Ok(Write {
             messages,
             event_ids,
@@ -235,6 +248,11 @@ impl Write {
             rewind_to: if has(REWINDS) { Some(rewind::decoded(input.varint()?)) } else { None },
             replace: has(REPLACES),
             keep_ids: has(KEEPS_IDS),
+            copies: if has(HAS_COPIES) {
+                Copies::read_from(input, count, base, locations)?
+            } else {
+                Copies::default()
+            },
         })
     }
 }

@@ -118,7 +118,7 @@ pub enum FillPart {
     Nothing,
     /// The next older events, in whole runs.
     Records(Records),
-    /// The bodies of events from `first_seq` on.
+    /// The bodies of events from `first_seq` on. One is empty if a newer instance of its message has it.
     Bodies { first_seq: u64, bodies: Vec<Bytes> },
     /// An event that this version of the source has redacted, and its placeholder.
     Erased { version: u64, seq: u64, stand_in: NewMessage },

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::lineage::Lineage;
 use super::summaries::Inherited;
 use super::{Fork, Records};
-use crate::messages::message::{Location, MessageMeta, NewMessage};
+use crate::messages::message::{EventRef, Location, MessageMeta, NewMessage};
 use crate::messages::pairing::RecentCalls;
 use crate::record::event_ids::EventIds;
 use crate::record::history::{Events, Log};
@@ -142,6 +142,23 @@ impl Conversation {
     ) -> Result<Vec<MessageMeta>, HistoryError> {
         let mut events = Events::new(self, id, history);
         seqs.into_iter().map(|seq| events.get(seq).cloned()).collect()
+    }
+
+    /// Whether a fork with the first `at_seq` events gets this body with a newer instance of its message.
+    pub fn has_newer_copy(
+        &self,
+        id: &ConversationId,
+        history: &dyn History,
+        event: &EventRef,
+        at_seq: u64,
+    ) -> Result<bool, HistoryError> {
+        let instances = self.relations(id, history)?.instances(event.seq);
+        let Some(newest) = instances.into_iter().rfind(|seq| (event.seq + 1..=at_seq).contains(seq)) else {
+            return Ok(false);
+        };
+        // A client that copies a log may have declared any event a copy.
+        let Location { len, crc, .. } = Events::new(self, id, history).get(newest)?.location;
+        Ok((len, crc) == (event.location.len, event.location.crc))
     }
 
     /// The first event up to `upto_seq` that was redacted after a version. Also returns the version of the

@@ -90,7 +90,7 @@ impl Annotations {
     /// Keeps up with a new change.
     pub(crate) fn follow(&mut self, relation: Relation) {
         self.has_relations = true;
-        self.relations.get_mut().into_iter().for_each(|known| known.0.push(relation));
+        self.relations.get_mut().into_iter().for_each(|known| known.add(relation));
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
@@ -122,6 +122,11 @@ impl Conversation {
     pub fn patches(&self) -> &Patches {
         static NONE: Patches = Patches(BTreeMap::new());
         self.annotations.as_ref().map_or(&NONE, |annotations| &annotations.patches)
+    }
+
+    /// If not, no event is a copy.
+    pub fn has_relations(&self) -> bool {
+        self.annotations.as_ref().is_some_and(|annotations| annotations.has_relations)
     }
 
     pub(crate) fn has_pinned(&self) -> bool {

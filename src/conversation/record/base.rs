@@ -2,13 +2,17 @@
 //!
 //! The *base* is the transcript at the version at which that history was last in step with the log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::history::Log;
+use super::event_ids::EventIds;
+use super::history::{Events, Log};
+use super::relations::Relations;
+use super::rewound::RewoundSet;
 use super::runs::{History, HistoryError};
 use super::transcript::Transcript;
+use super::tree::spans;
 use crate::{Conversation, ConversationId, EventRef};
 
 /// How an event relates to the base. Nodes exchange it, so the names must not change.
@@ -18,7 +22,7 @@ pub enum Age {
     Base,
     /// It was appended since.
     Later,
-    /// Neither. It is listed because it was redacted, and must not return under its ID.
+    /// Neither. It is on another branch, or it was redacted and must not return under its ID.
     Earlier,
 }
 
@@ -29,6 +33,15 @@ pub struct Compared<E> {
     pub age: Age,
     /// Whether it is rewound now.
     pub is_rewound: bool,
+    /// The original of its message. `None` from older nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub original: Option<u64>,
+    /// If it is on another branch, the original of the message that it follows there. 0 if it is the first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follows: Option<u64>,
+    /// Only the archive has its body.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_trimmed: bool,
     pub message: E,
 }
 
@@ -72,7 +85,7 @@ impl Conversation {
         let base = then.after(first.map_or(0, |seq| seq - 1)).map(|seq| (seq, Age::Base));
         let in_base = |seq: u64| {
             relations.at(seq)?;
-            relations.instances(seq).into_iter().find(|it| then.contains(*it))
+            relations.of_node(seq).find(|it| then.contains(*it))
         };
         let copies = now.after(base_end).map_while(|seq| Some((in_base(seq)?, seq)));
         let copies: BTreeMap<u64, u64> = copies.collect();
@@ -92,15 +105,76 @@ impl Conversation {
         let mut events = log.events();
         let compared = |(seq, age)| {
             let seq = copies.get(&seq).copied().filter(|_| age == Age::Base).unwrap_or(seq);
-            Ok(Compared { seq, age, is_rewound: !now.contains(seq), message: events.get(seq)?.event(seq) })
+            Ok(Compared {
+                is_rewound: !now.contains(seq),
+                ..Compared::of(events.get(seq)?.event(seq), age, relations)
+            })
         };
         seqs.into_iter().map(compared).collect::<Result<_, _>>().map(Some)
+    }
+
+    /// The messages of other branches than the base, if they are newer than its first `compared` event. The
+    /// newest come first, up to a number of events and of bytes.
+    pub fn other_branches(
+        &self,
+        id: &ConversationId,
+        context: &dyn EventIds,
+        base_version: u64,
+        compared: &[Compared<EventRef>],
+        (limit, mut limit_bytes): (usize, u64),
+    ) -> Result<Vec<Compared<EventRef>>, HistoryError> {
+        if self.summaries.is_empty() || !self.has_version(base_version) {
+            return Ok(Vec::new());
+        }
+        let (tree, relations) = (self.tree(id, context)?, self.relations(id, context)?);
+        let then = self.transcript_at(id, context, base_version)?;
+        let listed = || compared.iter().filter(|event| event.age != Age::Earlier);
+        let in_base: BTreeSet<u64> =
+            listed().filter(|event| event.age == Age::Base).filter_map(|event| event.original).collect();
+        // A copy has the branches of its original. Those that part directly before that event count too.
+        let first =
+            listed().filter_map(|event| event.original).min().map_or(0, |seq| then.last_upto(seq - 1));
+        let gaps = then.skipped.since(first).iter().rev();
+        let spans =
+            gaps.flat_map(|(from, to)| spans(*from, *to, &RewoundSet::NONE, relations).into_iter().rev());
+        let nodes =
+            spans.filter(|span| span.node == span.seq).flat_map(|span| (span.seq..span.seq + span.len).rev());
+        let (mut events, mut found) = (Events::new(self, id, context), Vec::new());
+        for node in nodes.filter(|node| !in_base.contains(&relations.original(*node))).take(limit) {
+            let event = events.get(node)?.event(node);
+            // A sync must not need the archive for a branch that it most likely does not want.
+            if !event.location.is_local() {
+                continue;
+            }
+            let Some(left) = limit_bytes.checked_sub(event.location.len.into()) else { continue };
+            limit_bytes = left;
+            let follows = Some(relations.original(tree.predecessor(node)));
+            found.push(Compared { follows, ..Compared::of(event, Age::Earlier, relations) });
+        }
+        Ok(found)
+    }
+}
+
+impl Compared<EventRef> {
+    /// An event that is rewound.
+    fn of(message: EventRef, age: Age, relations: &Relations) -> Self {
+        let (seq, is_trimmed) = (message.seq, !message.location.is_local());
+        Compared {
+            seq,
+            age,
+            is_rewound: true,
+            original: Some(relations.original(seq)),
+            follows: None,
+            is_trimmed,
+            message,
+        }
     }
 }
 
 impl<E> Compared<E> {
     /// The same event with its message in another form.
     pub fn with<T>(&self, message: T) -> Compared<T> {
-        Compared { seq: self.seq, age: self.age, is_rewound: self.is_rewound, message }
+        let Compared { seq, age, is_rewound, original, follows, is_trimmed, .. } = *self;
+        Compared { seq, age, is_rewound, original, follows, is_trimmed, message }
     }
 }

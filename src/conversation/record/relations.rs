@@ -1,12 +1,22 @@
-//! What the order of the log cannot show: that events are copies of earlier ones, or that a reply was written
-//! side by side with the one before it.
+//! What the order of the log cannot show: that events are copies of earlier ones, that a reply was written
+//! side by side with the one before it, or that a rewound version was removed.
 //!
 //! An event that is not a copy is an *original*. An original and its copies are the *instances* of one
-//! message.
+//! message. A message has a *node* in the [tree](super::tree) for each chat that has led to it:
+//!
+//! ```text
+//! 1  user       Plan Rom.          1 ── 2      nodes: 2 and 4
+//! 2  assistant  The Forum.         3 ── 4      instances of one message: 2, 4 and 6
+//! 3  user       Plan Rome.         an edit of 1, which keeps the reply
+//! 4  moved, of 2
+//! 5  copy of 1                     a switch back
+//! 6  copy of 2
+//! ```
 
 use serde::{Deserialize, Serialize};
 
 use super::history::Log;
+use super::rewound::RewoundSet;
 use super::runs::{ChangeKind, History, HistoryError, MAX_COUNT};
 use crate::codec::{CodecError, Reader, Writer};
 use crate::{Conversation, ConversationId};
@@ -25,18 +35,34 @@ pub struct Relation {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RelationKind {
-    /// They are copies of as many originals from `of_seq` on.
+    /// They are copies of as many nodes from `of_seq` on.
     Copy = 0,
     /// They are a reply that was written side by side with the one that begins at `of_seq`.
     Alternative = 1,
+    /// They are copies of as many originals from `of_seq` on, but follow other messages. So they are nodes.
+    Moved = 2,
+    /// They are rewound, and now belong to no branch. `of_seq` is `from_seq`.
+    Removed = 3,
 }
 
 impl RelationKind {
+    const ALL: [RelationKind; 4] = [Self::Copy, Self::Alternative, Self::Moved, Self::Removed];
+
     pub fn name(self) -> &'static str {
         match self {
             RelationKind::Copy => "copy",
             RelationKind::Alternative => "alternative",
+            RelationKind::Moved => "moved",
+            RelationKind::Removed => "removed",
         }
+    }
+
+    pub fn named(name: &str) -> Option<RelationKind> {
+        RelationKind::ALL.into_iter().find(|kind| kind.name() == name)
+    }
+
+    pub(crate) fn needs_protocol_12(self) -> bool {
+        matches!(self, RelationKind::Moved | RelationKind::Removed)
     }
 }
 
@@ -44,16 +70,21 @@ impl Relation {
     /// Whether it refers only to earlier events, so that following relations always ends.
     pub fn is_valid(&self) -> bool {
         let Relation { from_seq, to_seq, of_seq, .. } = *self;
-        let is_ordered = 0 < of_seq && of_seq < from_seq && from_seq <= to_seq && to_seq <= MAX_COUNT;
-        is_ordered && (!self.is_copy() || self.last_original() < from_seq)
+        let is_range = 0 < of_seq && of_seq <= from_seq && from_seq <= to_seq && to_seq <= MAX_COUNT;
+        is_range
+            && match self.kind {
+                RelationKind::Copy | RelationKind::Moved => self.last_named() < from_seq,
+                RelationKind::Alternative => of_seq < from_seq,
+                RelationKind::Removed => of_seq == from_seq,
+            }
     }
 
     pub(crate) fn is_copy(&self) -> bool {
-        self.kind == RelationKind::Copy
+        matches!(self.kind, RelationKind::Copy | RelationKind::Moved)
     }
 
-    /// The original of the last copy.
-    pub(crate) fn last_original(&self) -> u64 {
+    /// The event that the last copy is of.
+    pub(crate) fn last_named(&self) -> u64 {
         self.of_seq + (self.to_seq - self.from_seq)
     }
 
@@ -63,22 +94,26 @@ impl Relation {
     }
 
     pub(crate) fn read_from(input: &mut Reader) -> Result<Relation, CodecError> {
-        let kind = match input.u8()? {
-            0 => RelationKind::Copy,
-            1 => RelationKind::Alternative,
-            other => return Err(CodecError::UnknownOrdinal { what: "relation", value: other.into() }),
-        };
+        let ordinal = input.u8()?;
+        let unknown = CodecError::UnknownOrdinal { what: "relation", value: ordinal.into() };
+        let kind = *RelationKind::ALL.get(usize::from(ordinal)).ok_or(unknown)?;
         let relation =
             Relation { kind, from_seq: input.varint()?, to_seq: input.varint()?, of_seq: input.varint()? };
         if relation.is_valid() { Ok(relation) } else { Err(CodecError::Invalid("relation")) }
     }
 }
 
-/// All relations of a conversation, by position. No event has two.
+/// The relations of a conversation, by position. No event has two. Removals are left to the tree.
 #[derive(Clone, Debug, Default)]
 pub struct Relations(pub(crate) Vec<Relation>);
 
 impl Relations {
+    pub(crate) fn add(&mut self, relation: Relation) {
+        if relation.kind != RelationKind::Removed {
+            self.0.push(relation);
+        }
+    }
+
     /// The relations of the events from `seq` on.
     pub(crate) fn since(&self, seq: u64) -> &[Relation] {
         &self.0[self.0.partition_point(|relation| relation.to_seq < seq)..]
@@ -88,23 +123,60 @@ impl Relations {
         self.since(seq).first().filter(|relation| relation.from_seq <= seq)
     }
 
+    /// The event that `seq` is a copy of by a relation of this kind. Otherwise `seq`.
+    fn source(&self, kind: RelationKind, seq: u64) -> u64 {
+        self.at(seq).filter(|at| at.kind == kind).map_or(seq, |copy| copy.of_seq + (seq - copy.from_seq))
+    }
+
+    /// `seq`, and then its copies of this kind.
+    fn with_copies(&self, kind: RelationKind, seq: u64) -> impl DoubleEndedIterator<Item = u64> {
+        let has_it =
+            move |copy: &&Relation| copy.kind == kind && (copy.of_seq..=copy.last_named()).contains(&seq);
+        let copies =
+            self.since(seq).iter().filter(has_it).map(move |copy| copy.from_seq + (seq - copy.of_seq));
+        std::iter::once(seq).chain(copies)
+    }
+
+    /// The copies of this kind of the events in a set, as ranges.
+    pub(crate) fn copies_of(&self, kind: RelationKind, set: &RewoundSet) -> Vec<(u64, u64)> {
+        let mut ranges = Vec::new();
+        for copy in self.0.iter().filter(|relation| relation.kind == kind) {
+            let (first, last, offset) = (copy.of_seq, copy.last_named(), copy.from_seq - copy.of_seq);
+            let overlapping = set.since(first).iter().take_while(|(from, _)| *from <= last);
+            ranges.extend(overlapping.map(|(from, to)| (first.max(*from) + offset, last.min(*to) + offset)));
+        }
+        ranges
+    }
+
+    /// The node of an event, which may be the event itself.
+    pub(crate) fn node(&self, seq: u64) -> u64 {
+        self.source(RelationKind::Copy, seq)
+    }
+
     /// The original of an event, which may be the event itself.
     pub fn original(&self, seq: u64) -> u64 {
-        self.at(seq).filter(|at| at.is_copy()).map_or(seq, |copy| copy.of_seq + (seq - copy.from_seq))
+        self.source(RelationKind::Moved, self.node(seq))
+    }
+
+    /// All nodes of an event's message, oldest first.
+    pub(crate) fn nodes(&self, seq: u64) -> impl DoubleEndedIterator<Item = u64> {
+        self.with_copies(RelationKind::Moved, self.original(seq))
+    }
+
+    /// The events of an event's node, oldest first.
+    pub(crate) fn of_node(&self, seq: u64) -> impl DoubleEndedIterator<Item = u64> {
+        self.with_copies(RelationKind::Copy, self.node(seq))
+    }
+
+    pub(crate) fn newest_of_node(&self, seq: u64) -> u64 {
+        self.of_node(seq).next_back().unwrap_or(seq)
     }
 
     /// All instances of an event's message, oldest first.
     pub fn instances(&self, seq: u64) -> Vec<u64> {
-        let original = self.original(seq);
-        let has_it =
-            |copy: &&Relation| copy.is_copy() && (copy.of_seq..=copy.last_original()).contains(&original);
-        let copies = self.since(original).iter().filter(has_it);
-        let copies = copies.map(|copy| copy.from_seq + (original - copy.of_seq));
-        std::iter::once(original).chain(copies).collect()
-    }
-
-    pub(crate) fn newest_instance(&self, seq: u64) -> u64 {
-        self.instances(seq).pop().unwrap_or(seq)
+        let mut instances: Vec<u64> = self.nodes(seq).flat_map(|node| self.of_node(node)).collect();
+        instances.sort_unstable();
+        instances
     }
 }
 
@@ -116,13 +188,13 @@ impl Conversation {
             return Ok(const { &Relations(Vec::new()) });
         };
         annotations.relations.get_or_find(|| {
-            let mut found = Vec::new();
+            let mut found = Relations::default();
             for change in Log::new(self, id, history).changes(..)? {
                 if let ChangeKind::Related(relation) = change?.1.kind {
-                    found.push(relation);
+                    found.add(relation);
                 }
             }
-            Ok(Relations(found))
+            Ok(found)
         })
     }
 }

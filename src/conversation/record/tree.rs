@@ -12,25 +12,26 @@
 //! 6  copy of 3
 //! ```
 //!
-//! Events that were compacted without a summary are *removed*: they belong to no branch, and their children
-//! take their place.
+//! A *removed* message belongs to no branch, and its children take its place.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::event_ids::EventIds;
-use super::history::{Events, Log};
-use super::relations::{Relation, Relations};
+use super::history::Log;
+use super::relations::{Relation, RelationKind, Relations};
 use super::rewound::RewoundSet;
-use super::runs::{EVENT_RUN, History, HistoryError, run_of};
+use super::runs::{ChangeKind, EVENT_RUN, HistoryError, run_of};
 use super::transcript::{ChangedRange, Transcript};
 use crate::{Conversation, ConversationId, RoleKind};
 
-/// Consecutive events whose originals are consecutive, too.
+/// Consecutive events whose nodes are consecutive, too.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Span {
     pub(crate) seq: u64,
-    pub(crate) original: u64,
+    pub(crate) node: u64,
     pub(crate) len: u64,
 }
 
@@ -44,7 +45,7 @@ pub(crate) fn spans(from_seq: u64, to_seq: u64, skipped: &RewoundSet, relations:
             if relation.from_seq <= seq { relation.to_seq + 1 } else { relation.from_seq }
         });
         let end = next_skipped.min(next_relation).min(to_seq + 1);
-        spans.push(Span { seq, original: relations.original(seq), len: end - seq });
+        spans.push(Span { seq, node: relations.node(seq), len: end - seq });
         seq = skipped.at_or_after(end);
     }
     spans
@@ -59,36 +60,45 @@ struct Cut {
 }
 
 pub struct Tree<'a> {
-    conversation: &'a Conversation,
+    log: Log<'a>,
+    ids: &'a dyn EventIds,
     relations: &'a Relations,
     cuts: Vec<Cut>,
     /// The parent of each event that directly follows a cut.
     parents: BTreeMap<u64, u64>,
-    /// By their originals.
+    /// By their nodes.
     removed: RewoundSet,
+    /// The nodes that may not be children of the event before them, by parent.
+    children: OnceCell<BTreeMap<u64, BTreeSet<u64>>>,
 }
 
 impl Conversation {
     /// Reads every change, unless nothing was ever rewound.
-    pub fn tree(&self, id: &ConversationId, history: &dyn History) -> Result<Tree<'_>, HistoryError> {
-        let relations = self.relations(id, history)?;
-        let (cuts, parents, removed) = Default::default();
-        let mut tree = Tree { conversation: self, relations, cuts, parents, removed };
+    pub fn tree<'a>(
+        &'a self,
+        id: &'a ConversationId,
+        ids: &'a dyn EventIds,
+    ) -> Result<Tree<'a>, HistoryError> {
+        let (log, relations) = (Log::new(self, id, ids), self.relations(id, ids)?);
+        let (cuts, parents, removed, children) = Default::default();
+        let mut tree = Tree { log, ids, relations, cuts, parents, removed, children };
         if self.summaries.is_empty() {
             return Ok(tree);
         }
         let mut rewound = RewoundSet::default();
-        for change in Log::new(self, id, history).changes(..)? {
+        for change in log.changes(..)? {
             let (after_seq, change) = change?;
-            let (range, is_removal) = match change.kind.range() {
-                Some(ChangedRange::Rewound(range)) => (range, false),
-                Some(ChangedRange::Removed(range)) => (range, true),
-                Some(ChangedRange::Summarised(_)) | None => continue,
+            let (range, is_removal) = match (change.kind.range(), &change.kind) {
+                (Some(ChangedRange::Rewound(range)), _) => (range, false),
+                (Some(ChangedRange::Removed(range)), _) => (range, true),
+                (_, ChangeKind::Related(removal)) if removal.kind == RelationKind::Removed => {
+                    tree.remove((removal.from_seq, removal.to_seq), &RewoundSet::NONE, after_seq);
+                    continue;
+                }
+                _ => continue,
             };
             if is_removal {
-                for Span { original, len, .. } in spans(range.0, range.1, &rewound, relations) {
-                    tree.removed.insert((original, original + len - 1));
-                }
+                tree.remove(range, &rewound, after_seq);
             }
             rewound.insert(range);
             tree.cuts.push(Cut { after_seq, range, is_removal });
@@ -99,84 +109,153 @@ impl Conversation {
 }
 
 impl Tree<'_> {
+    /// Removes the messages of a range without the `skipped` events, in all their nodes up to `last_seq`. A
+    /// later node is from a sync that has brought the message back.
+    fn remove(&mut self, (from_seq, to_seq): (u64, u64), skipped: &RewoundSet, last_seq: u64) {
+        let nodes = spans(from_seq, to_seq, skipped, self.relations).into_iter();
+        let originals =
+            nodes.flat_map(|span| span.node..span.node + span.len).map(|node| self.relations.original(node));
+        let originals: RewoundSet = originals.map(|seq| (seq, seq)).collect();
+        let moved = self.relations.copies_of(RelationKind::Moved, &originals);
+        for range in originals.ranges().iter().chain(&moved).filter(|(from_seq, _)| *from_seq <= last_seq) {
+            self.removed.insert(*range);
+        }
+    }
+
+    /// Whether the message of an event was removed from every branch.
+    pub fn is_removed(&self, seq: u64) -> bool {
+        self.removed.contains(self.relations.node(seq))
+    }
+
     /// The branch through an event, continued by its most recent descendants. That is the transcript as it
-    /// was when the last event was appended below the newest instance of this one.
+    /// was when the last event was appended below the newest event of its node.
     pub fn branch(&self, seq: u64) -> Transcript<'static> {
-        let newest = self.relations.newest_instance(seq);
+        let newest = self.relations.newest_of_node(seq);
         let takes_it = |cut: &Cut| !cut.is_removal && (cut.range.0..=cut.range.1).contains(&newest);
         let (before, later) =
             self.cuts.split_at(self.cuts.iter().position(takes_it).unwrap_or(self.cuts.len()));
-        let last_seq = later.first().map_or(self.conversation.last_seq, |cut| cut.after_seq);
+        let last_seq = later.first().map_or(self.log.conversation.last_seq, |cut| cut.after_seq);
         // What was rewound last is part of the branch, except for replies that lost against another one.
         let is_choice = |cut: &Cut| self.alternative_at(cut.range.0).is_some();
         let applies = |cut: &&Cut| cut.after_seq < last_seq || is_choice(cut);
         let mut ranges: Vec<_> = before.iter().filter(applies).map(|cut| cut.range).collect();
 
-        let mut originals = self.removed.clone();
-        self.other_replies(self.relations.original(seq)).for_each(|range| originals.insert(range));
-        ranges.extend(originals.ranges());
-        for copy in self.relations.0.iter().filter(|relation| relation.is_copy()) {
-            let (first, last, offset) = (copy.of_seq, copy.last_original(), copy.from_seq - copy.of_seq);
-            let overlapping = originals.since(first).iter().take_while(|(from, _)| *from <= last);
-            ranges.extend(overlapping.map(|(from, to)| (first.max(*from) + offset, last.min(*to) + offset)));
-        }
+        let mut nodes = self.removed.clone();
+        self.other_replies(self.relations.node(seq)).for_each(|range| nodes.insert(range));
+        ranges.extend(nodes.ranges());
+        ranges.extend(self.relations.copies_of(RelationKind::Copy, &nodes));
         ranges.sort_unstable();
         Transcript { last_seq, skipped: Cow::Owned(ranges.into_iter().collect()) }
     }
 
     /// For each of these events, the seqs of its versions: the oldest first, itself included. Empty if there
     /// is no other.
-    pub fn versions(
-        &self,
-        id: &ConversationId,
-        context: &dyn EventIds,
-        seqs: impl Iterator<Item = u64>,
-    ) -> Result<Vec<Vec<u64>>, HistoryError> {
-        let mut children = self.children();
-        let mut by_parent = BTreeMap::new();
+    pub fn versions(&self, seqs: impl Iterator<Item = u64>) -> Result<Vec<Vec<u64>>, HistoryError> {
+        let (mut events, mut by_parent) = (self.log.events(), BTreeMap::new());
         let versions_of = |seq: u64| {
-            let original = self.relations.original(seq);
-            let parent = self.parent(original);
-            if let Some(mut children) = children.remove(&parent) {
-                // A child that directly follows its parent is not listed.
-                let follower = parent + 1;
-                children.extend(
-                    Some(follower).filter(|_| self.is_node(follower) && self.parent(follower) == parent),
-                );
-                by_parent.insert(parent, self.without_old_saves(children, id, context)?);
+            let node = self.relations.node(seq);
+            let siblings = match by_parent.entry(self.parent(node)) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(unknown) => unknown.insert(self.versions_after(self.parent(node))?),
+            };
+            let mut versions = Vec::new();
+            let mut role = |seq| events.get(seq).map(|meta| meta.role);
+            for other in siblings.iter().copied() {
+                // The question that takes the place of a removed reply is no version of the other replies.
+                if self.predecessor(other) == self.predecessor(node) || role(other)? == role(node)? {
+                    versions.push(if other == node { seq } else { other });
+                }
             }
-            let all =
-                by_parent.get(&parent).filter(|all: &&Vec<u64>| all.len() > 1 && all.contains(&original));
-            Ok(all.into_iter().flatten().map(|other| if *other == original { seq } else { *other }).collect())
+            Ok(if versions.len() > 1 && versions.contains(&seq) { versions } else { Vec::new() })
         };
         seqs.map(versions_of).collect()
     }
 
-    /// The originals that may not be children of the event before them, by parent.
-    fn children(&self) -> BTreeMap<u64, BTreeSet<u64>> {
-        let edges = self.relations.0.iter().flat_map(|relation| [relation.from_seq, relation.to_seq + 1]);
-        let after_removed = self.removed.ranges().iter().map(|(_, to_seq)| to_seq + 1);
-        let mut children = BTreeMap::<u64, BTreeSet<u64>>::new();
-        for seq in self.parents.keys().copied().chain(edges).chain(after_removed) {
-            if self.is_node(seq) {
-                children.entry(self.parent(seq)).or_default().insert(seq);
+    /// The versions of the message that follows an event, oldest first. 0 stands for the beginning.
+    ///
+    /// A save that a later one has replaced is none. But some SDKs keep the ID of an edited question, so a
+    /// user message that was followed by anything stays.
+    pub fn versions_after(&self, seq: u64) -> Result<Vec<u64>, HistoryError> {
+        let was_followed = |seq: u64| {
+            seq < self.log.conversation.last_seq && self.parents.get(&(seq + 1)).is_none_or(|it| *it == seq)
+        };
+        let (mut events, mut versions) = (self.log.events(), Vec::new());
+        for (child, newest) in self.saves_after(self.relations.node(seq))? {
+            if child == newest
+                || events.get(child)?.role == RoleKind::User
+                    && self.relations.of_node(child).any(was_followed)
+            {
+                versions.push(child);
             }
         }
-        children
+        Ok(versions)
+    }
+
+    /// The save that has replaced a reply at the same place, if there is one.
+    pub fn later_save(&self, seq: u64) -> Result<Option<u64>, HistoryError> {
+        if self.log.conversation.events_with_id() == 0 || self.log.events().get(seq)?.role == RoleKind::User {
+            return Ok(None);
+        }
+        let node = self.relations.node(seq);
+        let saves = self.saves_after(self.parent(node))?;
+        Ok(saves.into_iter().find_map(|(child, newest)| (child == node && newest != node).then_some(newest)))
+    }
+
+    /// The children of a node, each with the newest of them that has the same ID.
+    fn saves_after(&self, parent: u64) -> Result<Vec<(u64, u64)>, HistoryError> {
+        let mut children = self.listed_children().get(&parent).cloned().unwrap_or_default();
+        if self.is_node(parent + 1) && self.parent(parent + 1) == parent {
+            children.insert(parent + 1);
+        }
+        let has_saves = children.len() > 1 && self.log.conversation.events_with_id() > 0;
+        let (mut saves, mut newest, mut run, mut ids) = (Vec::new(), BTreeMap::new(), 0, BTreeMap::new());
+        for seq in children.into_iter().rev() {
+            if has_saves && run != run_of(seq) {
+                run = run_of(seq);
+                ids = self.ids.event_ids(self.log.id, run..run + EVENT_RUN)?.into_iter().collect();
+            }
+            saves.push((seq, ids.get(&seq).map_or(seq, |own| *newest.entry(own.id).or_insert(seq))));
+        }
+        saves.reverse();
+        Ok(saves)
+    }
+
+    fn listed_children(&self) -> &BTreeMap<u64, BTreeSet<u64>> {
+        self.children.get_or_init(|| {
+            let edges = self.relations.0.iter().flat_map(|relation| [relation.from_seq, relation.to_seq + 1]);
+            let after_removed = self.removed.ranges().iter().map(|(_, to_seq)| to_seq + 1);
+            let mut children = BTreeMap::<u64, BTreeSet<u64>>::new();
+            for seq in self.parents.keys().copied().chain(edges).chain(after_removed) {
+                if self.is_node(seq) {
+                    children.entry(self.parent(seq)).or_default().insert(seq);
+                }
+            }
+            children
+        })
+    }
+
+    /// The node that an event's message has below a parent, if it has one there.
+    pub(crate) fn node_below(&self, parent: u64, seq: u64) -> Option<u64> {
+        let fits = |node: &u64| self.is_node(*node) && self.parent(*node) == parent;
+        Some(self.relations.node(seq)).filter(fits).or_else(|| self.relations.nodes(seq).rfind(fits))
     }
 
     fn is_node(&self, seq: u64) -> bool {
-        seq <= self.conversation.last_seq
-            && self.relations.original(seq) == seq
+        seq <= self.log.conversation.last_seq
+            && self.relations.node(seq) == seq
             && !self.removed.contains(seq)
     }
 
-    /// The original of an original's parent. 0 for the first events of the conversation.
-    fn parent(&self, seq: u64) -> u64 {
-        let before = |seq: u64| self.relations.original(self.parents.get(&seq).copied().unwrap_or(seq - 1));
-        let mut parent = before(self.alternative_at(seq).map_or(seq, |alternative| alternative.of_seq));
+    /// The node that a node was appended after, which may have been removed since. 0 for the first ones.
+    pub(crate) fn predecessor(&self, node: u64) -> u64 {
+        let seq = self.alternative_at(node).map_or(node, |alternative| alternative.of_seq);
+        self.relations.node(self.parents.get(&seq).copied().unwrap_or(seq - 1))
+    }
+
+    fn parent(&self, node: u64) -> u64 {
+        let mut parent = self.predecessor(node);
         while self.removed.contains(parent) {
-            parent = before(parent);
+            parent = self.predecessor(parent);
         }
         parent
     }
@@ -186,10 +265,10 @@ impl Tree<'_> {
         self.relations.at(seq).filter(|relation| !relation.is_copy() && relation.from_seq == seq)
     }
 
-    /// The ranges of the replies that were written side by side with the one that has this original.
-    fn other_replies(&self, original: u64) -> impl Iterator<Item = (u64, u64)> {
-        let next = self.relations.since(original).first();
-        let first = next.filter(|next| !next.is_copy() && next.of_seq <= original).map(|next| next.of_seq);
+    /// The ranges of the replies that were written side by side with the one that has this node.
+    fn other_replies(&self, node: u64) -> impl Iterator<Item = (u64, u64)> {
+        let next = self.relations.since(node).first();
+        let first = next.filter(|next| !next.is_copy() && next.of_seq <= node).map(|next| next.of_seq);
         let later = first.into_iter().flat_map(|first| {
             let is_of_it = move |later: &&Relation| !later.is_copy() && later.of_seq == first;
             self.relations
@@ -202,37 +281,6 @@ impl Tree<'_> {
         first
             .into_iter()
             .chain(later)
-            .filter(move |(from_seq, to_seq)| !(*from_seq..=*to_seq).contains(&original))
-    }
-
-    /// Leaves out the children that a later one with the same ID has replaced. Some SDKs keep the ID of an
-    /// edited question, so a user message that was followed by anything stays.
-    fn without_old_saves(
-        &self,
-        children: BTreeSet<u64>,
-        id: &ConversationId,
-        context: &dyn EventIds,
-    ) -> Result<Vec<u64>, HistoryError> {
-        if self.conversation.events_with_id() == 0 {
-            return Ok(children.into_iter().collect());
-        }
-        let mut events = Events::new(self.conversation, id, context);
-        let (mut kept, mut later_ids, mut run, mut ids) = (Vec::new(), BTreeSet::new(), 0, BTreeMap::new());
-        for seq in children.into_iter().rev() {
-            let is_question = events.get(seq)?.role == RoleKind::User;
-            if run != run_of(seq) {
-                run = run_of(seq);
-                ids = context.event_ids(id, run..run + EVENT_RUN)?.into_iter().collect();
-            }
-            let is_replaced = ids.get(&seq).is_some_and(|own| !later_ids.insert(own.id));
-            let was_followed = |seq: u64| {
-                seq < self.conversation.last_seq && self.parents.get(&(seq + 1)).is_none_or(|it| *it == seq)
-            };
-            if !is_replaced || is_question && self.relations.instances(seq).into_iter().any(was_followed) {
-                kept.push(seq);
-            }
-        }
-        kept.reverse();
-        Ok(kept)
+            .filter(move |(from_seq, to_seq)| !(*from_seq..=*to_seq).contains(&node))
     }
 }

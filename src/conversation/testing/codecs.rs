@@ -209,7 +209,14 @@ fn commands_of_trees() -> Vec<(&'static str, Command)> {
     let versions = changes.into_iter().map(RestoredVersion::Change).collect();
     let guard = Guard { if_replying: IfReplying::Beside, ..Guard::default() };
     vec![
-        ("switch", command(Action::Switch(Switch { to_seq: 300, call_ids: [((2, 1), 7)].into() }))),
+        (
+            "switch",
+            command(Action::Switch(Switch {
+                to_seq: 300,
+                from_bodies: FromBodies { call_ids: [((2, 1), 7)].into(), ..FromBodies::default() },
+                knows_saves: false,
+            })),
+        ),
         ("relate", command(Action::Relate(Relation { kind: RelationKind::Alternative, ..copy }))),
         (
             "patch_event",
@@ -262,6 +269,34 @@ fn annotated() -> Conversation {
     real.current().clone()
 }
 
+fn commands_with_copies() -> Vec<(&'static str, Command)> {
+    let trimmed = [(2, tool_message().body)].into();
+    let from_bodies = FromBodies { call_ids: [((2, 1), 7)].into(), trimmed, read_version: 305 };
+    let ranges = vec![CopiedRange { after_messages: 1, from_seq: 2, to_seq: 300 }];
+    let copies = Copies { ranges, from_bodies: from_bodies.clone() };
+    let moved = Relation { kind: RelationKind::Moved, from_seq: 3, to_seq: 3, of_seq: 1 };
+    let versions = vec![RestoredVersion::Change(ChangeKind::Related(moved))];
+    vec![
+        ("write_with_copies", command(Action::Write(Box::new(Write { copies, ..written() })))),
+        (
+            "switch_to_newest_save",
+            command(Action::Switch(Switch { to_seq: 300, from_bodies, knows_saves: true })),
+        ),
+        (
+            "relate_removed",
+            command(Action::Relate(Relation { kind: RelationKind::Removed, of_seq: 3, ..moved })),
+        ),
+        ("restore_moved", command(Action::Restore(Restore { versions, ..restored() }))),
+    ]
+}
+
+#[test]
+fn commands_with_copies_need_protocol_12() {
+    for (name, command) in commands_with_copies() {
+        assert_eq!(command.required_protocol(), 12, "{name}");
+    }
+}
+
 fn all_commands() -> Vec<(&'static str, Command)> {
     commands()
         .into_iter()
@@ -271,6 +306,7 @@ fn all_commands() -> Vec<(&'static str, Command)> {
         .chain(commands_that_summarise())
         .chain(commands_of_trees())
         .chain(commands_of_requests())
+        .chain(commands_with_copies())
         .collect()
 }
 

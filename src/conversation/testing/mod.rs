@@ -4,6 +4,7 @@
 mod auto;
 mod bounds;
 mod codecs;
+mod copies;
 mod event_ids;
 mod forks;
 mod generate;
@@ -251,7 +252,10 @@ pub(super) fn bodies_of(command: &Command) -> Vec<&Bytes> {
             replacement.iter().map(body).collect()
         }
         Action::Restore(restore) => restore.messages().map(body).collect(),
-        Action::Write(write) => write.messages.iter().map(body).collect(),
+        Action::Write(write) => {
+            write.messages.iter().map(body).chain(write.copies.from_bodies.trimmed.values()).collect()
+        }
+        Action::Switch(switch) => switch.from_bodies.trimmed.values().collect(),
         Action::Redact { stand_in, .. } => vec![&stand_in.body],
         Action::Fork(fork) => fork.bodies.iter().collect(),
         Action::Fill(Fill { part: FillPart::Bodies { bodies, .. }, .. }) => bodies.iter().collect(),

@@ -47,6 +47,11 @@ pub(super) struct Aligned {
 }
 
 impl Aligned {
+    /// Leaves only the messages after this one in the rest.
+    pub(super) fn pass(&mut self, position: usize) {
+        self.rest.start = position + 1;
+    }
+
     /// The messages that the log lacks.
     pub(super) fn rest(&self) -> impl Iterator<Item = usize> {
         self.rest.clone().filter(|position| !self.known.contains(position))
@@ -60,13 +65,12 @@ impl<'a> Lists<'a> {
     }
 
     pub(super) fn sent(&self, position: usize) -> &Gist {
-        let History { messages, format, .. } = self.history;
-        let gist = || Gist::of_sent(messages[position], format).unwrap_or_default();
+        let gist = || Gist::of_sent(self.history.messages[position], self.history).unwrap_or_default();
         self.sent[position].get_or_init(|| Box::new(gist()))
     }
 
     pub(super) fn stored(&self, at: usize) -> &Gist {
-        let gist = || Gist::of(self.events[at].message, self.history.format).unwrap_or_default();
+        let gist = || Gist::of(self.events[at].message, self.history).unwrap_or_default();
         self.stored[at].get_or_init(|| Box::new(gist()))
     }
 
@@ -90,7 +94,7 @@ impl<'a> Lists<'a> {
         self.sent(position).relation_to(self.stored(at))
     }
 
-    fn matches(&self, position: usize, at: usize) -> bool {
+    pub(super) fn matches(&self, position: usize, at: usize) -> bool {
         self.relation(position, at) != Relation::Different
     }
 
@@ -126,7 +130,7 @@ impl<'a> Lists<'a> {
         request::history(&shown, format).ok()?.write(&mut json);
         let json = str::from_utf8(&json).ok()?;
         let list = ["messages", "input", "contents"].into_iter().find_map(|name| get_field(json, name))?;
-        let gists = items(list).map(|message| Gist::of_sent(message, format).unwrap_or_default());
+        let gists = items(list).map(|message| Gist::of_sent(message, self.history).unwrap_or_default());
         gists.skip_while(|gist| gist.speaker == Some(Speaker::System)).try_fold(
             self.instructions(),
             |position, gist| {
@@ -218,7 +222,17 @@ impl<'a> Lists<'a> {
                 relation => return Some((offset, relation)),
             }
         }
-        redacted.map(|offset| (offset, Relation::Same))
+        redacted
+            .filter(|offset| !self.has_dropped(position, &base[*offset..]))
+            .map(|offset| (offset, Relation::Same))
+    }
+
+    /// Whether the history has dropped the redacted event with which `base` begins: the message at its place
+    /// is a later event, and what follows that message is not what follows the redacted one.
+    fn has_dropped(&self, position: usize, base: &[usize]) -> bool {
+        let Some(next) = base.iter().position(|at| !self.stored(*at).is_optional()) else { return false };
+        let goes_on = (position + 1..self.sent.len()).take(next).any(|later| self.matches(later, base[next]));
+        !goes_on && base[next..].iter().any(|at| !self.is_redacted(*at) && self.matches(position, *at))
     }
 
     /// Pairs the results with which `base` begins, if the history has the same ones in another order.
@@ -249,14 +263,17 @@ impl<'a> Lists<'a> {
         (position + 1..in_step).take(surplus).find(|later| self.matches(*later, *next))
     }
 
-    /// Makes a pair. If the event was replaced since the base version, the message stands for its newest
-    /// save.
+    /// Makes a pair. If the event was replaced or moved since the base version, the message stands for its
+    /// newest save.
     fn pair(&self, sent: usize, event: usize, relation: Relation) -> Pair {
-        let is_newer_save =
-            |at: &usize| !self.events[*at].is_rewound && self.stored(*at).has_id_of(self.stored(event));
-        let may_be_replaced = self.events[event].is_rewound && self.stored(event).id.is_some();
+        let Compared { original, is_rewound, .. } = self.events[event];
+        let is_it = |at: usize| {
+            original.is_some() && self.events[at].original == original
+                || self.stored(at).has_id_of(self.stored(event))
+        };
+        let is_newer_save = |at: &usize| !self.events[*at].is_rewound && is_it(*at);
         let later = (event..self.events.len()).rev().take_while(|at| self.events[*at].age == Age::Later);
-        match later.take_while(|_| may_be_replaced).find(is_newer_save) {
+        match later.take_while(|_| is_rewound).find(is_newer_save) {
             Some(event) if self.relation(sent, event) == Relation::Advanced => {
                 Pair { sent, event, relation: Relation::Advanced }
             }
@@ -295,8 +312,13 @@ impl<'a> Lists<'a> {
         Ok(())
     }
 
-    /// The redacted event that a message of the rest is, by the message's position.
-    pub(super) fn redacted_in_rest(&self, aligned: &Aligned) -> BTreeMap<usize, usize> {
+    /// The redacted event that a message of the rest is, by the message's position. Without an ID, a message
+    /// that `is_known` as another event is none.
+    pub(super) fn redacted_in_rest(
+        &self,
+        aligned: &Aligned,
+        is_known: impl Fn(usize) -> bool,
+    ) -> BTreeMap<usize, usize> {
         let (mut found, rest, left) = (BTreeMap::new(), aligned.rest.clone(), &aligned.base_left);
         let mut by_id = BTreeMap::new();
         for at in (0..self.events.len()).filter(|at| self.is_redacted(*at)) {
@@ -321,7 +343,10 @@ impl<'a> Lists<'a> {
                 position.zip(event).is_some_and(|(position, at)| self.matches(position, *at))
             };
             let is_free = |position: &usize| {
-                rest.contains(position) && !found.contains_key(position) && self.matches(*position, at)
+                rest.contains(position)
+                    && !found.contains_key(position)
+                    && !is_known(*position)
+                    && self.matches(*position, at)
             };
             let expected = (rest.start + offset).saturating_add_signed(shift);
             let near = (0..=SHIFT_MAX).flat_map(|by| [expected.saturating_sub(by), expected + by]);

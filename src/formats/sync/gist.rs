@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 
 use fastpaca_conversation::Speaker;
 
-use crate::Format;
+use super::History;
 use crate::event_id::own_id;
 use crate::fields::{content, is_object, with_field};
 use crate::intake::Message;
@@ -35,6 +35,8 @@ pub(super) struct Gist {
     is_interrupted: bool,
     /// It has another format than the caller's.
     pub(super) is_foreign: bool,
+    /// It is a system message that a loose history may have moved or dropped.
+    is_movable: bool,
     /// It is only text, and was sent in no particular format. Every format holds that.
     is_plain: bool,
 }
@@ -84,13 +86,13 @@ pub(super) enum Relation {
 
 impl Gist {
     /// `json` is a message as a caller sends it.
-    pub(super) fn of_sent(json: &str, format: Format) -> Option<Gist> {
-        let body = Message::read(json, Some(format)).ok()?.body();
-        Gist::of(str::from_utf8(&body).ok()?, format)
+    pub(super) fn of_sent(json: &str, history: History<'_>) -> Option<Gist> {
+        let body = Message::read(json, Some(history.format)).ok()?.body();
+        Gist::of(str::from_utf8(&body).ok()?, history)
     }
 
     /// `body` is a message in the stored form.
-    pub(super) fn of(body: &str, format: Format) -> Option<Gist> {
+    pub(super) fn of(body: &str, History { format, is_loose, .. }: History<'_>) -> Option<Gist> {
         let stored = Stored::read(body)?;
         let shown = Shown { seq: 1, to_seq: None, body: body.as_bytes() };
         let (message, said) = Reader::new(format.into(), 0).next(&shown).ok()?;
@@ -105,17 +107,25 @@ impl Gist {
                 .parts
                 .iter()
                 .filter(|_| is_assistant)
-                .filter_map(|part| progress(part))
+                .filter_map(|part| progress(part, is_loose))
                 .collect(),
             is_note: !stored.is_erased && !stored.parts.is_empty() && data().count() == stored.parts.len(),
             is_redacted: stored.is_erased,
             is_interrupted: get_field(stored.metadata, "interrupted").is_some(),
             is_foreign: Original::of(body, format).is_none(),
+            is_movable: is_loose && message.speaker == Speaker::System,
             is_plain: stored.sent_as.is_none() && stored.parts.iter().all(|part| text_alone(part).is_some()),
         };
         match said {
             Content::Text(text) => gist.add_text(str::from_utf8(text).ok()?),
-            Content::Pieces(parts) => parts.iter().for_each(|part| gist.add(part, is_assistant)),
+            Content::Pieces(parts) => parts.iter().for_each(|part| gist.add(part, is_assistant, is_loose)),
+        }
+        if is_loose {
+            gist.pieces.retain_mut(|piece| {
+                let Piece::Text(text) = piece else { return true };
+                *text = text.trim().to_owned();
+                !text.is_empty()
+            });
         }
         // The data parts of a reply change while it streams. Those of a user are what the user chose.
         if gist.is_note || !is_assistant && !gist.is_redacted {
@@ -136,11 +146,11 @@ impl Gist {
         }
     }
 
-    fn add(&mut self, part: &MessagePart<'_>, is_assistant: bool) {
+    fn add(&mut self, part: &MessagePart<'_>, is_assistant: bool, is_loose: bool) {
         let has_progress = !self.progress.is_empty();
         self.pieces.push(match &part.block {
             Block::Text(text) => return self.add_text(text),
-            Block::Media(_) => Piece::Other(content_digest(part)),
+            Block::Media(_) => Piece::Other(content_digest(part, is_loose)),
             Block::Call(call) => {
                 let input = match &call.input {
                     Input::Json(json) => json.as_ref(),
@@ -155,10 +165,11 @@ impl Gist {
             Block::ToolResult(result) => Piece::Answer {
                 call: of_string(result.id.as_deref().or(result.name.as_deref()).unwrap_or_default()),
                 digest: match &result.output {
+                    _ if is_loose => 0,
                     Output::Text(json) => value_digest(json),
                     Output::Json(json) => value_digest(json),
-                    Output::Pieces(parts) if parts.len() == 1 => content_digest(&parts[0]),
-                    Output::Pieces(parts) => of_array(parts.iter().map(content_digest)),
+                    Output::Pieces(parts) if parts.len() == 1 => content_digest(&parts[0], false),
+                    Output::Pieces(parts) => of_array(parts.iter().map(|part| content_digest(part, false))),
                 },
             },
             Block::Permitted { id } => Piece::Answer { call: of_string(id), digest: digest(&part.raw) },
@@ -172,6 +183,15 @@ impl Gist {
         let whole = || of_array([of_string(name), value_digest(input)].into_iter());
         let digest = if self.progress.is_empty() { whole() } else { 0 };
         self.pieces.push(Piece::Call { call: of_string(id.unwrap_or(name)), digest });
+    }
+
+    /// Messages that say the same have the same digest.
+    pub(super) fn digest(&self) -> u64 {
+        of_array(self.pieces.iter().map(|piece| match piece {
+            Piece::Text(text) => of_string(text),
+            Piece::Call { digest, call } | Piece::Answer { digest, call } => digest ^ call,
+            Piece::Other(digest) => *digest,
+        }))
     }
 
     pub(super) fn calls(&self) -> impl Iterator<Item = u64> {
@@ -197,7 +217,7 @@ impl Gist {
 
     /// Whether a history may lack this stored message and still equal the transcript.
     pub(super) fn is_optional(&self) -> bool {
-        self.says_nothing() || self.is_foreign && !self.is_plain
+        self.says_nothing() || self.is_movable || self.is_foreign && !self.is_plain
     }
 
     pub(super) fn says_nothing(&self) -> bool {
@@ -263,9 +283,10 @@ pub(super) fn merged(sent: (&str, &Gist), stored: (&str, &Gist)) -> String {
     let is_sent_longer = sent.1.length_beside(stored.1) == Some(Ordering::Greater);
     let (longer, shorter) = if is_sent_longer { (sent.0, stored.0) } else { (stored.0, sent.0) };
     let parts = |message| items(get_field(message, "parts").unwrap_or_default());
-    let mut others = parts(shorter).filter_map(|part| Some((part, progress(part)?)));
+    let mut others = parts(shorter).filter_map(|part| Some((part, progress(part, false)?)));
     let furthest = |part| {
-        let Some((own, (other_part, other))) = progress(part).and_then(|own| Some((own, others.next()?)))
+        let Some((own, (other_part, other))) =
+            progress(part, false).and_then(|own| Some((own, others.next()?)))
         else {
             return part;
         };
@@ -296,7 +317,7 @@ pub(super) fn is_verbatim(sent: &str, stored: &str) -> bool {
 }
 
 /// `None` unless the part is a whole tool call of a `UIMessage`.
-fn progress(part: &str) -> Option<Progress> {
+fn progress(part: &str, is_loose: bool) -> Option<Progress> {
     let field = |name| get_field(part, name);
     let state = field("state").filter(|_| field("toolCallId").is_some())?;
     let approved = || get_field(field("approval")?, "approved");
@@ -305,6 +326,7 @@ fn progress(part: &str) -> Option<Progress> {
         "input-available" | "approval-requested" => (Stage::Called, None),
         "approval-responded" => (Stage::Decided, approved()),
         _ if field("preliminary") == Some("true") => (Stage::Running, None),
+        _ if is_loose => (Stage::Finished, None),
         _ => (Stage::Finished, field("errorText").or_else(|| field("output"))),
     };
     let values = [field("input"), outcome].map(|json| digest(json.unwrap_or("null")));
@@ -320,10 +342,12 @@ fn value_digest(json: &str) -> u64 {
 }
 
 /// The digest of a text or a file.
-fn content_digest(part: &MessagePart<'_>) -> u64 {
+fn content_digest(part: &MessagePart<'_>, is_loose: bool) -> u64 {
     match &part.block {
         Block::Text(json) => value_digest(json),
         Block::Media(media) => match &media.body {
+            // The query has the signature.
+            Body::Url(url) if is_loose => of_string(url.split('?').next().unwrap_or_default()),
             Body::Base64(text) | Body::Url(text) => of_string(text),
             Body::Text(json) => digest(json),
             Body::Stored => digest(&with_field(&part.raw, &["cache_control"], None)),

@@ -15,15 +15,15 @@
 //! 1. [`align`] passes the start that the history and the base have in common.
 //! 2. If the base goes on after that, the caller has dropped those events, and they are rewound.
 //! 3. Otherwise, the history may go on with events that were appended since. They are passed too.
-//! 4. The rest is appended.
+//! 4. The rest is appended. Those of its messages that the log has are [`known`], and become copies.
 
 mod align;
 mod gist;
+mod known;
 #[cfg(test)]
 mod tests;
 
 use std::borrow::Cow;
-use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -31,6 +31,7 @@ use fastpaca_conversation::{Age, Compared};
 
 use self::align::{Aligned, Lists};
 use self::gist::{Relation, merged};
+use self::known::Known;
 use crate::Format;
 use crate::intake::{Message, Rejected};
 
@@ -45,6 +46,8 @@ pub struct History<'a> {
     /// How many of the messages were in step at the base version.
     pub base_count: usize,
     pub may_rewind: bool,
+    /// The caller rewrites what it sends again, in ways that are no edit.
+    pub is_loose: bool,
 }
 
 /// The write that makes the transcript end with a history.
@@ -56,6 +59,8 @@ pub struct Plan<'a> {
     /// The positions of the messages that stay out of the transcript, because the server has rewound,
     /// redacted or erased them.
     pub skipped: Vec<usize>,
+    /// Set if the newest user message is among those. A model would then answer an older one.
+    pub lost_turn: Option<MovedOn>,
     /// How many messages others have appended since the base version, which the history lacks.
     pub unseen: usize,
     /// The event of the history's last message, if it is in the transcript and stays there.
@@ -67,8 +72,10 @@ pub struct Plan<'a> {
 pub struct NewEvent<'a> {
     /// The position of the message of the history that it stands for.
     pub position: Option<usize>,
-    json: Cow<'a, str>,
-    /// `None` for a copy of a stored message.
+    /// The event that it repeats unchanged.
+    pub copy_of: Option<&'a Compared<&'a str>>,
+    pub json: Cow<'a, str>,
+    /// `None` if it is in the stored form.
     format: Option<Format>,
 }
 
@@ -76,24 +83,33 @@ pub struct NewEvent<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum MovedOn {
     #[error(
-        "The list lacks message {seq}, or has another in its place: reload it, or set rewind for an edit"
+        "The list lacks message {seq}, or has another in its place: reload it, set rewind for an edit, or set loose if the client rewrites old messages"
     )]
     Differs { seq: u64 },
     #[error("The list would remove message {seq}, which was appended since base_version: reload it")]
     AppendedSince { seq: u64 },
-    #[error("The list has a new result or approval for a call that user message {seq} follows: reload it")]
+    #[error(
+        "The list has a new result or approval for a call that user message {seq} follows: reload it, or set loose if the client clears old results"
+    )]
     CallIsClosed { seq: u64 },
     #[error("The list has another result or approval for a call of message {seq} than the log: reload it")]
     CallDiffers { seq: u64 },
+    #[error(
+        "The list's messages[{position}] counts as a message that was redacted, rewound or erased, so the model would not get the newest turn. If it is new, append it, and sync again. Otherwise take it out of the list"
+    )]
+    Skipped { position: usize },
 }
 
 impl MovedOn {
-    pub fn seq(self) -> u64 {
-        let (MovedOn::Differs { seq }
-        | MovedOn::AppendedSince { seq }
-        | MovedOn::CallIsClosed { seq }
-        | MovedOn::CallDiffers { seq }) = self;
-        seq
+    /// The event that the history does not fit.
+    pub fn seq(self) -> Option<u64> {
+        match self {
+            MovedOn::Differs { seq }
+            | MovedOn::AppendedSince { seq }
+            | MovedOn::CallIsClosed { seq }
+            | MovedOn::CallDiffers { seq } => Some(seq),
+            MovedOn::Skipped { .. } => None,
+        }
     }
 }
 
@@ -116,7 +132,8 @@ impl History<'_> {
     }
 }
 
-/// Plans the write. `events` are in order, with their messages in the stored form.
+/// Plans the write. `events` have their messages in the stored form. They are in order, after those of other
+/// branches.
 pub fn plan<'a>(history: History<'a>, events: &'a [Compared<&'a str>]) -> Result<Plan<'a>, MovedOn> {
     let lists = Lists::new(history, events);
     let mut aligned = lists.align_with_base();
@@ -125,15 +142,15 @@ pub fn plan<'a>(history: History<'a>, events: &'a [Compared<&'a str>]) -> Result
     let is_required = |at: &usize| !lists.stored(*at).is_optional();
 
     let left: Vec<usize> = aligned.base_left.iter().copied().filter(is_standing).collect();
-    let is_edited = |at: &usize| aligned.rest().take(1).any(|next| lists.has_same_id(next, *at));
+    let first_new = aligned.rest().next();
+    let is_edited = |at: &usize| first_new.is_some_and(|next| lists.has_same_id(next, *at));
     // A history that has one translated message would have the others too.
-    let translates = LazyCell::new(|| {
-        aligned
+    let translates = left.iter().any(|at| !is_required(at) && !lists.stored(*at).says_nothing())
+        && aligned
             .pairs
             .iter()
-            .any(|pair| lists.stored(pair.event).is_foreign && !lists.stored(pair.event).says_nothing())
-    });
-    let is_held = |at: &usize| is_required(at) || !lists.stored(*at).says_nothing() && *translates;
+            .any(|pair| lists.stored(pair.event).is_foreign && !lists.stored(pair.event).says_nothing());
+    let is_held = |at: &usize| is_required(at) || !lists.stored(*at).says_nothing() && translates;
     let dropped = left.iter().copied().find(|at| is_held(at) || is_edited(at));
     // Notes after the last common message belong to that message, so they stay.
     let first_dropped = |at: usize| left.iter().copied().find(|it| *it == at || !lists.stored(*it).is_note);
@@ -142,27 +159,45 @@ pub fn plan<'a>(history: History<'a>, events: &'a [Compared<&'a str>]) -> Result
         lists.align_with_later(&mut aligned)?;
     }
 
-    let planner = Planner { lists: &lists, aligned: &aligned, end };
-    let advanced = planner.advanced()?;
+    let mut planner = Planner { lists: &lists, aligned, end, known: BTreeMap::new() };
+    let rewound = &left[left.partition_point(|at| *at < end)..];
+    planner.find_known(rewound, |at| is_held(&at));
+    let mut advanced = planner.advanced()?;
     planner.check_answers()?;
+    let mut rest = planner.aligned.rest().collect::<Vec<_>>();
+    // If the history keeps the end of the base, it has dropped nothing that was appended since.
+    let last_held = rewound.iter().rfind(|at| is_held(at));
+    let keeps_end = planner
+        .known
+        .iter()
+        .find(|(_, known)| Some(&known.event) == last_held)
+        .map(|(position, _)| *position);
     if let Some(at) = dropped {
-        if let Some(at) = later().find(is_required) {
+        if let Some(at) = later().find(is_required).filter(|_| keeps_end.is_none()) {
             return Err(MovedOn::AppendedSince { seq: events[at].seq });
         }
         if !history.may_rewind {
             return Err(MovedOn::Differs { seq: events[at].seq });
         }
     }
+    let mut after_later = Vec::new();
+    if let Some(position) = keeps_end {
+        rest.retain(|it| *it <= position);
+        planner.aligned.pass(position);
+        lists.align_with_later(&mut planner.aligned)?;
+        advanced = planner.advanced()?;
+        after_later.extend(planner.aligned.rest());
+    }
 
-    let start = advanced.keys().next().copied().unwrap_or(end);
-    let recent =
-        aligned.pairs.iter().filter(|pair| pair.event >= start || events[pair.event].age == Age::Later);
+    let (start, pairs) =
+        (advanced.keys().next().map_or(end, |first| end.min(*first)), &planner.aligned.pairs);
+    let recent = pairs.iter().filter(|pair| pair.event >= start || events[pair.event].age == Age::Later);
     let positions: BTreeMap<usize, usize> = recent.map(|pair| (pair.event, pair.sent)).collect();
     let unseen = later().filter(|at| !positions.contains_key(at)).filter(is_required).count();
-    let mut plan = Plan { unseen, skipped: aligned.skipped.clone(), ..Plan::default() };
+    let mut plan = Plan { unseen, skipped: planner.aligned.skipped.clone(), ..Plan::default() };
     let mut rewound = (start..events.len()).filter(is_standing).map(|at| events[at].seq);
     plan.rewound = rewound.next().map(|first| (first, rewound.next_back().unwrap_or(first)));
-    for pair in &aligned.pairs {
+    for pair in pairs {
         let event = &events[pair.event];
         if event.is_rewound || lists.is_redacted(pair.event) {
             plan.skipped.push(pair.sent);
@@ -172,20 +207,35 @@ pub fn plan<'a>(history: History<'a>, events: &'a [Compared<&'a str>]) -> Result
         }
     }
     // Only a rewind replaces a message, so what follows an advanced one is appended again.
-    for at in (start..end).filter(is_standing) {
-        let json = advanced.get(&at).cloned().unwrap_or_else(|| lists.object(at));
-        plan.new.push(NewEvent { position: positions.get(&at).copied(), json: json.into(), format: None });
+    let again = |at: usize| planner.again(at, positions.get(&at).copied(), advanced.get(&at).cloned());
+    plan.new.extend((start..end).filter(is_standing).map(again));
+    planner.append(&rest, &mut plan)?;
+    if keeps_end.is_some() {
+        plan.new.extend(later().map(again));
+        planner.append(&after_later, &mut plan)?;
     }
-    planner.append_rest(&mut plan);
     plan.skipped.sort_unstable();
+    let is_turn =
+        |position: &usize| lists.sent(*position).begins_turn() && !lists.sent(*position).says_nothing();
+    let newest_turn = plan.skipped.first().and_then(|first| (*first..history.messages.len()).rfind(is_turn));
+    // Without an ID, nothing tells a redacted reply from a new one at its place.
+    let is_doubtful =
+        |position: &usize| lists.sent(*position).id.is_none() && !lists.sent(*position).says_nothing();
+    let last =
+        pairs.iter().find(|pair| pair.sent + 1 == history.messages.len() && lists.is_redacted(pair.event));
+    let mut newest = newest_turn.into_iter().chain(last.map(|pair| pair.sent).filter(is_doubtful));
+    plan.lost_turn =
+        newest.find(|position| plan.skipped.contains(position)).map(|position| MovedOn::Skipped { position });
     Ok(plan)
 }
 
 struct Planner<'p, 'a> {
     lists: &'p Lists<'a>,
-    aligned: &'p Aligned,
+    aligned: Aligned,
     /// The index of the first event that the caller has dropped, or the number of events.
     end: usize,
+    /// The messages of the rest that the log has, by position.
+    known: BTreeMap<usize, Known>,
 }
 
 impl<'a> Planner<'_, 'a> {
@@ -199,29 +249,77 @@ impl<'a> Planner<'_, 'a> {
         self.standing(0..self.lists.events.len()).rfind(|at| self.lists.stored(*at).begins_turn())
     }
 
+    /// Finds the messages of the rest that the log has. `dropped` are the events that the sync rewinds.
+    fn find_known(&mut self, dropped: &[usize], is_held: impl Fn(usize) -> bool) {
+        let lists = self.lists;
+        if self.aligned.rest().next().is_none() {
+            return;
+        }
+        let mut parents = Vec::new();
+        let is_first = self.standing(0..self.end).rev().all(|at| {
+            parents.extend(lists.events[at].original);
+            lists.stored(at).is_optional()
+        });
+        parents.extend(is_first.then_some(0));
+        self.known = known::find(lists, self.aligned.rest(), parents, dropped);
+        for (position, event) in
+            lists.redacted_in_rest(&self.aligned, |position| self.known.contains_key(&position))
+        {
+            self.known.entry(position).or_default().event = event;
+        }
+        // An optional event that the history has edited is not lacking.
+        let rest = self.aligned.rest().filter(|_| !dropped.is_empty());
+        let ids: BTreeSet<u64> = rest.filter_map(|position| lists.sent(position).id).collect();
+        let is_edited = |at: usize| lists.stored(at).id.is_some_and(|id| ids.contains(&id));
+        known::keep_lacked(lists, &mut self.known, dropped, |at| is_held(at) || is_edited(at));
+    }
+
     /// The new state of each event whose calls the history has taken further, by its index.
     fn advanced(&self) -> Result<BTreeMap<usize, String>, MovedOn> {
-        let (lists, mut advanced) = (self.lists, BTreeMap::new());
-        let changed = self.aligned.pairs.iter().filter(|pair| pair.relation != Relation::Same);
-        for pair in changed.filter(|pair| !lists.events[pair.event].is_rewound) {
-            if let Some(turn) = self.last_turn().filter(|turn| *turn > pair.event) {
-                return Err(MovedOn::CallIsClosed { seq: lists.events[turn].seq });
-            }
-            if pair.relation == Relation::Contradicts {
-                return Err(MovedOn::CallDiffers { seq: lists.events[pair.event].seq });
-            }
-            let sent = (lists.history.messages[pair.sent], lists.sent(pair.sent));
-            advanced.insert(pair.event, merged(sent, (&lists.object(pair.event), lists.stored(pair.event))));
+        let mut advanced = BTreeMap::new();
+        for pair in self.aligned.pairs.iter().filter(|pair| !self.lists.events[pair.event].is_rewound) {
+            advanced
+                .extend(self.advance(pair.sent, pair.event, pair.relation)?.map(|json| (pair.event, json)));
         }
         Ok(advanced)
+    }
+
+    /// The new state of an event. `None` if the message is the same.
+    fn advance(&self, position: usize, at: usize, relation: Relation) -> Result<Option<String>, MovedOn> {
+        let lists = self.lists;
+        if relation == Relation::Same {
+            return Ok(None);
+        }
+        if let Some(turn) = self.last_turn().filter(|turn| *turn > at && !lists.events[at].is_rewound) {
+            return Err(MovedOn::CallIsClosed { seq: lists.events[turn].seq });
+        }
+        if relation == Relation::Contradicts {
+            return Err(MovedOn::CallDiffers { seq: lists.events[at].seq });
+        }
+        let sent = (lists.history.messages[position], lists.sent(position));
+        Ok(Some(merged(sent, (&lists.object(at), lists.stored(at)))))
+    }
+
+    /// Appends an event again, or else its `advanced` state.
+    fn again(&self, at: usize, position: Option<usize>, advanced: Option<String>) -> NewEvent<'a> {
+        let copy_of = advanced.is_none().then_some(&self.lists.events[at]);
+        NewEvent {
+            position,
+            copy_of,
+            json: advanced.unwrap_or_else(|| self.lists.object(at)).into(),
+            format: None,
+        }
     }
 
     /// Rejects a result or an approval for a call that a user message follows. The caller has not seen that
     /// message, and must not run a tool that the user has moved on from.
     fn check_answers(&self) -> Result<(), MovedOn> {
         let (lists, mut own_calls, mut answers) = (self.lists, BTreeSet::new(), Vec::new());
-        for gist in self.aligned.rest().map(|position| lists.sent(position)) {
-            answers.extend(gist.answers().filter(|call| !own_calls.contains(call)));
+        for position in self.aligned.rest() {
+            let gist = lists.sent(position);
+            if !self.known.get(&position).is_some_and(|known| lists.events[known.event].age == Age::Base) {
+                answers.extend(gist.answers().filter(|call| !own_calls.contains(call)));
+            }
             own_calls.extend(gist.calls());
         }
         let Some(turn) = answers.first().and_then(|_| self.last_turn()) else { return Ok(()) };
@@ -240,25 +338,41 @@ impl<'a> Planner<'_, 'a> {
         Ok(())
     }
 
-    /// Adds the rest of the history to the plan, without what the server has removed.
-    fn append_rest(&self, plan: &mut Plan<'a>) {
+    /// Adds messages of the rest to the plan, without what the server has removed.
+    fn append(&self, positions: &[usize], plan: &mut Plan<'a>) -> Result<(), MovedOn> {
         let (lists, History { messages, format, .. }) = (self.lists, self.lists.history);
-        let redacted = lists.redacted_in_rest(self.aligned);
         let rewound = self.aligned.base_left.iter().filter(|at| lists.events[**at].is_rewound);
         let rewound: BTreeMap<u64, usize> =
             rewound.filter_map(|at| Some((lists.stored(*at).id?, *at))).collect();
-        for position in self.aligned.rest() {
+        let lacked = |at: &usize| self.again(*at, None, None);
+        for position in positions.iter().copied() {
             let earlier = lists.sent(position).id.and_then(|id| rewound.get(&id));
-            let new = |json, format| NewEvent { position: Some(position), json, format };
             if earlier.is_some_and(|at| lists.relation(position, *at) == Relation::Same) {
                 plan.skipped.push(position);
-            } else if let Some(at) = redacted.get(&position).copied() {
-                plan.skipped.push(position);
-                let stays = at < self.end && !lists.events[at].is_rewound;
-                plan.new.extend((!stays).then(|| new(lists.object(at).into(), None)));
-            } else {
-                plan.new.push(new(messages[position].into(), Some(format)));
+                continue;
             }
+            let Some(Known { before, event, after }) = self.known.get(&position) else {
+                let json = messages[position].into();
+                plan.new.push(NewEvent {
+                    position: Some(position),
+                    copy_of: None,
+                    json,
+                    format: Some(format),
+                });
+                continue;
+            };
+            let mut advanced = None;
+            if lists.is_redacted(*event) {
+                plan.skipped.push(position);
+            } else {
+                advanced = self.advance(position, *event, lists.relation(position, *event))?;
+            }
+            let stays = !lists.events[*event].is_rewound
+                && (*event < self.end || lists.events[*event].age == Age::Later);
+            plan.new.extend(before.iter().map(lacked));
+            plan.new.extend((!stays).then(|| self.again(*event, Some(position), advanced)));
+            plan.new.extend(after.iter().map(lacked));
         }
+        Ok(())
     }
 }

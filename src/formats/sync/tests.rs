@@ -4,7 +4,8 @@ use super::*;
 use crate::redacted::stand_in;
 use crate::request::{self, Shown};
 
-/// A log, in which each event has a message and its marks: `r` rewound, `l` later, `x` redacted.
+/// A log, in which each event has a message and its marks: `r` rewound, `l` later, `x` redacted. A digit
+/// puts it on another branch, after the event with that seq.
 struct Log(Vec<(String, &'static str)>);
 
 /// A message in short: `q…` is a user's, `a…` a reply, `t…` a result, `s…` a system message and `n…` a note.
@@ -53,28 +54,52 @@ impl Log {
         Log::of(messages.iter().map(|message| (message.clone(), "")))
     }
 
-    /// The first rewound seq and the new messages. `options` may have `rewind`, `partial` and a base count.
+    /// The first rewound seq and the new messages. `options` may have `rewind`, `partial`, `loose` and a base
+    /// count.
     fn sync(
         &self,
         sent: &[Value],
         format: Format,
         options: &str,
     ) -> Result<(Option<u64>, Vec<Value>), MovedOn> {
-        let events = (1..).zip(&self.0).map(|(seq, (body, marks))| Compared {
-            seq,
-            age: if marks.contains('l') { Age::Later } else { Age::Base },
-            is_rewound: marks.contains('r'),
-            message: body.as_str(),
+        let events = (1..).zip(&self.0).map(|(seq, (body, marks))| {
+            let follows = marks.chars().find_map(|mark| mark.to_digit(10)).map(u64::from);
+            let age =
+                if marks.contains('l') { Age::Later } else { follows.map_or(Age::Base, |_| Age::Earlier) };
+            let is_rewound = marks.contains('r') || follows.is_some();
+            Compared {
+                seq,
+                age,
+                is_rewound,
+                original: Some(seq),
+                follows,
+                is_trimmed: false,
+                message: body.as_str(),
+            }
         });
-        let (events, sent): (Vec<_>, Vec<_>) =
+        let (mut events, sent): (Vec<_>, Vec<_>) =
             (events.collect(), sent.iter().map(Value::to_string).collect());
+        events.sort_by_key(|event| event.follows.map_or((1, event.seq), |_| (0, u64::MAX - event.seq)));
         let messages: Vec<&str> = sent.iter().map(String::as_str).collect();
         let base_count = options.split(' ').find_map(|word| word.parse().ok()).unwrap_or(0);
         let (is_partial, may_rewind) = (options.contains("partial"), options.contains("rewind"));
-        let plan =
-            plan(History { messages: &messages, format, is_partial, base_count, may_rewind }, &events)?;
+        let plan = plan(
+            History {
+                messages: &messages,
+                format,
+                is_partial,
+                base_count,
+                may_rewind,
+                is_loose: options.contains("loose"),
+            },
+            &events,
+        )?;
+        plan.lost_turn.map_or(Ok(()), Err)?;
         let stored = |new: &NewEvent<'_>| {
-            serde_json::from_slice(&[b"{", &new.read().unwrap().body()[..], b"}"].concat()).unwrap()
+            let mut message: Value =
+                serde_json::from_slice(&[b"{", &new.read().unwrap().body()[..], b"}"].concat()).unwrap();
+            message["is_copy"] = new.copy_of.is_some().into();
+            message
         };
         Ok((plan.rewound.map(|(from_seq, _)| from_seq), plan.new.iter().map(stored).collect()))
     }
@@ -82,7 +107,8 @@ impl Log {
 
 #[test]
 fn histories_are_merged_with_the_log() {
-    // The result has `-SEQ` for a rewind from that event, and `?` for the placeholder of a redacted message.
+    // The result has `-SEQ` for a rewind from that event, `=` before a copy, and `?` for the placeholder of
+    // a redacted message.
     for (log, sent, options, expected) in [
         ("q1 a1", "q1 a1", "", ""),
         ("q1 a1", "q1 a1 q2 a2", "", "q2 a2"),
@@ -101,6 +127,7 @@ fn histories_are_merged_with_the_log() {
         ("q1", "q1 s1", "", "s1"),
         ("q1 s1", "q1 s2", "", "differs 2"),
         ("", "s1", "partial", "s1"),
+        ("q1 s1", "q1 a1 q2 s1", "loose", "a1 q2 s1"),
         // Notes
         ("n0 q1 n1 a1 n2", "q1 a1 q2", "", "q2"),
         ("q1 a1 n1 q2 a2 n2", "q1 a1 q9", "rewind", "-4 q9"),
@@ -114,7 +141,7 @@ fn histories_are_merged_with_the_log() {
         ("q1 a1#1 q2 a2#2", "q2 a2#2 q3", "", "q3"),
         ("q a1#1 q a2#2", "q a2#2 q3", "", "q3"),
         ("q1 a1#1 q2 a2#2", "qsummary a2#2 q3", "", "q3"),
-        ("q1 a1#1 q2 a2#2", "q9 a1#1", "rewind", "-1 q9 a1"),
+        ("q1 a1#1 q2 a2#2", "q9 a1#1", "rewind", "-1 q9 =a1"),
         ("q1 a1 q2 a2#2", "q1 a2#2", "", "differs 2"),
         ("q1 a1 q2 a2", "q2 a2 q3", "", "differs 1"),
         // Results of parallel calls
@@ -125,13 +152,38 @@ fn histories_are_merged_with_the_log() {
         // Redactions
         ("q1 a1 q2/x a2", "q1 a1 q2 a2 q3", "", "q3"),
         ("q1 a1 q2/x a2/x q3", "q1 a1 q3 a3", "", "a3"),
-        ("q1#1/x a1#2", "q1#1 a1#2", "", ""),
+        ("q1#1/x a1#2", "q1#1 a1#2 q2#3", "", "q2"),
         ("q1#1/x", "q2#2", "", "q2"),
-        ("q1 a1 q2/x a2", "q9 a1 q2 a2", "rewind", "-1 q9 a1 ? a2"),
-        ("q1 a1 q2/x a2", "q9 a9 q2 a8", "rewind", "-1 q9 a9 ? a8"),
-        ("q0 a0 q1 a1 q2/x a2", "q1 a1 q2 a2", "rewind", "-1 q1 a1 ? a2"),
+        ("q1 a1 q2/x a2", "q9 a1 q2 a2 q3", "rewind", "-1 q9 =a1 =? =a2 q3"),
+        ("q1 a1 q2/x a2", "q9 a9 q2 a8 q3", "rewind", "-1 q9 a9 =? a8 q3"),
+        ("q0 a0 q1 a1 q2/x a2", "q1 a1 q2 a2 q3", "rewind", "-1 =q1 =a1 =? =a2 q3"),
+        ("q1 a1 q2/x a2/x q3 a3", "q9 a1 q3 a3 q4", "rewind", "-1 q9 =a1 =? =? =q3 =a3 q4"),
+        ("q1 a1 q2/x a2 q3 a3", "q1 a1 q3 a3 q4", "rewind", "-3 =q3 =a3 q4"),
+        ("q/x a1 q a2", "q a1 q a2 q3", "", "q3"),
         ("q1 a1 q2/x a2", "q9", "rewind", "-1 q9"),
-        ("q1#1 q2#2/x", "q9#1 q8#8 q2#2", "rewind", "-1 q9 q8 ?"),
+        ("q1#1 q2#2/x", "q9#1 q2#2 q8#8", "rewind", "-1 q9 =? q8"),
+        // The newest turn is never skipped. It can be appended, and then the list fits.
+        ("q1 a1 q2/x a2/x", "q1 a1 q3", "", "skipped 2"),
+        ("q1 a1 q2/x a2/x q3", "q1 a1 q3", "", ""),
+        ("q1 a1 q2/x a2 q3", "q1 a1 q3", "rewind", "-3 =q3"),
+        ("q1 a1/x", "q1 a2", "rewind", "skipped 1"),
+        ("q1#1 a1#2/x", "q1#1 a1#2", "", ""),
+        ("q1#1/x a1#2", "q1#1 a1#2", "", "skipped 0"),
+        ("q1 a1 q2/r", "q1 a1 q2 a2", "", "skipped 2"),
+        // Changes in the middle
+        ("q1 a1 q2 a2 q3 a3", "q1 a1 q3 a3", "", "differs 3"),
+        ("q1 a1 q2 a2 q3 a3", "q1 a1 q3 a3 q4", "rewind", "-3 =q3 =a3 q4"),
+        ("q1 a1 q2 a2", "q1 a1 q9 a9 q2 a2", "rewind", "-3 q9 a9 =q2 =a2"),
+        ("q1 a q2 a", "q9 a q2 a a", "rewind", "-1 q9 =a =q2 =a a"),
+        ("q1 a1 n1 q2 a2 n2 q3 n3 a3 n4", "q9 a1 q3 a3", "rewind", "-1 q9 =a1 =n1 =q3 =n3 =a3 =n4"),
+        ("q1 a1 q2 a2 q3 a3/l", "q1 a1 q3 a3 q4", "rewind", "-3 =q3 =a3 q4"),
+        ("q1 a1 q2 a2 q3 aother/l", "q1 a1 q3 q4", "rewind", "-3 =q3 =aother q4"),
+        // Other branches
+        ("q1 a1/1 q2/2 a9", "q1 a1 q2 a2", "rewind", "-4 =a1 =q2 a2"),
+        ("q1/0 n1/1 a1/2", "q1 a1", "", "=q1 =n1 =a1"),
+        ("q1 a1/1 q2/2 a9", "q1 a9 q2", "", "q2"),
+        ("q1 a1/1 q2/2x a2/3 a9", "q1 a1 q2 a2 q3", "rewind", "-5 =a1 =? =a2 q3"),
+        ("q1 a1 q2/2x", "q1 a1 q3", "", "q3"),
         // A base version
         ("q1 a1 q2/r a2/r", "q1 a1 q2 a2 q3", "", "q3"),
         ("q1 a1 q2/r a2/r", "q1 a1 q3", "", "q3"),
@@ -159,13 +211,15 @@ fn histories_are_merged_with_the_log() {
                 .unwrap()
                 .to_owned(),
         };
+        let marked = |new: &Value| if new["is_copy"] == true { format!("={}", said(new)) } else { said(new) };
         let found = match Log::short(log).sync(&list(sent), Format::AiSdk, options) {
             Ok((rewound, new)) => {
-                let words = rewound.map(|seq| format!("-{seq}")).into_iter().chain(new.iter().map(said));
+                let words = rewound.map(|seq| format!("-{seq}")).into_iter().chain(new.iter().map(marked));
                 words.collect::<Vec<_>>().join(" ")
             }
             Err(MovedOn::Differs { seq }) => format!("differs {seq}"),
             Err(MovedOn::AppendedSince { seq }) => format!("since {seq}"),
+            Err(MovedOn::Skipped { position }) => format!("skipped {position}"),
             Err(other) => other.to_string(),
         };
         assert_eq!(found, expected, "log {log:?}, history {sent:?}, {options:?}");
@@ -259,6 +313,37 @@ fn a_message_is_the_same_in_every_form_in_which_sdks_send_it_back() {
     ] {
         let synced = Log::plain(std::slice::from_ref(&stored)).sync(std::slice::from_ref(&sent), format, "");
         assert_eq!(synced == Ok((None, Vec::new())), is_same, "{stored} and {sent}: {synced:?}");
+    }
+}
+
+#[test]
+fn a_loose_history_may_rewrite_what_is_no_edit() {
+    let said = |text| json!({"role": "assistant", "content": text});
+    let image = |url| json!({"role": "user", "content": [{"type": "image_url", "image_url": {"url": url}}]});
+    let result = |call, text| json!({"role": "tool", "tool_call_id": call, "content": text});
+    for (format, stored, sent, is_same) in [
+        (Format::OpenaiChat, said("\n\nA\n"), said("A"), true),
+        (Format::OpenaiChat, said("A"), said("B"), false),
+        (
+            Format::OpenaiChat,
+            image("https://a.example/1.png?s=1"),
+            image("https://a.example/1.png?s=2"),
+            true,
+        ),
+        (
+            Format::OpenaiChat,
+            image("https://a.example/1.png?s=1"),
+            image("https://a.example/2.png?s=1"),
+            false,
+        ),
+        (Format::OpenaiChat, result("a", "Found."), result("a", "[cleared]"), true),
+        (Format::OpenaiChat, result("a", "Found."), result("b", "Found."), false),
+        (Format::AiSdk, calling("paid"), calling("cleared"), true),
+        (Format::AiSdk, calling("no"), calling("yes"), false),
+    ] {
+        let log = Log::plain(std::slice::from_ref(&stored));
+        let fits = |options| log.sync(std::slice::from_ref(&sent), format, options) == Ok((None, Vec::new()));
+        assert_eq!((fits(""), fits("loose")), (false, is_same), "{stored} and {sent}");
     }
 }
 

@@ -96,6 +96,11 @@ pub struct Node {
 }
 
 impl Node {
+    /// Lets copies share their bodies in snapshots, once every node can install those.
+    pub fn send_bodies_once(&self) {
+        self.shared.sends_bodies_once.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Recovers the node's files and starts the replicas that they contain. Returns once this node leads
     /// every group in which it has the only voter.
     pub async fn start(

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::read::none;
-use crate::conversation::{BaseStart, Compared, ConversationId, HistoryError};
+use crate::conversation::{BaseStart, Compared, ConversationId, EventRef, HistoryError};
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
@@ -14,6 +14,9 @@ use crate::shards::{ReadError, ReadOptions, Shards};
 pub const COMPARED_MAX: usize = 100_000;
 /// About what an event takes in a response between nodes, besides its body.
 const EVENT_BYTES: u64 = 64;
+/// How much of other branches is compared. Older messages of them count as new ones.
+const BRANCH_EVENTS: usize = 10_000;
+const BRANCH_BYTES: u64 = 4 << 20;
 
 /// See [`Conversation::compared_events`](crate::conversation::Conversation::compared_events). Nodes exchange
 /// this and [`ComparedLog`], so new fields need `#[serde(default)]`.
@@ -25,6 +28,9 @@ pub struct ComparedQuery {
     pub is_partial: bool,
     /// The digest of the ID of the caller's first message. Events before that message are not needed.
     pub first_id: Option<u64>,
+    /// Also read other branches, which come first.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub with_branches: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -69,15 +75,19 @@ pub(super) async fn compared(
         let start = if query.is_partial { BaseStart::End } else { first };
         let base = query.base_version.unwrap_or(c.version());
         let events = c.compared_events(bodies.id, history, base, start, COMPARED_MAX)?;
+        let bytes = |events: &[Compared<EventRef>]| -> u64 {
+            events.iter().map(|event| u64::from(event.message.location.len) + EVENT_BYTES).sum()
+        };
+        let mut events = events.filter(|events| bytes(events) <= bytes_max);
+        if let Some(events) = events.as_mut().filter(|_| query.with_branches) {
+            let limit = (BRANCH_EVENTS, BRANCH_BYTES.min((bytes_max - bytes(events)) / 2));
+            let others = c.other_branches(bodies.id, history, base, events, limit)?;
+            events.splice(0..0, others);
+        }
         Ok::<_, HistoryError>((events, c.version(), c.has_version(base)))
     })?;
     let Some((events, version, has_base)) = planned.transpose()? else { return Ok(None) };
-    let events = events
-        .filter(|events| {
-            let sizes = events.iter().map(|event| u64::from(event.message.location.len) + EVENT_BYTES);
-            sizes.sum::<u64>() <= bytes_max
-        })
-        .ok_or(ReadError::WindowTooLarge { bytes_max })?;
+    let events = events.ok_or(ReadError::WindowTooLarge { bytes_max })?;
     let wanted: Vec<_> = events.iter().map(|event| (event.seq, event.message.location)).collect();
     let messages = bodies.read(wanted.into_iter()).await?;
     let events = events.iter().zip(messages).map(|(event, message)| event.with(message)).collect();

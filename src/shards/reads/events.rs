@@ -81,7 +81,9 @@ pub(super) fn plan(
             (version, last_seq) = (at, branch.last_seq);
             Some(branch)
         }
-        (Some(Selection::Branch(seq)), Some(tree)) if (1..=last_seq).contains(&seq) => Some(tree.branch(seq)),
+        (Some(Selection::Branch(seq)), Some(tree)) if (1..=last_seq).contains(&seq) => {
+            Some(tree.branch(tree.later_save(seq)?.unwrap_or(seq)))
+        }
         (Some(Selection::Branch(_)), _) => Some(Transcript::default()),
         (None, _) => None,
     };
@@ -108,10 +110,13 @@ pub(super) fn plan(
         events.iter_mut().zip(counts).for_each(|(event, counts)| event.part_tokens = counts);
     }
     if let Some(tree) = tree.filter(|_| query.with_versions) {
-        let versions = tree.versions(id, context, metas.iter().map(|meta| meta.seq))?;
-        for (event, versions) in events.iter_mut().zip(versions) {
+        let versions = tree.versions(metas.iter().map(|meta| meta.seq))?;
+        for ((event, meta), versions) in events.iter_mut().zip(&metas).zip(versions) {
             event.copy_of = Some(relations.original(event.seq)).filter(|original| *original != event.seq);
-            event.versions = versions;
+            (event.versions, event.is_trimmed) = (versions, !meta.location.is_local());
+            if branch.is_none() && event.seq == current.last_upto(last_seq) {
+                event.next_versions = tree.versions_after(event.seq)?;
+            }
         }
     }
     let (status, first_version) = (c.status(), c.first_version());

@@ -199,6 +199,12 @@ pub struct StoredEvent {
     pub copy_of: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<u64>,
+    /// If it ends the transcript, the versions of what followed it before a rewind.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub next_versions: Vec<u64>,
+    /// If the query asked for versions: whether only the archive has its body.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_trimmed: bool,
     /// Where it matches the query's search.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hit: Option<Snippet>,

@@ -12,7 +12,7 @@
 //! another node leads, since this one may become their leader. Without pins it waits until the store tells
 //! of a new one.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -25,8 +25,9 @@ use tracing::warn;
 
 use crate::clock::now_ms;
 use crate::conversation::{
-    Action, Conversation, ConversationId, Due, EVENT_RUN, EventRange, Fill, FillPart, ForkPin, ForkRef,
-    ForkSource, HistoryError, Outcome, OverdueConversations, Records, Rejection, Uncopied, plan_events,
+    Action, Conversation, ConversationId, Due, EVENT_RUN, EventRange, EventRef, Fill, FillPart, ForkPin,
+    ForkRef, ForkSource, HistoryError, Outcome, OverdueConversations, Records, Rejection, Uncopied,
+    plan_events,
 };
 use crate::formats::redacted::stand_in;
 use crate::logging::Retried;
@@ -252,6 +253,9 @@ impl Shards {
             limit_bytes: BODIES_BYTES,
         };
         let bodies = BodyReader::new(&store, id, &self.0.archive, self);
+        // Without copies, the cluster need not be asked.
+        let has_copies = store.read_also_hidden(id, |c, _| c.has_relations())? == Some(true);
+        let shares_bodies = has_copies && self.knows_copies()?;
         // Looked up at the same moment. So each of these bodies is the one that the fork expects.
         let planned = store.read_also_hidden(id, |c, history| {
             let erased = c.next_erased(id, history, erased_after, source.at_seq)?;
@@ -259,12 +263,24 @@ impl Shards {
                 Some((_, seq)) => EventRange { from_seq: seq, to_seq: seq, ..next_bodies },
                 None => next_bodies,
             };
-            Ok::<_, HistoryError>((erased, plan_events(c, id, history, &range)?))
+            let (events, mut shared) = (plan_events(c, id, history, &range)?, HashSet::new());
+            for event in events.iter().filter(|_| shares_bodies && erased.is_none()) {
+                shared.extend(c.has_newer_copy(id, history, event, source.at_seq)?.then_some(event.seq));
+            }
+            Ok::<_, HistoryError>((erased, events, shared))
         })?;
-        let (erased, mut events) = planned.ok_or(Unavailable::NotHosted)??;
+        let (erased, mut events, shared) = planned.ok_or(Unavailable::NotHosted)??;
         events.reverse();
         let first_seq = events.first().map_or(bodies_before, |event| event.seq);
-        let bodies = bodies.read(events.iter().map(|event| (event.seq, event.location))).await?;
+        let own: Vec<_> = events
+            .iter()
+            .filter(|event| !shared.contains(&event.seq))
+            .map(|event| (event.seq, event.location))
+            .collect();
+        let mut read = bodies.read(own.into_iter()).await?.into_iter();
+        let body =
+            |event: &EventRef| if shared.contains(&event.seq) { Some(Bytes::new()) } else { read.next() };
+        let bodies: Vec<Bytes> = events.iter().map_while(body).collect();
         let Some((version, seq)) = erased else { return Ok(FillPart::Bodies { first_seq, bodies }) };
         let body = bodies.first().and_then(|body| std::str::from_utf8(body).ok());
         let stand_in = body.and_then(stand_in);

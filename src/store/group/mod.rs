@@ -53,7 +53,7 @@ use crate::conversation::ConversationId;
 /// One group's conversations on this node.
 pub struct GroupStore {
     index: GroupIndex,
-    shared: Arc<SharedStore>,
+    pub(super) shared: Arc<SharedStore>,
     state: Mutex<GroupState>,
     index_lock: Mutex<()>,
     /// False if certainly no one follows a conversation. See [`Self::has_listeners`].

@@ -21,7 +21,8 @@ pub(super) type VisitLocations<'a> = &'a mut dyn FnMut(&mut dyn FnMut(&mut Locat
 /// One piece of a snapshot. Ordinals are sent and persisted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Block {
-    /// Bodies of the next messages of the document that follows.
+    /// Bodies of the next messages of the document that follows. One is empty if it came before, for another
+    /// message of the conversation with the same location.
     Bodies(Vec<Bytes>),
     Conversation {
         id: ConversationId,

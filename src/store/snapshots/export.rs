@@ -7,9 +7,14 @@
 //! after the last log index that a receiver has applied: only those are sent. [`super::erasures`] tells what
 //! is no longer there. [`super::install`] imports the blocks.
 
+use std::collections::HashSet;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
 use super::block::{Block, VisitLocations, by_block, keys_and_ids};
 use super::erasures::ToldErasures;
-use crate::conversation::{ChangeRun, ConversationId, EventRun};
+use crate::conversation::{ChangeRun, ConversationId, EventRun, Location};
 use crate::store::group::Contents;
 use crate::store::{GroupStore, StoreError};
 
@@ -92,11 +97,13 @@ impl GroupStore {
         // before this state: those of earlier generations, and of conversations that would have come before.
         told.follow(self, emit)?;
         let generation = state.first_version();
+        let sent = &mut (state.has_relations() && self.shared.sends_bodies_once.load(Ordering::Relaxed))
+            .then(HashSet::new);
         for first_seq in state.event_runs() {
             let run = self.run_in_generation::<EventRun>(id, generation, first_seq)?;
             let Some(run) = run else { return Ok(()) };
             let mut run = EventRun::clone(&run);
-            self.emit_bodies(&mut |visit| run.visit_locations(visit), emit)?;
+            self.emit_bodies(&mut |visit| run.visit_locations(visit), sent, emit)?;
             emit(Block::EventRun { id: id.clone(), run: run.encode() })?;
         }
         for number in 0..state.sealed_change_runs() {
@@ -104,18 +111,32 @@ impl GroupStore {
                 return Ok(());
             };
             let mut run = ChangeRun::clone(&run);
-            self.emit_bodies(&mut |visit| run.visit_locations(visit), emit)?;
+            self.emit_bodies(&mut |visit| run.visit_locations(visit), sent, emit)?;
             emit(Block::ChangeRun { id: id.clone(), run: run.encode() })?;
         }
         keys_and_ids(id, &keys, &event_ids).try_for_each(&mut *emit)?;
-        self.emit_bodies(&mut |visit| state.visit_locations(visit), emit)?;
+        self.emit_bodies(&mut |visit| state.visit_locations(visit), sent, emit)?;
         emit(Block::Conversation { id: id.clone(), record: state.encode() })
     }
 
-    fn emit_bodies(&self, visit: VisitLocations<'_>, emit: Emit<'_>) -> Result<(), StoreError> {
+    /// `sent` has the positions of the conversation's bodies so far, unless every copy needs its own.
+    fn emit_bodies(
+        &self,
+        visit: VisitLocations<'_>,
+        sent: &mut Option<HashSet<(u32, u32)>>,
+        emit: Emit<'_>,
+    ) -> Result<(), StoreError> {
         let mut locations = Vec::new();
-        visit(&mut |location| locations.push(*location));
-        by_block(&locations, BODIES_BLOCK_BYTES)
-            .try_for_each(|block| emit(Block::Bodies(self.bodies_uncached(block)?)))
+        visit(&mut |at| {
+            let is_new = sent.as_mut().is_none_or(|sent| sent.insert((at.segment, at.offset)));
+            locations.push(if is_new { *at } else { Location::default() });
+        });
+        by_block(&locations, BODIES_BLOCK_BYTES).try_for_each(|block| {
+            let new: Vec<Location> = block.iter().copied().filter(|at| *at != Location::default()).collect();
+            let mut bodies = self.bodies_uncached(&new)?.into_iter();
+            let body =
+                |at: &Location| if *at == Location::default() { Some(Bytes::new()) } else { bodies.next() };
+            emit(Block::Bodies(block.iter().map_while(body).collect()))
+        })
     }
 }

@@ -87,6 +87,7 @@ impl GroupStore {
                 previous: (!is_whole).then_some(previous),
                 keeps_locations,
                 body_locations: Vec::new(),
+                arrived: HashMap::new(),
                 keys: None,
                 event_ids: None,
                 in_batch: HashSet::new(),
@@ -119,6 +120,8 @@ struct Importer<'a> {
     keeps_locations: bool,
     /// Locations of the bodies that belong to the next document.
     body_locations: Vec<Location>,
+    /// The bodies of the current conversation, by their position in the sender's journal.
+    arrived: HashMap<(u32, u32), Location>,
     /// Keys of the next conversation.
     keys: Option<(ConversationId, Keys)>,
     /// What was written of the ids of the next conversation's events.
@@ -159,6 +162,7 @@ impl Importer<'_> {
             Block::Conversation { id, record } => {
                 let mut state = Conversation::decode(record).map_err(|_| bad())?;
                 self.relocate(&mut |visit| state.visit_locations(visit))?;
+                self.arrived = HashMap::new();
                 return self.conversation(id, &state);
             }
             Block::EventRun { id, run } => self.run::<EventRun>(id, run)?,
@@ -374,9 +378,17 @@ impl Importer<'_> {
             return Ok(());
         }
         let mut complete = true;
-        visit(&mut |location| match body_locations.next() {
-            Some(stored) if stored.len == location.len && stored.crc == location.crc => *location = stored,
-            _ => complete = false,
+        visit(&mut |location| {
+            let there = (location.segment, location.offset);
+            let stored = match body_locations.next() {
+                Some(empty) if empty.len == 0 && location.len > 0 => self.arrived.get(&there).copied(),
+                stored => stored,
+            };
+            match stored.filter(|stored| (stored.len, stored.crc) == (location.len, location.crc)) {
+                Some(stored) => *location = stored,
+                None => complete = false,
+            }
+            self.arrived.insert(there, *location);
         });
         if complete && body_locations.next().is_none() { Ok(()) } else { Err(self.malformed()) }
     }

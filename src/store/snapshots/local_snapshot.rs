@@ -36,7 +36,7 @@ impl GroupStore {
     /// not; each conversation's changed index tells. Does IO.
     pub(crate) fn write_local_snapshot(&self, floor: u32, write: Write<'_>) -> Result<(), StoreError> {
         self.verify()?;
-        let mut local_snapshot = LocalSnapshotWriter { store: self, floor, write };
+        let mut local_snapshot = LocalSnapshotWriter { store: self, floor, write, moved: Moves::new() };
         let mut told = ToldErasures::begin(self, 0, &mut |block| local_snapshot.write(&block))?;
         for id in self.all_ids(None) {
             local_snapshot.conversation(&id?)?;
@@ -50,12 +50,15 @@ struct LocalSnapshotWriter<'a> {
     store: &'a GroupStore,
     floor: u32,
     write: Write<'a>,
+    /// What was moved of the current conversation. Copies in later runs share the bodies of their originals.
+    moved: Moves,
 }
 
 impl LocalSnapshotWriter<'_> {
     /// If the conversation is erased before all of it is written, its record is left out. An import then
     /// removes what was written.
     fn conversation(&mut self, id: &ConversationId) -> Result<(), StoreError> {
+        self.moved = Moves::new();
         self.relocate_record(id)?;
         let Some(Contents { mut state, keys, event_ids }) = self.store.contents(id)? else { return Ok(()) };
         let generation = state.first_version();
@@ -63,6 +66,9 @@ impl LocalSnapshotWriter<'_> {
             let run = self.relocated_run::<EventRun>(id, generation, first_seq)?;
             let Some(run) = run else { return Ok(()) };
             self.write(&Block::EventRun { id: id.clone(), run })?;
+            if !state.has_relations() {
+                self.moved.clear();
+            }
         }
         for number in 0..state.sealed_change_runs() {
             let Some(run) = self.relocated_run::<ChangeRun>(id, generation, number)? else { return Ok(()) };
@@ -114,11 +120,10 @@ impl LocalSnapshotWriter<'_> {
     fn relocate_record(&mut self, id: &ConversationId) -> Result<(), StoreError> {
         for _ in 0..ATTEMPTS_MAX {
             let Some(mut state) = self.store.read_also_hidden(id, |c, _| c.clone())? else { return Ok(()) };
-            let moves = self.copy_bodies(&mut |visit| state.visit_locations(visit))?;
-            if moves.is_empty() {
+            if !self.copy_bodies(&mut |visit| state.visit_locations(visit))? {
                 return Ok(());
             }
-            if !self.store.relocate_in_record(id, &mut |location| relocate(&moves, location))? {
+            if !self.store.relocate_in_record(id, &mut |location| relocate(&self.moved, location))? {
                 return Ok(());
             }
         }
@@ -137,10 +142,9 @@ impl LocalSnapshotWriter<'_> {
             return Ok(None);
         };
         let mut run = R::clone(&run);
-        let moves = self.copy_bodies(&mut |visit| run.visit_locations(visit))?;
-        if !moves.is_empty() {
+        if self.copy_bodies(&mut |visit| run.visit_locations(visit))? {
             // This reads the run again, since it may have been replaced.
-            let relocate = &mut |location: &mut Location| relocate(&moves, location);
+            let relocate = &mut |location: &mut Location| relocate(&self.moved, location);
             let Some(moved) = self.store.relocate_in_run(id, first_version, number, relocate)? else {
                 return Ok(None);
             };
@@ -150,17 +154,19 @@ impl LocalSnapshotWriter<'_> {
         Ok(Some(run.encode()))
     }
 
-    /// Copies the messages of a document that lie before the floor to the end of the journal.
-    fn copy_bodies(&mut self, visit: VisitLocations<'_>) -> Result<Moves, StoreError> {
+    /// Copies the messages of a document that lie before the floor to the end of the journal, unless they are
+    /// there already. Returns whether it has any.
+    fn copy_bodies(&mut self, visit: VisitLocations<'_>) -> Result<bool, StoreError> {
         let mut low = Vec::new();
         visit(&mut |location| {
             if is_below(location, self.floor) {
                 low.push(*location);
             }
         });
+        let has_any = !low.is_empty();
+        low.retain(|location| !self.moved.contains_key(&(location.segment, location.offset)));
         low.sort_unstable_by_key(|location| (location.segment, location.offset));
         low.dedup();
-        let mut moves = Moves::with_capacity(low.len());
         for moved in by_block(&low, BODIES_BLOCK_BYTES) {
             let block = Block::Bodies(self.store.bodies_uncached(moved)?).encode();
             let (_, offsets) =
@@ -169,10 +175,10 @@ impl LocalSnapshotWriter<'_> {
             for (old, (offset, crc)) in moved.iter().zip(offsets) {
                 let segment = frame.segment;
                 let new = Location { segment, offset: frame.offset + offset, len: old.len, crc };
-                moves.insert((old.segment, old.offset), new);
+                self.moved.insert((old.segment, old.offset), new);
             }
         }
-        Ok(moves)
+        Ok(has_any)
     }
 
     fn check_above_floor(&self, visit: VisitLocations<'_>) -> Result<(), StoreError> {

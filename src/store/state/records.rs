@@ -229,7 +229,9 @@ impl LiveRecord {
 fn only_appends(command: &Command) -> bool {
     match &command.action {
         Action::Append { .. } => true,
-        Action::Write(write) => write.metadata.is_none() && !write.close && !write.may_rewind(),
+        Action::Write(write) => {
+            write.metadata.is_none() && !write.close && !write.may_rewind() && write.copies.is_empty()
+        }
         _ => false,
     }
 }

@@ -34,6 +34,8 @@ enum Step {
     /// Two whole replies, written at the same time.
     SideBySide,
     Switch,
+    /// A sync of the first messages, of which one is edited.
+    Edit,
     /// A relation as an import declares it, whether it is true or not.
     Relate,
     PatchEvent,
@@ -41,7 +43,7 @@ enum Step {
 }
 
 /// Each step, and how often it is picked.
-const WEIGHTS: [(Step, usize); 19] = [
+const WEIGHTS: [(Step, usize); 20] = [
     (Step::Put, 4),
     (Step::Patch, 3),
     (Step::Append, 24),
@@ -58,6 +60,7 @@ const WEIGHTS: [(Step, usize); 19] = [
     (Step::Reply, 5),
     (Step::SideBySide, 2),
     (Step::Switch, 12),
+    (Step::Edit, 6),
     (Step::Relate, 2),
     (Step::PatchEvent, 5),
     (Step::Overflow, 3),
@@ -187,8 +190,21 @@ impl<'a> Family<'a> {
             Step::Erase => (Method::DELETE, format!("{id}?erase=true"), Value::Null),
             Step::Expire => (Method::PUT, id.clone(), json!({"expires_at": "2001-01-01T00:00:00Z"})),
             Step::Switch => (Method::POST, format!("{id}/switch"), json!({"to_seq": self.seq(last_seq)})),
+            Step::Edit => {
+                let path = format!("{id}/events?include_taken_back=false&limit=40");
+                let mut messages = send(client, Method::GET, &path, Value::Null).await.json["events"].take();
+                if let Some(list) = messages.as_array_mut().filter(|list| !list.is_empty()) {
+                    let at = self.rng.below(list.len());
+                    list[at] = self.event();
+                }
+                (
+                    Method::POST,
+                    format!("{id}/sync"),
+                    json!({"format": "ai-sdk", "rewind": true, "messages": messages}),
+                )
+            }
             Step::Relate => {
-                let (from_seq, kind) = (self.seq(last_seq), self.rng.pick(&["copy", "alternative"]));
+                let (from_seq, kind) = (self.seq(last_seq), self.rng.pick(&["copy", "moved", "alternative"]));
                 let body = json!({"type": kind, "from_seq": from_seq, "to_seq": from_seq + self.rng.below(2) as u64,
                                   "of_seq": self.seq(from_seq)});
                 (Method::POST, format!("{id}/edits"), body)

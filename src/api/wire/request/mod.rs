@@ -28,7 +28,7 @@ pub(crate) use self::call::{ModelCall, OverflowReport};
 pub(crate) use self::compact::{Compact, CompactOptions};
 use self::replies::if_replying;
 pub(crate) use self::replies::{Begin, End, IF_REPLYING, chunk_too_large, chunks};
-pub(crate) use self::sync::{SyncRequest, batches, check_history};
+pub(crate) use self::sync::{Batch, SyncRequest, batches, check_history};
 pub(crate) use self::tree::{Switch, relation};
 use super::names::in_snake_case;
 use super::shape::{Items, List, Object, is_object, must_be, string, whole_number};

@@ -11,9 +11,11 @@ use super::{
     named_estimator, named_format, optional_number, parse_fields, too_large,
 };
 use crate::api::error::ApiError;
+use crate::api::wire::file_links::LinkedFile;
 use crate::api::wire::shape::{Items, List, must_be};
-use crate::conversation::{Idempotency, IfReplying, Put};
+use crate::conversation::{Compared, Copies, Idempotency, IfReplying, Put};
 use crate::formats::Format;
+use crate::formats::files::slots;
 use crate::formats::intake::Rejected;
 use crate::formats::sync::{History, NewEvent};
 use crate::shards::{COMPARED_MAX, ComparedQuery};
@@ -25,6 +27,7 @@ pub(crate) struct SyncRequest {
     messages: Vec<Range<usize>>,
     format: Format,
     may_rewind: bool,
+    is_loose: bool,
     pub base_count: Option<usize>,
     pub query: ComparedQuery,
     pub estimator: Option<Estimator>,
@@ -41,6 +44,7 @@ struct Fields<'a> {
     messages: Option<List<&'a RawValue, COMPARED_MAX>>,
     format: Option<&'a RawValue>,
     rewind: Option<&'a RawValue>,
+    loose: Option<&'a RawValue>,
     base_version: Option<&'a RawValue>,
     base_count: Option<&'a RawValue>,
     partial: Option<&'a RawValue>,
@@ -72,8 +76,10 @@ impl SyncRequest {
             return Err(ApiError::InvalidRequest("partial and base_count exclude each other".into()));
         }
         let messages: Vec<&str> = kept.into_iter().map(RawValue::get).collect();
+        let is_loose = flag(fields.loose, "loose")?;
         let first_id =
-            History { messages: &messages, format, is_partial, base_count: 0, may_rewind }.first_id();
+            History { messages: &messages, format, is_partial, base_count: 0, may_rewind, is_loose }
+                .first_id();
         let Extras { create, metadata, .. } = Extras::read(fields.create, fields.metadata, None)?;
         // A retry may change its conditions, as that of an append may.
         let idempotency = key_digest(fields.idempotency_key)?.map(|key| {
@@ -87,8 +93,9 @@ impl SyncRequest {
             messages: messages.iter().map(|message| start(message)..start(message) + message.len()).collect(),
             format,
             may_rewind,
+            is_loose,
             base_count,
-            query: ComparedQuery { base_version, is_partial, first_id },
+            query: ComparedQuery { base_version, is_partial, first_id, with_branches: !is_partial },
             estimator: named_estimator(fields.estimator)?,
             idempotency,
             if_version: optional_number(fields.if_version, "if_version")?,
@@ -106,7 +113,14 @@ impl SyncRequest {
 
     pub(crate) fn history<'a>(&self, messages: &'a [&'a str]) -> History<'a> {
         let (is_partial, base_count) = (self.query.is_partial, self.base_count.unwrap_or(0));
-        History { messages, format: self.format, is_partial, base_count, may_rewind: self.may_rewind }
+        History {
+            messages,
+            format: self.format,
+            is_partial,
+            base_count,
+            may_rewind: self.may_rewind,
+            is_loose: self.is_loose,
+        }
     }
 }
 
@@ -117,26 +131,61 @@ pub(crate) fn check_history(history: History<'_>) -> Result<(), ApiError> {
     })
 }
 
+/// What one write appends.
+#[derive(Default)]
+pub(crate) struct Batch<'a> {
+    pub messages: Vec<Message<'a>>,
+    pub copies: Copies,
+}
+
 /// Reads the messages to append, in batches that each fit into one write. There is always at least one.
+/// `copied_at` is the version of the log, unless some node cannot apply copies.
 pub(crate) fn batches<'a>(
     new: &'a [NewEvent<'_>],
+    copied_at: Option<u64>,
     one_bytes_max: usize,
-) -> Result<Vec<Vec<Message<'a>>>, ApiError> {
-    let (mut batches, mut batch, mut parts) = (Vec::new(), Vec::new(), 0);
+) -> Result<Vec<Batch<'a>>, ApiError> {
+    let (mut batches, mut batch, mut parts) = (Vec::new(), Batch::default(), 0);
+    let mut trimmed = Vec::new();
     for event in new {
         let position = event.position.unwrap_or_default();
         let message = event.read().map_err(|rejected| invalid(position, &rejected))?;
+        if let (Some(copied @ &Compared { seq, original: Some(original), .. }), Some(version)) =
+            (event.copy_of, copied_at)
+        {
+            batch.copies.push(batch.messages.len(), seq);
+            batch.copies.from_bodies.add_calls(original, message.parts.iter().map(|part| part.facts.tool));
+            trimmed.extend(copied.is_trimmed.then_some((batches.len(), original, copied.message, version)));
+            continue;
+        }
         if event.position.is_some() && message.body_bytes() > one_bytes_max {
             return Err(too_large(Location::Item("messages", position).to_string().into(), one_bytes_max));
         }
+        // All other links have become files by now.
+        if event.copy_of.is_none()
+            && event.json.contains("/files/")
+            && slots(&event.json).iter().any(|slot| LinkedFile::of(slot).is_some())
+        {
+            let at = Location::Item("messages", position);
+            return Err(ApiError::InvalidRequest(format!(
+                "{at} links to a file that was redacted or erased: send the file, or leave it out"
+            )));
+        }
         parts += message.parts.len();
-        if batch.len() == BATCH_MAX || parts > BATCH_PARTS_MAX {
+        if batch.messages.len() == BATCH_MAX || parts > BATCH_PARTS_MAX {
             batches.push(std::mem::take(&mut batch));
             parts = message.parts.len();
         }
-        batch.push(message);
+        batch.messages.push(message);
     }
     batches.push(batch);
+    for (at, original, body, version) in trimmed.into_iter().rev().take(BATCH_MAX) {
+        batches[at].copies.from_bodies.add_trimmed(
+            original,
+            Bytes::copy_from_slice(body.as_bytes()),
+            version,
+        );
+    }
     Ok(batches)
 }
 

@@ -46,9 +46,9 @@ pub(crate) fn relation(bytes: &[u8]) -> Result<(Relation, Option<u64>), ApiError
     }
     let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE)?;
     let name = fields.r#type.and_then(string).unwrap_or_default();
-    let kind = [RelationKind::Copy, RelationKind::Alternative].into_iter().find(|kind| kind.name() == name);
     let relation = Relation {
-        kind: kind.ok_or_else(|| must_be("type", "copy or alternative"))?,
+        kind: RelationKind::named(&name)
+            .ok_or_else(|| must_be("type", "copy, moved, alternative or removed"))?,
         from_seq: seq(fields.from_seq, "from_seq")?,
         to_seq: seq(fields.to_seq, "to_seq")?,
         of_seq: seq(fields.of_seq, "of_seq")?,

@@ -70,11 +70,10 @@ impl<'a> Target<'a> {
                 self.send(Method::DELETE, &path, Bytes::new()).await?;
             }
             // A repetition changes nothing.
-            Kind::Copy | Kind::Alternative if is_at_end => {
-                let (name, of_seq) =
-                    (if edit.kind == Kind::Copy { "copy" } else { "alternative" }, edit.of_seq);
+            Kind::Copy | Kind::Moved | Kind::Alternative | Kind::Removed if is_at_end => {
+                let (kind, of_seq) = (serde_json::json!(edit.kind), edit.of_seq);
                 let fields =
-                    format!(r#""type":"{name}","from_seq":{from_seq},"to_seq":{to_seq},"of_seq":{of_seq}"#);
+                    format!(r#""type":{kind},"from_seq":{from_seq},"to_seq":{to_seq},"of_seq":{of_seq}"#);
                 self.post(Method::POST, "/edits", &fields).await?;
             }
             // Keys that were patched here may be newer.
@@ -83,7 +82,8 @@ impl<'a> Target<'a> {
                     format!(r#""metadata":{}"#, edit.metadata.as_ref().map_or("{}", |keys| keys.get()));
                 self.post(Method::PATCH, &format!("/events/{from_seq}/metadata"), &fields).await?;
             }
-            Kind::Settings | Kind::Redaction | Kind::Copy | Kind::Alternative | Kind::Metadata => {}
+            Kind::Copy | Kind::Moved | Kind::Alternative | Kind::Removed => {}
+            Kind::Settings | Kind::Redaction | Kind::Metadata => {}
             Kind::Compaction if edit.is_summary() => {
                 let covers = |had: &Edit| {
                     had.is_summary()

@@ -74,6 +74,7 @@ const RESTORE_WITH_PATCHES: u8 = 60;
 /// The layout of `FORK_WITH_LINEAGE`, for a source with pinned messages.
 const FORK_WITH_PINNED: u8 = 61;
 const OVERFLOW: u8 = 62;
+const SWITCH_TO_NEWEST_SAVE: u8 = 63;
 
 impl Action {
     fn ordinal(&self) -> u8 {
@@ -109,6 +110,7 @@ impl Action {
             Action::Fill(_) => FILL,
             Action::BeginReply(_) => BEGIN_REPLY,
             Action::ChangeReply(_) => CHANGE_REPLY,
+            Action::Switch(switch) if switch.knows_saves => SWITCH_TO_NEWEST_SAVE,
             Action::Switch(_) => SWITCH,
             Action::Relate(_) => RELATE,
             Action::PatchEvent(_) => PATCH_EVENT,
@@ -119,7 +121,7 @@ impl Action {
     /// The oldest version of the peer protocol whose nodes read it and carry it out alike.
     fn required_protocol(&self) -> u16 {
         match self {
-            action if action.has_overflows() || action.has_receipts() => 12,
+            action if action.needs_protocol_12() => 12,
             action if action.needs_protocol_11() => 11,
             Action::Fork(fork) if fork.has_lineage() => 10,
             Action::Restore(restore) if restore.has_annotations() => 10,
@@ -251,7 +253,9 @@ impl Action {
             FILL => Action::Fill(Fill::read_from(input, base, locations)?),
             BEGIN_REPLY => Action::BeginReply(Box::new(BeginReply::read_from(input, base, locations)?)),
             CHANGE_REPLY => Action::ChangeReply(Box::new(ChangeReply::read_from(input, base, locations)?)),
-            SWITCH => Action::Switch(Switch::read_from(input)?),
+            SWITCH | SWITCH_TO_NEWEST_SAVE => {
+                Action::Switch(Switch::read_from(input, ordinal != SWITCH, base, locations)?)
+            }
             RELATE => Action::Relate(Relation::read_from(input)?),
             PATCH_EVENT => Action::PatchEvent(PatchEvent::read_from(input)?),
             OVERFLOW => Action::Overflow { max_tokens: input.varint()? },

@@ -160,13 +160,6 @@ impl ChangeTo<'_> {
         let reply = Box::new(self.conversation.replies.list[at].info.clone());
         Effects { changed, ..Effects::of(Outcome::Replied { reply, changed }) }
     }
-
-    /// Notes that the entry has brought the text of a redacted event to the disk again.
-    pub(super) fn repeating(&self, redacted: Option<u64>, effects: Effects) -> Effects {
-        let record =
-            redacted.map(|seq| ErasureRecord::of_repeated_event(&self.entry.command.id, seq, self.at_ms));
-        Effects { redacted_event: record.or(effects.redacted_event), ..effects }
-    }
 }
 
 impl Reply {

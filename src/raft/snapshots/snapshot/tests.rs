@@ -1,16 +1,17 @@
 //! Snapshots between nodes: complete ones, interrupted ones, and one that is installed after a crash.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::*;
-use crate::conversation::{Action, ConversationId, FrameLocation};
+use crate::conversation::{Action, ConversationId, FrameLocation, Switch};
 use crate::journal::Disk;
 use crate::metrics::Metrics;
 use crate::raft::recovery;
 use crate::raft::replication::rpc::{Wanted, method};
 use crate::raft::testing::{
     Call, Cluster, Fate, GROUPS, append, check_lists, crash, dump, dump_all, fill, group_of, id,
-    journal_options, lose_index, open_disk, put, recovery_settings, start,
+    journal_options, locations, lose_index, numbered, open_disk, put, recovery_settings, start, write,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -240,4 +241,35 @@ async fn an_interrupted_install_is_finished_by_recovery() {
     cluster.leader().fill(1).await;
     cluster.agree(9).await;
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copies_share_their_bodies_after_a_wipe_and_on_another_node() {
+    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (source, target) = (start(from.path()).await, start(to.path()).await);
+    write(&source, 0, put()).await;
+    write(&source, 0, append(&numbered("first", 301), None)).await;
+    write(&source, 0, Action::Rewind { to_seq: 1 }).await;
+    write(&source, 0, append(&numbered("second", 300), None)).await;
+    for to_seq in [2, 302, 2, 302] {
+        write(&source, 0, Action::Switch(Switch { to_seq, ..Switch::default() })).await;
+    }
+    let events_and_bodies = |node| {
+        let all = locations(&group_of(node, 0).store, 0, u64::MAX);
+        (all.len(), all.iter().map(|at| (at.segment, at.offset)).collect::<HashSet<_>>().len())
+    };
+    assert_eq!(events_and_bodies(&source), (1801, 601));
+    source.wipe().await.unwrap();
+    assert_eq!(events_and_bodies(&source), (1801, 601));
+
+    source.send_bodies_once();
+    source.checkpoint().await;
+    let snapshot = group_of(&source, 0).raft.get_snapshot().await.unwrap().unwrap();
+    let group = group_of(&target, 0);
+    install(&group.store, &group.log, &snapshot.meta, snapshot.snapshot).await.unwrap();
+    group.store.ensure_verified().unwrap();
+    assert_eq!(events_and_bodies(&target), (1801, 601));
+    assert_eq!(dump_all(&target, 1), dump_all(&source, 1));
+    source.shutdown().await;
+    target.shutdown().await;
 }

@@ -1,0 +1,372 @@
+//! Appends events again. The middle of a transcript changes in one way only: a rewind, and then any mix of
+//! new messages and copies. A switch and a sync are both planned so.
+//!
+//! A copy is the same message. It has the body, ID, time, pin and pairing of the event that it is made from,
+//! and a [relation](crate::record::relations) lets redactions and patched metadata reach it. It points at
+//! that event's body, which keeps the command small however much it copies.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::apply::{Applying, ChangeTo};
+use super::plan::Plan;
+use super::write::Write;
+use crate::codec::{CodecError, Reader, Writer, read_list, write_list};
+use crate::messages::codec::{FrameLocation, read_body, write_body};
+use crate::messages::kinds::is_whole_exchange;
+use crate::messages::message::{CallRef, Location, MessageMeta, NewMessage, ToolLink};
+use crate::messages::pairing::PAIR_REACH;
+use crate::messages::part::{PartKind, PartMeta, ToolRef};
+use crate::record::history::{Events, Log};
+use crate::record::rejection::{Rejection, Stopped};
+use crate::record::relations::{RelationKind, Relations};
+use crate::record::runs::{EventRun, HistoryError};
+
+/// The events that a write appends again.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Copies {
+    /// In the order in which they are appended.
+    pub ranges: Vec<CopiedRange>,
+    pub from_bodies: FromBodies,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CopiedRange {
+    /// How many of the write's messages come before it.
+    pub after_messages: usize,
+    pub from_seq: u64,
+    pub to_seq: u64,
+}
+
+/// What apply cannot know without the bodies of the copied events. The proposer has read them.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct FromBodies {
+    /// The digests of the IDs in tool calls and results, by original and part.
+    pub call_ids: BTreeMap<(u64, u32), u64>,
+    /// Bodies that only the archive has, by original. The copies are in the window, which must not need it.
+    pub trimmed: BTreeMap<u64, Bytes>,
+    /// The version at which those were read.
+    pub read_version: u64,
+}
+
+/// A copy, ready to be appended.
+pub(crate) struct PlannedCopy {
+    /// Its body is empty.
+    pub(crate) message: NewMessage,
+    /// `None` if a result has lost its call, and is paired as a new one would be.
+    links: Option<Vec<ToolLink>>,
+    location: Location,
+    inserted_at_ms: u64,
+}
+
+/// Plans the copies of one command.
+pub(crate) struct Copier<'a> {
+    change: &'a ChangeTo<'a>,
+    events: Events<'a>,
+    relations: &'a Relations,
+    call_ids: &'a BTreeMap<(u64, u32), u64>,
+    /// Where the entry has the trimmed bodies, by original.
+    brought: BTreeMap<u64, Location>,
+    /// Whether a result whose call is left behind looks for a new one.
+    pairs_anew: bool,
+}
+
+impl Copies {
+    /// Adds an event that comes after this many messages.
+    pub fn push(&mut self, after_messages: usize, seq: u64) {
+        match self.ranges.last_mut() {
+            Some(last) if (last.after_messages, last.to_seq + 1) == (after_messages, seq) => {
+                last.to_seq = seq
+            }
+            _ => self.ranges.push(CopiedRange { after_messages, from_seq: seq, to_seq: seq }),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.ranges.is_empty()
+    }
+}
+
+impl FromBodies {
+    /// Most bytes of trimmed bodies. They are replicated with the command.
+    pub const BYTES_MAX: usize = 2 << 20;
+
+    /// Adds a trimmed body that was read at a version, if there is room. So add the newest first.
+    pub fn add_trimmed(&mut self, original: u64, body: Bytes, read_version: u64) {
+        if self.trimmed.values().chain([&body]).map(Bytes::len).sum::<usize>() <= FromBodies::BYTES_MAX {
+            self.trimmed.insert(original, body);
+            self.read_version = read_version;
+        }
+    }
+
+    /// Notes the IDs in the parts of a message.
+    pub fn add_calls(&mut self, original: u64, parts: impl Iterator<Item = ToolRef>) {
+        for (part, tool) in (0..).zip(parts) {
+            if let ToolRef::Call(Some(id)) | ToolRef::Exchange(Some(id)) | ToolRef::Result(Some(id)) = tool {
+                self.call_ids.insert((original, part), id);
+            }
+        }
+    }
+
+    /// A message that was redacted since its body was read. The entry has brought it to the disk again.
+    pub(crate) fn redacted_since(&self, log: Log<'_>) -> Result<Option<u64>, HistoryError> {
+        if self.trimmed.is_empty() {
+            return Ok(None);
+        }
+        let redacted = log.redacted(log.conversation.inner(self.read_version).saturating_add(1)..)?;
+        Ok(redacted.into_iter().find(|seq| self.trimmed.contains_key(seq)))
+    }
+}
+
+impl<'a> Copier<'a> {
+    pub(crate) fn new(
+        change: &'a ChangeTo<'a>,
+        from_bodies: &'a FromBodies,
+        pairs_anew: bool,
+    ) -> Result<Copier<'a>, Stopped> {
+        // Bodies that arrive later would not reach the copies.
+        if change.conversation.copied_from().is_some() {
+            return Err(Rejection::BeingCopied.into());
+        }
+        let log = change.log();
+        // They are the last bodies of the entry.
+        let brought =
+            from_bodies.trimmed.keys().rev().copied().zip(change.entry.locations.iter().rev().copied());
+        Ok(Copier {
+            change,
+            events: log.events(),
+            relations: log.conversation.relations(log.id, log.history)?,
+            call_ids: &from_bodies.call_ids,
+            brought: brought.collect(),
+            pairs_anew,
+        })
+    }
+
+    /// Adds copies of these events to a plan. `relate` tells what each one is a copy of, and `place` where an
+    /// event's message is in the transcript afterwards.
+    pub(crate) fn copy(
+        &mut self,
+        plan: &mut Plan,
+        seqs: Range<u64>,
+        mut relate: impl FnMut(u64) -> (RelationKind, u64),
+        place: impl Fn(u64) -> Option<u64>,
+    ) -> Result<(), HistoryError> {
+        let Applying { command, outside, .. } = *self.change.entry;
+        let has_ids = self.change.conversation.events_with_id() > 0;
+        let ids = if has_ids { outside.event_ids(&command.id, seqs.clone())? } else { Vec::new() };
+        let mut ids = ids.into_iter().peekable();
+        for seq in seqs {
+            let (meta, original, new_seq) =
+                (self.events.get(seq)?, self.relations.original(seq), plan.next_seq());
+            let back = |back: u32| {
+                let back = new_seq.checked_sub(place(seq.checked_sub(back.into())?)?)?;
+                (back <= PAIR_REACH).then_some(back as u32)
+            };
+            let (message, links) = copy_of(meta, |part| self.call_ids.get(&(original, part)).copied(), back);
+            let was_paired = meta
+                .parts
+                .listed()
+                .unwrap_or_default()
+                .iter()
+                .map(|part| part.tool != ToolLink::Result(None));
+            let has_lost_call =
+                was_paired.zip(&links).any(|(was, link)| was && *link == ToolLink::Result(None));
+            let is_its_body = |at: &Location| (at.len, at.crc) == (meta.location.len, meta.location.crc);
+            let copy = PlannedCopy {
+                message,
+                links: if self.pairs_anew && has_lost_call { None } else { Some(links) },
+                location: self.brought.get(&original).copied().filter(is_its_body).unwrap_or(meta.location),
+                inserted_at_ms: meta.inserted_at_ms,
+            };
+            plan.append_copy(copy, relate(seq), ids.next_if(|(of, _)| *of == seq).map(|(_, own)| own));
+        }
+        Ok(())
+    }
+}
+
+impl ChangeTo<'_> {
+    /// Plans the messages of a write with its copies between them, after the event `last_kept`.
+    pub(crate) fn plan_with_copies(
+        &self,
+        write: &Write,
+        last_kept: u64,
+        plan: &mut Plan,
+    ) -> Result<(), Stopped> {
+        let Copies { ranges, from_bodies } = &write.copies;
+        let mut copier = Copier::new(self, from_bodies, true)?;
+        let (relations, transcript) = (copier.relations, self.log().transcript()?);
+        let tree = self.conversation.tree(&self.entry.command.id, self.entry.outside)?;
+
+        let (mut places, mut count) = (BTreeMap::new(), 0);
+        for range in ranges {
+            self.has_event(range.to_seq)?;
+            for seq in range.from_seq..=range.to_seq {
+                if places
+                    .insert(relations.original(seq), plan.next_seq() + range.after_messages as u64 + count)
+                    .is_some()
+                {
+                    let message = format!("the message of event {seq} is copied twice");
+                    return Err(Rejection::InvalidRange { message, covering: None }.into());
+                }
+                count += 1;
+            }
+        }
+        let place = |seq: u64| {
+            let is_kept = |seq: &u64| *seq <= last_kept && transcript.contains(*seq);
+            places
+                .get(&relations.original(seq))
+                .copied()
+                .or_else(|| relations.instances(seq).into_iter().rfind(is_kept))
+        };
+
+        // As long as the copies follow a branch that exists, they are its nodes.
+        let (mut parent, mut position) = (Some(relations.node(last_kept)), 0);
+        for range in ranges {
+            for at in position..range.after_messages {
+                plan.append(write.event_id(at));
+                parent = None;
+            }
+            position = range.after_messages;
+            let relate = |seq: u64| {
+                parent = parent.and_then(|parent| tree.node_below(parent, seq));
+                parent
+                    .map_or((RelationKind::Moved, relations.original(seq)), |node| (RelationKind::Copy, node))
+            };
+            copier.copy(plan, range.from_seq..range.to_seq + 1, relate, place)?;
+        }
+        for at in position..write.messages.len() {
+            plan.append(write.event_id(at));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn append_copy(&mut self, copy: PlannedCopy) -> Vec<EventRun> {
+        let PlannedCopy { message, links, location, inserted_at_ms } = copy;
+        let now_ms = std::mem::replace(&mut self.at_ms, inserted_at_ms);
+        let sealed = self.append_linked(&[message], &[location], |calls, seq, message| match &links {
+            Some(links) => calls.relink(seq, message, links),
+            None => calls.link(seq, message),
+        });
+        self.at_ms = now_ms;
+        sealed
+    }
+}
+
+/// A message as it is appended again, without its body, and the links of its parts. `back` converts the
+/// distance from a result to its call.
+fn copy_of(
+    meta: &MessageMeta,
+    call_id: impl Fn(u32) -> Option<u64>,
+    back: impl Fn(u32) -> Option<u32>,
+) -> (NewMessage, Vec<ToolLink>) {
+    let text =
+        (PartMeta { kind: PartKind::TEXT, tokens: 0, marker_tokens: 0, tool: ToolRef::None }, ToolLink::None);
+    let listed = (0..).zip(meta.parts.listed().unwrap_or_default()).map(|(position, part)| {
+        let (tool, link) = match part.tool {
+            ToolLink::Call if is_whole_exchange(&part.kind) => {
+                (ToolRef::Exchange(call_id(position)), part.tool)
+            }
+            ToolLink::Call => (ToolRef::Call(call_id(position)), part.tool),
+            ToolLink::Result(Some(call)) => (
+                ToolRef::Result(call_id(position)),
+                ToolLink::Result(back(call.back).map(|back| CallRef { back, ..call })),
+            ),
+            ToolLink::Result(None) => (ToolRef::Result(call_id(position)), part.tool),
+            ToolLink::None => (ToolRef::None, part.tool),
+        };
+        (
+            PartMeta {
+                kind: part.kind.clone(),
+                tokens: part.tokens,
+                marker_tokens: part.marker_tokens,
+                tool,
+            },
+            link,
+        )
+    });
+    let (parts, links) = listed.chain(meta.parts.listed().is_none().then_some(text)).unzip();
+    let MessageMeta { token_count, role, hints, .. } = *meta;
+    (NewMessage { body: Bytes::new(), token_count, role, parts, hints }, links)
+}
+
+impl Copies {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
+        write_list(out, &self.ranges, |out, range| {
+            out.count(range.after_messages);
+            out.varint(range.from_seq);
+            out.varint(range.to_seq);
+        });
+        self.from_bodies.write_to(out, true);
+    }
+
+    /// `messages` is the number of the write's messages.
+    pub(crate) fn read_from(
+        input: &mut Reader,
+        messages: usize,
+        base: FrameLocation,
+        locations: &mut Vec<Location>,
+    ) -> Result<Copies, CodecError> {
+        let ranges = read_list(input, |input| {
+            Ok(CopiedRange {
+                after_messages: input.varint_u32()? as usize,
+                from_seq: input.varint()?,
+                to_seq: input.varint()?,
+            })
+        })?;
+        let fits = |range: &CopiedRange| {
+            range.after_messages <= messages && (1..=range.to_seq).contains(&range.from_seq)
+        };
+        if ranges.is_empty()
+            || !ranges.iter().all(fits)
+            || !ranges.is_sorted_by_key(|range| range.after_messages)
+        {
+            return Err(CodecError::Invalid("copies"));
+        }
+        Ok(Copies { ranges, from_bodies: FromBodies::read_from(input, true, base, locations)? })
+    }
+}
+
+impl FromBodies {
+    /// A switch of peer protocol 10 is not `with_trimmed`.
+    pub(crate) fn write_to(&self, out: &mut Writer, with_trimmed: bool) {
+        out.count(self.call_ids.len());
+        for ((seq, part), digest) in &self.call_ids {
+            out.varint(*seq);
+            out.varint((*part).into());
+            out.fixed_u64(*digest);
+        }
+        if with_trimmed {
+            out.varint(self.read_version);
+            out.count(self.trimmed.len());
+            for (original, body) in &self.trimmed {
+                out.varint(*original);
+                write_body(out, body);
+            }
+        }
+    }
+
+    pub(crate) fn read_from(
+        input: &mut Reader,
+        with_trimmed: bool,
+        base: FrameLocation,
+        locations: &mut Vec<Location>,
+    ) -> Result<FromBodies, CodecError> {
+        let call_ids =
+            read_list(input, |input| Ok(((input.varint()?, input.varint_u32()?), input.fixed_u64()?)))?;
+        let mut read = FromBodies { call_ids: call_ids.into_iter().collect(), ..FromBodies::default() };
+        if with_trimmed {
+            read.read_version = input.varint()?;
+            for _ in 0..input.count()? {
+                let (original, (body, location)) = (input.varint()?, read_body(input, base)?);
+                if read.trimmed.last_key_value().is_some_and(|(last, _)| *last >= original) {
+                    return Err(CodecError::Invalid("order of trimmed bodies"));
+                }
+                read.trimmed.insert(original, body);
+                locations.push(location);
+            }
+        }
+        Ok(read)
+    }
+}

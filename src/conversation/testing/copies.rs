@@ -1,0 +1,231 @@
+//! A copy is the same message, wherever a write or a switch puts it.
+
+use bytes::Bytes;
+
+use super::super::*;
+use super::{Harness, put};
+
+/// `q…` is a user's message, `c…` a call and `r…` its result. Any other is a reply. The rest of a name is the
+/// ID of its call, and the name without dots that of the message.
+fn message(name: &str) -> NewMessage {
+    let call = Some(EventId::digest(name[1..].trim_end_matches('.')));
+    let (role, kind, tool) = match &name[..1] {
+        "q" => (RoleKind::User, "text", ToolRef::None),
+        "c" => (RoleKind::Other, "tool_call", ToolRef::Call(call)),
+        "r" => (RoleKind::Other, "tool_result", ToolRef::Result(call)),
+        _ => (RoleKind::Other, "text", ToolRef::None),
+    };
+    let parts = vec![PartMeta { kind: PartKind::new(kind).unwrap(), tokens: 1, marker_tokens: 1, tool }];
+    NewMessage { body: Bytes::from(name.to_owned()), token_count: 1, role, parts, hints: Hints::default() }
+}
+
+struct Chat {
+    real: Harness,
+    /// The name of each original, by the checksum of its body.
+    names: Vec<(u32, String)>,
+}
+
+impl Chat {
+    fn new(names: &str) -> Chat {
+        let mut chat = Chat { real: Harness::new(), names: Vec::new() };
+        chat.real.apply(put());
+        chat.write(0, names);
+        chat
+    }
+
+    /// Rewinds and appends. A number stands for a copy of that event.
+    fn write(&mut self, rewind_to: i64, names: &str) -> Outcome {
+        let mut write = Write { rewind_to: Some(rewind_to), keep_ids: true, ..Write::default() };
+        for name in names.split_whitespace() {
+            if let Ok(seq) = name.parse() {
+                write.copies.push(write.messages.len(), seq);
+                let tools = message(self.name(seq)).parts.into_iter().map(|part| part.tool);
+                write.copies.from_bodies.add_calls(self.relations().original(seq), tools);
+            } else {
+                self.names.push((crc32c::crc32c(name.as_bytes()), name.to_owned()));
+                write.messages.push(message(name));
+                write.event_ids.push(Some(EventId::new(name.trim_end_matches('.'), name.len() as u64)));
+            }
+        }
+        self.real.now_ms += 1;
+        self.real.apply(Action::Write(Box::new(write)))
+    }
+
+    fn switch(&mut self, to_seq: u64) -> Outcome {
+        self.real.apply(Action::Switch(Switch { to_seq, knows_saves: true, ..Switch::default() }))
+    }
+
+    fn remove(&mut self, from_seq: u64, to_seq: u64) {
+        let range = CompactRange { from: Some(from_seq), to: Some(to_seq) };
+        self.real.apply(Action::Summarise {
+            range,
+            replacement: Vec::new(),
+            if_version: None,
+            read_version: None,
+        });
+    }
+
+    fn meta(&self, seq: u64) -> MessageMeta {
+        self.real.log().events().get(seq).unwrap().clone()
+    }
+
+    fn name(&self, seq: u64) -> &str {
+        let crc = self.meta(seq).location.crc;
+        self.names.iter().find(|(of, _)| *of == crc).map_or("?", |(_, name)| name)
+    }
+
+    fn relations(&self) -> &Relations {
+        self.real.current().relations(&self.real.id, &self.real.store).unwrap()
+    }
+
+    /// The transcript. A message with versions is followed by all of them.
+    fn page(&self) -> String {
+        let (tree, seqs) =
+            (self.real.current().tree(&self.real.id, &self.real.store).unwrap(), self.real.standing());
+        let shown = |(seq, versions): (&u64, Vec<u64>)| match versions
+            .iter()
+            .map(|seq| self.name(*seq))
+            .collect::<Vec<_>>()
+        {
+            names if names.is_empty() => self.name(*seq).to_owned(),
+            names => format!("{}({})", self.name(*seq), names.join(",")),
+        };
+        seqs.iter().zip(tree.versions(seqs.iter().copied()).unwrap()).map(shown).collect::<Vec<_>>().join(" ")
+    }
+
+    /// The seq of the call of a result.
+    fn call_of(&self, seq: u64) -> Option<u64> {
+        let ToolLink::Result(call) = self.meta(seq).parts.listed()?[0].tool else { return None };
+        Some(seq - u64::from(call?.back))
+    }
+}
+
+fn is_rejected(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Rejected(Rejection::InvalidRange { .. }))
+}
+
+#[test]
+fn an_edit_keeps_the_messages_after_it() {
+    let mut chat = Chat::new("q1 a1 q2");
+    let patch = Bytes::from_static(br#"{"rating":5}"#);
+    chat.real.apply(Action::PatchEvent(PatchEvent { seq: 2, at_version: 0, patch, keeps_nulls: false }));
+    let Outcome::Written(written) = chat.write(0, "q9 2 3 a2") else { panic!("it is rejected") };
+    assert_eq!((written.seqs, written.version), (vec![4, 5, 6, 7], chat.real.current().version()));
+    assert_eq!(chat.page(), "q9(q1,q9) a1 q2 a2");
+    assert_eq!(chat.meta(5), chat.meta(2));
+    assert!(chat.real.current().patches().get(chat.relations().original(5)).is_some());
+
+    // The copy is a version where it is now, and stepping through these does not undo the edit.
+    chat.write(4, "a9");
+    assert_eq!(chat.page(), "q9(q1,q9) a9(a1,a9)");
+    chat.switch(5);
+    assert_eq!(chat.page(), "q9(q1,q9) a1(a1,a9) q2 a2");
+    chat.switch(1);
+    assert_eq!(chat.page(), "q1(q1,q9) a1 q2");
+
+    chat.real.apply(Action::Redact { seq: 9, stand_in: message("a"), at_version: None });
+    assert!((1..=14).all(|seq| chat.name(seq) != "a1"));
+}
+
+#[test]
+fn copies_along_a_branch_make_no_versions() {
+    let mut chat = Chat::new("q1 a1 q2");
+    chat.write(1, "a9");
+    chat.write(1, "2 3 a2");
+    assert_eq!(chat.page(), "q1 a1(a1,a9) q2 a2");
+    assert!(is_rejected(&chat.write(1, "2 5")), "no message is in a transcript twice");
+}
+
+#[test]
+fn a_result_keeps_its_call_or_finds_the_one_that_replaces_it() {
+    let mut chat = Chat::new("q1 c0 r0 c0. r0.");
+    chat.write(2, "q2 3 4 a1 5");
+    assert_eq!([7, 10].map(|seq| chat.call_of(seq)), [Some(2), Some(8)]);
+    chat.write(1, "c0.. 3");
+    assert_eq!(chat.call_of(12), Some(11));
+}
+
+#[test]
+fn a_switch_brings_back_no_save_whose_calls_have_gone_further() {
+    let mut chat = Chat::new("q1 c0");
+    chat.write(1, "c0. q2");
+    chat.write(1, "a1");
+    chat.switch(2);
+    assert_eq!(chat.page(), "q1 c0.(c0.,a1) q2");
+
+    let mut chat = Chat::new("q1 c0");
+    chat.write(0, "q9 2");
+    chat.write(3, "c0.");
+    assert!(is_rejected(&chat.switch(1)));
+}
+
+#[test]
+fn a_removed_message_is_on_no_branch() {
+    let mut chat = Chat::new("q1 a1 q2 a2");
+    chat.write(0, "q9 2 3 4");
+    chat.remove(7, 7);
+    chat.switch(1);
+    assert_eq!(chat.page(), "q1(q1,q9) a1 a2");
+
+    let mut chat = Chat::new("q1 a1 q2 a2");
+    chat.write(3, "a9 q3");
+    chat.remove(3, 5);
+    assert_eq!(chat.page(), "q1 a1 q3");
+
+    let mut chat = Chat::new("q1 a1");
+    chat.write(1, "a2");
+    chat.write(1, "a3");
+    let removal = |seq| {
+        Action::Relate(Relation { kind: RelationKind::Removed, from_seq: seq, to_seq: seq, of_seq: seq })
+    };
+    chat.real.apply(removal(3));
+    assert_eq!(chat.page(), "q1 a3(a1,a3)");
+    assert!(is_rejected(&chat.switch(3)));
+    chat.switch(2);
+    assert!(is_rejected(&chat.real.apply(removal(2))), "its copy is in the transcript");
+}
+
+#[test]
+fn a_trimmed_body_that_was_redacted_since_it_was_read_is_wiped_again() {
+    let mut chat = Chat::new("q1 a1");
+    chat.write(1, "a9");
+    let mut from_bodies = FromBodies::default();
+    from_bodies.add_trimmed(2, Bytes::from_static(b"a1"), chat.real.current().version());
+    chat.real.apply(Action::Redact { seq: 2, stand_in: message("a"), at_version: None });
+    let command = chat
+        .real
+        .command(Guard::default(), Action::Switch(Switch { to_seq: 2, from_bodies, knows_saves: true }));
+    let (command, locations) =
+        Command::decode(command.encode(), FrameLocation { segment: 9, offset: 9 }).unwrap();
+    let effects = apply(chat.real.conversation.as_mut(), 99, &command, &locations, &chat.real.store).unwrap();
+    assert!(effects.redacted_event.is_some());
+    assert_eq!(chat.page(), "q1 ?(?,a9)");
+}
+
+#[test]
+fn a_fork_gets_each_body_once() {
+    let mut source = Chat::new("q1 a1");
+    source.write(0, "q9 2");
+    (0..200).for_each(|step| drop(source.switch(1 + step % 2 * 2)));
+    let (conversation, id, store) = (source.real.current(), &source.real.id, &source.real.store);
+    let at_seq = conversation.last_seq();
+    let begun = conversation.plan_fork(id, store, at_seq).unwrap().finish(Vec::new(), &[]);
+    let mut fork = Chat { real: Harness::new(), names: source.names.clone() };
+    fork.real.apply(Action::Fork(Box::new(begun.clone())));
+
+    let body =
+        |seq| match conversation.has_newer_copy(id, store, &source.meta(seq).event(seq), at_seq).unwrap() {
+            true => Bytes::new(),
+            false => Bytes::from(source.name(seq).to_owned()),
+        };
+    for seqs in [300..=at_seq, 1..=299] {
+        let part = FillPart::Bodies { first_seq: *seqs.start(), bodies: seqs.map(body).collect() };
+        fork.real.apply(Action::Fill(Fill { source: begun.source.clone(), part }));
+    }
+    let mut positions: Vec<_> =
+        (1..=at_seq).map(|seq| fork.meta(seq).location).map(|at| (at.segment, at.offset)).collect();
+    positions.sort_unstable();
+    positions.dedup();
+    assert!(positions.len() == 3 && !positions.contains(&(0, 0)), "{positions:?}");
+    assert_eq!(fork.page(), source.page());
+}
