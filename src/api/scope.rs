@@ -61,7 +61,12 @@ impl Scope {
     }
 
     /// Limits a read of events to what a share token sees.
-    pub(crate) fn confine(&self, query: &mut EventsQuery, options: &mut ReadOptions) -> Result<(), ApiError> {
+    pub(crate) async fn confine(
+        &self,
+        id: &ConversationId,
+        query: &mut EventsQuery,
+        options: &mut ReadOptions,
+    ) -> Result<(), ApiError> {
         let Some(version) = self.principal.snapshot() else { return Ok(()) };
         if query.with_versions || matches!(query.selection, Some(Selection::Branch(_))) {
             return Err(ApiError::Forbidden("A share token sees no other versions"));
@@ -69,6 +74,12 @@ impl Scope {
         // `min_version` would tell whether the conversation has gone on, and a stale read may miss a
         // redaction.
         (query.selection, *options) = (Some(Selection::Snapshot(version)), ReadOptions::default());
+        // Boxed, so that other callers take no memory for it.
+        if let signed @ Some(_) = self.principal.fingerprint()
+            && Box::pin(self.app.shards.fingerprint(id, version, *options)).await? != signed
+        {
+            return Err(ApiError::NotFound);
+        }
         Ok(())
     }
 
@@ -79,7 +90,7 @@ impl Scope {
         mut query: EventsQuery,
         mut options: ReadOptions,
     ) -> Result<EventPage, ApiError> {
-        self.confine(&mut query, &mut options)?;
+        self.confine(id, &mut query, &mut options).await?;
         self.app.shards.events(id, query, options).await?.ok_or(ApiError::NotFound)
     }
 

@@ -65,6 +65,7 @@ pub use record::base::{Age, BaseStart, Compared};
 pub use record::description::{Description, Status};
 pub use record::edits::LogEdit;
 pub use record::event_ids::{EventId, EventIds};
+pub use record::fingerprint::Fingerprint;
 pub use record::generation::Hidden;
 pub use record::idempotency::{IdempotencyIndex, IdempotencyRecord, KEPT_KEYS, KEPT_MS, MAX_KEYS};
 pub use record::log::{

@@ -79,7 +79,7 @@ impl Shards {
         Ok(self.requires_protocol(KNOWS_COPIES) || !is_older(self.check_protocol(KNOWS_COPIES))?)
     }
 
-    fn check_known(&self, protocol: u16) -> Result<(), ReadError> {
+    pub(super) fn check_known(&self, protocol: u16) -> Result<(), ReadError> {
         if self.requires_protocol(protocol) { Ok(()) } else { Ok(self.check_protocol(protocol)?) }
     }
 

@@ -70,6 +70,7 @@ async fn is_the_same(id: &str, here: &Process, there: &Process) {
     let described: Value = serde_json::from_slice(&bytes(here, &path, "application/json").await).unwrap();
     let version = described["version"].as_u64().unwrap();
     let mut paths = vec![path.clone(), format!("{path}/window?explain=true")];
+    paths.extend([version / 2, version].map(|at| format!("{path}/fingerprint?at_version={at}")));
     paths.extend(
         [0, version / 3, version / 2, version]
             .map(|at| format!("{path}/window?explain=true&at_version={at}")),
@@ -120,6 +121,31 @@ async fn any_id_survives_paths_cursors_and_a_backup() {
             assert_eq!(text_of(&client.log(&encoded(id)).await[0]), id);
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_base_that_a_restore_has_lost_applies_to_no_other_messages() {
+    let dirs = [(); 2].map(|()| test_dir());
+    let [old, new] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
+    let sync = async |server: &Process, text: &str, base: Option<&Value>| {
+        let body = json!({
+            "format": "openai-chat", "create": {}, "messages": [{"role": "user", "content": text}], "fingerprint": true,
+            "base_version": base.map(|it| &it["version"]), "base_fingerprint": base.map(|it| &it["fingerprint"]),
+            "partial": base.is_some(),
+        });
+        Client::of(server).post("/v1/conversations/chat/sync", &body).await
+    };
+    let kept = sync(&old, "continue", None).await.expect(201).json;
+    let path = dirs[0].path().join("backup");
+    succeeds(&mut back_up(&old, &path));
+    let lost = sync(&old, "lost", Some(&kept)).await.expect(201).json;
+    let restored = restore(&new, &path).output().unwrap();
+    assert!(String::from_utf8_lossy(&restored.stderr).contains("share token without `fingerprint`"));
+
+    let ahead = json!({"version": lost["version"]});
+    assert_eq!(sync(&new, "continue", Some(&ahead)).await.expect(409).json["unknown_base"], true);
+    assert_eq!(sync(&new, "other", Some(&kept)).await.expect(201).json["version"], lost["version"]);
+    assert_eq!(sync(&new, "continue", Some(&lost)).await.expect(409).json["unknown_base"], true);
 }
 
 #[tokio::test(flavor = "multi_thread")]

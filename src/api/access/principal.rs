@@ -15,6 +15,7 @@ use super::limits::User;
 use super::token::{Claims, Reach, Token};
 use crate::api::error::ApiError;
 use crate::clock::now_ms;
+use crate::conversation::Fingerprint;
 use crate::formats::view::View;
 
 /// Who sent a request.
@@ -104,6 +105,11 @@ impl Principal {
     /// The version whose transcript is all that a share token sees.
     pub(crate) fn snapshot(&self) -> Option<u64> {
         self.claims()?.at_version
+    }
+
+    /// The fingerprint that this version must have.
+    pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
+        self.claims()?.fingerprint
     }
 
     /// Stands for the user of a search. A backend searches for many users, and only what it selects tells

@@ -9,6 +9,7 @@ use super::jwt;
 use super::keys::{Digest, Key, NamedKeys, digest};
 use crate::api::error::ApiError;
 use crate::clock::now_ms;
+use crate::conversation::Fingerprint;
 use crate::formats::view::View;
 
 const AUDIENCE: &str = "fastpaca";
@@ -39,6 +40,8 @@ pub(super) struct Claims {
     pub may_stop: bool,
     /// Set for a share token.
     pub at_version: Option<u64>,
+    /// Of that version. Without it, the token applies to whichever history has reached the version.
+    pub fingerprint: Option<Fingerprint>,
     not_before_ms: u64,
     expires_ms: u64,
     pub follow_until_ms: u64,
@@ -85,6 +88,9 @@ impl Claims {
     /// Unknown claims are ignored, since libraries add their own.
     fn parse(json: &Value, key_prefix: Option<&str>) -> Result<Claims, &'static str> {
         let at_version = optional(&json["at_version"], Value::as_u64, "at_version must be a version")?;
+        let fingerprint = |claim: &Value| at_version.and(Fingerprint::parse(claim.as_str()?));
+        let fingerprint =
+            optional(&json["fingerprint"], fingerprint, "fingerprint must be that of at_version")?;
         let aud = &json["aud"];
         let is_for =
             |name: &str| aud == name || aud.as_array().is_some_and(|all| all.iter().any(|aud| aud == name));
@@ -125,6 +131,7 @@ impl Claims {
             may_stop: optional(&json["stop"], Value::as_bool, "stop must be true or false")?.unwrap_or(false),
             not_before_ms: optional(&json["nbf"], time, "nbf must be a time, like exp")?.unwrap_or(0),
             at_version,
+            fingerprint,
             expires_ms,
             follow_until_ms: follow_until.unwrap_or(expires_ms),
         })

@@ -16,6 +16,9 @@ pub(crate) struct Error {
     /// With `conflict` and `moved_on`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub current_version: Option<u64>,
+    /// With `moved_on`: present (`true`) if the base of the sync is of another history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unknown_base: Option<bool>,
     /// With `invalid_range`: the summary that the range would cut through, or the range that was rewound
     /// before.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -163,6 +163,8 @@ pub(crate) enum MovedOn {
     History(sync::MovedOn),
     /// Its base was erased, and nothing tells which messages that had.
     Erased,
+    /// Its base is of another history, such as one that a restore has lost.
+    UnknownBase,
 }
 
 impl ApiError {
@@ -321,6 +323,10 @@ impl ApiError {
             ApiError::MovedOn { why: MovedOn::Erased, .. } => format!(
                 "{subject} was erased since base_version: send base_count, so that its messages do not return"
             ),
+            ApiError::MovedOn { why: MovedOn::UnknownBase, .. } => format!(
+                "{subject} does not have the history of base_version, which a restore or an import may have lost: \
+                 send the whole list without a base"
+            ),
             ApiError::MovedOn { why: MovedOn::History(why), .. } => why.to_string(),
             ApiError::TooMuchToCompare { limit, limit_bytes } => format!(
                 "A sync compares at most {limit} messages and {limit_bytes} bytes of the log: send only the new \
@@ -385,6 +391,7 @@ impl ApiError {
             ApiError::MovedOn { why, version } => {
                 body.current_version = *version;
                 body.seq = if let MovedOn::History(why) = why { why.seq() } else { None };
+                body.unknown_base = (*why == MovedOn::UnknownBase).then_some(true);
             }
             ApiError::Replying(replies) => {
                 body.replies = Some(replies.iter().map(|reply| reply.as_str().to_owned()).collect());

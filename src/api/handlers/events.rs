@@ -41,7 +41,7 @@ pub(crate) async fn read(
     cached: ConditionalGet,
 ) -> Result<Response, ApiError> {
     let mut request = request.resolve_id(&scope, &id).await?;
-    scope.confine(&mut request.query, &mut request.options)?;
+    scope.confine(&id, &mut request.query, &mut request.options).await?;
     if let Some(search) = &mut request.query.search {
         search.searcher = scope.principal.searcher(&id);
     }

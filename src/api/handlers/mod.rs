@@ -13,6 +13,7 @@ pub(super) mod event_metadata;
 pub(super) mod events;
 mod export;
 pub(super) mod files;
+pub(super) mod fingerprint;
 pub(super) mod health;
 pub(super) mod internal;
 pub(super) mod listing;

@@ -11,6 +11,7 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::event::at_least;
 use crate::api::body_parser::{Counter, NotParsed};
 use crate::api::dialect::Dialect;
 use crate::api::error::body::Range;
@@ -25,7 +26,7 @@ use crate::api::wire::request::{self, Batch, SyncRequest};
 use crate::api::wire::response;
 use crate::conversation::{Action, ConversationId, IfReplying, Outcome, ReplyId, Write, Written};
 use crate::formats::sync;
-use crate::shards::{COMPARED_MAX, ComparedLog, ComparedQuery, ReadError, ReplyError};
+use crate::shards::{COMPARED_MAX, ComparedLog, ComparedQuery, ReadError, ReplyError, Unavailable};
 
 /// How often to compare again because another write came first.
 const ATTEMPTS_MAX: usize = 8;
@@ -35,6 +36,9 @@ const ATTEMPTS_MAX: usize = 8;
 pub(crate) struct Synced {
     /// Begin the reply with this as `if_version`, and pass it as the next `base_version`.
     version: u64,
+    /// Of that version, if the request asks for it. Pass it as the next `base_fingerprint`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fingerprint: Option<String>,
     /// The seqs of the messages that were appended, copies included.
     appended: Vec<u64>,
     /// Present if messages were rewound.
@@ -91,7 +95,12 @@ pub(crate) async fn sync(
     let request = Arc::new(request);
     let mut syncing = Syncing { scope: &scope, id: &id, body: &body, request, query, conditions, if_version };
     for _ in 0..ATTEMPTS_MAX {
-        if let Some(synced) = syncing.attempt().await? {
+        if let Some(mut synced) = syncing.attempt().await? {
+            if syncing.request.wants_fingerprint {
+                // The sync is applied, so a failure here must not become its response.
+                let read = scope.app.shards.fingerprint(&id, synced.version, at_least(synced.version)).await;
+                synced.fingerprint = read.ok().flatten().map(|fingerprint| fingerprint.to_string());
+            }
             let has_changed =
                 synced.created.is_some() || synced.rewound.is_some() || !synced.appended.is_empty();
             let status =
@@ -157,7 +166,25 @@ impl Syncing<'_> {
         }
     }
 
+    /// Fails if the base is ahead of the log, or the log has given its version to other messages.
+    async fn check_base(&self, log: Option<&ComparedLog>) -> Result<(), ApiError> {
+        let (Some(base), Some(log)) = (self.query.base_version, log) else { return Ok(()) };
+        let is_known = match self.request.base_fingerprint {
+            sent @ Some(_) if log.has_base => {
+                match self.scope.app.shards.fingerprint(self.id, base, at_least(log.version)).await {
+                    // Syncs go on while a node is rolled back.
+                    Err(ReadError::Unavailable(Unavailable::OlderNode { .. })) => true,
+                    actual => actual? == sent,
+                }
+            }
+            _ => base <= log.version,
+        };
+        let version = Some(log.version);
+        if is_known { Ok(()) } else { Err(ApiError::MovedOn { why: MovedOn::UnknownBase, version }) }
+    }
+
     async fn plan(&self, log: Option<ComparedLog>) -> Result<Planned, ApiError> {
+        self.check_base(log.as_ref()).await?;
         let (request, bytes_max) = (self.request.clone(), self.scope.app.limits.body_bytes);
         let version = log.as_ref().map(|log| log.version);
         let is_base_erased =

@@ -269,6 +269,10 @@ pub(crate) struct SyncMessages {
     loose: Option<bool>,
     /// The version at which the list was last in step. What has happened to the log since then stays.
     base_version: Option<u64>,
+    /// The `fingerprint` that came with `base_version`. It tells whether a restore has lost that history.
+    base_fingerprint: Option<String>,
+    /// Adds `fingerprint` to the response.
+    fingerprint: Option<bool>,
     /// How many of the messages were in step at `base_version`. Needed if the log was erased since.
     base_count: Option<u64>,
     /// The list has only the messages that are new since `base_version`.

@@ -12,7 +12,8 @@ use crate::api::access::Right::{
 };
 use crate::api::handlers::{
     append, cluster, compact, compaction, conversations, edits, erasures, event, event_metadata, events,
-    files, health, internal, listing, overflow, recall, rewind, root, switch, sync, transcript, window,
+    files, fingerprint, health, internal, listing, overflow, recall, rewind, root, switch, sync, transcript,
+    window,
 };
 use crate::api::replies::{read, replay, write};
 use crate::api::{console, stream};
@@ -53,6 +54,8 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/v1/conversations/{id}/tail", Snapshot, Work, events::tail).doc(events::tail_doc),
         route(POST, "/v1/conversations/{id}/sync", Write, Work, sync::sync).doc(sync::sync_doc),
         route(GET, "/v1/conversations/{id}/transcript", Read, Work, transcript::read).doc(transcript::read_doc),
+        route(GET, "/v1/conversations/{id}/fingerprint", Read, Work, fingerprint::read)
+            .doc(fingerprint::read_doc),
         route(GET, "/v1/conversations/{id}/window", Inspect, Work, window::read).doc(window::read_doc),
         route(POST, "/v1/conversations/{id}/window", Inspect, Work, window::fit).doc(window::fit_doc),
         route(POST, "/v1/conversations/{id}/overflow", Write, Work, overflow::report).doc(overflow::report_doc),

@@ -18,6 +18,11 @@ use crate::conversation::Expiry;
 
 const PATH: &str = "/internal/restore";
 
+/// The server cannot tell such a token or base from one that was made after the restore.
+const VERSIONS_RECUR: &str = "note: lost versions will be given to new messages, also in conversations that were erased \
+    or are missing. A share token without `fingerprint` may then show those messages: withdraw such links. A sync \
+    without `base_fingerprint` may skip them: discard such bases.";
+
 /// What becomes of conversations that expire.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Expiries {
@@ -61,6 +66,7 @@ impl Omitted {
             text.push_str(" (--restart-expiry restores those with expires_in_seconds)");
         }
         if self.failed.is_empty() {
+            remark(VERSIONS_RECUR);
             return Ok(text + "\n");
         }
         self.failed.sort();

@@ -32,6 +32,9 @@ pub(crate) struct TokenArgs {
     /// Make a share token, which sees only the transcript as it stood at this version.
     #[arg(long, value_name = "VERSION", conflicts_with_all = ["prefix", "stop"])]
     at_version: Option<u64>,
+    /// The fingerprint of that version, which tells it from the same version after a restore or an import.
+    #[arg(long, requires = "at_version")]
+    fingerprint: Option<String>,
     /// The token may stop replies.
     #[arg(long)]
     stop: bool,
@@ -48,7 +51,7 @@ pub(crate) fn run(args: &TokenArgs, config: &Config) -> Result<String, String> {
     let after = |seconds: u64| (now_ms() / 1_000).saturating_add(seconds);
     let mut claims = json!({
         "aud": if args.at_version.is_some() { "fastpaca-share" } else { "fastpaca" }, "at_version": args.at_version,
-        "sub": args.sub, "exp": after(args.expires_in),
+        "fingerprint": args.fingerprint, "sub": args.sub, "exp": after(args.expires_in),
         "conversation": args.conversation, "prefix": args.prefix,
         "see": args.see, "metadata": args.metadata, "stop": args.stop,
         "follow_until": args.follow_for.map(after),

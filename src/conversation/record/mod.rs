@@ -6,6 +6,7 @@ pub(crate) mod cached;
 pub(crate) mod description;
 pub(crate) mod edits;
 pub(crate) mod event_ids;
+pub(crate) mod fingerprint;
 pub(crate) mod generation;
 pub(crate) mod history;
 pub(crate) mod idempotency;

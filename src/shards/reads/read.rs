@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use crate::conversation::{ConversationId, Description, Due, EventId};
-use crate::peer::KNOWS_SYNC;
+use crate::conversation::{ConversationId, Description, Due, EventId, Fingerprint};
+use crate::peer::{KNOWS_RECEIPTS, KNOWS_SYNC};
 use crate::shards::WindowRead;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
@@ -58,6 +58,20 @@ impl Shards {
     pub async fn version(&self, id: &ConversationId, options: ReadOptions) -> Result<Option<u64>, ReadError> {
         match self.ask(id, options, ReadRequest::Version).await? {
             Some(ReadResponse::Version(version)) => Ok(Some(version)),
+            other => none(other),
+        }
+    }
+
+    /// Returns the fingerprint of a version. `None` also if the conversation has not had that version.
+    pub async fn fingerprint(
+        &self,
+        id: &ConversationId,
+        at_version: u64,
+        options: ReadOptions,
+    ) -> Result<Option<Fingerprint>, ReadError> {
+        self.check_known(KNOWS_RECEIPTS)?;
+        match self.ask(id, options, ReadRequest::Fingerprint { at_version }).await? {
+            Some(ReadResponse::Fingerprint(fingerprint)) => Ok(Some(fingerprint)),
             other => none(other),
         }
     }

@@ -80,6 +80,10 @@ impl Shards {
             ReadRequest::Compared(query) => compared(bodies().within(memory), query, self.window_bytes_max())
                 .await?
                 .map(ReadResponse::Compared),
+            ReadRequest::Fingerprint { at_version } => {
+                let found = store.read(id, |c, history| c.fingerprint(id, history, at_version))?;
+                found.transpose()?.flatten().map(ReadResponse::Fingerprint)
+            }
             ReadRequest::Fork { at_seq } => {
                 let mut fork = fork(bodies().within(memory), at_seq, self.fork_bytes_max()).await?;
                 if let Some(fork) = &mut fork {

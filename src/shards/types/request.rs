@@ -13,7 +13,9 @@ use super::backup::{Cursor, DigestPage, Excerpt};
 use super::reads::{
     ChangePage, CompactionRead, CompactionStep, EventPage, EventsQuery, FoundEvent, Usage, Window, WindowRead,
 };
-use crate::conversation::{ConversationId, Description, Fork, Harm, IdDigest, RepliesPage, SummaryDraft};
+use crate::conversation::{
+    ConversationId, Description, Fingerprint, Fork, Harm, IdDigest, RepliesPage, SummaryDraft,
+};
 use crate::shards::{ComparedLog, ComparedQuery, Edits};
 
 /// A read of one conversation. Its response is the variant of [`ReadResponse`] at the same position.
@@ -66,6 +68,9 @@ pub(in crate::shards) enum ReadRequest {
     /// An encoded [`RepliesQuery`](crate::conversation::RepliesQuery).
     Replies(Bytes),
     Compared(ComparedQuery),
+    Fingerprint {
+        at_version: u64,
+    },
 }
 
 impl ReadRequest {
@@ -100,6 +105,7 @@ pub(in crate::shards) enum ReadResponse {
     ForkOf(Description),
     Replies(#[serde(with = "replies")] RepliesPage),
     Compared(ComparedLog),
+    Fingerprint(Fingerprint),
 }
 
 /// Defines a module for `#[serde(with)]` that sends a value in its own binary encoding.

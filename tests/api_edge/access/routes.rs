@@ -53,6 +53,7 @@ const ROWS: &[(&str, &[&str])] = &[
     ("POST /v1/conversations/{id}/switch", &[WRITERS]),
     ("POST /v1/conversations/{id}/sync", &[WRITERS]),
     ("GET /v1/conversations/{id}/transcript", &[READERS]),
+    ("GET /v1/conversations/{id}/fingerprint", &[READERS]),
     ("GET /v1/conversations/{id}/edits", &[READERS]),
     ("POST /v1/conversations/{id}/edits", &[WRITERS]),
     ("GET /v1/conversations/{id}/stream", &[READERS, TOKENS, STREAMS]),

@@ -128,6 +128,33 @@ async fn a_share_token_ends_with_its_conversation() {
     assert_eq!(new.seqs(&new.get(&format!("{id}/events")).await.json), [1, 2]);
 }
 
+#[tokio::test]
+async fn a_share_token_with_a_fingerprint_reads_only_that_history() {
+    let (owner, id, other) = (client(ROOT), fresh("shared"), fresh("other"));
+    owner
+        .post(&id, json!({"create": {}, "format": "ai-sdk", "event": message("a", "shared")}))
+        .await
+        .expect(201);
+    let guest_of = async |named: &str| {
+        let mut claims = owner.get(&format!("{named}/fingerprint")).await.expect(200).json;
+        (claims["aud"], claims["conversation"]) = (json!("fastpaca-share"), json!(id));
+        client(token("reader", claims))
+    };
+    let guest = guest_of(&id).await;
+    // Another history that is at the same version.
+    owner.put(&other, json!({})).await.expect(201);
+    owner.put(&other, json!({"metadata": {"a": 1}})).await.expect(200);
+    let stranger = guest_of(&other).await;
+
+    owner.post(&id, json!({"rewind_to": 0, "event": message("b", "later")})).await.expect(201);
+    owner.send(Method::DELETE, &format!("{id}/events/1"), json!({})).await.expect(202);
+    for read in ["events", "tail", "events/1", "events/a", "events?q=shared"] {
+        guest.get(&format!("{id}/{read}")).await.expect(200);
+        stranger.get(&format!("{id}/{read}")).await.fails(404, "not_found");
+    }
+    owner.get(&format!("{id}/fingerprint?at_version=99")).await.fails(404, "not_found");
+}
+
 /// Older nodes ignore `at_version`, so no token that they would accept may have it.
 #[tokio::test]
 async fn a_share_token_needs_its_audience_a_version_and_one_conversation() {
@@ -135,6 +162,8 @@ async fn a_share_token_needs_its_audience_a_version_and_one_conversation() {
         json!({"aud": "fastpaca", "conversation": "a", "at_version": 1}),
         json!({"aud": ["fastpaca", "fastpaca-share"], "conversation": "a", "at_version": 1}),
         json!({"aud": "fastpaca-share", "conversation": "a"}),
+        json!({"aud": "fastpaca-share", "conversation": "a", "at_version": 1, "fingerprint": "1"}),
+        json!({"aud": "fastpaca", "conversation": "a", "fingerprint": "0123456789abcdef"}),
         json!({"aud": "fastpaca-share", "prefix": "a/", "at_version": 1}),
     ] {
         client(token("reader", claims)).get("a/events").await.fails(401, "unauthorized");

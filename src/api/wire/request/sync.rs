@@ -13,10 +13,11 @@ use super::{
 use crate::api::error::ApiError;
 use crate::api::wire::file_links::LinkedFile;
 use crate::api::wire::shape::{Items, List, must_be};
-use crate::conversation::{Compared, Copies, Idempotency, IfReplying, Put};
+use crate::conversation::{Compared, Copies, Fingerprint, Idempotency, IfReplying, Put};
 use crate::formats::Format;
 use crate::formats::files::slots;
 use crate::formats::intake::Rejected;
+use crate::formats::json::string;
 use crate::formats::sync::{History, NewEvent};
 use crate::shards::{COMPARED_MAX, ComparedQuery};
 use crate::tokens::Estimator;
@@ -29,6 +30,8 @@ pub(crate) struct SyncRequest {
     may_rewind: bool,
     is_loose: bool,
     pub base_count: Option<usize>,
+    pub base_fingerprint: Option<Fingerprint>,
+    pub wants_fingerprint: bool,
     pub query: ComparedQuery,
     pub estimator: Option<Estimator>,
     pub idempotency: Option<Idempotency>,
@@ -47,6 +50,8 @@ struct Fields<'a> {
     loose: Option<&'a RawValue>,
     base_version: Option<&'a RawValue>,
     base_count: Option<&'a RawValue>,
+    base_fingerprint: Option<&'a RawValue>,
+    fingerprint: Option<&'a RawValue>,
     partial: Option<&'a RawValue>,
     estimator: Option<&'a RawValue>,
     idempotency_key: Option<&'a RawValue>,
@@ -72,6 +77,10 @@ impl SyncRequest {
         if base_version.is_none() && (is_partial || base_count.is_some()) {
             return Err(ApiError::InvalidRequest("partial and base_count need base_version".into()));
         }
+        let base_fingerprint = fields.base_fingerprint.map(|json| {
+            let parsed = base_version.and(string(json.get())).and_then(|text| Fingerprint::parse(&text));
+            parsed.ok_or_else(|| must_be("base_fingerprint", "the fingerprint of base_version"))
+        });
         if is_partial && base_count.is_some() {
             return Err(ApiError::InvalidRequest("partial and base_count exclude each other".into()));
         }
@@ -95,6 +104,8 @@ impl SyncRequest {
             may_rewind,
             is_loose,
             base_count,
+            base_fingerprint: base_fingerprint.transpose()?,
+            wants_fingerprint: flag(fields.fingerprint, "fingerprint")?,
             query: ComparedQuery { base_version, is_partial, first_id, with_branches: !is_partial },
             estimator: named_estimator(fields.estimator)?,
             idempotency,
