@@ -68,7 +68,9 @@ impl Scope {
         options: &mut ReadOptions,
     ) -> Result<(), ApiError> {
         let Some(version) = self.principal.snapshot() else { return Ok(()) };
-        if query.with_versions || matches!(query.selection, Some(Selection::Branch(_))) {
+        if query.with_versions
+            || matches!(query.selection, Some(Selection::Branch(_) | Selection::AllVersions))
+        {
             return Err(ApiError::Forbidden("A share token sees no other versions"));
         }
         // `min_version` would tell whether the conversation has gone on, and a stale read may miss a

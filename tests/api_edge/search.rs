@@ -136,6 +136,32 @@ async fn terms_may_be_anywhere_in_the_transcript_and_the_title() {
 }
 
 #[tokio::test]
+async fn a_search_of_all_versions_finds_each_message_once() {
+    let user = User::of(Client::shared(CONVERSATIONS));
+    let id = user.chat("a", json!({}), &["day removed", "day one", "day tram"]).await;
+    let change = async |route: &str, body| {
+        let response = user.client.send(Method::POST, &format!("{id}/{route}"), body).await;
+        assert!(response.is_success(), "{response:?}");
+    };
+    let reply = |text| json!({"id": "r", "role": "assistant", "content": text});
+    change("compact", json!({"from_seq": 1, "to_seq": 1, "replacement": []})).await;
+    change("events", json!({"format": "openai-chat", "rewind_to": 2, "event": reply("day draft")})).await;
+    change("events", json!({"format": "openai-chat", "rewind_to": 2, "event": reply("day ferry")})).await;
+    for to_seq in [3, 5, 3] {
+        change("switch", json!({"to_seq": to_seq})).await;
+    }
+
+    let page = user.client.get(&format!("{id}/events?q=day&q_versions=all")).await.expect(200).json;
+    assert_eq!(user.client.seqs(&page), [8, 7, 2]);
+    assert_eq!(user.names("q=ferry").await, "");
+    let hit = user.rows("q=ferry&q_versions=all").await[0]["hit"].take();
+    assert_eq!((&hit["seq"], &hit["taken_back"]), (&json!(7), &json!(true)));
+    let branch = user.client.get(&format!("{id}/events?branch=7")).await.expect(200).json;
+    assert_eq!(user.client.seqs(&branch), [2, 7]);
+    user.client.get(&format!("{id}/events?q=day&q_versions=all&branch=7")).await.expect(400);
+}
+
+#[tokio::test]
 async fn a_cursor_stops_inside_a_long_conversation() {
     let user = User::of(Client::shared(CONVERSATIONS));
     user.chat("older", json!({}), &["first last"]).await;

@@ -341,6 +341,11 @@ impl FromRequestParts<Scope> for EventsRequest {
     async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<EventsRequest, ApiError> {
         let params = &Query::new(head.uri.query());
         let (search, links) = (params.search(scope.principal.view())?.map(Box::new), params.wants_links()?);
+        let branch = params.number("branch", 0..=u64::MAX)?.map(Selection::Branch);
+        let searched = params.searched_versions()?.filter(|_| search.is_some());
+        if branch.is_some() && searched.is_some() {
+            return Err(ApiError::InvalidRequest("branch and q_versions=all exclude each other".into()));
+        }
         let query = EventsQuery {
             from_seq: params.number("from_seq", i64::MIN..=i64::MAX)?,
             to_seq: params.number("to_seq", 0..=u64::MAX)?,
@@ -353,7 +358,7 @@ impl FromRequestParts<Scope> for EventsRequest {
             with_part_tokens: params.is_for_copy()?,
             limit: params.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT),
             limit_bytes: page_bytes(scope, links),
-            selection: params.number("branch", 0..=u64::MAX)?.map(Selection::Branch),
+            selection: branch.or(searched),
             with_versions: params.flag("versions", false)?,
             search,
         };

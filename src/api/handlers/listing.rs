@@ -22,6 +22,7 @@ const PAGE_MAX: usize = 1_000;
 pub(crate) async fn list(State(scope): State<Scope>, _: AcceptsJson, uri: Uri) -> Result<Response, ApiError> {
     let params = Query::new(uri.query());
     let search = params.search(scope.principal.view())?;
+    let selection = params.searched_versions()?;
     let (mut query, resume) = parse(&scope, &params, search.is_some())?;
     if let Some(visible) = scope.principal.visible_metadata()
         && !query.metadata.iter().chain(&query.not_metadata).all(|(key, _)| visible.contains(key))
@@ -39,7 +40,11 @@ pub(crate) async fn list(State(scope): State<Scope>, _: AcceptsJson, uri: Uri) -
     let Some(mut search) = search else { return respond(&scope, &scope.app.shards.list(query).await?) };
     search.searcher = scope.principal.searcher((&query.prefix, &query.metadata));
     let (order, metadata_keys) = (query.order, scope.principal.visible_metadata().map(<[String]>::to_vec));
-    let page = scope.app.shards.search(&SearchQuery { list: query, search, metadata_keys, resume }).await?;
+    let page = scope
+        .app
+        .shards
+        .search(&SearchQuery { list: query, search, selection, metadata_keys, resume })
+        .await?;
     respond_with_hits(&scope, order, page)
 }
 

@@ -143,7 +143,11 @@ impl OperationDraft {
     pub(crate) fn search(self) -> OperationDraft {
         let text = "Only what has all of these words in any case. Double quotes make a phrase.";
         let text_in = "`all` also searches tool calls and results, reasoning and system messages.";
-        self.query("q", Kind::Text, text).query("q_in", Kind::OneOf(&["text", "all"]), text_in)
+        self.query("q", Kind::Text, text).query("q_in", Kind::OneOf(&["text", "all"]), text_in).query(
+            "q_versions",
+            Kind::OneOf(&["current", "all"]),
+            "`all` searches every branch, not only the transcript.",
+        )
     }
 
     /// The additional error of reads that may need trimmed events.

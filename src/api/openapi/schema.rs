@@ -45,6 +45,9 @@ pub(crate) struct Hit {
     /// The message, unless only the metadata of the conversation matches.
     #[schema(nullable = false)]
     seq: Option<u64>,
+    /// In a listing: present (`true`) if that message is not in the transcript.
+    #[schema(nullable = false)]
+    taken_back: Option<bool>,
     /// Otherwise the key of that metadata.
     #[schema(nullable = false)]
     key: Option<String>,

@@ -14,7 +14,7 @@ use crate::api::error::ApiError;
 use crate::formats::Format;
 use crate::formats::search::{TERMS_MAX, Terms};
 use crate::formats::view::View;
-use crate::shards::{Consistency, ReadOptions, Search};
+use crate::shards::{Consistency, ReadOptions, Search, Selection};
 
 const SEARCH_BYTES_MAX: usize = 1_024;
 
@@ -105,6 +105,11 @@ impl<'a> Query<'a> {
             return Err(ApiError::InvalidRequest(message));
         }
         Ok(Some(Search { text: text.to_owned(), view, in_all, found: None, searcher: 0 }))
+    }
+
+    /// `q_versions`: what a search reads instead of the transcript.
+    pub(crate) fn searched_versions(&self) -> Result<Option<Selection>, ApiError> {
+        Ok(self.choice("q_versions", &[("current", None), ("all", Some(Selection::AllVersions))])?.flatten())
     }
 
     /// `copy`: the request reads or writes messages in order to copy a conversation.

@@ -278,7 +278,10 @@ pub(crate) fn listing<'a>(
         json.raw(if count > 0 { "," } else { "" }).conversation(caller, id, description);
         json.raw(r#","replying":"#).bool(description.is_replying);
         match hit {
-            Some(Hit::Event(seq, snippet)) => json.hit(&format!(r#""seq":{seq}"#), snippet),
+            Some(Hit::Event { seq, is_rewound, snippet }) => {
+                let rewound = if *is_rewound { r#","taken_back":true"# } else { "" };
+                json.hit(&format!(r#""seq":{seq}{rewound}"#), snippet);
+            }
             Some(Hit::Metadata(key, snippet)) => {
                 json.hit(&format!(r#""key":{}"#, serde_json::Value::from(&**key)), snippet);
             }

@@ -148,6 +148,48 @@ impl Tree<'_> {
         Transcript { last_seq, skipped: Cow::Owned(ranges.into_iter().collect()) }
     }
 
+    /// Every message of every branch, once: as its event in the transcript, or else as its newest one.
+    pub fn all_versions(&self) -> Result<Transcript<'static>, HistoryError> {
+        let (current, mut nodes) = (self.log.transcript()?, self.removed.clone());
+        for parent in self.listed_children().keys() {
+            let versions = self.versions_after(*parent)?;
+            for (child, _) in self.saves_after(*parent)? {
+                if versions.binary_search(&child).is_err() {
+                    nodes.insert((child, child));
+                }
+            }
+        }
+        let mut in_no_branch = self.relations.copies_of(RelationKind::Copy, &nodes);
+        in_no_branch.extend(nodes.ranges());
+        in_no_branch.sort_unstable();
+
+        let (mut chosen, mut originals) = (Vec::new(), RewoundSet::default());
+        let others = self.by_original(&in_no_branch.into_iter().collect()).into_iter().rev();
+        for (seq, (first, last)) in self.by_original(&current.skipped).into_iter().chain(others) {
+            let unseen = spans(first, last, &originals, &Relations::default());
+            chosen.extend(unseen.into_iter().map(|span| (seq + (span.seq - first), span.len)));
+            originals.insert((first, last));
+        }
+        chosen.sort_unstable();
+        let ends = std::iter::once(1).chain(chosen.iter().map(|(seq, len)| seq + len));
+        let starts = chosen.iter().map(|(seq, _)| *seq).chain([current.last_seq + 1]);
+        let skipped =
+            ends.zip(starts).filter(|(end, start)| end < start).map(|(end, start)| (end, start - 1));
+        Ok(Transcript { last_seq: current.last_seq, skipped: Cow::Owned(skipped.collect()) })
+    }
+
+    /// The events that are not `skipped`, in runs: the first seq of each, and the range of its originals.
+    fn by_original(&self, skipped: &RewoundSet) -> Vec<(u64, (u64, u64))> {
+        let mut runs = Vec::new();
+        for events in spans(1, self.log.conversation.last_seq, skipped, self.relations) {
+            for nodes in spans(events.node, events.node + events.len - 1, &RewoundSet::NONE, self.relations) {
+                let first = self.relations.original(nodes.seq);
+                runs.push((events.seq + (nodes.seq - events.node), (first, first + nodes.len - 1)));
+            }
+        }
+        runs
+    }
+
     /// For each of these events, the seqs of its versions: the oldest first, itself included. Empty if there
     /// is no other.
     pub fn versions(&self, seqs: impl Iterator<Item = u64>) -> Result<Vec<Vec<u64>>, HistoryError> {
@@ -282,5 +324,40 @@ impl Tree<'_> {
             .into_iter()
             .chain(later)
             .filter(move |(from_seq, to_seq)| !(*from_seq..=*to_seq).contains(&node))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use crate::testing::{Harness, append, put, text};
+    use crate::{Action, CompactRange, Switch};
+
+    proptest! {
+        #[test]
+        fn all_versions_have_each_message_once(steps in vec((0..7_u8, 1..30_u64), 1..30)) {
+            let mut chat = Harness::new();
+            chat.apply(put());
+            for (kind, n) in steps {
+                let seq = n % (chat.current().last_seq() + 1);
+                let range = CompactRange { from: Some(seq), to: Some(seq) };
+                chat.apply(match kind {
+                    0..2 => append(vec![text(1); 1 + n as usize % 3]),
+                    2..4 => Action::Rewind { to_seq: seq as i64 },
+                    4..6 => Action::Switch(Switch { to_seq: seq, ..Switch::default() }),
+                    _ => Action::Compact { range, replacement: Vec::new(), if_version: None },
+                });
+            }
+            let (tree, current) = (chat.current().tree(&chat.id, &chat.store).unwrap(), chat.log().transcript().unwrap());
+            let kept = (1..=current.last_seq).filter(|seq| !tree.is_removed(*seq)).chain(current.after(0));
+            let by_original: BTreeMap<u64, u64> = kept.map(|seq| (tree.relations.original(seq), seq)).collect();
+            let mut expected = Vec::from_iter(by_original.into_values());
+            expected.sort_unstable();
+            prop_assert_eq!(Vec::from_iter(tree.all_versions().unwrap().after(0)), expected);
+        }
     }
 }

@@ -69,7 +69,8 @@ pub(super) fn plan(
     query: &EventsQuery,
 ) -> Result<Option<PlannedPage>, HistoryError> {
     let (current, relations) = (c.transcript_at(id, context, c.version())?, c.relations(id, context)?);
-    let needs_tree = query.with_versions || matches!(query.selection, Some(Selection::Branch(_)));
+    let needs_tree =
+        query.with_versions || matches!(query.selection, Some(Selection::Branch(_) | Selection::AllVersions));
     let tree = needs_tree.then(|| c.tree(id, context)).transpose()?;
     let (mut version, mut last_seq) = (c.version(), c.last_seq());
     let branch = match (query.selection, &tree) {
@@ -84,7 +85,8 @@ pub(super) fn plan(
         (Some(Selection::Branch(seq)), Some(tree)) if (1..=last_seq).contains(&seq) => {
             Some(tree.branch(tree.later_save(seq)?.unwrap_or(seq)))
         }
-        (Some(Selection::Branch(_)), _) => Some(Transcript::default()),
+        (Some(Selection::AllVersions), Some(tree)) => Some(tree.all_versions()?),
+        (Some(_), _) => Some(Transcript::default()),
         (None, _) => None,
     };
     let (skipped, end) = match &branch {

@@ -21,7 +21,7 @@ use crate::shards::types::reads::MIN_VERSION_WAIT;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{
     ChangePage, Consistency, Cursor, DigestPage, EventPage, EventsQuery, Excerpt, FoundEvent, ReadError,
-    ReadOptions, Shards, Unavailable, Usage, Window,
+    ReadOptions, Selection, Shards, Unavailable, Usage, Window,
 };
 use crate::store::GroupStore;
 
@@ -127,6 +127,9 @@ impl Shards {
     ) -> Result<Option<EventPage>, ReadError> {
         if query.needs_protocol_10() {
             self.check_knows_trees()?;
+        }
+        if query.selection == Some(Selection::AllVersions) {
+            self.check_known(KNOWS_RECEIPTS)?;
         }
         let searcher = query.search.as_ref().map(|search| search.searcher);
         let request = ReadRequest::Events(query);

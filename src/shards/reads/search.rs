@@ -13,7 +13,7 @@ use crate::conversation::{ConversationId, Description};
 use crate::formats::search::{Snippet, TermSet, Terms};
 use crate::shards::{
     Consistency, EventPage, EventsQuery, ListPage, ListPosition, ListQuery, ReadError, ReadOptions, Search,
-    Shards, Unavailable,
+    Selection, Shards, Unavailable,
 };
 
 /// About how many bytes one page scans. Looking at a conversation and listing more of them count as the next
@@ -34,6 +34,8 @@ const LISTED: usize = 1_000;
 pub struct SearchQuery {
     pub list: ListQuery,
     pub search: Search,
+    /// What to search instead of each transcript.
+    pub selection: Option<Selection>,
     /// The keys of the metadata to search. `None` for all.
     pub metadata_keys: Option<Vec<String>>,
     pub resume: Option<Resume>,
@@ -60,7 +62,11 @@ pub struct SearchPage {
 /// The best match of a conversation.
 #[derive(Debug)]
 pub enum Hit {
-    Event(u64, Snippet),
+    Event {
+        seq: u64,
+        is_rewound: bool,
+        snippet: Snippet,
+    },
     /// In the value of this key.
     Metadata(String, Snippet),
 }
@@ -138,8 +144,13 @@ impl Shards {
                 return Ok((id, description, Searched { resume: Some(at), ..searched }));
             }
             let search = Some(Box::new(Search { found: Some(at.found), ..query.search.clone() }));
-            let events =
-                EventsQuery { cursor: Some(at.seq), descending: true, search, ..EventsQuery::default() };
+            let events = EventsQuery {
+                cursor: Some(at.seq),
+                descending: true,
+                selection: query.selection,
+                search,
+                ..EventsQuery::default()
+            };
             let scanning = self.scan_as_listed(&id, &description, events);
             let Some(page) = until(deadline, is_first && scans == 0, scanning).await else {
                 return Ok((id, description, Searched { resume: Some(at), ..searched }));
@@ -149,8 +160,12 @@ impl Shards {
             };
             searched.bytes += scan.bytes;
             searched.has_skipped_trimmed |= scan.has_skipped_trimmed;
-            searched.hit =
-                events.pop().and_then(|event| Some(Hit::Event(event.seq, event.hit?))).or(searched.hit);
+            searched.hit = events
+                .pop()
+                .and_then(|event| {
+                    Some(Hit::Event { seq: event.seq, is_rewound: event.rewound, snippet: event.hit? })
+                })
+                .or(searched.hit);
             at = Resume { seq: scan.last_seq.unwrap_or(0), found: scan.found, ..at };
             if !has_more || at.found == terms.all() {
                 break;

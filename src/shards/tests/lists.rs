@@ -190,7 +190,7 @@ async fn a_search_ends_its_page_when_the_time_is_up_but_always_makes_progress() 
     shards.protocol_is_required(KNOWS_TREES);
     let search = Search { text: "word".into(), view: View::All, in_all: false, found: None, searcher: 7 };
     let list = ListQuery { limit: 10, ..ListQuery::default() };
-    let query = SearchQuery { list, search, metadata_keys: None, resume: None };
+    let query = SearchQuery { list, search, selection: None, metadata_keys: None, resume: None };
     let turn = || shards.0.scan_turns.of_searcher(7);
 
     let mut others = vec![turn().await, turn().await, turn().await, turn().await];

@@ -267,7 +267,7 @@ impl EventsQuery {
     }
 }
 
-/// One path through the log.
+/// A part of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Selection {
     /// The branch through this event. It is empty if there is no such event.
@@ -275,6 +275,8 @@ pub enum Selection {
     /// The transcript as it stood at this version, with nothing that happened later but redactions. The
     /// conversation counts as absent if it never had this version, or is deleted.
     Snapshot(u64),
+    /// Every message of every branch, once.
+    AllVersions,
 }
 
 /// What to search for.

@@ -65,7 +65,13 @@ async fn a_guest_sees_nothing_rewound_redacted_rated_or_later() {
     for read in ["2", "3", "6", "7", "old", "later"] {
         guest.get(&format!("{id}/events/{read}")).await.fails(404, "not_found");
     }
-    for read in ["events?versions=true", "events?branch=2", "tail?versions=true", "events?cursor=5&wait=1"] {
+    for read in [
+        "events?versions=true",
+        "events?branch=2",
+        "events?q=a&q_versions=all",
+        "tail?versions=true",
+        "events?cursor=5&wait=1",
+    ] {
         guest.get(&format!("{id}/{read}")).await.fails(403, "forbidden");
     }
 
