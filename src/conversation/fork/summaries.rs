@@ -5,9 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::messages::message::metas_encoded_len;
+use crate::messages::message::{StoredPart, ToolLink, metas_encoded_len};
+use crate::messages::part::REDACTED_PART;
 use crate::record::history::Log;
 use crate::record::in_force::InForce;
+use crate::record::origin::{ForkSource, Origin};
 use crate::record::runs::{Change, ChangeKind, HistoryError, Summary};
 use crate::record::transcript::ChangedRange;
 
@@ -34,7 +36,7 @@ impl Inherited {
             return Ok(Inherited { summaries, ..Inherited::default() });
         }
         let (mut in_force, mut rewound) = (InForce::upto(at_seq), InForce::upto(0));
-        let (mut superseded, mut bytes, mut redacted) = (Vec::new(), 0, BTreeSet::new());
+        let (mut superseded, mut bytes, mut redacted) = (Vec::new(), 0, inherited_placeholders(log, at_seq)?);
         for change in log.changes(..)?.rev() {
             let (_, Change { version, kind }) = change?;
             if let ChangeKind::Redacted { seq } = kind {
@@ -66,6 +68,30 @@ impl Inherited {
         let rewound = covered_parts(&rewound.finish(), &summaries, &superseded);
         Ok(Inherited { rewound, superseded, summaries })
     }
+}
+
+/// The events up to `upto_seq` that may have been redacted before the log was forked. Its changes do not name
+/// those. The placeholder of a tool result has the record of any other result, so all results count.
+fn inherited_placeholders(log: Log<'_>, upto_seq: u64) -> Result<BTreeSet<u64>, HistoryError> {
+    let inherited = match log.conversation.generation.origin.as_deref() {
+        Some(Origin::Known { source: ForkSource { at_seq, .. }, .. } | Origin::Forgotten { at_seq, .. }) => {
+            *at_seq
+        }
+        None => 0,
+    };
+    let may_be_placeholder =
+        |part: &StoredPart| part.kind.as_str() == REDACTED_PART || matches!(part.tool, ToolLink::Result(_));
+    let mut seqs = BTreeSet::new();
+    log.events().walk(
+        1..=inherited.min(upto_seq),
+        |_| false,
+        |seq, meta| {
+            if meta.parts.listed().unwrap_or_default().iter().any(may_be_placeholder) {
+                seqs.insert(seq);
+            }
+        },
+    )?;
+    Ok(seqs)
 }
 
 /// Whether a summary covers one of the `redacted` events.

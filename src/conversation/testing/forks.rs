@@ -390,6 +390,23 @@ fn a_fork_inherits_only_the_newest_superseded_summaries() {
 }
 
 #[test]
+fn a_fork_of_a_fork_takes_no_superseded_summary_of_a_redacted_message() {
+    let summarise = |chat: &mut Harness, from, to| {
+        let range = CompactRange { from: Some(from), to: Some(to) };
+        chat.apply(Action::Compact { range, replacement: vec![summary(from)], if_version: None });
+    };
+    let (mut source, mut messages) = long(9);
+    summarise(&mut source, 1, 2);
+    summarise(&mut source, 3, 4);
+    messages[0].parts[0].kind = PartKind::new(crate::REDACTED_PART).unwrap();
+    redact(&mut source, &mut messages, 1);
+    let mut fork = forked(&source, &messages, 9);
+    summarise(&mut fork, 1, 6);
+    let superseded = fork_of(&fork, &messages, 9).superseded;
+    assert_eq!(Vec::from_iter(superseded.iter().map(|summary| summary.from_seq)), [3]);
+}
+
+#[test]
 fn the_source_of_an_erased_fork_learns_of_it() {
     let (source, messages) = long(20);
     let mut fork = Harness { id: id("fork"), ..Harness::new() };
