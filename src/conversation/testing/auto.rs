@@ -304,7 +304,7 @@ fn a_receipt_keeps_a_summary_during_the_call_from_counting_as_surplus() {
 
 #[test]
 fn after_an_overflow_the_request_fits_and_the_next_bills_restore_the_room() {
-    for hidden in [1_000, 5_000] {
+    for (hidden, regenerates) in [(1_000, false), (5_000, false), (5_000, true)] {
         let mut agent = Agent { has_receipts: true, ..Agent::new(0, |bill, _| bill) };
         let rng = &mut Rng::new(9);
         while request(&agent.chat).used_tokens < BUDGET - 900 {
@@ -313,6 +313,11 @@ fn after_an_overflow_the_request_fits_and_the_next_bills_restore_the_room() {
         agent.add(said(20), 0);
         agent.reply(call(1_000, 10));
         agent.add(result(1_000, 6_000), 0);
+        if regenerates {
+            let to_seq = agent.chat.current().last_seq() as i64;
+            agent.add(text(10), 0);
+            agent.chat.apply(Action::Rewind { to_seq });
+        }
         // Tools that no read has named.
         agent.base = hidden;
         let rejected = request(&agent.chat);

@@ -160,16 +160,14 @@ fn pairs_with(messages: &[NewMessage], rewound: &[(u64, u64)]) -> Vec<(PartAt, P
 }
 
 impl Model {
-    /// The limit of the overflow that was reported for the newest message at a version, if that is shown.
+    /// The limit of the overflow that was reported for the newest message at a version.
     pub(super) fn overflow_at(&self, version: u64) -> Option<u64> {
         let last_seq = self.last_seq_at(version);
-        let is_live =
-            !self.summaries_at(version).iter().any(|(from, to, _)| (*from..=*to).contains(&last_seq));
         let newest_first = self.items[..=version as usize].iter().rev();
         let mut since = newest_first.take_while(|item| !matches!(item, ModelItem::Event(_)));
         let limit =
             since.find_map(|item| if let ModelItem::Overflow(limit) = item { Some(*limit) } else { None });
-        limit.filter(|_| last_seq > 0 && is_live)
+        limit.filter(|_| last_seq > 0)
     }
 
     pub(super) fn version(&self) -> u64 {

@@ -30,7 +30,7 @@ pub(super) struct Changed {
 /// A report that a provider rejected a request as too long.
 #[derive(Clone, Copy)]
 pub(super) struct Overflow {
-    /// The newest message at that time.
+    /// The newest message at that time. It may be rewound, as it is before a regenerate.
     pub(super) after_seq: u64,
     /// Most tokens that the request may have, with its instructions and tools.
     pub(super) max_tokens: u64,
@@ -131,8 +131,7 @@ impl<'a> View<'a> {
         Ok(Changed { version: newest, last_seq: 0 })
     }
 
-    /// The newest overflow that was reported since the message at `since_seq`, unless its message has left the
-    /// window.
+    /// The newest overflow that was reported since the message at `since_seq`.
     pub(super) fn overflow(
         &self,
         conversation: &Conversation,
@@ -145,7 +144,7 @@ impl<'a> View<'a> {
             if after_seq < since_seq {
                 break;
             } else if let ChangeKind::Overflow { max_tokens } = change.kind {
-                return Ok(self.covering(after_seq).is_none().then_some(Overflow { after_seq, max_tokens }));
+                return Ok(Some(Overflow { after_seq, max_tokens }));
             }
         }
         Ok(None)
