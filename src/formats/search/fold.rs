@@ -143,19 +143,10 @@ impl Folded {
         self.bytes.extend_from_slice(typed.as_bytes());
     }
 
-    /// Joins a character with the one before it, if they form a syllable. All of these take three bytes.
     fn push_composing(&mut self, character: char) {
-        let before = match self.bytes[..] {
-            [.., first @ 0xe0..=0xef, second, third] => char::from_u32(
-                [first & 0xf, second, third].iter().fold(0, |code, byte| code << 6 | u32::from(byte & 0x3f)),
-            ),
-            _ => None,
-        };
-        let syllable = before.and_then(|before| compose(before, character));
-        if syllable.is_some() {
-            self.bytes.truncate(self.bytes.len() - 3);
+        if !compose_into(&mut self.bytes, character.into()) {
+            self.push_utf8(character);
         }
-        self.push_utf8(syllable.unwrap_or(character));
     }
 
     fn push_utf8(&mut self, character: char) {
@@ -170,6 +161,18 @@ impl Folded {
 /// so that 하 does not match 한, nor か が.
 fn is_composing(character: char) -> bool {
     matches!(character, '\u{1161}'..='\u{11c2}' | '\u{3099}' | '\u{309a}')
+}
+
+/// Joins a composing character with the last one of `folded`, if they form a syllable. Both that one and the
+/// syllable take three bytes.
+fn compose_into(folded: &mut [u8], code: u32) -> bool {
+    let [.., a @ 0xe0..=0xef, b, c] = folded else { return false };
+    let last = char::from_u32(u32::from(*a & 0xf) << 12 | u32::from(*b & 0x3f) << 6 | u32::from(*c & 0x3f));
+    let pair = last.zip(char::from_u32(code).filter(|next| is_composing(*next)));
+    let Some(syllable) = pair.and_then(|(last, next)| compose(last, next)) else { return false };
+    let code = u32::from(syllable);
+    [*a, *b, *c] = [0xe0 | (code >> 12) as u8, 0x80 | (code >> 6) as u8 & 0x3f, 0x80 | code as u8 & 0x3f];
+    true
 }
 
 fn is_ignored(character: char) -> bool {
@@ -230,6 +233,10 @@ fn fold_quickly(
         };
         rest = &rest[size..];
         let Some(entry) = table.get(code as usize).filter(|entry| **entry != NO_ENTRY) else {
+            // In decomposed Korean, most characters come here.
+            if compose_into(&mut out[..len], code) {
+                continue;
+            }
             break Some(code);
         };
         // Copying a fixed number of bytes is faster than copying fewer.
