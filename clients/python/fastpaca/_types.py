@@ -89,6 +89,7 @@ class AppendOptions(BatchOptions, Conditions, total=False):
 
 class SyncOptions(EventOptions, Conditions, total=False):
     rewind: bool
+    loose: bool
     base_version: int | None
     base_count: int | None
     partial: bool

@@ -276,6 +276,8 @@ export interface AppendOptions {
 export interface SyncOptions extends Pick<AppendOptions, "idempotency_key" | "format" | "create" | "metadata" | "if_version" | "if_replying" | "estimator"> {
   /** Allows an edit or a regenerate. Otherwise, a list that differs from the log is rejected with `moved_on`. */
   rewind?: boolean;
+  /** For a list that rewrites old messages: whitespace, the query of a file's URL and tool results may differ. */
+  loose?: boolean;
   /** The version at which the list was last in step. */
   base_version?: number;
   /** The length that the list had at `base_version`. */
