@@ -6,6 +6,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+/// How far callers may run ahead of the pace. A timer waits until its next millisecond at least, so a wait
+/// for each small portion would limit the portions per second, whatever the pace.
+const AHEAD_MAX: Duration = Duration::from_millis(5);
+
 /// Lets through a limited number of bytes per second.
 pub(crate) struct Pace {
     bytes_per_second: AtomicU64,
@@ -34,6 +38,25 @@ impl Pace {
             *free_at = Some(start + cost);
             start
         };
-        tokio::time::sleep_until(start).await;
+        if start > Instant::now() + AHEAD_MAX {
+            tokio::time::sleep_until(start - AHEAD_MAX).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pace_does_not_depend_on_the_size_of_portions() {
+        for portion in [50, 1_000, 1_500, 100_000] {
+            let (pace, begun) = (Pace::new(1_000_000), Instant::now());
+            for _ in 0..=3_000_000 / portion {
+                pace.take(portion).await;
+            }
+            let elapsed = begun.elapsed();
+            assert!(elapsed.abs_diff(Duration::from_secs(3)) <= AHEAD_MAX, "{portion} bytes: {elapsed:?}");
+        }
     }
 }
