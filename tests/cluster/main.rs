@@ -19,6 +19,7 @@ mod full;
 mod halted;
 mod history;
 mod hosts;
+mod leaders;
 mod links;
 mod replier;
 mod replies;

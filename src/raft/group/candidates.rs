@@ -5,6 +5,9 @@ use openraft::RaftMetrics;
 use super::leadership::leader_replica;
 use crate::raft::types::{ReplicaId, TypeConfig};
 
+/// 2^16 divided by the golden ratio. Its multiples are spread evenly, also if only every n-th one is taken.
+const GOLDEN_STEP: u16 = 40_503;
+
 /// All replicas that may vote. This includes voters that a change of members removes, until that change is
 /// committed: one of them may be the only replica with the whole log.
 pub(in crate::raft) fn voters(metrics: &RaftMetrics<TypeConfig>) -> impl Iterator<Item = &ReplicaId> {
@@ -19,8 +22,8 @@ pub(in crate::raft) fn voters(metrics: &RaftMetrics<TypeConfig>) -> impl Iterato
 }
 
 /// The position of a replica in the election order, and how many replicas are in that order. The leader is
-/// not in it. The order rotates with the group's number. On three nodes that bootstrapped together, this
-/// cancels the swap in `initial_placement`, so one node takes all the leaderships of a lost one.
+/// not in it. The order rotates from group to group, so that the survivors share the leaderships of a lost
+/// node. The rotation has no short period: placement has one, and the two could cancel each other.
 pub(in crate::raft) fn rank(
     metrics: &RaftMetrics<TypeConfig>,
     group: u16,
@@ -30,5 +33,6 @@ pub(in crate::raft) fn rank(
     let stands = |id: &&ReplicaId| leader != Some(**id) || **id == replica;
     let rivals = voters(metrics).filter(stands).count();
     let position = voters(metrics).filter(stands).filter(|id| **id < replica).count();
-    (((position + usize::from(group)) % rivals.max(1)) as u32, rivals)
+    let rotation = (usize::from(group.wrapping_mul(GOLDEN_STEP)) * rivals) >> u16::BITS;
+    (((position + rotation) % rivals.max(1)) as u32, rivals)
 }
