@@ -2,6 +2,7 @@
 //! shuts everything down in order.
 
 use std::mem;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use super::log::log_store::LogStore;
 use super::reclaim::{ReclaimError, Reclaimed};
 use super::reclaim::{ReclaimSettings, Reclaimer};
 use super::recovery::checkpoint::Checkpointer;
-use super::recovery::{self, Recovered, RecoveryError, RecoverySettings};
+use super::recovery::{self, Recovered, RecoveryError, RecoverySettings, clean_stop};
 use super::replication::network::{Network, RaftTransport};
 use super::service::{RaftService, Running};
 use super::slots::{Slot, Slots};
@@ -89,6 +90,7 @@ pub struct Node {
     heartbeats: Arc<Heartbeats>,
     checkpointer: Arc<Checkpointer>,
     pub(super) reclaimer: Arc<Reclaimer>,
+    index_dir: PathBuf,
     erase_within: Duration,
     beats: Beats,
     stop: CancellationToken,
@@ -172,6 +174,7 @@ impl Node {
             heartbeats: Arc::new(heartbeats),
             checkpointer,
             reclaimer: Arc::new(reclaimer),
+            index_dir: settings.recovery.index_dir.clone(),
             erase_within: settings.reclaim.erase_within,
             beats: Beats::start(),
             stop,
@@ -381,7 +384,8 @@ impl Node {
         self.shutdown().await;
     }
 
-    /// Stops the services, writes a last checkpoint, then stops the groups and the journal.
+    /// Stops the services, writes a last checkpoint, then stops the groups and the journal. Unless the node
+    /// has failed, notes that it stopped cleanly.
     pub async fn shutdown(&self) {
         self.stop.cancel();
         self.services.close();
@@ -393,6 +397,10 @@ impl Node {
         self.slots.note_commits();
         let journal = self.journal.clone();
         let _ = tokio::task::spawn_blocking(move || journal.shutdown()).await;
+        if !self.context.failure.is_raised() {
+            let (index, dir, end) = (self.shared.index.clone(), self.index_dir.clone(), self.journal.end());
+            let _ = tokio::task::spawn_blocking(move || clean_stop::note(&*index, &dir, end)).await;
+        }
     }
 
     async fn run(&self, slot: &Slot) -> Result<Arc<Group>, NodeStartError> {

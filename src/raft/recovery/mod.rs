@@ -4,6 +4,7 @@
 //! [`self::replay`] describes how the journal's frames are read.
 
 pub(super) mod checkpoint;
+pub(super) mod clean_stop;
 pub(super) mod local_snapshot;
 mod replay;
 
@@ -74,10 +75,7 @@ pub(crate) fn recover(
     warn!(event = "index_rebuild_started", reason = %why);
     // This must be durable, because the marker that asked for the rebuild is deleted once there is a new
     // index.
-    SledIndex::set_aside(&settings.index_dir).map_err(|source| {
-        let dir = settings.index_dir.display().to_string();
-        RecoveryError::IndexDir { dir, source }
-    })?;
+    SledIndex::set_aside(&settings.index_dir).map_err(|source| index_dir_error(settings, source))?;
     match attempt(settings, options, disk, metrics, ScanFrom::Beginning) {
         Ok(mut recovered) => {
             let _ = std::fs::remove_file(&marker);
@@ -90,6 +88,10 @@ pub(crate) fn recover(
             Err(RecoveryError::Store(StoreError::Index(IndexError::Engine(why))))
         }
     }
+}
+
+fn index_dir_error(settings: &RecoverySettings, source: std::io::Error) -> RecoveryError {
+    RecoveryError::IndexDir { dir: settings.index_dir.display().to_string(), source }
 }
 
 /// Leaves a marker file, so that the next start rebuilds the index.
@@ -131,6 +133,8 @@ fn attempt(
     metrics: &Metrics,
     from: ScanFrom,
 ) -> Result<Recovered, AttemptError> {
+    let stopped_at = clean_stop::take(&settings.index_dir)
+        .map_err(|source| AttemptError::Fatal(index_dir_error(settings, source)))?;
     let index = SledIndex::open(&settings.index_dir, settings.index_cache_bytes)
         .map_err(|error| AttemptError::from(StoreError::from(error)))?;
     let shared = Arc::new(SharedStore::new(Arc::new(index), metrics.clone(), settings.caches));
@@ -150,7 +154,7 @@ fn attempt(
         None => AttemptError::Fatal(error.into()),
     })?;
     shared.attach(journal.clone());
-    let groups = replay.finish()?;
+    let groups = replay.finish(stopped_at)?;
     if !is_noted {
         // The journal may still have data of replicas that were removed before anybody noted it.
         let absent = groups.iter().filter(|(_, log)| !is_new && log.replica == 0);

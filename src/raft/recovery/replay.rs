@@ -72,6 +72,8 @@ pub(super) struct Replay {
     groups: Vec<GroupReplay>,
     /// The boot id in the newest checkpoint that was read.
     checkpoint_boot: Option<String>,
+    /// The position of the newest frame that was read.
+    newest: Position,
     bytes_since_flush: u64,
 }
 
@@ -245,11 +247,13 @@ impl Replay {
             oldest,
             groups: stores.into_iter().map(|store| GroupReplay::new(store, is_waiting)).collect(),
             checkpoint_boot: None,
+            newest: Position::ZERO,
             bytes_since_flush: 0,
         }
     }
 
     pub(in crate::raft) fn frame(&mut self, frame: Frame) -> Result<(), ReplayError> {
+        self.newest = self.newest.max(frame.position);
         let group = frame.group & !LOCAL_SNAPSHOT;
         let bad = |source| ReplayError::Record { group, source };
         let at = usize::from(group);
@@ -416,8 +420,12 @@ impl Replay {
         GroupStore::checkpoint_all(self.groups.iter().map(|group| &*group.store)).map(drop)
     }
 
-    /// Applies what is left, and checks that index and journal agree.
-    pub(super) fn finish(mut self) -> Result<Vec<(Arc<GroupStore>, GroupLog)>, ReplayError> {
+    /// Applies what is left, and checks that index and journal agree. `stopped_at` is where the journal ended
+    /// at a [clean stop](super::clean_stop).
+    pub(super) fn finish(
+        mut self,
+        stopped_at: Option<Position>,
+    ) -> Result<Vec<(Arc<GroupStore>, GroupLog)>, ReplayError> {
         if let Some(why) = self.groups.iter_mut().find_map(|group| group.lack.take()) {
             return Err(ReplayError::Rebuild(why));
         }
@@ -430,6 +438,8 @@ impl Replay {
             self.commit(at, committed)?;
             self.groups[at].check(committed)?;
         }
+        let is_rebooted = self.checkpoint_boot.as_ref().is_some_and(|boot| *boot != self.boot_id);
+        let is_synced = stopped_at.is_some_and(|end| self.newest < end);
         if self.rebuilding {
             // Raft uses the state in the index as its snapshot. This must cover everything that was purged
             // from the log.
@@ -437,8 +447,8 @@ impl Replay {
             if let Some(any) = self.groups.first() {
                 any.store.sync()?;
             }
-        } else if self.checkpoint_boot.as_ref().is_some_and(|boot| *boot != self.boot_id) {
-            info!(event = "index_verify_started", reason = "the machine was restarted");
+        } else if is_rebooted && !is_synced {
+            info!(event = "index_verify_started", reason = "the machine was restarted without a clean stop");
             for group in &self.groups {
                 group.store.ensure_verified()?;
             }

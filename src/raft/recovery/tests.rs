@@ -1,10 +1,15 @@
 //! Restarts a node on its files, with and without its index.
 
-use super::request_rebuild;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::{RecoverySettings, recover, request_rebuild};
 use crate::conversation::Outcome;
+use crate::journal::Disk;
+use crate::metrics::Metrics;
 use crate::raft::testing::{
-    append, check_lists, crash, dump_all, fill, group_of, id, lose_index, numbered, start, start_with, stop,
-    write,
+    GROUPS, append, check_lists, crash, dump_all, fill, group_of, id, journal_options, lose_index, numbered,
+    open_disk, recovery_settings, start, start_with, stop, write,
 };
 use crate::store::{Batch, Failure, Index, SledIndex, StoreError, head_key};
 
@@ -64,6 +69,45 @@ async fn a_node_recovers_with_and_without_its_index() {
     node.shutdown().await;
 }
 
+/// Removes conversation 1 from the index of a stopped node.
+fn lose_a_record(dir: &Path) {
+    let index = SledIndex::open(&dir.join("index"), 1 << 20).unwrap();
+    let mut batch = Batch::default();
+    batch.remove(head_key(1, &id(1)));
+    index.write(batch).unwrap();
+}
+
+/// Recovers after a reboot and then crashes. A lost record shows whether recovery has verified the index.
+fn is_verified_after_a_reboot(dir: &Path) -> bool {
+    lose_a_record(dir);
+    let settings = RecoverySettings { boot_id: "next boot".into(), ..recovery_settings(dir, GROUPS) };
+    let disk: Arc<dyn Disk> = open_disk(dir);
+    let recovered = recover(&settings, &journal_options(), &disk, &Metrics::new()).unwrap();
+    recovered.journal.shutdown();
+    recovered.rebuilt.is_some()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_reboot_the_index_is_verified_first_unless_the_last_run_stopped_cleanly() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, note) = (dir.path(), dir.path().join("index.synced"));
+    let node = start(dir).await;
+    fill(&node, 0, 4).await;
+    stop(node).await;
+    let old_note = std::fs::read(&note).unwrap();
+    assert!(!is_verified_after_a_reboot(dir));
+    assert!(is_verified_after_a_reboot(dir), "the note counts only once");
+
+    crash(start(dir).await).await;
+    assert!(is_verified_after_a_reboot(dir));
+
+    let node = start(dir).await;
+    fill(&node, 4, 5).await;
+    crash(node).await;
+    std::fs::write(&note, old_note).unwrap();
+    assert!(is_verified_after_a_reboot(dir), "an older version has run and left the note");
+}
+
 /// The index may lose records without an error. So the node must never report "not found" just because the
 /// index has no record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -73,12 +117,7 @@ async fn an_index_that_lost_a_record_stops_the_node_and_asks_for_a_rebuild() {
     fill(&node, 0, 4).await;
     let before = dump_all(&node, 4);
     stop(node).await;
-    let index = SledIndex::open(&dir.path().join("index"), 1 << 20).unwrap();
-    let lost = head_key(1, &id(1));
-    let mut batch = Batch::default();
-    batch.remove(lost);
-    index.write(batch).unwrap();
-    drop(index);
+    lose_a_record(dir.path());
 
     let failure = Failure::default();
     let node = start_with(dir.path(), failure.clone()).await;
