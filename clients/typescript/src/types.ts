@@ -36,6 +36,8 @@ export interface LogEvent {
   erased?: boolean;
   /** With `versions`, if it has alternatives: their seqs and its own, oldest first. */
   versions?: number[];
+  /** With `versions`, on the last event: the rewound ones that followed it, as after a regenerate that failed. */
+  next_versions?: number[];
   /** With `versions`: the event that a switch has copied. */
   copy_of?: number;
   /** In the results of a search. */

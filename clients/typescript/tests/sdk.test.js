@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import * as ai from "ai";
-import { resume } from "fastpaca/ai-sdk";
+import { history, resume } from "fastpaca/ai-sdk";
 import { z } from "zod";
 
 import { App, calls, Pause, says, texts, thinks, use, words } from "./sdk-app.js";
@@ -327,4 +327,14 @@ test("`convertDataPart` shows the model a user's data, and the page only what it
   await page.ask("Thanks");
   await app.assertShows(page);
   for (const prompt of app.prompts) assert.match(JSON.stringify(prompt[1].content), /^[^P]*"let x"[^P]*JVBERi0x(?!.*(PRIVATE|converted))/);
+});
+
+test("after a regenerate that failed, a reload finds the earlier reply", async () => {
+  const { app, page } = await open([says("Good"), new Error("overloaded")]);
+  await page.ask("Hello");
+  await page.regenerate();
+  await app.settled();
+  const { messages, details } = await history(fp, app.id, { versions: true });
+  await fp.switch(app.id, details[messages[0].id].next_versions[0]);
+  assert.deepEqual(texts(await app.stored()), ["Hello", "Good"]);
 });

@@ -21,7 +21,7 @@ export interface History<Message> {
   /** With `limit`, if there are older messages. */
   cursor?: number;
   /** What the server knows about each message, by its ID. `metadata` has the patched keys. */
-  details: Record<string, { seq: number; created_at: string; finish_reason?: string; versions?: number[]; metadata?: Metadata }>;
+  details: Record<string, { seq: number; created_at: string; finish_reason?: string; versions?: number[]; next_versions?: number[]; metadata?: Metadata }>;
 }
 
 export interface HistoryOptions extends ShowOptions {
@@ -42,12 +42,12 @@ export async function history<Message = any>(client: Fastpaca, id: string, optio
       [events, cursor] = [events.concat(page.events), page.has_more ? page.next_cursor ?? undefined : undefined];
     }
     for (const event of events.reverse().filter(isShown)) {
-      const { seq, message, versions, metadata, created_at = event.inserted_at } = event;
+      const { seq, message, versions, next_versions, metadata, created_at = event.inserted_at } = event;
       const finish_reason = message.role === "assistant" ? message.metadata?.reply?.finish_reason : undefined;
       removeServerFields(message, Boolean(finish_reason));
       message.parts = message.parts?.filter((part) => !isConverted(part)) ?? textParts(Object(message).content);
       messages.push(message as Message);
-      const known = { ...(finish_reason && { finish_reason }), ...(versions && { versions }), ...(metadata && { metadata }) };
+      const known = { ...(finish_reason && { finish_reason }), ...(versions && { versions }), ...(next_versions && { next_versions }), ...(metadata && { metadata }) };
       if (message.id) details.push([message.id, { seq, created_at, ...known }]);
     }
     return { messages, version, details: Object.fromEntries(details), ...(cursor && { cursor }) };
