@@ -180,7 +180,7 @@ async def label(chat: Chat, labels: Labels) -> None:
 async def share(chat: Chat) -> str:
     """Returns the secret of a link to the chat as it is now, which replaces any earlier link."""
     now, secret = await chat.get(), secrets.token_hex(16)
-    snapshot = {"version": now["version"], "title": now["metadata"].get("title")}
+    snapshot = {"claims": await chat.fingerprint(), "title": now["metadata"].get("title")}
     await chat.update(metadata={"share": secret, "snapshot": snapshot}, touch=False)
     return secret
 
@@ -194,7 +194,7 @@ async def unshare(chat: Chat) -> None:
 async def open_shared(secret: Annotated[str, Body(embed=True, min_length=1)]) -> dict[str, str]:
     async for found in fp.conversations(metadata={"share": secret}):
         snapshot = found["metadata"]["snapshot"]
-        token = fp.token(f"guest-{secret[:8]}", conversation=found["id"], at_version=snapshot["version"])
+        token = fp.token(f"guest-{secret[:8]}", conversation=found["id"], **snapshot["claims"])
         return {"url": fp.url, "id": found["id"], "title": snapshot["title"] or "Chat", "token": token}
     raise HTTPException(404, "This chat is no longer shared.")
 

@@ -85,6 +85,7 @@ class Conversation(Generic[Request]):
     rewind = blocking(AsyncConversation.rewind)
     switch = blocking(AsyncConversation.switch)
     get = blocking(AsyncConversation.get)
+    fingerprint = blocking(AsyncConversation.fingerprint)
     update = blocking(AsyncConversation.update)
     patch_event = blocking(AsyncConversation.patch_event)
     redact = blocking(AsyncConversation.redact)

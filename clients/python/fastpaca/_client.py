@@ -140,10 +140,12 @@ class Client:
         seconds: int = 600,
         follow_seconds: int | None = None,
         at_version: int | None = None,
+        fingerprint: str | None = None,
     ) -> str:
         """Signs a token that lets a browser read one conversation, or all with a prefix. Sends nothing.
 
         With `at_version`, it is a share token, which reads only the transcript as it stood at that version.
+        Without the `fingerprint` of that version, a restore or an import can make it show other messages.
         """
         if not (self.key and self.key_name):
             raise ValueError("tokens are signed with a named key: pass its secret as `key`, and its `key_name`")
@@ -163,6 +165,7 @@ class Client:
             stop=stop,
             follow_until=None if follow_seconds is None else now + follow_seconds,
             at_version=at_version,
+            fingerprint=fingerprint,
         )
         return _tokens.sign(claims, self.key_name, self.key)
 

@@ -38,6 +38,7 @@ from ._types import (
     RewindOptions,
     SearchQuery,
     Settings,
+    SharedVersion,
     SwitchOptions,
     Synced,
     SyncOptions,
@@ -152,15 +153,25 @@ class AsyncConversation(Generic[Request]):
         if options.get("format") is None:
             raise ValueError("a sync needs a format, as in conversation(id, format='openai-chat')")
         positions, offset = list(range(len(history.messages))), len(history.instructions)
+        options.setdefault("fingerprint", True)
+        whole = options
         if base is not None:
             positions, described = history.to_send(base)
-            options.update(described)
+            options = {**options, **described, "base_fingerprint": base.get("fingerprint")}
         elif (count := options.get("base_count")) is not None:
             options["base_count"] = count = max(0, count - offset)
             if count <= len(positions) and not options.get("rewind"):
                 positions = positions[count:]
                 options.update({"partial": True, "base_count": None})
-        response = await self._client.sync(self.id, [history.messages[at] for at in positions], **options)
+        try:
+            response = await self._client.sync(self.id, [history.messages[at] for at in positions], **options)
+        except Refused as rejection:
+            # Without its base, an edit could rewind what others have appended.
+            if not (base and rejection.body.get("unknown_base")) or options.get("rewind"):
+                raise
+            # A restore has lost the base. The whole list brings back what was lost, or is rejected.
+            positions, options = history.not_skipped(base), whole
+            response = await self._client.sync(self.id, [history.messages[at] for at in positions], **options)
         await self._check_settings(response)
         skipped = [offset + positions[at] for at in response["skipped"]]
         removed = [positions[at] for at in response["skipped"]]
@@ -171,7 +182,7 @@ class AsyncConversation(Generic[Request]):
             and response["version"] != base["version"] + len(positions) + response["unseen"]
         ):
             removed += await self._removed_since(history, base, options["format"])
-        return {**response, "skipped": skipped, "base": history.base_after(base, removed, response["version"])}
+        return {**response, "skipped": skipped, "base": history.base_after(base, removed, response)}
 
     async def _removed_since(self, history: History, base: Base, format: Format | None) -> list[int]:
         """The positions of messages that were in step at `base` and are gone. A later edit must not send them."""
@@ -437,6 +448,11 @@ class AsyncConversation(Generic[Request]):
     async def get(self) -> Json:
         """The conversation's settings, metadata and state."""
         return await self._client.get(self.id)
+
+    async def fingerprint(self) -> SharedVersion:
+        """The arguments of `token` that share the conversation as it is now. Store them with the link."""
+        claims = await self._http.json("GET", path(self.id, "fingerprint"))
+        return {"at_version": claims["at_version"], "fingerprint": claims["fingerprint"]}
 
     async def update(
         self, /, *, metadata: Mapping[str, Any] | None = None, touch: bool = True, **settings: Unpack[Limits]

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._formats import encode, plain
-from ._types import Base, Json, SyncOptions
+from ._types import Base, Json, SyncOptions, SyncResponse
 
 # Marks the digest of a message that the server has left out.
 SKIPPED = "-"
@@ -56,10 +56,14 @@ class History:
         skipped = self._skipped(base)
         return [at for at in range(self.unchanged(base)) if at not in skipped]
 
-    def base_after(self, base: Base | None, removed: list[int], version: int) -> Base:
+    def not_skipped(self, base: Base) -> list[int]:
+        """The positions of all messages but those that the server has left out before."""
+        return sorted(set(range(len(self.messages))) - self._skipped(base))
+
+    def base_after(self, base: Base | None, removed: list[int], synced: SyncResponse) -> Base:
         skipped = set(removed) | (self._skipped(base) if base else set())
         marked = (SKIPPED + digest if at in skipped else digest for at, digest in enumerate(self.digests))
-        return {"version": version, "digests": " ".join(marked)}
+        return {"version": synced["version"], "fingerprint": synced.get("fingerprint"), "digests": " ".join(marked)}
 
     def _skipped(self, base: Base) -> set[int]:
         """The messages that the server left out before. Without an ID, only the position identifies one."""

@@ -92,6 +92,8 @@ class SyncOptions(EventOptions, Conditions, total=False):
     loose: bool
     base_version: int | None
     base_count: int | None
+    base_fingerprint: str | None
+    fingerprint: bool
     partial: bool
 
 
@@ -160,6 +162,7 @@ class EventsQuery(PageQuery, total=False):
 
 class SearchQuery(PageQuery, total=False):
     q_in: Literal["text", "all"]
+    q_versions: Literal["current", "all"]
 
 
 class FollowQuery(TypedDict, total=False):
@@ -179,6 +182,7 @@ class ListQuery(Freshness, total=False):
     not_metadata: Mapping[str, Any] | None
     metadata_contains: Mapping[str, Collection[Any]] | None
     q_in: Literal["text", "all"]
+    q_versions: Literal["current", "all"]
 
 
 class TokenOptions(TypedDict, total=False):
@@ -188,6 +192,12 @@ class TokenOptions(TypedDict, total=False):
     seconds: int
     follow_seconds: int | None
     at_version: int | None
+    fingerprint: str | None
+
+
+class SharedVersion(TypedDict):
+    at_version: int
+    fingerprint: str
 
 
 class FoundConversations(TypedDict):
@@ -220,7 +230,11 @@ class Appended(TypedDict, total=False):
     deduped: bool
 
 
-class Base(TypedDict):
+class BaseSometimes(TypedDict, total=False):
+    fingerprint: str | None
+
+
+class Base(BaseSometimes):
     """What a history was like when it was last in step with the log. It is plain JSON, and has no content."""
 
     version: int
@@ -233,6 +247,7 @@ class SeqRange(TypedDict):
 
 
 class SyncedSometimes(TypedDict, total=False):
+    fingerprint: str
     seq: int
     rewound: SeqRange
     created: bool

@@ -17,7 +17,7 @@ def regenerated(fp):
 
 def test_a_switch_and_a_patch_reach_readers_but_not_guests(fp):
     chat = regenerated(fp)
-    version = chat.get()["version"]
+    version, shared = chat.get()["version"], chat.fingerprint()
     assert [event.get("versions") for event in chat.events(branch=2, versions=True)] == [None, [2, 4], None]
     with pytest.raises(Refused, match="conflict"):
         chat.switch(2, if_version=1)
@@ -26,7 +26,7 @@ def test_a_switch_and_a_patch_reach_readers_but_not_guests(fp):
     assert chat.messages() == [user("Rome?"), assistant("Forum."), user("And then?")]
     frames = (frame["type"] for frame in chat.follow(version) if frame["type"] != "window")
     assert list(islice(frames, 4)) == ["rewind", "event", "event", "metadata"]
-    with Fastpaca(fp.url, chat.token("guest", at_version=version), trust_env=False) as guest:
+    with Fastpaca(fp.url, chat.token("guest", **shared), trust_env=False) as guest:
         assert [event["seq"] for event in guest.events(chat.id)] == [1, 4]
 
 

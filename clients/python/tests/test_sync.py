@@ -42,6 +42,18 @@ def test_only_new_messages_are_sent_so_a_chat_may_outgrow_a_request(fastpaca, mo
     assert texts(chat) == ["a", "b"]
 
 
+def test_a_base_of_another_history_makes_it_send_the_whole_list(fastpaca):
+    history = [user("Write"), assistant("Part 1"), user("continue")]
+    base = fastpaca.conversation("lost", "openai-chat").sync(history[:2])["base"]
+    # As after a restore: this log is at the same version, but lacks the reply.
+    chat = fastpaca.conversation("restored", "openai-chat")
+    chat.append(history[0])
+    chat.update(metadata={"title": "Story"})
+    with pytest.raises(Refused, match="without a base"):
+        chat.sync(history, base, rewind=True)
+    assert chat.sync(history, base)["appended"] == [2, 3]
+
+
 def test_with_a_base_nothing_returns_and_what_others_appended_stays(fastpaca):
     chat = fastpaca.conversation("chat", "ai-sdk")
     history = [with_id("1", "secret")]

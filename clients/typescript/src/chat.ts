@@ -287,6 +287,11 @@ export class Chat {
     return this.client.get(this.id);
   }
 
+  /** The options of `token` that share the chat as it is now. Store them with the link. */
+  fingerprint(): Promise<{ at_version: number; fingerprint: string }> {
+    return this.client.http.json("GET", path(this.id, "/fingerprint"));
+  }
+
   /** Changes settings, and merges `metadata`. With `touch: false`, the conversation keeps its position in lists. */
   async update({ metadata, touch, ...settings }: Settings & { touch?: boolean }): Promise<Conversation> {
     // `PUT` alone would create an erased conversation again.

@@ -1,5 +1,6 @@
 // Remembers a handle's last sync, so that a long chat sends only what is new.
 
+import { isRefused } from "./http.js";
 import { isInstruction } from "./instructions.js";
 import { digest, encode } from "./json.js";
 import { isFromModel, withMetadata } from "./metadata.js";
@@ -12,7 +13,7 @@ export interface Base {
   count: number;
   digest: string;
   /** The first `count` of them were the transcript at `version`. */
-  stored?: { count: number; version: number };
+  stored?: { count: number; version: number; fingerprint?: string };
 }
 
 export interface ChatSyncOptions extends SyncOptions {
@@ -45,9 +46,17 @@ export class SyncBase {
     const stored = isOwn || options.rewind ? undefined : extended?.stored;
     const known = stored ? first + stored.count : 0;
     const added = first + (extended?.count ?? messages.length) - known;
-    const synced = await this.send(list.slice(known), added, { ...options, ...(stored && { base_version: stored.version, partial: true }) }, send);
+    const partial = stored && { base_version: stored.version, base_fingerprint: stored.fingerprint, partial: true };
+    let synced: Synced;
+    try {
+      synced = await this.send(list.slice(known), added, { fingerprint: !isOwn, ...options, ...partial }, send);
+    } catch (error) {
+      if (!(stored && isRefused(error, "moved_on") && error.details.unknown_base)) throw error;
+      // A restore has lost the base. The whole list brings back what was lost, or is rejected.
+      return this.sync(list, { ...options, base: extended && { ...extended, stored: undefined } }, send);
+    }
     // If the list lacks what others have appended, it may gain that later, and only the older base matches it then.
-    const next = isOwn || synced.unseen > 0 || synced.deduped ? stored : { count: messages.length, version: synced.version };
+    const next = isOwn || synced.unseen > 0 || synced.deduped ? stored : { count: messages.length, version: synced.version, fingerprint: synced.fingerprint };
     [this.instructions, this.base] = [list.slice(0, first), { count: messages.length, digest: digest(messages), stored: next }];
     return { ...synced, skipped: synced.skipped.map((at) => known + at), base: this.base };
   }

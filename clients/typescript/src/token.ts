@@ -15,11 +15,13 @@ export interface TokenOptions {
   follow_seconds?: number;
   /** Makes a share token, which can only read and search the events of the transcript at this version. */
   at_version?: number;
+  /** That of `at_version`. Without it, a restore or an import can make the token show other messages. */
+  fingerprint?: string;
 }
 
 export type Scope = { conversation: string } | { prefix: string };
 
-export const TOKEN_OPTIONS = ["conversation", "prefix", "see", "metadata", "stop", "seconds", "follow_seconds", "at_version"];
+export const TOKEN_OPTIONS = ["conversation", "prefix", "see", "metadata", "stop", "seconds", "follow_seconds", "at_version", "fingerprint"];
 
 const utf8 = (text: string) => new TextEncoder().encode(text);
 const base64url = (bytes: Uint8Array) => base64(bytes).replace(/=/g, "").replace(/\+/g, "-").replace(/\//g, "_");

@@ -60,6 +60,8 @@ export interface SearchOptions {
   q?: string;
   /** `all` adds tool calls and results, reasoning, system messages and the names of files. */
   q_in?: "text" | "all";
+  /** `all` searches every branch, not only the transcript. */
+  q_versions?: "current" | "all";
 }
 
 /** A message of a window. A summary, or the marker of a gap, has the last seq that it stands for. */
@@ -282,6 +284,10 @@ export interface SyncOptions extends Pick<AppendOptions, "idempotency_key" | "fo
   loose?: boolean;
   /** The version at which the list was last in step. */
   base_version?: number;
+  /** The `fingerprint` that came with `base_version`. It tells whether a restore has lost that history. */
+  base_fingerprint?: string;
+  /** Adds `fingerprint` to the result. */
+  fingerprint?: boolean;
   /** The length that the list had at `base_version`. */
   base_count?: number;
   /** The list has only the messages that are new since `base_version`. */
@@ -291,6 +297,7 @@ export interface SyncOptions extends Pick<AppendOptions, "idempotency_key" | "fo
 export interface Synced {
   /** Begin the reply with this as `if_version`. */
   version: number;
+  fingerprint?: string;
   /** The seqs of the new events. */
   appended: number[];
   rewound?: { from_seq: number; to_seq: number };

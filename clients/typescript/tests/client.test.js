@@ -245,6 +245,16 @@ test("a stored base lets a new handle send only what is new, so a rewound messag
   assert.deepEqual(await open().messages(), [user("One"), user("Two")]);
 });
 
+test("a sync whose base is of another history sends the whole list", async () => {
+  const list = [user("Write"), assistant("Part 1"), user("continue")];
+  const { base } = await fp.conversation("lost", { format: "openai-chat" }).sync(list.slice(0, 2));
+  // As after a restore: this log is at the same version, but lacks the reply.
+  const chat = fp.conversation("restored", { format: "openai-chat" });
+  await chat.append(list[0]);
+  await chat.update({ metadata: { title: "Story" } });
+  assert.deepEqual((await chat.sync(list, { base })).appended, [2, 3]);
+});
+
 test("lists and errors have the names that mean the same in Python", async () => {
   for (const [id, tags] of [["a", ["x", "y", "z"]], ["b", ["x"]], ["c", ["y", "x"]], ["d", ["x", "y"]]]) await fp.put(`tagged-${id}`, { metadata: { tags } });
   const listed = await all(fp.conversations({ prefix: "tagged-", metadata: { tags: "x" }, metadata_contains: { tags: ["y"] }, max_results: 2 }));

@@ -115,9 +115,11 @@ test("links load without a header, outlast the page's token, and may come back",
 test("a share token reads and searches one snapshot", async () => {
   const chat = open("shared");
   await chat.append(photo(GIF), user("My password"));
-  const { version } = await chat.append([user("My parcel")], { rewind_to: 1 });
+  await chat.append([user("My parcel")], { rewind_to: 1 });
+  const shared = await chat.fingerprint();
   await chat.append(user("My later words"));
-  const guest = inBrowser(chat, { at_version: version });
+  const guest = inBrowser(chat, shared);
+  await assert.rejects(all(inBrowser(chat, { ...shared, at_version: 1 }).events()), { status: 404 });
   const [first, ...rest] = await all(guest.events({ media: "link" }));
   assert.deepEqual([await download(urlOf(first)), ...rest.map(textOf)], [GIF, "My parcel"]);
   assert.deepEqual((await guest.search("my")).events.map(textOf), ["My parcel"]);
