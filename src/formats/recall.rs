@@ -89,7 +89,8 @@ impl<C: Fn(&str) -> u64> Recalled<C> {
         self.text
     }
 
-    /// One page of a message, from the character at `offset` on. `body` is `None` if there is no such message.
+    /// One page of a message, from the character at `offset` on. `body` is `None` if there is no such
+    /// message.
     pub fn page(self, seq: u64, body: Option<&[u8]>, offset: usize) -> String {
         let text = body.map(|body| text_of(seq, body)).unwrap_or_default();
         let length = text.chars().count();

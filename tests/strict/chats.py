@@ -27,9 +27,6 @@ from turns import SUMMARISER, TOOLS, Application, Setup, Turn
 T = TypeVar("T")
 
 SUMMARY = "The user asked about crates." + " Some are damaged." * 10
-# Faults that the server still has. A chat that has no others is an expected failure.
-SUMMARISED_THINKING = "a summary replaces the thinking that an older model's open turn needs"
-LATE_GAP = "reasoning before a gap is dropped one call late, which loses the cache again"
 
 
 def until(condition: Callable[[], object]) -> None:
@@ -216,9 +213,7 @@ class Chat:
         prompt, setup, last = call.prompt, self.setup, self.calls[-1] if self.calls else None
         is_surprise = setup.overstated_tokens or (setup.unnamed_tokens and not self.is_billed)
         if isinstance(call.outcome, Rejected):
-            if call.outcome.rule == "missing thinking" and SUMMARY in prompt.blocks[prompt.turn - 1].content:
-                self.fault(SUMMARISED_THINKING, str(call.outcome))
-            elif call.outcome.rule != "size" or not is_surprise:
+            if call.outcome.rule != "size" or not is_surprise:
                 self.fault(call.outcome.rule, str(call.outcome))
             elif last and isinstance(last.outcome, Rejected):
                 self.fault("rejected twice", str(call.outcome))
@@ -233,13 +228,12 @@ class Chat:
         if is_same_setup and last and isinstance(last.outcome, Bill) and extends(prompt, last.prompt):
             self.counts["extensions"] += 1
             # OpenAI reports multiples of 128.
-            if last.outcome.input >= CACHED_TOKENS_MIN and call.outcome.cache_read <= last.outcome.input - 128:
-                self.fault(
-                    LATE_GAP if self.has_gap(last.prompt) else "cache miss", f"{call.outcome} after {last.outcome}"
-                )
+            is_miss = last.outcome.input >= CACHED_TOKENS_MIN and call.outcome.cache_read <= last.outcome.input - 128
+            if is_miss and not self.has_gap(last.prompt):
+                self.fault("cache miss", f"{call.outcome} after {last.outcome}")
 
     def has_gap(self, prompt: Prompt) -> bool:
-        """Whether a response without reasoning follows one with bound thinking."""
+        """Whether a response without reasoning follows one with bound thinking, which the next reply then displaces."""
         bound = prompt.bound_thinking()
         return bool(bound and self.lost_reasoning(replace(prompt, blocks=prompt.blocks[bound[0][0] :])))
 

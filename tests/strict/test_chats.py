@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from applications import APPLICATIONS, TypeScript
-from chats import LATE_GAP, SUMMARISED_THINKING, Chat
+from chats import Chat
 from fastpaca import Fastpaca
 from record import BACKUP, KEY, SETUPS, command
 
@@ -54,10 +54,8 @@ def upgraded(seed):
 
 def assert_no_faults(chat):
     report = "\n".join([f"Replay with SEED={chat.seed}.", *map(": ".join, chat.faults[:20])])
-    if {kind for kind, _ in chat.faults} - {SUMMARISED_THINKING, LATE_GAP}:
-        pytest.fail(report, pytrace=False)
     if chat.faults:
-        pytest.xfail(report)
+        pytest.fail(report, pytrace=False)
 
 
 def test_a_long_chat_is_accepted_cached_and_recalled_through_every_change(fp, client, seed):

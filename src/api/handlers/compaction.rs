@@ -17,6 +17,7 @@ use crate::api::wire::response;
 use crate::api::wire::shape::must_be;
 use crate::conversation::{CompactionQuery, ConversationId, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS};
 use crate::formats::Format;
+use crate::formats::request::reasoning_rule;
 use crate::shards::{CompactionRead, CompactionStep, ReadOptions};
 use crate::tokens::EstimatorSpec;
 
@@ -61,6 +62,7 @@ pub(crate) async fn plan_to_fit(
     .await?;
     (request.query.budget_tokens, request.query.reserved_tokens) =
         (Some(whole.budget_tokens), Some(whole.reserved_tokens));
+    request.query.reasoning = model.as_deref().and_then(reasoning_rule);
     respond(&scope, &id, request, model).await
 }
 
@@ -127,7 +129,7 @@ impl FromQuery for PlanRequest {
             budget_tokens: params.number("budget_tokens", 0..=u64::MAX)?,
             keep_tokens: params.number("keep_tokens", 0..=u64::MAX)?,
             input_tokens: params.number("input_tokens", MIN_INPUT_TOKENS..=MAX_INPUT_TOKENS)?,
-            reserved_tokens: None,
+            ..CompactionQuery::default()
         };
         let estimator = params.text("estimator")?.map(str::parse).transpose();
         let estimator = estimator.map_err(|_| must_be("estimator", &EstimatorSpec::accepted()))?;

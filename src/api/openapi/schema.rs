@@ -267,8 +267,8 @@ pub(crate) struct SyncMessages {
     format: Format,
     /// Rewinds what the list has dropped or changed. Otherwise such a list gets 409.
     rewind: Option<bool>,
-    /// For clients that rewrite what they resend. Ignores whitespace around texts, the queries of files' URLs,
-    /// the content of tool results, and system messages that the list lacks.
+    /// For clients that rewrite what they resend. Ignores whitespace around texts, the queries of files'
+    /// URLs, the content of tool results, and system messages that the list lacks.
     loose: Option<bool>,
     /// The version at which the list was last in step. What has happened to the log since then stays.
     base_version: Option<u64>,

@@ -30,8 +30,8 @@ impl Batch {
 }
 
 impl Conversation {
-    /// A copy to plan windows from. `recount` returns the messages of a batch with their new counts, or `None`
-    /// if these stay the same.
+    /// A copy to plan windows from. `recount` returns the messages of a batch with their new counts, or
+    /// `None` if these stay the same.
     pub fn recounted(
         &self,
         recount: impl Fn(Batch, &[MessageMeta]) -> Option<Vec<MessageMeta>>,

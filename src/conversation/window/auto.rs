@@ -1,10 +1,10 @@
 //! Finds the cut of the `auto` policy.
 //!
 //! No cut is stored, and every replica must find the same one. So this replays how the window grew, round by
-//! round. When a round exceeds its room, it is cut: the newest round stays, and older ones stay within a share
-//! of the room that is left. The newer ones among them stay whole, and the others have their tool results
-//! cleared. The reply before the newest user message stays if it fits at all, since the user may refer to it.
-//! Until the next cut, each window begins with the one before it.
+//! round. When a round exceeds its room, it is cut: the newest round stays, and older ones stay within a
+//! share of the room that is left. The newer ones among them stay whole, and the others have their tool
+//! results cleared. The reply before the newest user message stays if it fits at all, since the user may
+//! refer to it. Until the next cut, each window begins with the one before it.
 //!
 //! ```text
 //! before a cut   task  call RESULT  reply   user  call RESULT  call RESULT  call RESULT  call RESULT
@@ -15,9 +15,9 @@
 //! more than that, the *surplus* counts towards the round before the reply, such as the user message with a
 //! file. So it leaves the window with that round. A lower bill takes surplus back, but never lowers the
 //! stored counts. The first bill's surplus is the *base*: it stands for what every request has, and only a
-//! lower bill removes it. With receipts, later surplus that no file explains joins it. A round that cannot fit
-//! alongside the surplus that stays with it is shortened, as far as it can be. So a wrong bill cannot block a
-//! conversation.
+//! lower bill removes it. With receipts, later surplus that no file explains joins it. A round that cannot
+//! fit alongside the surplus that stays with it is shortened, as far as it can be. So a wrong bill cannot
+//! block a conversation.
 //!
 //! **Overflows.** A report that the provider rejected a request raises the base by all of the budget that
 //! exceeds the reported limit. So it causes a cut, and the next bill corrects it.

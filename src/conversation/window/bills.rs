@@ -103,8 +103,8 @@ impl Bills {
         Some(bill.surplus()?.min(self.last.and_then(Bill::surplus).unwrap_or(u64::MAX)))
     }
 
-    /// Takes the next bill. `expected` is `None` if the replay does not know the window before it. Older bills
-    /// fade from the rate once they cover more than `memory` tokens.
+    /// Takes the next bill. `expected` is `None` if the replay does not know the window before it. Older
+    /// bills fade from the rate once they cover more than `memory` tokens.
     pub(super) fn judge(&mut self, bill: Bill, expected: Option<Expected>, memory: u64) -> Verdict {
         let counted = std::mem::take(&mut self.rate.unbilled);
         let last = self.last.replace(bill);

@@ -73,8 +73,8 @@ pub(super) struct Editor<'a> {
     rules: &'a Rules<'a>,
     /// For requests, calls that were interrupted stay.
     pub(super) for_request: bool,
-    /// Whether the window is for Claude, but has no format. Frameworks keep signatures in places of their own,
-    /// so all reasoning then counts as signed.
+    /// Whether the window is for Claude, but has no format. Frameworks keep signatures in places of their
+    /// own, so all reasoning then counts as signed.
     pub(super) is_stored_for_claude: bool,
     pub(super) edits: Vec<Edited>,
     /// Positions of the lines with signed reasoning, which is bound to everything before it.

@@ -202,7 +202,8 @@ impl WindowParts<'_> {
         Ok(digest)
     }
 
-    /// The system message, the summaries, the markers, and the pinned messages that are shown alone, in order.
+    /// The system message, the summaries, the markers, and the pinned messages that are shown alone, in
+    /// order.
     fn extras(&self) -> Vec<Extra> {
         let of = |messages: &[PlannedMessage]| {
             let mut digest = Digest::default();

@@ -82,8 +82,10 @@ impl WindowParts<'_> {
                 has_run_ended |= has_run_begun && !is_intact;
                 let is_open = self.selection.open.contains(&before.position);
                 match rule {
+                    Some(ReasoningRule::NeededInOpenTurn) if is_open => {
+                        self.selection.needed_reasoning.push(seq)
+                    }
                     _ if is_intact && !has_run_ended => {}
-                    Some(ReasoningRule::NeededInOpenTurn) if is_open => {}
                     None if is_open => rebound = rebound.max(seq),
                     _ => self.editor.drop_signed(&mut self.turns, before.position)?,
                 }

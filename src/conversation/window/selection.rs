@@ -89,6 +89,8 @@ pub(super) struct Selection {
     /// Positions of the lines that keep their signed reasoning, because the model has to continue them. Empty
     /// if it has nothing to continue.
     pub(super) open: Range<usize>,
+    /// Its replies with reasoning, newest first, if the model needs the turn to begin with one.
+    pub(super) needed_reasoning: Vec<u64>,
 }
 
 /// Whether something can be taken.
@@ -119,6 +121,7 @@ impl Selection {
             dropped_by: ChangedBy::Nothing,
             shortened_by: ChangedBy::Nothing,
             open: 0..0,
+            needed_reasoning: Vec::new(),
         }
     }
 

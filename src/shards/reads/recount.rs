@@ -1,8 +1,8 @@
 //! Plans with the token counts of the model that a read names, wherever these exceed the stored ones.
 //!
 //! A message may have been counted for another model. Its count for this one depends only on its body, so
-//! every replica finds the same, and a cut stays where it is. The counts are cached by [`Batch`]: a turn counts
-//! only its new messages, and usually finds that their stored counts are right.
+//! every replica finds the same, and a cut stays where it is. The counts are cached by [`Batch`]: a turn
+//! counts only its new messages, and usually finds that their stored counts are right.
 //!
 //! The planner reads no bodies. So it runs with what the cache has, and notes the batches that were missing.
 //! Those are counted, and it runs again. Trimmed messages keep their stored counts, because the planner reads
@@ -31,7 +31,8 @@ const ENTRY_BYTES: u64 = 128;
 /// A cold read takes three attempts. Appends can cause more, so the last one plans with what it has.
 const ATTEMPTS_MAX: usize = 6;
 
-/// A hash of the conversation's generation and of the model. So the cache has no IDs for an erasure to remove.
+/// A hash of the conversation's generation and of the model. So the cache has no IDs for an erasure to
+/// remove.
 type Scope = u64;
 
 pub(in crate::shards) struct CountCache(Cache<(Scope, Batch), Arc<Counts>, Weight>);

@@ -21,7 +21,7 @@ use self::backlog::{Backlog, Boundary, End, Totals};
 pub use self::check::{Harm, SummaryDraft, check_summary};
 use super::planner::{Planned, Planner};
 use super::view::View;
-use super::{PlanError, WindowQuery};
+use super::{PlanError, ReasoningRule, WindowQuery};
 use crate::messages::message::Location;
 use crate::record::runs::{History, HistoryError};
 use crate::{Conversation, ConversationId, Status};
@@ -49,6 +49,8 @@ pub struct CompactionQuery {
     /// As for a window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_tokens: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reasoning: Option<ReasoningRule>,
 }
 
 /// The next summary to write.
@@ -107,8 +109,8 @@ pub fn plan_compaction(
     query: &CompactionQuery,
 ) -> Result<Option<CompactionPlan>, PlanError> {
     let view = View::at(None, conversation, id, history)?;
-    let CompactionQuery { budget_tokens, reserved_tokens, .. } = *query;
-    let window = WindowQuery { budget_tokens, reserved_tokens, ..WindowQuery::default() };
+    let CompactionQuery { budget_tokens, reserved_tokens, reasoning, .. } = *query;
+    let window = WindowQuery { budget_tokens, reserved_tokens, reasoning, ..WindowQuery::default() };
     let planner = Planner::new(&view, conversation, id, history, window, u64::MAX)?;
     let window = planner.plan()?;
     let Some(compactor) = Compactor::new(&planner, &window, query) else { return Ok(None) };
@@ -221,7 +223,10 @@ impl<'c> Compactor<'c> {
         let taken_tokens = task_tokens + 2 * self.summary_tokens;
         let kept_from = self.kept_from(self.keep_tokens.min(self.room.saturating_sub(taken_tokens)));
         let mut chosen = None;
-        for end in backlog.boundaries(Boundary::Round, start) {
+        // A summary is the user's text, so to the model a new turn begins after it.
+        let needed = &self.window.parts.selection.needed_reasoning;
+        let may_begin = |seq: u64| needed.last().is_none_or(|first| seq <= *first) || needed.contains(&seq);
+        for end in backlog.boundaries(Boundary::Round, start).filter(|end| may_begin(backlog.seq(*end))) {
             let range = backlog.of(start, end);
             if chosen.is_some() && range.cost + self.limits.task > self.limits.whole {
                 break;
