@@ -365,13 +365,14 @@ impl<'p> Planner<'p> {
         };
         let mut dropped = Dropped { version: appended.max(changed.version), rebound: 0, digest: None };
         if !editor.signed.is_empty() {
-            let is_cut_by_auto =
-                is_replayed && (of_selection != ChangedBy::Nothing || !parts.markers.is_empty());
+            let is_cut = of_selection != ChangedBy::Nothing || !parts.markers.is_empty();
+            // Instructions have a breakpoint now, so the packages do not join them with the summaries.
+            let has_other_system = self.query.preamble.is_some() && !parts.summaries.is_empty();
             let changes = Changes {
                 of_bodies: self.changed_by,
                 of_selection,
                 after_seq: changed.last_seq,
-                since_receipts: is_cut_by_auto || parts.names_recall,
+                since_receipts: is_replayed && (is_cut || has_other_system) || parts.names_recall,
             };
             let (digest, rebound) = parts.unbind(self.preamble(), &changes, self.query.reasoning)?;
             (dropped.digest, dropped.rebound) = (Some(digest), rebound);

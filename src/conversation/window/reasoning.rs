@@ -8,7 +8,7 @@
 //! - A reply without one is assumed to have been written at the version of the message that it answers. It
 //!   is intact unless the window's beginning has changed since, or a later receipt shows a change.
 //! - A reply of a release without receipts is not intact either if the window has anything that was different
-//!   then: a cut of `auto`, or the recall tool.
+//!   then: a cut of `auto`, its summaries after instructions, or the recall tool.
 //!
 //! The newest unbroken run of intact replies keeps its reasoning:
 //!

@@ -1,4 +1,4 @@
-//! Cache breakpoints obey Claude's rules, whoever has set them, and change nothing else in a request.
+//! Cache breakpoints obey Claude's rules, also those of the caller, and change nothing else in a request.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
