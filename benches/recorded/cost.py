@@ -109,8 +109,9 @@ class Trajectory:
         for end in self.calls:
             window = self.send(f"{path}/window?at_version={end}")
             # A marker stands for no message.
-            seqs = [0 if "to_seq" in m else m["seq"] for m in window["messages"]]
-            shown = [(n, m["token_count"], json.dumps(m["parts"])) for n, m in zip(seqs, window["messages"], strict=True)]
+            shown = [
+                (0 if "to_seq" in m else m["seq"], m["token_count"], json.dumps(m["parts"])) for m in window["messages"]
+            ]
             yield None if "over_budget" in window else [(each, each[0], each[1]) for each in shown]
 
     def recalled(self) -> Counter[str]:
