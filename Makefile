@@ -8,14 +8,13 @@ help: ## List the targets.
 run: ## Run the server on port 4000, with its data under ./data.
 	cargo run --release --locked
 
-check: lint ## Formatting, lints, types, and dependencies where cargo-deny and cargo-audit are installed. Changes no files here.
+check: lint ## Formatting, lints, types and dependencies. Changes no files here.
 	cargo clippy --locked --all-targets -- -D warnings
 
 lint: tools ## The part of `make check` that compiles nothing.
 	cargo fmt --check
 	.ci/lint
-	@if cargo deny --version >/dev/null 2>&1; then cargo deny check; else echo 'cargo-deny is not installed: dependencies not checked'; fi
-	@if cargo audit --version >/dev/null 2>&1; then cargo audit; else echo 'cargo-audit is not installed: advisories not checked'; fi
+	.ci/deny bans licenses sources
 
 fix: ## Format, apply what the lints suggest, and regenerate the generated pages.
 	cargo clippy --locked --all-targets --fix --allow-dirty --allow-staged

@@ -1,5 +1,5 @@
-# Finds out early if a new version of a framework or an SDK breaks an adapter.
-name: Newest frameworks
+# Checks what changes without a commit: new versions of frameworks and SDKs, and advisories about crates.
+name: Weekly
 on:
   schedule:
     - cron: 17 4 * * 1
@@ -21,3 +21,12 @@ jobs:
       - run: make tools
       - run: .ci/tests --no-run
       - run: NEWEST=1 .ci/packages target/debug/fastpaca
+
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v6
+        with: { persist-credentials: false }
+      - uses: ./.github/actions/setup
+      - run: .ci/deny advisories
