@@ -73,9 +73,9 @@ fn read_by(source: &Path, is_library: bool) -> Vec<PathBuf> {
     let lists = lists.filter(|list| list.extension().is_some_and(|extension| extension == "d"));
     let builds = lists.filter_map(|list| {
         let text = fs::read_to_string(&list).ok()?;
-        // Each file has a line of its own, as a rule without prerequisites.
-        let read: Vec<PathBuf> =
-            text.lines().filter_map(|line| Some(line.strip_suffix(':')?.into())).collect();
+        // Each file has a line of its own, as a rule without prerequisites. `.ci/tests` compiles with Clippy.
+        let read = text.lines().filter_map(|line| Some(PathBuf::from(line.strip_suffix(':')?)));
+        let read = Vec::from_iter(read.filter(|file| !file.ends_with("clippy.toml")));
         // A library's tests read more, and make no `.rlib`.
         let is_ours = read.first()? == source && (!is_library || text.contains(".rlib: "));
         is_ours.then(|| (list.metadata().unwrap().modified().unwrap(), read))
