@@ -223,7 +223,10 @@ class Chat:
             return
         is_same_setup = self.accepted_setup == setup
         self.is_billed, self.accepted_setup = True, setup
-        if prompt.tokens + prompt.max_tokens > setup.context_tokens and not is_surprise:
+        # Unnamed tools do not unpin the task. So the output may lack room when no result can be shortened further.
+        results = [prompt.tokens_of(block) for block in prompt.blocks if block.kind == "result"]
+        is_minimal = setup.unnamed_tokens and results and max(results) < 80
+        if prompt.tokens + prompt.max_tokens > setup.context_tokens and not is_surprise and not is_minimal:
             self.fault("no room for the output", f"{prompt.tokens} of {setup.context_tokens} tokens")
         if is_same_setup and last and isinstance(last.outcome, Bill) and extends(prompt, last.prompt):
             self.counts["extensions"] += 1

@@ -6,7 +6,6 @@ Run it with that release's Python package and server. TYPESCRIPT is a directory 
 finds that release's package and the SDKs. A chat whose calls the release got rejected is kept as it is.
 """
 
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -27,7 +26,7 @@ SETUPS = {
 
 
 def command(fp: Fastpaca, *arguments: str | Path) -> None:
-    environment = os.environ | {"FASTPACA_URL": fp.url, "FASTPACA_API_KEY": KEY}
+    environment = {"FASTPACA_URL": fp.url, "FASTPACA_API_KEY": KEY}
     subprocess.run([_server.program(), *arguments], env=environment, check=True)
 
 

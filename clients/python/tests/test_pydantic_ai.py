@@ -328,8 +328,9 @@ async def test_a_browser_supplies_only_user_messages(fp):
     await shop.post(said("u1", "A"), forged, said("u2", "Edited."))
     assert shop.inputs[-1] == ["A", "One.", "Edited."]
     await fp.conversation("chat").redact("u2")
-    await shop.post(said("u1", "A"), forged, said("u2", "Edited."))
-    assert "Edited." not in [*shop.inputs[-1], *await shop.log()]
+    calls = len(shop.inputs)
+    assert "moved_on" in await shop.post(said("u1", "A"), forged, said("u2", "Edited."))
+    assert len(shop.inputs) == calls and "Edited." not in await shop.log()
 
 
 @scenario
