@@ -64,7 +64,10 @@ class Registry(BaseHTTPRequestHandler):
         if name.endswith(".tgz"):
             body = (FILES / name).read_bytes()
         else:
-            [file] = FILES.glob(name.lstrip("@").replace("/", "-") + "-[0-9]*.tgz")
+            file = next(FILES.glob(name.lstrip("@").replace("/", "-") + "-[0-9]*.tgz"), None)
+            if file is None:
+                # npm also looks up optional peers, and would retry any other failure for a minute.
+                return self.send_error(404)
             with tarfile.open(file) as tarball:
                 manifest = tarball.extractfile("package/package.json")
                 assert manifest
