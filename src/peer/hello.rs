@@ -24,7 +24,7 @@ use crate::metrics::REJECTIONS;
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 /// The lowest and the highest protocol version that this build speaks. A build that raises the highest still
 /// speaks the one before, so that nodes can be upgraded one after the other.
-pub const PROTOCOLS: (u16, u16) = (OLDEST_PROTOCOL, 12);
+pub const PROTOCOLS: (u16, u16) = (OLDEST_PROTOCOL, 13);
 /// From this version on, a node applies the corrected rules for writes and replies, and understands the
 /// reports and signals of replies.
 pub const KNOWS_REPORTS: u16 = 8;

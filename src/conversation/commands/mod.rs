@@ -17,6 +17,7 @@ mod pins;
 pub(crate) mod plan;
 mod protocol_11;
 mod protocol_12;
+mod protocol_13;
 mod protocol_7;
 pub(crate) mod replies;
 mod restore;

@@ -121,6 +121,7 @@ impl Action {
     /// The oldest version of the peer protocol whose nodes read it and carry it out alike.
     fn required_protocol(&self) -> u16 {
         match self {
+            action if action.needs_protocol_13() => 13,
             action if action.needs_protocol_12() => 12,
             action if action.needs_protocol_11() => 11,
             Action::Fork(fork) if fork.has_lineage() => 10,

@@ -1,0 +1,12 @@
+//! Finds what came with peer protocol 13 in a command.
+
+use super::command::Action;
+
+impl Action {
+    pub(crate) fn needs_protocol_13(&self) -> bool {
+        match self {
+            // Forks copy only what their cluster has accepted before.
+            _ => false,
+        }
+    }
+}
