@@ -256,5 +256,5 @@ async fn the_worked_example_of_policies_is_what_a_server_returns() {
         let budget = if budget.is_empty() { "400" } else { budget };
         writeln!(table, "| `{policy}` | {budget} | {seqs} | {used} | {left_out} |").unwrap();
     }
-    hold("docs/api/windows.md", "windows", &table);
+    hold("docs/api/policies.md", "windows", &table);
 }
