@@ -454,7 +454,8 @@ async fn an_event_source_outlives_a_rejection() {
     let taken = Events::open(&client, "a", "", None).await;
     page.go(&format!("http://{}/health/live", server.address)).await;
     page.until("document.body?.innerText.includes('ok')").await;
-    let listen = "window.said = []; follow('/v1/conversations/a/stream', (frame) => said.push(frame.seq ?? frame.type))";
+    let listen = "window.said = [];
+        followByEventSource('/v1/conversations/a', () => '', (frame) => said.push(frame.seq ?? frame.type))";
     page.eval(&format!("{follow}; {listen}; true")).await;
     let rejected = async |page: &mut Browser| {
         while !page.complaints.iter().any(|complaint| complaint.contains("503")) {
