@@ -12,6 +12,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
+import scripted
 import uvicorn
 from fastapi import Body, Cookie, Depends, FastAPI, HTTPException, Request, Response
 from fastapi.responses import JSONResponse
@@ -27,7 +28,7 @@ TITLE_PROMPT = 'A chat begins with this message: "{}"\n\nWrite a title of at mos
 LIBRARIES = HERE / "node_modules" if (HERE / "node_modules").exists() else Path("/usr/share/nodejs")
 
 parser = argparse.ArgumentParser(description="A chat with the model at OPENAI_BASE_URL, stored in Fastpaca.")
-parser.add_argument("--model", required=True, help="the model's name")
+parser.add_argument("--model", help="the model's name; without one, a script replies")
 parser.add_argument("--port", type=int, default=8000)
 parser.add_argument("--context-tokens", "--token-budget", type=int, default=8000, help="the model's context size")
 parser.add_argument("--data", default=HERE / "chats", help="where the embedded server keeps the chats")
@@ -35,7 +36,7 @@ parser.add_argument("--key-name", default="chat", help="with FASTPACA_URL: the n
 options = parser.parse_args()
 
 # Local model servers need no key, but the SDK does.
-model = AsyncOpenAI(api_key=os.environ.get("OPENAI_API_KEY") or "none")
+model = AsyncOpenAI(api_key=os.environ.get("OPENAI_API_KEY") or "none") if options.model else scripted.client()
 if os.environ.get("FASTPACA_URL"):
     fp = AsyncFastpaca(key_name=options.key_name)
 else:

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import threading
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from queue import Empty, Queue
@@ -87,18 +87,13 @@ def model():
     return server
 
 
-@pytest.fixture(scope="session")
-def backend(model, tmp_path_factory):
+@contextmanager
+def run_backend(model, data, *options):
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     env = {name: value for name, value in os.environ.items() if not name.startswith(("FASTPACA_", "OPENAI_"))}
     env |= {"OPENAI_BASE_URL": f"http://127.0.0.1:{model.server_port}/v1", "no_proxy": "127.0.0.1"}
-    options = [
-        "--model=scripted",
-        f"--port={port}",
-        "--context-tokens=2900",
-        f"--data={tmp_path_factory.mktemp('data')}",
-    ]
+    options = [f"--port={port}", f"--data={data}", *options]
     process = subprocess.Popen([sys.executable, "-B", Path(__file__).parents[1] / "app.py", *options], env=env)
 
     def is_listening():
@@ -112,6 +107,12 @@ def backend(model, tmp_path_factory):
     finally:
         process.kill()
         process.wait()
+
+
+@pytest.fixture(scope="session")
+def backend(model, tmp_path_factory):
+    with run_backend(model, tmp_path_factory.mktemp("data"), "--model=scripted", "--context-tokens=2900") as url:
+        yield url
 
 
 @pytest.fixture(scope="session")
