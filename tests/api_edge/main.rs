@@ -12,6 +12,7 @@ mod command;
 mod console;
 mod conveniences;
 mod conversations;
+mod deltas;
 mod event_ids;
 mod events;
 mod forks;

@@ -365,6 +365,16 @@ async fn a_client_that_has_seen_only_pings_misses_nothing() {
 }
 
 #[tokio::test]
+async fn a_client_may_ask_for_more_pings() {
+    let server = TestServer::start(|config| config.ping_interval = Duration::from_secs(3_600));
+    let client = Client::new(CONVERSATIONS, server.address);
+    let id = fresh("pinged-often");
+    client.create(&id).await;
+    let (_, ping) = Events::open(&client, &id, "?ping_seconds=1", None).await.next().await.unwrap();
+    assert_eq!(ping, json!({"type": "ping", "version": 0}));
+}
+
+#[tokio::test]
 async fn a_last_event_id_is_checked_like_a_cursor() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("last-id");

@@ -15,7 +15,7 @@ use http::{HeaderValue, Method, StatusCode, header};
 use tower::{Layer, ServiceExt, service_fn};
 
 use super::request_ids::REQUEST_ID;
-use super::{App, leader_hint};
+use super::{App, leader_hint, reply_status};
 use crate::api::access::until_revoked;
 use crate::api::error::{ApiError, render};
 use crate::api::routes::Class;
@@ -45,6 +45,7 @@ impl App {
         });
         let metrics = &inner.state.metrics;
         let mut span = begin_span(&request);
+        let asked_reply = reply_status::asked(request.headers());
         let (request, unread) = UnreadBody::of(request);
         let found = inner.routes.find(&method, uri.path());
         let admitted = inner.admission.admit(&request, found);
@@ -83,6 +84,10 @@ impl App {
             && let Some(id) = named_id()
         {
             leader_hint::add(response.headers_mut(), &inner.state.shards, &id);
+            if let Some(reply) = asked_reply.filter(|_| response.status().is_success() && !is_private) {
+                // Boxed, since most requests do without it and should not take memory for it.
+                Box::pin(reply_status::add(response.headers_mut(), &inner.state.shards, &id, &reply)).await;
+            }
         }
         if is_private {
             // What a token sees depends on the token, so no shared cache may keep it.

@@ -5,6 +5,7 @@
 mod admission_control;
 mod leader_hint;
 mod middleware;
+mod reply_status;
 mod request_ids;
 
 use std::net::{IpAddr, SocketAddr};

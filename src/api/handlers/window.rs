@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
@@ -13,7 +14,7 @@ use crate::api::extract::{AcceptsJson, BatchBody, Id, Params};
 use crate::api::openapi::{Kind, Operation, OperationDraft, body, describe, schema};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
-use crate::api::windows::{self, WholeRequest, WindowParams};
+use crate::api::windows::{self, Delta, WholeRequest, WindowParams};
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
@@ -89,7 +90,11 @@ async fn respond(
     metrics.window_latency_ms.observe(started.elapsed().as_secs_f64() * 1_000.0);
     metrics.snapshot_token_count.observe(rendered.used_tokens as f64);
     let is_as_described = !is_current || rendered.version == current;
-    let response = response::respond(StatusCode::OK, rendered.into_body());
+    let body = match &request.delta {
+        Some(delta) => Body::from(delta.apply(&rendered)?),
+        None => rendered.into_body(),
+    };
+    let response = response::respond(StatusCode::OK, body);
     Ok(if is_as_described { cached.with_etag(response, revision) } else { response })
 }
 
@@ -112,6 +117,11 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
         .query("at_version", Kind::Number, "The window as it was at this version.")
         .if_version()
         .query("explain", Kind::Flag, "Adds what was left out, and why.")
+        .query(
+            "delta",
+            Kind::Text,
+            "`start`, or the last `next_delta`. Messages of that response then appear as `[from, count]`.",
+        )
         .query("model", Kind::Text, "Count the messages for this model, and apply its rule for reasoning.")
         .query(
             "preamble_id",
@@ -140,6 +150,7 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
 pub(crate) struct WindowRequest {
     window: WindowParams,
     model: Option<String>,
+    delta: Option<Delta>,
     /// A guard, as for writes: the response is `409` unless this is the current version. A client that wants
     /// to skip an unchanged window sends `If-None-Match` instead.
     if_version: Option<u64>,
@@ -179,6 +190,7 @@ impl FromQuery for WindowRequest {
         Ok(WindowRequest {
             window: WindowParams { query, options: ReadOptions::from_query(params)?, target, whole: None },
             model: params.text("model")?.map(str::to_owned),
+            delta: params.text("delta")?.map(Delta::parse).transpose()?,
             if_version,
         })
     }

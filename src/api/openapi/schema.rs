@@ -448,6 +448,8 @@ pub(crate) struct Window {
     input_tokens: Option<u64>,
     /// Identifies this request. Store it with the reply, as `metadata.window.receipt`.
     receipt: Option<String>,
+    /// With `delta`: its value for the next read.
+    next_delta: Option<String>,
     /// True if the named model rejects signed reasoning once anything before it has changed.
     binds_reasoning: Option<bool>,
     needs_compaction: bool,

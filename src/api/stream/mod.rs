@@ -8,6 +8,8 @@ mod source;
 mod sse;
 mod websocket;
 
+use std::time::Duration;
+
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode, header};
@@ -44,6 +46,8 @@ pub(super) async fn open(
         Transport::Sse => last_event_id(head.headers())?.or(from_query),
         Transport::WebSocket => from_query,
     };
+    let asked = params.number("ping_seconds", 1..=u64::MAX)?.map_or(Duration::MAX, Duration::from_secs);
+    let ping_every = scope.app.config.ping_interval.min(asked);
     let permit = StreamPermit::take(&scope)?;
     let replies = lens.map(|lens| Replies::new(&scope, id.clone(), lens)).transpose()?;
     let viewer = scope.viewer(&id, params.wants_links()?)?;
@@ -51,8 +55,8 @@ pub(super) async fn open(
     match transport {
         // This response makes an `EventSource` stop reconnecting.
         Transport::Sse if source.is_spent() => Ok(StatusCode::NO_CONTENT.into_response()),
-        Transport::Sse => Ok(sse::respond(source, permit, &scope)),
-        Transport::WebSocket => websocket::respond(head, source, permit, &scope),
+        Transport::Sse => Ok(sse::respond(source, permit, &scope, ping_every)),
+        Transport::WebSocket => websocket::respond(head, source, permit, &scope, ping_every),
     }
 }
 
@@ -74,6 +78,7 @@ pub(super) fn open_doc(dialect: Dialect) -> Operation {
         Kind::Flag,
         "`false` leaves out the frames of messages. `true` by default.",
     )
+    .query("ping_seconds", Kind::Number, "Ping at least this often, to notice sooner that a node hangs.")
     .media()
     .query("token", Kind::Text, "A short-lived token, for browsers that can send no `Authorization` header.")
     .header("Last-Event-ID", "The same as `cursor`, for server-sent events. Takes precedence.")

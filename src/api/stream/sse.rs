@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
@@ -28,11 +29,11 @@ const RETRY: &[u8] = b"retry: 1000\n";
 const END_OF_EVENT: &[u8] = b"\n\n";
 
 /// Responds with the frames of a source until it ends or the node shuts down.
-pub(super) fn respond(source: Source, permit: StreamPermit, scope: &Scope) -> Response {
+pub(super) fn respond(source: Source, permit: StreamPermit, scope: &Scope, ping_every: Duration) -> Response {
     let events = Events {
         queued: [first_block(&source)].into(),
         source,
-        ping: pings(scope.app.config.ping_interval),
+        ping: pings(ping_every),
         closing: scope.app.closing.child_token(),
         expired: scope.principal.expired().boxed().fuse(),
         _permit: permit,

@@ -66,6 +66,7 @@ pub(super) fn respond(
     source: Source,
     permit: StreamPermit,
     scope: &Scope,
+    ping_every: Duration,
 ) -> Result<Response, ApiError> {
     if request.headers().get(header::SEC_WEBSOCKET_VERSION).is_none_or(|version| version != "13") {
         return Err(ApiError::WebSocketVersion);
@@ -87,7 +88,7 @@ pub(super) fn respond(
         let _held = (permit, connection);
         let Ok(upgraded) = upgrade.await else { return };
         let socket = WebSocket::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await;
-        session(socket, source, app.config.ping_interval, &app.closing, &principal).await;
+        session(socket, source, ping_every, &app.closing, &principal).await;
     });
     Ok(response)
 }

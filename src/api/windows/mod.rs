@@ -46,6 +46,7 @@
 //! [`Gap`]: request::Gap
 
 mod cache;
+mod delta;
 mod response;
 mod whole_request;
 
@@ -53,6 +54,7 @@ use std::mem;
 
 use self::cache::Budget;
 pub(crate) use self::cache::WindowCache;
+pub(crate) use self::delta::Delta;
 use self::response::WindowResponse;
 pub(crate) use self::whole_request::WholeRequest;
 use super::error::ApiError;

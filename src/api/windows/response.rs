@@ -1,6 +1,7 @@
 //! The response with a window: a list of buffers, most of which the next response shares.
 
 use std::convert::Infallible;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -83,8 +84,25 @@ impl WindowResponse {
 
     /// Roughly the memory that the response takes.
     pub(super) fn heap_bytes(&self) -> usize {
-        let ids: usize = self.sections.iter().map(|section| size_of_val(&*section.ids)).sum();
-        self.len() + self.buffers.len() * (size_of::<Section>() + 2 * size_of::<Bytes>()) + ids
+        let lists = |section: &Arc<Section>| {
+            size_of_val(&*section.ids) + section.message_count * size_of::<(Range<usize>, u64)>()
+        };
+        let lists: usize = self.sections.iter().map(lists).sum();
+        self.len() + self.buffers.len() * (size_of::<Section>() + 2 * size_of::<Bytes>()) + lists
+    }
+
+    /// The JSON with one `placeholder` instead of the entries of each section.
+    pub(super) fn with_sections_as(&self, placeholder: &str) -> Vec<u8> {
+        let (mut json, mut sections) = (Vec::new(), self.sections.iter().peekable());
+        for buffer in self.buffers.iter() {
+            if sections.next_if(|section| section.json.as_ptr() == buffer.as_ptr()).is_some() {
+                json.push(b',');
+                json.extend_from_slice(placeholder.as_bytes());
+            } else {
+                json.extend_from_slice(buffer);
+            }
+        }
+        json
     }
 
     fn len(&self) -> usize {

@@ -9,7 +9,7 @@
 //! - [`Request::can_reuse`], before a later request leaves a [`Gap`] for that section.
 
 use std::ops::{Range, RangeInclusive};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -40,6 +40,8 @@ pub struct Section {
     pub body_bytes: u64,
     /// A digest of what the window's plan says about the messages. It changes if any of them does.
     pub fingerprint: u64,
+    /// The place and the digest of each entry in the JSON, once a client has asked only for what is new.
+    pub entries: OnceLock<Vec<(Range<usize>, u64)>>,
 
     // `Request::check_section` sets the remaining fields. A window without a format does not use them.
     /// How many notes the request had about the messages.
