@@ -74,6 +74,7 @@ def sections() -> dict[str, list[str]]:
 def build(url: str) -> int:
     shutil.rmtree(BUILD, ignore_errors=True)
     stage(ROOT / "README.md")
+    stage(ROOT / "docs/site/wide.css")
     config = yaml.safe_load(Path(__file__).with_name("zensical.yml").read_text())
     config["site_url"] = url
     home = {"Home": ["README.md", "docs/README.md", "CHANGELOG.md"]}

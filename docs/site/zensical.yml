@@ -14,6 +14,7 @@ theme:
       scheme: default
     - media: "(prefers-color-scheme: dark)"
       scheme: slate
+extra_css: [docs/site/wide.css]
 markdown_extensions:
   - tables
   - pymdownx.highlight
