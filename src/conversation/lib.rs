@@ -31,6 +31,7 @@ mod window;
 
 pub use codec::{CodecError, Reader};
 pub use commands::apply::{ApplyContext, Effects, apply};
+pub use commands::checkpoints::WriteCheckpoints;
 pub use commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, Put, Rules};
 pub use commands::copies::{CopiedRange, Copies, FromBodies};
 pub use commands::dry_run::DryRun;
@@ -62,6 +63,9 @@ pub use policy::{
 };
 pub use record::annotations::{MAX_PATCHES_BYTES, Patches};
 pub use record::base::{Age, BaseStart, Compared};
+pub use record::checkpoints::{
+    CheckpointCursor, CheckpointEntry, CheckpointsPage, CheckpointsQuery, MAX_CHECKPOINT_ENTRIES,
+};
 pub use record::description::{Description, Status};
 pub use record::edits::LogEdit;
 pub use record::event_ids::{EventId, EventIds};
@@ -100,8 +104,8 @@ pub use replies::{
     ReplyStatus,
 };
 pub use restore::{
-    Lookahead, Recorded, Replay, Restore, RestoreEnd, RestoredKeys, RestoredSummary, RestoredVersion,
-    ToolLinks,
+    Lookahead, Recorded, Replay, Restore, RestoreEnd, RestoredCheckpoints, RestoredKeys, RestoredSummary,
+    RestoredVersion, ToolLinks,
 };
 pub use retention::done_erasures::{DoneErasures, DonePortion};
 pub use retention::due::Due;

@@ -41,6 +41,8 @@ pub const KNOWS_RECEIPTS: u16 = 12;
 /// From this version on, a node understands writes with copies, removed versions, and forks and snapshots
 /// that bring each body once.
 pub const KNOWS_COPIES: u16 = 12;
+/// From this version on, a node stores and serves the checkpoints of graphs.
+pub const KNOWS_CHECKPOINTS: u16 = 13;
 
 const MAGIC: &[u8; 4] = b"FPCP";
 const FORMAT: u8 = 1;

@@ -7,6 +7,7 @@
 mod access;
 mod auto;
 mod browser;
+mod checkpoints;
 mod collisions;
 mod command;
 mod console;

@@ -146,7 +146,8 @@ impl Worker {
             self.run.rest().await;
             let conversation = self.rng.below(self.run.ids.len());
             match self.rng.below(100) {
-                0..42 => self.append(conversation, 1).await,
+                0..1 => self.checkpoint(conversation).await,
+                1..42 => self.append(conversation, 1).await,
                 42..43 => self.overflow(conversation).await,
                 43..52 => {
                     let count = 2 + self.rng.below(BATCH_MAX - 1);
@@ -245,6 +246,36 @@ impl Worker {
         let body = json!({"from_seq": 1, "to_seq": last_seq, "replacement": [summary], "if_version": version,
                           "read_version": read_version, "force": read_version.is_none()});
         self.change(conversation, Request::Compact { if_version: version }, "compact", &body).await;
+    }
+
+    /// Writes an entry of a graph's checkpoints at one node, and reads it at another. Entries add no version,
+    /// so the history leaves them out. The digests of the replicas have them.
+    async fn checkpoint(&mut self, conversation: usize) {
+        let path = format!("/v1/conversations/{}/checkpoints", self.run.ids[conversation]);
+        let Some(seen) = self.served(Method::GET, &path, None).await else { return };
+        let key = format!("{:08x}{:08x}", self.number, self.rng.below(1 << 30));
+        let entry = json!({"key": key, "data": key});
+        let body = json!({"cursor": seen["cursor"], "add": [entry]});
+        let Some(written) = self.served(Method::POST, &path, Some(&body)).await else { return };
+        let cursor = written["cursor"].as_str().unwrap_or_default();
+        let Some(read) = self.served(Method::GET, &format!("{path}?cursor={cursor}&keys={key}"), None).await
+        else {
+            return;
+        };
+        // An erasure resets the entries.
+        assert!(read["reset"] == true || read["entries"] == json!([entry]), "{entry} became {read}");
+    }
+
+    /// The body of a successful response of any node. There is no second attempt.
+    async fn served(&mut self, method: Method, path: &str, body: Option<&Value>) -> Option<Value> {
+        let address = *self.rng.pick(&self.run.addresses.all());
+        let client = self.clients.entry((address, READ_MAX)).or_insert_with(|| Client::at(address, READ_MAX));
+        client
+            .request(method, path, body)
+            .await
+            .ok()
+            .filter(Response::is_success)
+            .map(|response| response.json)
     }
 
     async fn overflow(&mut self, conversation: usize) {

@@ -240,6 +240,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             return None
         given = ensure_config().get("configurable", {})
         has_checkpointer = bool(given.get(CONFIG_KEY_CHECKPOINTER))
+        if check := getattr(given.get(CONFIG_KEY_CHECKPOINTER), "_check_middleware", None):
+            check(self._prefix)
         return Step(self._store.conversation(id), state, given.get("conversation_metadata"), has_checkpointer)
 
     async def _check_turn(self, id: str, options: ReplyOptions) -> None:

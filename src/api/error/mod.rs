@@ -15,7 +15,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 
 use self::body::Error;
 use super::dialect::Dialect;
-use crate::conversation::{MAX_METADATA_BYTES, Outcome, Rejection, ReplyId, ReplyStatus};
+use crate::conversation::{
+    MAX_CHECKPOINT_ENTRIES, MAX_METADATA_BYTES, Outcome, Rejection, ReplyId, ReplyStatus,
+};
 use crate::formats::sync;
 use crate::shards::{ControlError, ForkError, ReadError, ReplyError, WriteError};
 
@@ -91,6 +93,9 @@ pub(crate) enum ApiError {
     IdempotencyConflict,
     /// The range of a summary has changed since its `read_version`.
     StaleSummary,
+    /// The cursor of a write of checkpoints is outdated.
+    StaleCheckpoints,
+    TooManyCheckpoints,
     /// The history of a sync does not fit the log, which is at `version`.
     MovedOn {
         why: MovedOn,
@@ -215,6 +220,8 @@ impl ApiError {
             ApiError::Erased { .. } => (StatusCode::CONFLICT, "erased"),
             ApiError::EventIdTaken { .. } => (StatusCode::CONFLICT, "event_id_taken"),
             ApiError::StaleSummary => (StatusCode::CONFLICT, "stale_summary"),
+            ApiError::StaleCheckpoints => (StatusCode::CONFLICT, "stale_checkpoints"),
+            ApiError::TooManyCheckpoints => (StatusCode::CONFLICT, "too_many_checkpoints"),
             ApiError::MovedOn { .. } => (StatusCode::CONFLICT, "moved_on"),
             ApiError::Exists => (StatusCode::CONFLICT, "exists"),
             ApiError::IdempotencyConflict => (StatusCode::CONFLICT, "idempotency_conflict"),
@@ -316,6 +323,10 @@ impl ApiError {
             }
             ApiError::EventIdTaken { seq } => {
                 format!("This id belongs to {} {seq}, which has another content", dialect.event())
+            }
+            ApiError::StaleCheckpoints => "The checkpoints have changed since cursor: read them again".into(),
+            ApiError::TooManyCheckpoints => {
+                format!("Checkpoints take at most {MAX_CHECKPOINT_ENTRIES} entries: prune the thread")
             }
             ApiError::StaleSummary => {
                 "The range was rewound, redacted, summarised or erased since read_version: plan again".into()
@@ -457,6 +468,8 @@ impl From<Rejection> for ApiError {
                 covering: None,
             },
             Rejection::StaleSummary => ApiError::StaleSummary,
+            Rejection::StaleCheckpoints => ApiError::StaleCheckpoints,
+            Rejection::TooManyCheckpoints => ApiError::TooManyCheckpoints,
             Rejection::TooManyKeys { retry_after_ms } => ApiError::RateLimited {
                 message: "Too many idempotency keys within ten minutes",
                 retry_after_ms,

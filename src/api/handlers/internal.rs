@@ -15,7 +15,7 @@ use crate::api::scope::Scope;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query, whole_number};
 use crate::api::wire::response;
-use crate::conversation::{Action, Command, ConversationId, FrameLocation, Outcome};
+use crate::conversation::{Action, CheckpointCursor, Command, ConversationId, FrameLocation, Outcome};
 use crate::shards::placement::GROUPS;
 use crate::shards::{Consistency, Cursor, DigestPage, Erased, ErasurePage, ErasuresQuery, ReadOptions};
 
@@ -124,7 +124,7 @@ impl FromQuery for VersionRange {
     }
 }
 
-/// `?id=&version=&key=&keys=`: where an excerpt starts.
+/// `?id=&version=&key=&keys=&epoch=&entry=`: where an excerpt starts.
 pub(crate) struct HistoryFrom {
     cursor: Cursor,
     id: ConversationId,
@@ -134,7 +134,9 @@ impl FromQuery for HistoryFrom {
     fn from_query(params: &Query<'_>) -> Result<HistoryFrom, ApiError> {
         let (version, key, keys) =
             (number(params, "version")?, number(params, "key")?, number(params, "keys")?);
-        Ok(HistoryFrom { cursor: Cursor { version, key, keys }, id: id(params)? })
+        let seen = CheckpointCursor { epoch: number(params, "epoch")?, number: number(params, "entry")? };
+        let checkpoints = (seen.epoch > 0).then_some(seen);
+        Ok(HistoryFrom { cursor: Cursor { version, key, keys, checkpoints }, id: id(params)? })
     }
 }
 

@@ -1,6 +1,7 @@
 //! One function for each route: take what it needs from the request, call `shards`, write the response.
 
 pub(super) mod append;
+pub(super) mod checkpoints;
 pub(super) mod cluster;
 mod cluster_status;
 pub(super) mod compact;

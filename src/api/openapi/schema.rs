@@ -414,6 +414,33 @@ pub(crate) struct ModelCall {
     output_schema: Option<Value>,
 }
 
+/// Removes entries of a graph's checkpoints and adds others, in one step.
+#[derive(ToSchema)]
+pub(crate) struct WriteCheckpoints {
+    /// That of the last response. Without it, the conversation must have no entries.
+    cursor: Option<String>,
+    add: Option<Vec<NewCheckpointEntry>>,
+    /// Keys. Rejected if any entry follows the cursor.
+    remove: Option<Vec<String>>,
+    /// Creates the conversation with these settings, unless it exists.
+    create: Option<Settings>,
+    if_version: Option<u64>,
+}
+
+#[derive(ToSchema)]
+struct NewCheckpointEntry {
+    /// The entry replaces one with the same key.
+    #[schema(pattern = "^[0-9a-f]{16}$")]
+    key: String,
+    /// Base64.
+    #[schema(min_length = 4)]
+    data: String,
+    /// A read from a cursor omits the data.
+    lazy: Option<bool>,
+    /// A message ID. Redacting that message removes the entry.
+    copy_of: Option<String>,
+}
+
 /// A request that a provider has rejected as too long.
 #[derive(ToSchema)]
 pub(crate) struct OverflowReport {

@@ -11,9 +11,9 @@ use crate::api::access::Right::{
     Stop, View, Write,
 };
 use crate::api::handlers::{
-    append, cluster, compact, compaction, conversations, edits, erasures, event, event_metadata, events,
-    files, fingerprint, health, internal, listing, overflow, recall, rewind, root, switch, sync, transcript,
-    window,
+    append, checkpoints, cluster, compact, compaction, conversations, edits, erasures, event, event_metadata,
+    events, files, fingerprint, health, internal, listing, overflow, recall, rewind, root, switch, sync,
+    transcript, window,
 };
 use crate::api::replies::{read, replay, write};
 use crate::api::{console, stream};
@@ -77,6 +77,10 @@ pub(super) fn api() -> Vec<Route> {
             .doc(event_metadata::patch_doc),
         route(GET, "/v1/conversations/{id}/events/{seq}/files/{file}", File, Work, files::read)
             .doc(files::read_doc),
+        route(GET, "/v1/conversations/{id}/checkpoints", Read, Work, checkpoints::read)
+            .doc(checkpoints::read_doc),
+        route(POST, "/v1/conversations/{id}/checkpoints", Write, Work, checkpoints::write)
+            .doc(checkpoints::write_doc),
 
         route(GET, "/v1/conversations/{id}/replies", View, Work, read::list).doc(read::list_doc),
         route(PUT, "/v1/conversations/{id}/replies/{reply}", Write, Work, write::begin).doc(write::begin_doc),

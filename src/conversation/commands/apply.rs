@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::command::{Action, Command, Idempotency, Put};
 use super::outcome::Outcome;
-use super::{erase, fork, pins, restore, times, write};
+use super::{checkpoints, erase, fork, pins, restore, times, write};
 use crate::Conversation;
 use crate::messages::message::{Location, MessageMeta, NewMessage, Parts, RoleKind};
 use crate::messages::pairing::RecentCalls;
@@ -148,6 +148,7 @@ impl Applying<'_> {
             },
             Action::Restore(piece) => restore::apply(conversation, piece, self),
             Action::Write(write) => write::apply(conversation, write, self),
+            Action::WriteCheckpoints(change) => checkpoints::apply(conversation, change, self),
             Action::Erase | Action::Expire => erase::erase(conversation, self),
             Action::Fork(fork) => fork::begin(conversation, fork, self),
             // All others need one.

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 
+use super::checkpoints::WriteCheckpoints;
 use super::guard::Guard;
 use super::patch_event::PatchEvent;
 use super::replies::{BeginReply, ChangeReply};
@@ -101,6 +102,8 @@ pub enum Action {
     Restore(Restore),
     /// Appends, and may create, change and close the conversation in the same step.
     Write(Box<Write>),
+    /// Adds or removes entries of a graph's checkpoints, and may create the conversation.
+    WriteCheckpoints(Box<WriteCheckpoints>),
     /// Removes the conversation with all its content. Its id becomes free again.
     Erase,
     /// The same for a conversation that has expired. An append may begin the next generation of its ID

@@ -91,6 +91,7 @@ impl ChangeTo<'_> {
         event_ids.iter_mut().for_each(|(_, own)| own.content = EventId::ERASED);
 
         // The record changes from here on.
+        self.conversation.redact_checkpoints(&event_ids, entry);
         let mut sealed_changes = Vec::new();
         for (seq, redacted) in placeholders {
             let conversation = &mut *self.conversation;

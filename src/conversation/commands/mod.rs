@@ -1,6 +1,7 @@
 //! Commands, and how each changes a conversation. `apply` is the entry point.
 
 pub(crate) mod apply;
+pub(crate) mod checkpoints;
 pub(crate) mod command;
 pub(crate) mod compaction;
 pub(crate) mod copies;

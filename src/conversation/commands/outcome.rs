@@ -1,5 +1,6 @@
 //! The outcomes of commands.
 
+use crate::record::checkpoints::CheckpointCursor;
 use crate::record::description::Description;
 use crate::record::origin::Uncopied;
 use crate::record::rejection::Rejection;
@@ -41,6 +42,8 @@ pub enum Outcome {
         version: u64,
     },
     Written(Written),
+    /// To a write of checkpoints: the cursor after it.
+    Checkpointed(CheckpointCursor),
     /// `index` is the Raft index of the entry that erased the conversation.
     Erased {
         index: u64,

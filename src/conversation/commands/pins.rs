@@ -86,6 +86,7 @@ pub(crate) fn stay_while_copied(
         let effects = erase::erase(Some(&mut *conversation), entry)?;
         conversation.generation.hidden = Some(Hidden { index: entry.index, at_ms: *now_ms });
         // Forks copy only events.
+        conversation.checkpoints = None;
         conversation.replies = Replies::default();
         conversation.changed_index = entry.index;
         return Ok(Some(Effects { hidden: effects.erased, erased: None, ..effects }));
@@ -110,6 +111,7 @@ pub(crate) fn stay_while_copied(
         Action::Erase => return Ok(Some(Effects::of(Outcome::Erased { index: hidden.index }))),
         Action::Put(_) | Action::Restore(_) | Action::Fork(_) => Rejection::BeingCopied,
         Action::Write(write) if write.create.is_some() => Rejection::BeingCopied,
+        Action::WriteCheckpoints(change) if change.create.is_some() => Rejection::BeingCopied,
         _ => Rejection::NotFound,
     };
     guard.check(None)?;

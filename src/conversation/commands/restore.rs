@@ -45,6 +45,7 @@ pub(super) fn apply(
     }
     effects.outcome = Outcome::Restored { version: restored.version() };
     effects.changed = !restore.versions.is_empty() || restore.keys.is_some() || restore.end.is_some();
+    effects.changed |= restore.checkpoints.is_some();
     match conversation {
         Some(conversation) => *conversation = restored,
         None => effects.created = Some(Box::new(restored)),
@@ -76,6 +77,9 @@ fn restored(
         let at_ms = conversation.updated_at_ms;
         let mut change = ChangeTo { conversation: &mut conversation, entry, at_ms };
         change.restore(version, restore.recorded.as_ref(), &mut locations, effects)?;
+    }
+    if let Some(checkpoints) = &restore.checkpoints {
+        conversation.restore_checkpoints(checkpoints, locations, entry)?;
     }
     check_event_ids(&restore.event_ids, before + 1..=conversation.last_seq)?;
     conversation.generation.events_with_id += restore.event_ids.len() as u64;

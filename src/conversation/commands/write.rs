@@ -70,18 +70,25 @@ pub(crate) fn apply(
 
 /// Creates the conversation, if the write asks for that, and applies the rest of the write to it.
 fn create(write: &Write, entry: &Applying<'_>) -> Result<Effects, Stopped> {
-    let command = entry.command;
-    command.guard.check(None)?;
-    let settings = write.create.as_ref().ok_or(Rejection::NotFound)?;
+    entry.command.guard.check(None)?;
+    let mut created = create_unless_erased(write.create.as_ref(), entry)?;
+    let effects = entry.change_to(&mut created).write(write, true)?;
+    Ok(Effects { created: Some(Box::new(created)), changed: true, ..effects })
+}
+
+/// The new conversation that a write asks for with these settings.
+pub(super) fn create_unless_erased(
+    settings: Option<&Put>,
+    entry: &Applying<'_>,
+) -> Result<Conversation, Stopped> {
+    let (command, settings) = (entry.command, settings.ok_or(Rejection::NotFound)?);
     if let Some(erasure) = entry.outside.erasure(&command.id)?.filter(|erasure| !erasure.expired) {
         let retry_after_ms = (erasure.at_ms + STAYS_ERASED_MS).saturating_sub(command.now_ms);
         if retry_after_ms > 0 {
             return Err(Rejection::Erased { retry_after_ms }.into());
         }
     }
-    let mut created = entry.create(settings)?;
-    let effects = entry.change_to(&mut created).write(write, true)?;
-    Ok(Effects { created: Some(Box::new(created)), changed: true, ..effects })
+    entry.create(settings)
 }
 
 impl ChangeTo<'_> {

@@ -3,6 +3,7 @@
 pub(crate) mod annotations;
 pub(crate) mod base;
 pub(crate) mod cached;
+pub(crate) mod checkpoints;
 pub(crate) mod description;
 pub(crate) mod edits;
 pub(crate) mod event_ids;

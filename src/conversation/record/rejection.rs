@@ -23,6 +23,10 @@ pub enum Rejection {
     /// Something in the range has changed since the summariser read it, or the conversation was erased.
     #[error("the range has changed since it was read")]
     StaleSummary,
+    #[error("checkpoints have changed since the cursor: read them again")]
+    StaleCheckpoints,
+    #[error("the conversation has too many checkpoints: prune them")]
+    TooManyCheckpoints,
     /// The conversation already has as many keys as it may, and all of the last ten minutes must be kept.
     #[error("too many idempotency keys within ten minutes")]
     TooManyKeys { retry_after_ms: u64 },

@@ -32,6 +32,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::annotations::Annotations;
 use super::cached::Cached;
+use super::checkpoints::Checkpoints;
 use super::description::Status;
 use super::generation::Generation;
 use super::idempotency::KeyWindow;
@@ -83,8 +84,10 @@ const FORMAT_WITH_PIN: u8 = 5;
 const HAS_REPLIES: u8 = 0x80;
 /// The same for what peer protocol 8 has added to replies, which follows them.
 const HAS_REPLY_DETAILS: u8 = 0x40;
-/// The same for annotations, which come last.
+/// The same for annotations.
 const HAS_ANNOTATIONS: u8 = 0x20;
+/// Set if the checkpoints of a graph follow everything else.
+const HAS_CHECKPOINTS: u8 = 0x08;
 
 /// One conversation as of the last applied command.
 #[derive(Clone, PartialEq, Debug)]
@@ -116,6 +119,8 @@ pub struct Conversation {
     pub(crate) keys: KeyWindow,
     pub(crate) calls: RecentCalls,
     pub(crate) generation: Generation,
+    /// Shared, so that a reader's copy of the record does not copy them.
+    pub(crate) checkpoints: Option<Arc<Checkpoints>>,
     pub(crate) replies: Replies,
     pub(crate) annotations: Option<Box<Annotations>>,
 }
@@ -149,6 +154,7 @@ impl Conversation {
             sealed_changes: 0,
             keys: KeyWindow::default(),
             calls: RecentCalls::default(),
+            checkpoints: None,
             generation: Generation { first_version, ..Generation::default() },
             replies: Replies::default(),
             annotations: None,
@@ -237,6 +243,7 @@ impl Conversation {
         open.chain(leading).filter(|location| location.is_local()).for_each(&mut *visit);
         self.summaries.iter_mut().for_each(|summary| summary.visit_locations(visit));
         self.changes.iter_mut().for_each(|change| change.visit_locations(visit));
+        self.checkpoints.iter_mut().for_each(|all| Arc::make_mut(all).visit_locations(visit));
         self.replies.visit_locations(visit);
     }
 
@@ -265,6 +272,7 @@ impl Conversation {
             + self.changes.iter().map(Change::heap_bytes).sum::<usize>()
             + (self.changes.capacity() - self.changes.len()) * size_of::<Change>()
             + self.calls.heap_bytes()
+            + self.checkpoints.as_deref().map_or(0, Checkpoints::heap_bytes)
             + self.generation.heap_bytes()
             + self.replies.heap_bytes()
     }
@@ -285,6 +293,7 @@ impl Conversation {
             Status::Tombstoned => 1,
         };
         let status = if self.annotations.is_some() { status | HAS_ANNOTATIONS } else { status };
+        let status = if self.checkpoints.is_some() { status | HAS_CHECKPOINTS } else { status };
         let details = if self.replies.has_details() { HAS_REPLY_DETAILS } else { 0 };
         out.u8(if self.replies.is_empty() { status } else { status | HAS_REPLIES | details });
         out.varint(self.version);
@@ -317,6 +326,7 @@ impl Conversation {
             self.replies.write_to(&mut out);
         }
         self.annotations.iter().for_each(|annotations| annotations.write_to(&mut out));
+        self.checkpoints.iter().for_each(|checkpoints| checkpoints.write_to(&mut out));
         out.finish()
     }
 
@@ -324,7 +334,7 @@ impl Conversation {
         let (mut input, format) = Reader::up_to(bytes, FORMAT_WITH_PIN)?;
         let input = &mut input;
         let flags = input.u8()?;
-        let status = match flags & !(HAS_REPLIES | HAS_REPLY_DETAILS | HAS_ANNOTATIONS) {
+        let status = match flags & !(HAS_REPLIES | HAS_REPLY_DETAILS | HAS_ANNOTATIONS | HAS_CHECKPOINTS) {
             0 => Status::Active,
             1 => Status::Tombstoned,
             other => return Err(CodecError::UnknownOrdinal { what: "status", value: other.into() }),
@@ -365,6 +375,8 @@ impl Conversation {
         }
         let annotations =
             (flags & HAS_ANNOTATIONS != 0).then(|| Annotations::read_from(input)).transpose()?;
+        let checkpoints =
+            (flags & HAS_CHECKPOINTS != 0).then(|| Checkpoints::read_from(input)).transpose()?;
         input.expect_end()?;
         let conversation = Conversation {
             settings,
@@ -386,6 +398,7 @@ impl Conversation {
             sealed_changes,
             keys,
             calls,
+            checkpoints,
             generation,
             replies,
             annotations: annotations.map(Box::new),

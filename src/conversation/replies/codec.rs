@@ -139,14 +139,14 @@ pub(crate) fn read_format(input: &mut Reader) -> Result<String, CodecError> {
     Ok(format.to_owned())
 }
 
-fn write_location(out: &mut Writer, location: &Location) {
+pub(crate) fn write_location(out: &mut Writer, location: &Location) {
     [location.segment, location.offset, location.len]
         .into_iter()
         .for_each(|number| out.varint(number.into()));
     out.fixed_u32(location.crc);
 }
 
-fn read_location(input: &mut Reader) -> Result<Location, CodecError> {
+pub(crate) fn read_location(input: &mut Reader) -> Result<Location, CodecError> {
     let (segment, offset, len) = (input.varint_u32()?, input.varint_u32()?, input.varint_u32()?);
     Ok(Location { segment, offset, len, crc: input.fixed_u32()? })
 }

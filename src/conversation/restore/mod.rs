@@ -15,6 +15,7 @@ use bytes::Bytes;
 pub use self::replay::{Lookahead, Recorded, Replay, ToolLinks};
 use super::messages::message::NewMessage;
 use super::record::annotations::Patches;
+use super::record::checkpoints::CheckpointEntry;
 use super::record::event_ids::EventId;
 use super::record::idempotency::IdempotencyRecord;
 use super::record::runs::ChangeKind;
@@ -27,6 +28,8 @@ pub struct Restore {
     pub after: Option<u64>,
     pub versions: Vec<RestoredVersion>,
     pub keys: Option<RestoredKeys>,
+    /// Their locations follow those of the messages. Archives have none.
+    pub checkpoints: Option<RestoredCheckpoints>,
     /// Only in the last piece: what the versions do not contain.
     pub end: Option<RestoreEnd>,
     /// The version of the creation. Only counts in the first piece.
@@ -69,6 +72,14 @@ pub struct RestoredKeys {
     /// Number of keys that were restored before these.
     pub after: u64,
     pub keys: Vec<([u8; 16], IdempotencyRecord)>,
+}
+
+/// A page of the entries of a graph's checkpoints.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RestoredCheckpoints {
+    /// Discards earlier pages: a pruning or a redaction has outdated them while the backup was taken.
+    pub is_reset: bool,
+    pub entries: Vec<CheckpointEntry>,
 }
 
 /// What the versions do not contain.

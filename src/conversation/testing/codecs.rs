@@ -257,6 +257,43 @@ fn receipts_and_overflows_need_protocol_12() {
     }
 }
 
+fn checkpoint_entries() -> Vec<CheckpointEntry> {
+    let entry = CheckpointEntry { key: 7, is_lazy: false, copy_of: None, data: Bytes::from_static(b"step") };
+    vec![entry.clone(), CheckpointEntry { key: u64::MAX, is_lazy: true, copy_of: Some(9), ..entry }]
+}
+
+fn commands_of_checkpoints() -> Vec<(&'static str, Command)> {
+    let (cursor, create) = (CheckpointCursor { epoch: 5, number: 300 }, Some(timed(NewExpiry::Never)));
+    let write = WriteCheckpoints { cursor, remove: [3].into(), add: checkpoint_entries(), create };
+    let checkpoints = Some(RestoredCheckpoints { is_reset: true, entries: checkpoint_entries() });
+    vec![
+        ("write_checkpoints", command(Action::WriteCheckpoints(Box::new(write)))),
+        ("restore_with_checkpoints", command(Action::Restore(Restore { checkpoints, ..restored() }))),
+    ]
+}
+
+#[test]
+fn checkpoints_need_protocol_13() {
+    for (name, command) in commands_of_checkpoints() {
+        assert_eq!(command.required_protocol(), 13, "{name}");
+    }
+    let rejected = [Rejection::StaleCheckpoints, Rejection::TooManyCheckpoints].map(Outcome::Rejected);
+    let written = Outcome::Checkpointed(CheckpointCursor { epoch: 5, number: 300 });
+    for (outcome, bytes) in
+        rejected.into_iter().chain([written]).zip(["010450", "010451", "01500500000000000000ac02"])
+    {
+        assert_eq!((outcome.encode(), Outcome::decode(unhex(bytes))), (unhex(bytes), Ok(outcome)));
+    }
+}
+
+fn with_checkpoints() -> Conversation {
+    let mut real = Harness::new();
+    let write =
+        WriteCheckpoints { add: checkpoint_entries(), create: Some(Put::default()), ..Default::default() };
+    real.apply(Action::WriteCheckpoints(Box::new(write)));
+    real.current().clone()
+}
+
 /// A record with a copy and a patch.
 fn annotated() -> Conversation {
     let mut real = Harness::new();
@@ -306,6 +343,7 @@ fn all_commands() -> Vec<(&'static str, Command)> {
         .chain(commands_that_summarise())
         .chain(commands_of_trees())
         .chain(commands_of_requests())
+        .chain(commands_of_checkpoints())
         .chain(commands_with_copies())
         .collect()
 }
@@ -509,6 +547,7 @@ fn encodings_have_not_changed() {
     encodings.push(("conversation", archived().encode()));
     encodings.push(("event_run", real.store.event_run(&real.id, 1).unwrap().encode()));
     encodings.push(("change_run", real.store.change_run(&real.id, 0).unwrap().encode()));
+    encodings.push(("conversation_with_checkpoints", with_checkpoints().encode()));
     encodings.push(("idempotency", record.encode()));
     let shortened = trimmed();
     encodings.push(("trimmed_conversation", shortened.current().encode()));
@@ -533,6 +572,7 @@ fn encodings_have_not_changed() {
         assert_eq!(Command::decode(read(name), FrameLocation::default()).unwrap().0, command);
     }
     assert_eq!(Conversation::decode(read("conversation")), Ok(archived()));
+    assert_eq!(Conversation::decode(read("conversation_with_checkpoints")), Ok(with_checkpoints()));
     assert_eq!(Conversation::decode(read("annotated_conversation")), Ok(annotated()));
     assert_eq!(
         EventRun::decode(read("event_run")).map(Arc::new),

@@ -251,7 +251,11 @@ pub(super) fn bodies_of(command: &Command) -> Vec<&Bytes> {
         Action::Compact { replacement, .. } | Action::Summarise { replacement, .. } => {
             replacement.iter().map(body).collect()
         }
-        Action::Restore(restore) => restore.messages().map(body).collect(),
+        Action::Restore(restore) => {
+            let checkpoints = restore.checkpoints.iter().flat_map(|page| &page.entries);
+            restore.messages().map(body).chain(checkpoints.map(|entry| &entry.data)).collect()
+        }
+        Action::WriteCheckpoints(change) => change.add.iter().map(|entry| &entry.data).collect(),
         Action::Write(write) => {
             write.messages.iter().map(body).chain(write.copies.from_bodies.trimmed.values()).collect()
         }

@@ -1,14 +1,16 @@
 //! Makes excerpts of a conversation's history for backups, on a node that hosts the conversation.
 //!
 //! Following the cursors from the beginning returns every version up to the newest one at the time of the
-//! last excerpt, with the metadata and all idempotency keys of that time.
+//! last excerpt, with the metadata, idempotency keys and graph checkpoints of that time.
+
+use std::collections::BTreeSet;
 
 use super::page::{HistoryLimits, NOT_THERE, Planned, with_bodies};
-use super::restore_pieces::{Piece, Pieces};
+use super::restore_pieces::{PIECE_BYTES, Piece, Pieces};
 use super::version::{StoredKind, StoredVersion};
 use crate::conversation::{
-    Action, ApplyContext, Command, Conversation, ConversationId, Expiry, HistoryError, MAX_KEYS, Patches,
-    RestoreEnd, RestoredKeys,
+    Action, ApplyContext, CheckpointsPage, CheckpointsQuery, Command, Conversation, ConversationId, Expiry,
+    HistoryError, Location, MAX_KEYS, Patches, RestoreEnd, RestoredCheckpoints, RestoredKeys,
 };
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
@@ -35,6 +37,10 @@ pub(in crate::shards) async fn read_excerpt(
     })?;
     let Some(planned) = planned else { return Ok(None) };
     let (versions, pieces, tail, created_at_ms) = planned?;
+    let checkpoints = match &tail.checkpoints {
+        Some(page) => Some(with_data(bodies.clone(), page).await?),
+        None => None,
+    };
     let versions = with_bodies(bodies, versions).await?;
     for version in &versions {
         if let StoredKind::Event { seq, message, .. } = &version.kind
@@ -45,9 +51,23 @@ pub(in crate::shards) async fn read_excerpt(
     }
     let id = id.clone();
     // The messages are parsed again, which takes too long for a thread that serves requests.
-    let make =
-        move || excerpt(&id, created_at_ms, pieces, versions, tail).map(Some).map_err(ReadError::Internal);
+    let make = move || {
+        excerpt(&id, created_at_ms, pieces, versions, checkpoints, tail)
+            .map(Some)
+            .map_err(ReadError::Internal)
+    };
     run_blocking(make).await
+}
+
+async fn with_data(
+    bodies: BodyReader<'_>,
+    page: &CheckpointsPage<Option<Location>>,
+) -> Result<RestoredCheckpoints, ReadError> {
+    // These are never trimmed, so they need no seq.
+    let wanted: Vec<_> = page.entries.iter().filter_map(|entry| Some((0, entry.data?))).collect();
+    let data = bodies.try_read(&wanted).await?.into_iter().flatten();
+    let entries = page.entries.iter().zip(data).map(|(entry, data)| entry.with_data(data)).collect();
+    Ok(RestoredCheckpoints { is_reset: page.is_reset, entries })
 }
 
 fn excerpt(
@@ -55,13 +75,17 @@ fn excerpt(
     created_at_ms: u64,
     mut pieces: Pieces,
     versions: Vec<StoredVersion>,
+    checkpoints: Option<RestoredCheckpoints>,
     tail: Tail,
 ) -> Result<Excerpt, String> {
     for version in versions {
         let number = version.version;
         pieces.add(version).map_err(|error| format!("version {number} of {}: {error}", id.as_str()))?;
     }
-    let mut pieces = pieces.finish(tail.keys, tail.end);
+    let mut pieces = match checkpoints {
+        Some(checkpoints) => pieces.finish_with(tail.keys, checkpoints, tail.end),
+        None => pieces.finish(tail.keys, tail.end),
+    };
     if let Some(last) = pieces.last_mut() {
         (last.restore.expiry, last.restore.patches) = (tail.expiry, tail.patches);
     }
@@ -82,6 +106,7 @@ fn restoring(piece: Piece, id: &ConversationId, created_at_ms: u64) -> Restoring
 #[derive(Default)]
 struct Tail {
     keys: Option<RestoredKeys>,
+    checkpoints: Option<CheckpointsPage<Option<Location>>>,
     end: Option<RestoreEnd>,
     /// These two are set together with `end`.
     expiry: Option<Expiry>,
@@ -90,7 +115,7 @@ struct Tail {
 }
 
 impl Tail {
-    /// Idempotency keys come after the last version, since they refer to events that must exist.
+    /// Idempotency keys and checkpoints come after the last version, since they refer to events.
     fn of(
         conversation: &Conversation,
         id: &ConversationId,
@@ -115,9 +140,15 @@ impl Tail {
         }
         let count = keys.len() as u64;
         let keys = (count > 0).then_some(RestoredKeys { after: from.keys, keys });
+        let next = Cursor { key: upto, keys: from.keys + count, ..next };
         if upto < wanted {
-            let next = Cursor { key: upto, keys: from.keys + count, ..next };
             return Ok(Tail { keys, next: Some(next), ..Tail::default() });
+        }
+        let query = CheckpointsQuery { cursor: from.checkpoints.unwrap_or_default(), keys: BTreeSet::new() };
+        let page = conversation.plan_checkpoints(&query, true, PIECE_BYTES as u64);
+        if page.has_more {
+            let next = Cursor { checkpoints: Some(page.cursor), ..next };
+            return Ok(Tail { keys, checkpoints: Some(page), next: Some(next), ..Tail::default() });
         }
         let end = RestoreEnd {
             metadata: conversation.metadata().clone(),
@@ -125,6 +156,7 @@ impl Tail {
         };
         Ok(Tail {
             keys,
+            checkpoints: (from.checkpoints.is_some() || !page.entries.is_empty()).then_some(page),
             end: Some(end),
             expiry: conversation.expiry(),
             patches: conversation.patches().clone(),

@@ -9,14 +9,15 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::version::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 use crate::conversation::{
-    ChangeKind, EventId, Hints, NewMessage, PartFacts, PartKind, PartMeta, Restore, RestoreEnd, RestoredKeys,
-    RestoredSummary, RestoredVersion, RoleKind, ToolLinks, ToolRef, inspect_part,
+    ChangeKind, EventId, Hints, NewMessage, PartFacts, PartKind, PartMeta, Restore, RestoreEnd,
+    RestoredCheckpoints, RestoredKeys, RestoredSummary, RestoredVersion, RoleKind, ToolLinks, ToolRef,
+    inspect_part,
 };
 use crate::formats::hints::hints_of;
 
 /// About how many bytes one piece has, unless a single version is larger. With keys and metadata, its
 /// encoding must fit into the smallest segment that a journal can have (1 MiB).
-const PIECE_BYTES: usize = 256 << 10;
+pub(super) const PIECE_BYTES: usize = 256 << 10;
 /// What a message or another version takes in addition to its JSON.
 const VERSION_BYTES: usize = 32;
 /// What the token counts and the tool link of a part add to that.
@@ -128,6 +129,24 @@ impl Pieces {
         let links = std::mem::take(&mut self.links);
         self.done.push(Piece { upto, digest: digest_of_digests(digests), restore, links });
         (self.after, self.bytes) = (Some(upto), 0);
+    }
+
+    /// As [`Pieces::finish`], but a last piece has only checkpoints and the end. An interrupted restore can
+    /// send such a piece again.
+    pub(super) fn finish_with(
+        mut self,
+        keys: Option<RestoredKeys>,
+        checkpoints: RestoredCheckpoints,
+        end: Option<RestoreEnd>,
+    ) -> Vec<Piece> {
+        if !self.versions.is_empty() || keys.is_some() {
+            self.cut(keys, None);
+        }
+        self.cut(None, end);
+        if let Some(last) = self.done.last_mut() {
+            last.restore.checkpoints = Some(checkpoints);
+        }
+        self.done
     }
 
     /// Returns the pieces. Keys and end go into the last one.

@@ -1,5 +1,6 @@
 //! Reads of one conversation, of a list of them, and of what follows a version.
 
+mod checkpoints;
 mod compaction;
 pub(super) mod compared;
 pub(super) mod edits;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::checkpoints::checkpoints;
 use super::compaction::{compaction, harm};
 use super::compared::compared;
 use super::edits::edits;
@@ -54,6 +55,9 @@ impl Shards {
             ReadRequest::Usage { at_version } => usage(store, id, at_version).await?.map(ReadResponse::Usage),
             ReadRequest::Compaction(ref asked) => {
                 compaction(bodies().within(memory), &self.0.counts, asked).await?
+            }
+            ReadRequest::Checkpoints(ref query) => {
+                checkpoints(bodies().within(memory), query).await?.map(ReadResponse::Checkpoints)
             }
             ReadRequest::Harm(ref draft) => harm(bodies(), draft).await?,
             ReadRequest::Events(ref query @ EventsQuery { search: Some(ref search), .. }) => {

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::conversation::ToolLinks;
+use crate::conversation::{CheckpointCursor, ToolLinks};
 use crate::shards::message_pack;
 
 /// A part of a conversation's history, as commands that write it again.
@@ -48,6 +48,9 @@ pub struct Cursor {
     pub key: u64,
     /// How many keys were read before that.
     pub keys: u64,
+    /// Set once some checkpoints of a graph were read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoints: Option<CheckpointCursor>,
 }
 
 /// The digests of consecutive versions.
@@ -106,7 +109,7 @@ mod tests {
             first_version: 0,
             links: Vec::new(),
         };
-        let next = Some(Cursor { version: 8, key: 9, keys: 10 });
+        let next = Some(Cursor { version: 8, key: 9, keys: 10, ..Cursor::default() });
         let excerpt = Excerpt { id: "a".to_owned(), commands: vec![command], next };
         let golden: &[u8] =
             b"\x83\xa2id\xa1a\xa8commands\x91\x85\xa5after\xc0\xa4upto\x07\xa6digest\x92\x01\x02\

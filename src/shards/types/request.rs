@@ -14,7 +14,8 @@ use super::reads::{
     ChangePage, CompactionRead, CompactionStep, EventPage, EventsQuery, FoundEvent, Usage, Window, WindowRead,
 };
 use crate::conversation::{
-    ConversationId, Description, Fingerprint, Fork, Harm, IdDigest, RepliesPage, SummaryDraft,
+    CheckpointsPage, CheckpointsQuery, ConversationId, Description, Fingerprint, Fork, Harm, IdDigest,
+    RepliesPage, SummaryDraft,
 };
 use crate::shards::{ComparedLog, ComparedQuery, Edits};
 
@@ -67,6 +68,7 @@ pub(in crate::shards) enum ReadRequest {
     },
     /// An encoded [`RepliesQuery`](crate::conversation::RepliesQuery).
     Replies(Bytes),
+    Checkpoints(CheckpointsQuery),
     Compared(ComparedQuery),
     Fingerprint {
         at_version: u64,
@@ -104,6 +106,7 @@ pub(in crate::shards) enum ReadResponse {
     ByLookupKey(ConversationId),
     ForkOf(Description),
     Replies(#[serde(with = "replies")] RepliesPage),
+    Checkpoints(CheckpointsPage),
     Compared(ComparedLog),
     Fingerprint(Fingerprint),
 }

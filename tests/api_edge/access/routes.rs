@@ -41,6 +41,8 @@ const ROWS: &[(&str, &[&str])] = &[
     ("GET /v1/conversations/{id}/events/{seq}/files/{file}", &[READERS, TOKENS, "share"]),
     ("PATCH /v1/conversations/{id}/events/{seq}/metadata", &[WRITERS]),
     ("DELETE /v1/conversations/{id}/events/{seq}", &[WRITERS]),
+    ("GET /v1/conversations/{id}/checkpoints", &[READERS]),
+    ("POST /v1/conversations/{id}/checkpoints", &[WRITERS]),
     ("GET /v1/conversations/{id}/tail", &[READERS, TOKENS, "share"]),
     ("GET /v1/conversations/{id}/window", &[READERS, "all"]),
     ("POST /v1/conversations/{id}/window", &[READERS, "all"]),

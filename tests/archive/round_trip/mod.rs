@@ -18,7 +18,7 @@ use support::process::Node;
 use support::rng::Rng;
 use support::{cycles, small_node, test_dir};
 
-use self::steps::{Family, call, crowd, regenerated, result};
+use self::steps::{Family, call, checkpoint_key, crowd, regenerated, result};
 use crate::world::{World, fastpaca};
 
 const FAMILIES: u64 = 8;
@@ -45,8 +45,11 @@ async fn random_commands_survive_snapshots_local_snapshots_backups_and_archives(
         .await;
     let original = responses(&client, "").await;
     assert!(original.len() > 100, "only {} responses", original.len());
+    let entries = checkpoints(&client).await;
+    assert!(entries.len() > 10, "only {} reads have checkpoints", entries.len());
 
     rebuild_from_local_snapshots(&mut world).await;
+    compare(&entries, &checkpoints(&world.client).await, "images");
     compare(&original, &responses(&world.client, "").await, "images");
 
     let dirs = [(); 2].map(|()| test_dir());
@@ -62,6 +65,8 @@ async fn random_commands_survive_snapshots_local_snapshots_backups_and_archives(
         let output = fastpaca(arguments, &world.url);
         assert!(output.status.success(), "{arguments:?}: {output:?}");
     }
+    compare(&entries, &checkpoints(&Client::of(&from_backup)).await, "the backup");
+    compare(&Responses::new(), &checkpoints(&Client::of(&from_archive)).await, "the archive");
     let continued = continue_all(&world.client).await;
     for (restored, what) in [(from_backup, "the backup"), (from_archive, "the archive")] {
         let client = Client::of(&restored);
@@ -108,6 +113,7 @@ async fn check_snapshots(world: &World) {
         .await;
     assert!(joined.log().contains("snapshot_begins"));
     compare(&expected, &responses(&client, "consistency=local&").await, "snapshots");
+    compare(&checkpoints(&world.client).await, &checkpoints(&client).await, "snapshots");
 }
 
 fn compare(expected: &Responses, found: &Responses, what: &str) {
@@ -148,6 +154,19 @@ async fn responses(client: &Client, options: &str) -> Responses {
                 format!("{path}{read}?{query}"),
                 response.map(|body| String::from_utf8(body).unwrap()),
             );
+        }
+    }
+    responses
+}
+
+/// The entries of all checkpoints, without and with the data of lazy ones. Cursors do not survive a restore.
+async fn checkpoints(client: &Client) -> Responses {
+    let mut responses = Responses::new();
+    for (path, _) in conversations(client).await {
+        for keys in [String::new(), Vec::from_iter((0..6).map(checkpoint_key)).join(",")] {
+            let path = format!("{path}/checkpoints?keys={keys}");
+            let entries = client.get_served(&path).await.expect(200).json["entries"].take();
+            responses.extend((entries != json!([])).then(|| (path, Ok(entries.to_string()))));
         }
     }
     responses

@@ -25,6 +25,8 @@ enum Step {
     TakeOut,
     Rewind,
     Redact,
+    /// Adds, replaces or prunes entries of checkpoints. Large ones take several pages of a backup.
+    Checkpoint,
     Fork,
     Delete,
     Erase,
@@ -43,7 +45,7 @@ enum Step {
 }
 
 /// Each step, and how often it is picked.
-const WEIGHTS: [(Step, usize); 20] = [
+const WEIGHTS: &[(Step, usize)] = &[
     (Step::Put, 4),
     (Step::Patch, 3),
     (Step::Append, 24),
@@ -53,6 +55,7 @@ const WEIGHTS: [(Step, usize); 20] = [
     (Step::TakeOut, 5),
     (Step::Rewind, 16),
     (Step::Redact, 5),
+    (Step::Checkpoint, 10),
     (Step::Fork, 10),
     (Step::Delete, 1),
     (Step::Erase, 1),
@@ -78,6 +81,7 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
         Action::Rewind { .. } | Action::RewindOnce { .. } => Some(Step::Rewind),
         Action::Redact { .. } => Some(Step::Redact),
         Action::Pin { .. } | Action::Fork(_) | Action::Fill(_) | Action::Unpin(_) => Some(Step::Fork),
+        Action::WriteCheckpoints(_) => Some(Step::Checkpoint),
         Action::Tombstone => Some(Step::Delete),
         Action::Erase => Some(Step::Erase),
         Action::Expire => Some(Step::Expire),
@@ -92,6 +96,10 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
     GroupCommand::Overdue(_) => Some(Step::Expire),
     GroupCommand::Watermarks(_) | GroupCommand::Trims(_) | GroupCommand::ErasuresDone(_) => None,
 };
+
+pub(super) fn checkpoint_key(number: usize) -> String {
+    format!("{number:016x}")
+}
 
 /// A conversation, its forks, and theirs.
 pub(super) struct Family<'a> {
@@ -181,6 +189,18 @@ impl<'a> Family<'a> {
                 (Method::POST, format!("{id}/rewind"), json!({"to_seq": to_seq, "idempotency_key": key}))
             }
             Step::Redact => (Method::DELETE, format!("{id}/events/{}", self.seq(last_seq)), Value::Null),
+            Step::Checkpoint => {
+                let path = format!("{id}/checkpoints");
+                let cursor = send(client, Method::GET, &path, Value::Null).await.json["cursor"].take();
+                let remove =
+                    Vec::from_iter((self.rng.below(3) == 0).then(|| checkpoint_key(self.rng.below(6))));
+                let add = [(); 3].map(|()| {
+                    let data = self.rng.pick(&["AAAA", "BBBB"]).repeat(*self.rng.pick(&[1, 9, 50_000]));
+                    let (key, lazy) = (checkpoint_key(self.rng.below(6)), self.rng.below(2) == 0);
+                    json!({"key": key, "data": data, "lazy": lazy, "copy_of": format!("m{}", self.rng.below(9))})
+                });
+                (Method::POST, path, json!({"cursor": cursor, "remove": remove, "add": add}))
+            }
             Step::Fork => {
                 let body = json!({"fork_of": {"id": id, "at_seq": self.seq(last_seq)}});
                 self.members += 1;

@@ -9,6 +9,7 @@
 //!   never.
 
 mod call;
+mod checkpoints;
 mod compact;
 mod replies;
 mod sync;
@@ -25,6 +26,7 @@ use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
 pub(crate) use self::call::{ModelCall, OverflowReport};
+pub(crate) use self::checkpoints::checkpoints;
 pub(crate) use self::compact::{Compact, CompactOptions};
 use self::replies::if_replying;
 pub(crate) use self::replies::{Begin, End, IF_REPLYING, chunk_too_large, chunks};

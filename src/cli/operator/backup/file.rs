@@ -478,7 +478,7 @@ mod tests {
         let mut walk = Walk::default();
         let header = Header::new("cluster");
         let mut writer = Writer::open(&path, &header, &mut walk).unwrap();
-        let amid = Cursor { version: 1, key: 2, keys: 2 };
+        let amid = Cursor { version: 1, key: 2, keys: 2, ..Cursor::default() };
         keep(&excerpt("a", None, &[1, 2], None), &mut walk, &mut writer);
         let whole = fs::metadata(&path).unwrap().len();
         keep(&excerpt("b", None, &[1, 2], Some(amid)), &mut walk, &mut writer);

@@ -189,9 +189,14 @@ enum Fetched {
 }
 
 async fn excerpt(rescue: &Rescue<'_>, id: &str, from: Cursor) -> Result<Fetched, ClientError> {
-    let Cursor { version, key, keys } = from;
+    let Cursor { version, key, keys, checkpoints } = from;
+    let checkpoints =
+        checkpoints.map_or(String::new(), |seen| format!("&epoch={}&entry={}", seen.epoch, seen.number));
     let local = if rescue.is_stale(id) { "&consistency=local" } else { "" };
-    let path = format!("/internal/history?id={}&version={version}&key={key}&keys={keys}{local}", encoded(id));
+    let path = format!(
+        "/internal/history?id={}&version={version}&key={key}&keys={keys}{checkpoints}{local}",
+        encoded(id)
+    );
     let response = match rescue.check_group_of(id) {
         Ok(()) => rescue.get(&path).await,
         Err(error) => Err(error),

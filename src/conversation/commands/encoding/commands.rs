@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use crate::ConversationId;
 use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
+use crate::commands::checkpoints::{WriteCheckpoints, read_entries, write_entries};
 use crate::commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, Put, Rules};
 use crate::commands::guard::Guard;
 use crate::commands::patch_event::PatchEvent;
@@ -29,7 +30,7 @@ use crate::record::pins::{ForkPin, ForkRef};
 use crate::record::relations::Relation;
 use crate::record::runs::CompactRange;
 use crate::record::state::Counted;
-use crate::restore::Restore;
+use crate::restore::{Restore, RestoredCheckpoints};
 
 const FORMAT: u8 = 1;
 /// First byte of a command with a guard, or with an id or an action that the first release does not know.
@@ -75,6 +76,9 @@ const RESTORE_WITH_PATCHES: u8 = 60;
 const FORK_WITH_PINNED: u8 = 61;
 const OVERFLOW: u8 = 62;
 const SWITCH_TO_NEWEST_SAVE: u8 = 63;
+const WRITE_CHECKPOINTS: u8 = 80;
+/// The ordinal and the fields of a restored piece, and then its checkpoints.
+const RESTORE_WITH_CHECKPOINTS: u8 = 81;
 
 impl Action {
     fn ordinal(&self) -> u8 {
@@ -95,6 +99,7 @@ impl Action {
             Action::Restore(Restore { keys: Some(_), .. }) => RESTORE_WITH_KEYS,
             Action::Restore(_) => RESTORE,
             Action::Write(_) => WRITE,
+            Action::WriteCheckpoints(_) => WRITE_CHECKPOINTS,
             Action::Erase => ERASE,
             Action::Expire => EXPIRE,
             Action::Redact { at_version: None, .. } => REDACT,
@@ -167,6 +172,7 @@ impl Action {
             }
             Action::Restore(restore) => restore.write(out),
             Action::Write(write) => write.write_to(out),
+            Action::WriteCheckpoints(change) => change.write_to(out),
             Action::Redact { seq, stand_in, at_version } => {
                 at_version.iter().for_each(|version| out.varint(*version));
                 out.varint(*seq);
@@ -232,6 +238,22 @@ impl Action {
                 Action::Restore(Restore::read_as_recorded(input, counted, base, locations)?)
             }
             WRITE => Action::Write(Box::new(Write::read_from(input, base, locations)?)),
+            WRITE_CHECKPOINTS => {
+                Action::WriteCheckpoints(Box::new(WriteCheckpoints::read_from(input, base, locations)?))
+            }
+            RESTORE_WITH_CHECKPOINTS => {
+                let ordinal = input.u8()?;
+                let is_plain = ordinal <= RESTORE_WITH_MANY_RANGES;
+                let piece = is_plain.then(|| Action::read_from(input, ordinal, base, locations));
+                let Some(Action::Restore(piece)) = piece.transpose()? else {
+                    return Err(CodecError::Invalid("piece with checkpoints"));
+                };
+                let (is_reset, entries) = (input.flag()?, read_entries(input, base, locations)?);
+                Action::Restore(Restore {
+                    checkpoints: Some(RestoredCheckpoints { is_reset, entries }),
+                    ..piece
+                })
+            }
             ERASE => Action::Erase,
             EXPIRE => Action::Expire,
             REDACT | REDACT_AS_READ => Action::Redact {
@@ -304,8 +326,19 @@ impl Command {
             out.u8(RESTORE_WITH_PATCHES);
             patches.write_to(&mut out);
         }
+        let checkpoints = match &self.action {
+            Action::Restore(piece) => piece.checkpoints.as_ref(),
+            _ => None,
+        };
+        if checkpoints.is_some() {
+            out.u8(RESTORE_WITH_CHECKPOINTS);
+        }
         out.u8(self.action.ordinal());
         self.action.write_to(&mut out);
+        if let Some(RestoredCheckpoints { is_reset, entries }) = checkpoints {
+            out.flag(*is_reset);
+            write_entries(&mut out, entries);
+        }
         out.finish()
     }
 
@@ -356,6 +389,7 @@ impl Command {
             }
             Action::Restore(restore) => restore.messages().map(of).sum(),
             Action::Write(write) => write.messages.iter().map(of).sum(),
+            Action::WriteCheckpoints(change) => change.add.iter().map(|entry| entry.data.len() + 32).sum(),
             Action::Fork(fork) => fork.bodies.iter().map(|body| body.len() + 16).sum(),
             Action::Fill(Fill { part: FillPart::Bodies { bodies, .. }, .. }) => {
                 bodies.iter().map(|body| body.len() + 16).sum()

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::codec::{CodecError, Reader, Writer, read_list, read_some, write_list, write_some};
 use crate::commands::outcome::{Outcome, Written};
+use crate::record::checkpoints::CheckpointCursor;
 use crate::record::description::{Description, Status};
 use crate::record::origin::Uncopied;
 use crate::record::rejection::Rejection;
@@ -33,6 +34,7 @@ const ERASURES_DONE: u8 = 17;
 const PINNED_BY_NUMBER: u8 = 18;
 const REPLIED: u8 = 48;
 const CHUNKS: u8 = 49;
+const CHECKPOINTED: u8 = 80;
 
 const NOT_FOUND: u8 = 0;
 const CONFLICT: u8 = 1;
@@ -56,6 +58,8 @@ const CHUNK_GAP: u8 = 51;
 const NO_SUCH_REPLY: u8 = 52;
 const TOO_MANY_REPLIES: u8 = 53;
 const STOP_FIRST: u8 = 54;
+const STALE_CHECKPOINTS: u8 = 80;
+const TOO_MANY_CHECKPOINTS: u8 = 81;
 
 impl Outcome {
     pub fn encode(&self) -> Bytes {
@@ -103,6 +107,11 @@ impl Outcome {
             Outcome::Written(written) => {
                 out.u8(WRITTEN);
                 write_written(&mut out, written);
+            }
+            Outcome::Checkpointed(cursor) => {
+                out.u8(CHECKPOINTED);
+                out.fixed_u64(cursor.epoch);
+                out.varint(cursor.number);
             }
             Outcome::Erased { index } => {
                 out.u8(ERASED);
@@ -187,6 +196,9 @@ impl Outcome {
             TRIMMED => Outcome::Trimmed { events: input.varint()? },
             RESTORED => Outcome::Restored { version: input.varint()? },
             WRITTEN => Outcome::Written(read_written(&mut input)?),
+            CHECKPOINTED => {
+                Outcome::Checkpointed(CheckpointCursor { epoch: input.fixed_u64()?, number: input.varint()? })
+            }
             ERASED => Outcome::Erased { index: input.varint()? },
             REDACTED => Outcome::Redacted {
                 index: input.varint()?,
@@ -337,6 +349,8 @@ fn write_rejection(out: &mut Writer, rejection: &Rejection) {
                 out.varint(*to);
             }
         }
+        Rejection::StaleCheckpoints => out.u8(STALE_CHECKPOINTS),
+        Rejection::TooManyCheckpoints => out.u8(TOO_MANY_CHECKPOINTS),
         Rejection::TooManySummaries => out.u8(TOO_MANY_SUMMARIES),
         Rejection::StaleSummary => out.u8(STALE_SUMMARY),
         Rejection::TooManyKeys { retry_after_ms } => {
@@ -392,6 +406,8 @@ fn read_rejection(input: &mut Reader) -> Result<Rejection, CodecError> {
             message: input.text()?.to_owned(),
             covering: if input.flag()? { Some((input.varint()?, input.varint()?)) } else { None },
         },
+        STALE_CHECKPOINTS => Rejection::StaleCheckpoints,
+        TOO_MANY_CHECKPOINTS => Rejection::TooManyCheckpoints,
         TOO_MANY_SUMMARIES => Rejection::TooManySummaries,
         STALE_SUMMARY => Rejection::StaleSummary,
         TOO_MANY_KEYS => Rejection::TooManyKeys { retry_after_ms: input.varint()? },

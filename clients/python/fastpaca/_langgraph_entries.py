@@ -1,0 +1,217 @@
+"""Mirrors the entries in which the server keeps a thread's checkpoints. Each entry is a tree of nodes.
+
+A checkpoint with one new message refers to the list before it, and only names the message:
+
+    CHECKPOINT -> STORED -> CHAIN(base, 41) -> MESSAGE -> EVENT(seq 42), or DATA until the middleware has stored it
+"""
+
+from __future__ import annotations
+
+import base64
+import secrets
+from collections.abc import Iterable, Sequence
+from enum import IntEnum
+from typing import Any, NamedTuple
+
+import ormsgpack
+
+from ._conversation import AsyncConversation
+from ._http import Refused, path, present
+from ._types import Json
+
+# Larger values are split, so that a request stays far below the server's limit.
+PIECE_BYTES = 512 << 10
+ENTRIES_PER_REQUEST = 500
+
+
+class Kind(IntEnum):
+    """The numbers are stored. Each comment describes a node's detail, and then its children."""
+
+    DATA = 0  # (type, bytes) of the serialiser
+    STORED = 1  # the key of the entry that has the node
+    PIECES = 2  # the type of the serialiser; the pieces of the bytes
+    LIST = 3  # nothing; the items
+    CHAIN = 4  # (key of an earlier chain, number of its items that come first); the other items
+    DICT = 5  # the names; the values
+    WITH = 6  # an attribute's name; an object without it, and its value
+    MESSAGE = 7  # (key, type, ID, tool call ID). A redaction removes the entry with that key.
+    EVENT = 8  # the seq; the middleware's mark, if the message has one
+    PART = 9  # the ID of a tool call, or nothing for the content; the message
+    TRANSCRIPT = 10  # the length; the chain of a `TranscriptChannel`
+    CHECKPOINT = 11  # (namespace, ID, parent's ID, channels); the checkpoint, its metadata and the channels' values
+    WRITES = 12  # (namespace, checkpoint's ID, task's ID, task's path, (index, channel) of each); the values
+    INPUT = 13  # as `STORED`, for the content of a message that does not exist yet
+
+
+class Node(NamedTuple):
+    kind: int
+    detail: Any = None
+    children: tuple[Node, ...] = ()
+
+
+class Entry(NamedTuple):
+    key: str
+    node: Node
+    # The ID of the message that it is a copy of.
+    copy_of: str | None = None
+
+    @property
+    def is_lazy(self) -> bool:
+        """Data is read when a checkpoint needs it. All else is small, and is mirrored."""
+        return self.node.kind == Kind.DATA
+
+
+class Stale(Exception):
+    """Entries were removed, or a message was redacted. Nothing that was read before may be used."""
+
+
+def new_key() -> str:
+    # A digest of the content would reveal a short message after its redaction.
+    return secrets.token_hex(8)
+
+
+def data_entries(key: str, data: tuple[str, bytes], copy_of: str | None = None) -> list[Entry]:
+    """The entries that store a serialised value under this key."""
+    type, whole = data
+    if len(whole) <= PIECE_BYTES:
+        return [Entry(key, Node(Kind.DATA, (type, bytes(whole))), copy_of)]
+    starts = range(0, len(whole), PIECE_BYTES)
+    pieces = [Entry(new_key(), Node(Kind.DATA, ("", bytes(whole[at : at + PIECE_BYTES]))), copy_of) for at in starts]
+    whole_node = Node(Kind.PIECES, type, tuple(Node(Kind.STORED, piece.key) for piece in pieces))
+    return [*pieces, Entry(key, whole_node, copy_of)]
+
+
+class Entries:
+    """Discard it after any exception: it may then have entries that the server lacks."""
+
+    def __init__(self, chat: AsyncConversation) -> None:
+        self.chat = chat
+        # `None` stands for a lazy entry.
+        self.nodes: dict[str, Node | None] = {}
+        self.unsent: dict[str, Entry] = {}
+        # Approximate memory.
+        self.bytes = 0
+        self._cursor: str | None = None
+
+    async def read_new(self) -> list[tuple[str, Node]]:
+        """Reads what was written since the last read, and returns it, except for lazy entries."""
+        new = []
+        while True:
+            page = await self._page()
+            for entry in page["entries"]:
+                node = self.nodes[entry["key"]] = unpack(entry["data"]) if "data" in entry else None
+                new += [(entry["key"], node)] if node else []
+                self._count(entry, node is None)
+            self._cursor = page["cursor"]
+            if not page["has_more"]:
+                return new
+
+    async def fetch(self, keys: Sequence[str]) -> dict[str, Node]:
+        """Some of these entries, at least one."""
+        page = await self._page(",".join(keys[:ENTRIES_PER_REQUEST]))
+        if not page["entries"]:
+            raise Stale
+        return {entry["key"]: unpack(entry["data"]) for entry in page["entries"]}
+
+    async def _page(self, keys: str | None = None) -> Json:
+        try:
+            page = await self.chat._http.json("GET", path(self.chat.id, "checkpoints"), cursor=self._cursor, keys=keys)
+        except Refused as rejection:
+            if rejection.code != "not_found":
+                raise
+            page = {"reset": True, "entries": [], "cursor": None, "has_more": False}
+        if page["reset"] and self.nodes:
+            raise Stale
+        return page
+
+    def put(self, entries: Iterable[Entry]) -> None:
+        for entry in entries:
+            self.nodes[entry.key] = None if entry.is_lazy else entry.node
+            self.unsent[entry.key] = entry
+
+    def drop_data(self, key: str) -> None:
+        """Empties an entry that nothing refers to any more. Removing it would void the mirrors of all clients."""
+        self.put([Entry(key, Node(Kind.DATA, ("", b"")))])
+
+    async def send(self, remove: Sequence[str] = ()) -> None:
+        """Sends checkpoints and writes last, so that a failure leaves none that lacks a value."""
+        entries = sorted(self.unsent.values(), key=lambda entry: entry.node.kind in (Kind.CHECKPOINT, Kind.WRITES))
+        may_create = len(self.nodes) == len(entries)
+        self.unsent = {}
+        batch: list[Json] = []
+        size = 0
+        for entry in entries:
+            if size >= PIECE_BYTES or len(batch) == ENTRIES_PER_REQUEST:
+                await self._write(batch, (), may_create)
+                batch, size, may_create = [], 0, False
+            batch.append(present(key=entry.key, data=pack(entry.node), lazy=entry.is_lazy, copy_of=entry.copy_of))
+            size += len(batch[-1]["data"])
+            self._count(batch[-1], entry.is_lazy)
+        await self._write(batch, remove, may_create)
+
+    async def _write(self, add: list[Json], remove: Sequence[str], may_create: bool) -> None:
+        body = present(cursor=self._cursor, add=add, remove=remove, create=self.chat._settings if may_create else None)
+        try:
+            self._cursor = (await self.chat._client._write(self.chat.id, "checkpoints", body))["cursor"]
+        except Refused as rejection:
+            if rejection.code == "stale_checkpoints" or (rejection.code == "not_found" and not may_create):
+                raise Stale from rejection
+            raise
+
+    def _count(self, entry: Json, is_lazy: bool) -> None:
+        self.bytes += 300 + (0 if is_lazy else 3 * len(entry["data"]))
+
+    def items(self, chain: Node) -> tuple[Node, ...]:
+        """All items of a chain."""
+        parts = [chain.children]
+        base, wanted = chain.detail
+        while wanted:
+            earlier = self.nodes[base]
+            assert earlier is not None, "chains are not lazy"
+            base, before = earlier.detail
+            parts.append(earlier.children[: max(wanted - before, 0)])
+            wanted = min(wanted, before)
+        return tuple(item for part in reversed(parts) for item in part)
+
+    def reachable(self, roots: Iterable[Node], *, into_messages: bool = True) -> dict[str, Node]:
+        """The keys that these nodes need, each with a node that names it. Chains count without their bases."""
+        found: dict[str, Node] = {}
+        waiting = list(roots)
+        while waiting:
+            node = waiting.pop()
+            waiting += self.items(node) if node.kind == Kind.CHAIN else node.children
+            if (key := key_of(node)) is not None and key not in found and key in self.nodes:
+                found[key] = node
+                if (target := self.nodes[key]) and (into_messages or node.kind != Kind.MESSAGE):
+                    waiting.append(target)
+        return found
+
+    def detached(self, keys: Iterable[str]) -> dict[str, Entry]:
+        """Whole chains to replace those among these keys whose base is not among them."""
+        nodes = {key: self.nodes[key] for key in keys}
+        return {
+            key: Entry(key, Node(Kind.CHAIN, (None, 0), self.items(node)))
+            for key, node in nodes.items()
+            if node and node.kind == Kind.CHAIN and node.detail[1] and node.detail[0] not in nodes
+        }
+
+
+def key_of(node: Node) -> str | None:
+    """The entry that a node refers to."""
+    if node.kind == Kind.MESSAGE:
+        return str(node.detail[0])
+    return str(node.detail) if node.kind in (Kind.STORED, Kind.INPUT) else None
+
+
+def pack(node: Node) -> str:
+    return base64.b64encode(ormsgpack.packb(node, default=tuple)).decode()
+
+
+def unpack(text: str) -> Node:
+    def frozen(detail: Any) -> Any:
+        return tuple(map(frozen, detail)) if type(detail) is list else detail
+
+    def node(kind: int, detail: Any, children: list[Any]) -> Node:
+        return Node(kind, frozen(detail), tuple(node(*child) for child in children))
+
+    return node(*ormsgpack.unpackb(base64.b64decode(text)))

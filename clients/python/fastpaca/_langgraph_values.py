@@ -1,0 +1,404 @@
+"""Converts between the values of a graph and nodes. Each message is stored once, however many values have it.
+
+LangGraph saves most messages before the middleware stores them. So a message begins as a copy, which the server removes
+if that message is redacted. A later write replaces the copy with the seq of the event. Input that is not yet a message,
+such as a string, and the tool calls in a `Send` refer to their message.
+"""
+
+from __future__ import annotations
+
+import copy
+import hashlib
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Any
+
+from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, SystemMessage, ToolMessage
+from langgraph.checkpoint.serde.base import SerializerProtocol
+from langgraph.checkpoint.serde.types import _DeltaSnapshot, _Transcript, _TranscriptEntry, _TranscriptRef
+from langgraph.types import Overwrite, Send
+
+from ._http import Refused
+from ._langchain_messages import MARK, original
+from ._langgraph_entries import Entries, Entry, Kind, Node, data_entries, key_of, new_key
+
+# A smaller value, or a shorter list, is stored in the entry that has it.
+INLINE_BYTES = 256
+INLINE_ITEMS = 4
+# Messages that are nested deeper are copied with the value around them.
+DEPTH_MAX = 8
+# How many lists of a thread may grow at the same time, as those of parallel subgraphs do, and still share their items.
+CHAINS_MAX = 64
+ERASED = "erased"
+SCALARS = {str, int, float, bool, bytes, type(None)}
+ROLES = ("human", "user", "ai", "assistant", "system", "developer")
+# The attribute in which each of these may have messages.
+WRAPPERS: dict[type, str] = {Send: "arg", Overwrite: "value", _DeltaSnapshot: "value"}
+
+
+@dataclass
+class Message:
+    node: Node
+    # To compare with. It is never handed out, since graphs change messages in place.
+    value: BaseMessage
+    data: tuple[str, bytes]
+
+
+@dataclass
+class Known:
+    """What is known to be stored. It is valid as long as the mirror of the entries is."""
+
+    by_key: dict[str, Message] = field(default_factory=dict)
+    by_id: dict[str | None, list[Message]] = field(default_factory=dict)
+    by_content: dict[int, BaseMessage] = field(default_factory=dict)
+    by_call: dict[str | None, AIMessage] = field(default_factory=dict)
+    # By key: the messages that are still copies, and input that no message has yet.
+    copies: dict[str, Message] = field(default_factory=dict)
+    inputs: dict[str, Any] = field(default_factory=dict)
+    # By seq. `None` if the event is redacted, or is not from the middleware.
+    events: dict[int, BaseMessage | None] = field(default_factory=dict)
+    seqs: dict[str, list[int]] = field(default_factory=dict)
+    redacted: dict[str, int] = field(default_factory=dict)
+    # The events are consecutive from this seq on.
+    first_seq: int = 0
+    # By their digest.
+    blobs: dict[bytes, Node] = field(default_factory=dict)
+    # By first item: the key and the items of the newest chain.
+    chains: dict[Node, tuple[str, tuple[Node, ...]]] = field(default_factory=dict)
+
+
+class Values:
+    """For one operation. `refers`: the middleware stores this thread's messages."""
+
+    def __init__(self, entries: Entries, known: Known, serde: SerializerProtocol, refers: bool) -> None:
+        self._entries, self._known, self.serde, self._refers = entries, known, serde, refers
+        self._fetched: dict[str, Node] = {}
+        self._has_news = False
+
+    def encode(self, value: Any, channel: str) -> Node:
+        return self._split(value, DEPTH_MAX, self._refers and channel == "messages") or self._blob(value)
+
+    def inline(self, value: Any) -> Node:
+        type, data = self.serde.dumps_typed(value)
+        return Node(Kind.DATA, (type, bytes(data)))
+
+    def _split(self, value: Any, depth: int, is_input: bool) -> Node | None:
+        """`None` if nothing in the value belongs to a message. `is_input`: LangGraph turns it into messages."""
+        kind = type(value)
+        if kind in SCALARS or depth == 0:
+            return self._input(value) if is_input and kind is str else None
+        if isinstance(value, BaseMessage):
+            return self._split_message(value)
+        if kind is dict:
+            return self._split_dict(value, depth, is_input)
+        if kind is list or kind is tuple:
+            return self._split_list(value, depth, is_input)
+        if (name := WRAPPERS.get(kind)) and (inner := self._split(getattr(value, name), depth - 1, is_input)):
+            return Node(Kind.WITH, name, (self._blob(replaced(value, name, None)), inner))
+        return None
+
+    def _split_message(self, message: BaseMessage) -> Node:
+        if message.type == "remove" or not (message.id or self._refers):
+            return self._blob(message)
+        if message.id:
+            return self._message(message)
+        return Node(Kind.WITH, "content", (self._blob(replaced(message, "content", "")), self._input(message.content)))
+
+    def _split_dict(self, value: dict[Any, Any], depth: int, is_input: bool) -> Node | None:
+        if value.keys() >= {"name", "args", "id"} and type(value["id"]) is str:
+            caller = self._known.by_call.get(value["id"])
+            if caller and any(equal(call, value) for call in caller.tool_calls):
+                return Node(Kind.PART, value["id"], (self._message(caller),))
+        if not all(type(name) is str for name in value):
+            return None
+        parts = [
+            self._input(item)
+            if is_input and name == "content"
+            else self._split(item, depth - 1, self._refers and name == "messages")
+            for name, item in value.items()
+        ]
+        return Node(Kind.DICT, tuple(value), self._filled(parts, value.values())) if any(parts) else None
+
+    def _split_list(self, value: Any, depth: int, is_input: bool) -> Node | None:
+        if is_input and len(value) == 2 and type(value[0]) is str and value[0] in ROLES:
+            return Node(Kind.LIST, None, (self._blob(value[0]), self._input(value[1])))
+        if not is_input and set(map(type, value)) <= SCALARS:
+            return None
+        parts = [self._split(item, depth - 1, is_input) for item in value]
+        if not any(parts):
+            return None
+        items = self._filled(parts, value)
+        return Node(Kind.LIST, None, items) if len(items) <= INLINE_ITEMS else self._chain(items)
+
+    def _filled(self, parts: list[Node | None], values: Iterable[Any]) -> tuple[Node, ...]:
+        return tuple(part or self._blob(value) for part, value in zip(parts, values, strict=False))
+
+    def _blob(self, value: Any) -> Node:
+        node = self.inline(value)
+        if len(node.detail[1]) <= INLINE_BYTES:
+            return node
+        digest = node.detail[0].encode() + hashlib.sha256(node.detail[1]).digest()
+        if digest not in self._known.blobs:
+            self._entries.put(data_entries(key := new_key(), node.detail))
+            self._known.blobs[digest] = Node(Kind.STORED, key)
+        return self._known.blobs[digest]
+
+    def _chain(self, items: tuple[Node, ...]) -> Node:
+        """Stores only what follows the items that the last list with the same first item has too."""
+        base, old = self._known.chains.get(items[0], (None, ())) if items else (None, ())
+        shared = next((at for at, (a, b) in enumerate(zip(old, items, strict=False)) if a != b), None)
+        shared = min(len(old), len(items)) if shared is None else shared
+        if not shared == len(old) == len(items) or base is None:
+            chain = Node(Kind.CHAIN, (base, shared), items[shared:])
+            self._entries.put([Entry(base := new_key(), chain)])
+        self._note_chain(base, items)
+        return Node(Kind.STORED, base)
+
+    def _note_chain(self, key: str, items: tuple[Node, ...]) -> None:
+        chains = self._known.chains
+        if items:
+            chains.pop(items[0], None)
+            chains[items[0]] = key, items
+        if len(chains) > CHAINS_MAX:
+            del chains[next(iter(chains))]
+
+    def encode_transcript(self, value: Any, parent: Node | None) -> Node:
+        """Each state of a transcript is a chain of its own, so concurrent runs never conflict."""
+        if isinstance(value, _TranscriptRef) and value.transcript_id in self._entries.nodes:
+            return Node(Kind.TRANSCRIPT, value.head, (Node(Kind.STORED, value.transcript_id),))
+        added = tuple(self.encode(entry.value, "") for entry in getattr(value, "entries", ()))
+        kept = value.head - len(added)
+        old = self._entries.items(self._stored(parent.children[0])) if parent and parent.kind == Kind.TRANSCRIPT else ()
+        if len(old) < kept:
+            raise ValueError(f"the parent checkpoint lacks the first {kept} messages of the transcript")
+        return Node(Kind.TRANSCRIPT, value.head, (self._chain(old[:kept] + added),))
+
+    def _message(self, message: BaseMessage) -> Node:
+        candidates = self._known.by_id.get(message.id, ())
+        for known in reversed(candidates):
+            if is_same(known.value, message):
+                return known.node
+        # Some values, such as tuples, do not equal what they are read back as.
+        data = self.serde.dumps_typed(message)
+        if same := next((known for known in candidates if known.data == data), None):
+            return same.node
+        key = new_key()
+        self._entries.put(data_entries(key, data, message.id))
+        node = Node(Kind.MESSAGE, (key, message.type, message.id, getattr(message, "tool_call_id", None)))
+        self._known.copies[key] = self._remember(node, data)
+        self._has_news = True
+        return node
+
+    def _remember(self, node: Node, data: tuple[str, bytes]) -> Message:
+        message = self._known.by_key[node.detail[0]] = Message(node, self.serde.loads_typed(data), data)
+        self._entries.bytes += 1_000 + 2 * len(data[1])
+        # A strict serialiser returns a dictionary for a class that it does not allow.
+        if isinstance(message.value, BaseMessage):
+            self._known.by_id.setdefault(node.detail[2], []).append(message)
+            self._known.by_content[hash(repr(message.value.content))] = message.value
+        if isinstance(message.value, AIMessage):
+            self._known.by_call.update((call["id"], message.value) for call in message.value.tool_calls)
+        return message
+
+    def _input(self, content: Any) -> Node:
+        if part := self._content_of_message(content):
+            return part
+        key = next((key for key, other in self._known.inputs.items() if equal(other, content)), None)
+        if key is None:
+            self._entries.put(data_entries(key := new_key(), self.serde.dumps_typed(content)))
+            self._known.inputs[key] = copy.deepcopy(content)
+            self._has_news = True
+        return Node(Kind.INPUT, key)
+
+    def _content_of_message(self, content: Any) -> Node | None:
+        message = self._known.by_content.get(hash(repr(content)))
+        is_it = message is not None and equal(message.content, content)
+        return Node(Kind.PART, None, (self._message(message),)) if message and is_it else None
+
+    async def settle(self) -> None:
+        """Replaces copies with references, where the message or its event exists by now."""
+        known = self._known
+        if not (self._refers and self._has_news):
+            return
+        await self._read_events(known.first_seq or 1)
+        for key, content in list(known.inputs.items()):
+            if part := self._content_of_message(content):
+                self._replace(key, part)
+                del known.inputs[key]
+        for key, message in list(known.copies.items()):
+            if event := self._event_of(message):
+                self._replace(key, event)
+                del known.copies[key]
+
+    def _event_of(self, message: Message) -> Node | None:
+        id, value = message.node.detail[2], message.value
+        for seq in self._known.seqs.get(id, ()) if isinstance(value, BaseMessage) else ():
+            mark = value.response_metadata.get(MARK)
+            if (event := self._known.events[seq]) and is_same(with_mark(event, mark), value):
+                return Node(Kind.EVENT, seq, () if mark is None else (self._blob(mark),))
+        if id not in self._known.redacted:
+            return None
+        # A run that began before the redaction still has the text.
+        message.data = self.serde.dumps_typed(placeholder(message.node))
+        return Node(Kind.EVENT, self._known.redacted[id])
+
+    def _replace(self, key: str, node: Node) -> None:
+        old = self._entries.nodes[key]
+        for piece in old.children if old and old.kind == Kind.PIECES else ():
+            self._entries.drop_data(piece.detail)
+        self._entries.put([Entry(key, node)])
+
+    async def _read_events(self, from_seq: int) -> None:
+        """Reads the events from this seq on, unless they are known."""
+        known, chat = self._known, self._entries.chat
+        known_from = known.first_seq or from_seq
+        ranges: list[tuple[int, int | None]] = [(from_seq, known_from - 1)] if from_seq < known_from else []
+        known.first_seq = min(known_from, from_seq)
+        for first, last in [*ranges, (known_from + len(known.events), None)]:
+            try:
+                events = [event async for event in chat.events(first, last)]
+            except Refused as rejection:
+                if rejection.code != "not_found":
+                    raise
+                return
+            for event in events:
+                message = known.events[event["seq"]] = original(event)
+                if message is not None and message.id:
+                    known.seqs.setdefault(message.id, []).append(event["seq"])
+                    known.by_content.setdefault(hash(repr(message.content)), message)
+                    self._entries.bytes += 1_000 + len(str(message.content))
+                if event.get("erased") and "id" in event:
+                    known.redacted[event["id"]] = event["seq"]
+
+    async def load(self, roots: Iterable[Node], *, only_messages: bool = False) -> None:
+        """Reads what `decode` needs for these nodes, and learns which messages and lists they have."""
+        known, found = self._known, dict[Node, None]()
+        lacking = self._explore(roots, not only_messages, found)
+        while lacking:
+            fetched = await self._entries.fetch(lacking)
+            self._fetched |= fetched
+            # Another process may have replaced a copy with a reference.
+            lacking += self._explore(fetched.values(), True, found)
+            lacking = [key for key in lacking if key not in self._fetched]
+        if seqs := [node.detail for node in found if node.kind == Kind.EVENT and node.detail not in known.events]:
+            await self._read_events(min(seqs))
+        for node in reversed(found):
+            if node.kind == Kind.MESSAGE:
+                self._load_message(node.detail[0], node)
+            elif node.kind == Kind.INPUT and self._is_copy(node.detail):
+                known.inputs[node.detail] = self.decode(node)
+
+    def _explore(self, roots: Iterable[Node], wants_data: bool, found: dict[Node, None]) -> list[str]:
+        """Adds unknown messages, events and inputs to `found`. Returns the keys of the data that must be fetched."""
+        nodes, lacking = self._entries.nodes, []
+        waiting = [(root, wants_data) for root in roots]
+        while waiting:
+            node, is_wanted = waiting.pop()
+            key, children = key_of(node), node.children
+            if node.kind in (Kind.MESSAGE, Kind.EVENT, Kind.INPUT):
+                if key in self._known.by_key or node in found:
+                    continue
+                found[node], is_wanted = None, True
+            if key is not None and (target := nodes.get(key) or self._fetched.get(key)):
+                children = (target,)
+                if target.kind == Kind.CHAIN:
+                    self._note_chain(key, children := self._entries.items(target))
+            elif key is not None and key in nodes and is_wanted:
+                lacking.append(key)
+            waiting += [(child, is_wanted) for child in children]
+        return lacking
+
+    def _load_message(self, key: str, node: Node) -> None:
+        if self._is_copy(key):
+            self._known.copies[key] = self._remember(node, self._data(self._stored(node)))
+            return
+        source = self._stored(node) if key in self._entries.nodes else None
+        event = source and self._known.events.get(source.detail)
+        mark = self.decode(source.children[0]) if source and source.children else None
+        self._remember(node, self.serde.dumps_typed(with_mark(event, mark) if event else placeholder(node)))
+
+    def _is_copy(self, key: str) -> bool:
+        return key in self._entries.nodes and self._stored(Node(Kind.STORED, key)).kind in (Kind.DATA, Kind.PIECES)
+
+    def _stored(self, node: Node) -> Node:
+        key = str(key_of(node))
+        return self._entries.nodes[key] or self._fetched[key]
+
+    def _data(self, node: Node) -> tuple[str, bytes]:
+        if node.kind == Kind.PIECES:
+            return node.detail, b"".join(self._stored(piece).detail[1] for piece in node.children)
+        return node.detail[0], node.detail[1]
+
+    def decode(self, node: Node) -> Any:
+        """A new value each time."""
+        kind, detail, children = node
+        match kind:
+            case Kind.MESSAGE:
+                return self.serde.loads_typed(self._known.by_key[detail[0]].data)
+            case Kind.DATA | Kind.PIECES:
+                return self.serde.loads_typed(self._data(node))
+            case Kind.STORED | Kind.INPUT:
+                return self.decode(self._stored(node))
+            case Kind.LIST | Kind.CHAIN:
+                return [self.decode(item) for item in (children if kind == Kind.LIST else self._entries.items(node))]
+            case Kind.DICT:
+                return dict(zip(detail, map(self.decode, children), strict=True))
+            case Kind.WITH:
+                return replaced(self.decode(children[0]), detail, self.decode(children[1]))
+            case Kind.PART if detail is None:
+                return self.decode(children[0]).content
+            case Kind.PART:
+                # No tool has this name, so a redacted call runs nothing.
+                erased = {"name": ERASED, "args": {}, "id": detail, "type": "tool_call"}
+                calls = getattr(self.decode(children[0]), "tool_calls", ())
+                return next((call for call in calls if call["id"] == detail), erased)
+            case Kind.TRANSCRIPT:
+                return _TranscriptRef(children[0].detail, detail)
+        raise ValueError(f"a newer version of this package has written the checkpoint (node {kind})")
+
+    async def transcript(self, ref: _TranscriptRef) -> _Transcript:
+        await self.load([chain := Node(Kind.STORED, ref.transcript_id)])
+        entries = [_TranscriptEntry(seq, message.id, message) for seq, message in enumerate(self.decode(chain), 1)]
+        return _Transcript(ref.transcript_id, entries, False)
+
+    def as_copy(self, node: Node) -> list[Entry]:
+        """The loaded entry that a node refers to, for a conversation that lacks the events."""
+        if node.kind != Kind.MESSAGE:
+            return [Entry(node.detail, self._stored(node))]
+        key, _, id, _ = node.detail
+        return data_entries(key, self._known.by_key[key].data, id)
+
+
+def equal(a: Any, b: Any) -> bool:
+    try:
+        return bool(a == b)
+    except (ValueError, TypeError, RuntimeError):
+        # Arrays and data frames have no truth value.
+        return False
+
+
+def is_same(a: BaseMessage, b: BaseMessage) -> bool:
+    """As `a == b`, but several times faster."""
+    return type(a) is type(b) and equal(vars(a), vars(b)) and equal(a.__pydantic_extra__, b.__pydantic_extra__)
+
+
+def replaced(value: Any, name: str, new: Any) -> Any:
+    if isinstance(value, _DeltaSnapshot):
+        return _DeltaSnapshot(new)
+    value = copy.copy(value)
+    setattr(value, name, new)
+    return value
+
+
+def with_mark(message: BaseMessage, mark: Any) -> BaseMessage:
+    """The middleware leaves its mark out of the event."""
+    metadata = {**message.response_metadata, MARK: mark}
+    return message if mark is None else message.model_copy(update={"response_metadata": metadata})
+
+
+def placeholder(node: Node) -> BaseMessage:
+    _, type, id, call = node.detail
+    if call is not None:
+        return ToolMessage(ERASED, id=id, tool_call_id=call)
+    kinds: dict[str, type[BaseMessage]] = {"human": HumanMessage, "system": SystemMessage}
+    return kinds.get(type, AIMessage)(ERASED, id=id)

@@ -1,0 +1,263 @@
+"""Keeps the checkpoints of any LangGraph graph in Fastpaca, so that approvals and time travel need no other database.
+
+graph = builder.compile(checkpointer=FastpacaSaver(fp))
+agent = create_agent(model, tools, middleware=[history], checkpointer=FastpacaSaver(history))
+"""
+
+from __future__ import annotations
+
+import builtins
+import sys
+import threading
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from langchain_core.runnables import RunnableConfig
+from langgraph.checkpoint.base import (
+    BaseCheckpointSaver,
+    ChannelVersions,
+    Checkpoint,
+    CheckpointMetadata,
+    CheckpointTuple,
+    DeltaChannelHistory,
+    get_checkpoint_id,
+    get_serializable_checkpoint_metadata,
+)
+from langgraph.checkpoint.serde.base import SerializerProtocol
+from langgraph.checkpoint.serde.types import _Transcript, _TranscriptRef
+from typing_extensions import Unpack
+
+from . import AsyncFastpaca, Fastpaca
+from ._adapters import Store
+from ._langgraph_thread import Place, Thread, config_of
+from ._runtime import Work
+from ._types import ConversationOptions
+
+if TYPE_CHECKING:
+    from .langchain import FastpacaMiddleware
+
+__all__ = ["FastpacaSaver"]
+
+# The least recently used threads are forgotten beyond either of these. The newest always stays.
+CACHED_BYTES = 64 << 20
+CACHED_THREADS = 1_024
+
+
+class FastpacaSaver(BaseCheckpointSaver[int]):
+    """Stores each thread's checkpoints in the conversation `prefix + thread_id`, which is created with `settings`.
+
+    Given a `FastpacaMiddleware` instead of a client, it has that one's client, prefix and settings. Its messages then
+    refer to those that the middleware stores, so a redaction reaches them.
+    """
+
+    def __init__(
+        self,
+        client: Fastpaca | AsyncFastpaca | FastpacaMiddleware,
+        *,
+        prefix: str = "",
+        serde: SerializerProtocol | None = None,
+        **settings: Unpack[ConversationOptions],
+    ) -> None:
+        super().__init__(serde=serde)
+        if isinstance(client, Fastpaca | AsyncFastpaca):
+            self._store, self._prefix, self._refers = Store(client, None, settings), prefix, False
+        elif prefix or settings:
+            raise ValueError("give `prefix` and the settings to the middleware: the saver has the same ones")
+        else:
+            self._store, self._prefix, self._refers = client._store, client._prefix, True
+        self._threads: dict[str, Thread] = {}
+        self._lock = threading.Lock()
+
+    def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
+        return self._store.run_blocking(self._get(config))
+
+    async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
+        return await self._store.run(self._get(config))
+
+    def list(
+        self,
+        config: RunnableConfig | None,
+        *,
+        filter: dict[str, Any] | None = None,
+        before: RunnableConfig | None = None,
+        limit: int | None = None,
+    ) -> Iterator[CheckpointTuple]:
+        """Newest first. Without a thread in `config`, it reads all conversations with the prefix, one by one."""
+        for found in self._store.run_blocking(self._select(config, filter, before, limit)):
+            if checkpoint := self._store.run_blocking(self._get(found, refresh=False)):
+                yield checkpoint
+
+    async def alist(
+        self,
+        config: RunnableConfig | None,
+        *,
+        filter: dict[str, Any] | None = None,
+        before: RunnableConfig | None = None,
+        limit: int | None = None,
+    ) -> AsyncIterator[CheckpointTuple]:
+        for found in await self._store.run(self._select(config, filter, before, limit)):
+            if checkpoint := await self._store.run(self._get(found, refresh=False)):
+                yield checkpoint
+
+    def put(
+        self,
+        config: RunnableConfig,
+        checkpoint: Checkpoint,
+        metadata: CheckpointMetadata,
+        new_versions: ChannelVersions,
+    ) -> RunnableConfig:
+        return self._store.run_blocking(self._put(config, checkpoint, metadata, new_versions))
+
+    async def aput(
+        self,
+        config: RunnableConfig,
+        checkpoint: Checkpoint,
+        metadata: CheckpointMetadata,
+        new_versions: ChannelVersions,
+    ) -> RunnableConfig:
+        return await self._store.run(self._put(config, checkpoint, metadata, new_versions))
+
+    def put_writes(
+        self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = ""
+    ) -> None:
+        self._store.run_blocking(self._put_writes(config, writes, task_id, task_path))
+
+    async def aput_writes(
+        self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = ""
+    ) -> None:
+        await self._store.run(self._put_writes(config, writes, task_id, task_path))
+
+    def delete_thread(self, thread_id: str) -> None:
+        """Deletes the checkpoints. The conversation and its messages stay: erase it to remove everything."""
+        self.prune([thread_id], strategy="delete")
+
+    async def adelete_thread(self, thread_id: str) -> None:
+        await self.aprune([thread_id], strategy="delete")
+
+    def prune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
+        """`keep_latest` also keeps the checkpoints from which a `DeltaChannel` is rebuilt."""
+        self._store.run_blocking(self._prune(thread_ids, strategy))
+
+    async def aprune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
+        await self._store.run(self._prune(thread_ids, strategy))
+
+    def delete_for_runs(self, run_ids: Sequence[str]) -> None:
+        """Reads all conversations with the prefix. Checkpoints stay if a later `DeltaChannel` is rebuilt from them."""
+        self._store.run_blocking(self._delete_for_runs(run_ids))
+
+    async def adelete_for_runs(self, run_ids: Sequence[str]) -> None:
+        await self._store.run(self._delete_for_runs(run_ids))
+
+    def copy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
+        """The target gets copies of the messages, which a redaction in the source does not reach."""
+        self._store.run_blocking(self._copy(source_thread_id, target_thread_id))
+
+    async def acopy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
+        await self._store.run(self._copy(source_thread_id, target_thread_id))
+
+    def get_delta_channel_history(
+        self, *, config: RunnableConfig, channels: Sequence[str]
+    ) -> Mapping[str, DeltaChannelHistory]:
+        return self._store.run_blocking(self._delta_history(config, channels))
+
+    async def aget_delta_channel_history(
+        self, *, config: RunnableConfig, channels: Sequence[str]
+    ) -> Mapping[str, DeltaChannelHistory]:
+        return await self._store.run(self._delta_history(config, channels))
+
+    def get_transcript(self, *, config: RunnableConfig, ref: _TranscriptRef) -> _Transcript:
+        return self._store.run_blocking(self._thread(place_of(config)[0]).transcript(self.serde, ref))
+
+    async def aget_transcript(self, *, config: RunnableConfig, ref: _TranscriptRef) -> _Transcript:
+        return await self._store.run(self._thread(place_of(config)[0]).transcript(self.serde, ref))
+
+    def _check_middleware(self, prefix: str) -> None:
+        """The saver writes first. It would create the conversation without the middleware's settings."""
+        if prefix == self._prefix and not self._refers:
+            raise ValueError("pass the middleware to the checkpointer instead of the client: FastpacaSaver(middleware)")
+
+    def _thread(self, thread_id: object) -> Thread:
+        id = f"{self._prefix}{thread_id}"
+        with self._lock:
+            threads = self._threads
+            thread = threads.pop(id) if id in threads else Thread(self._store.conversation(id), self._refers)
+            threads[id] = thread
+            size = sum(each.bytes for each in threads.values())
+            while len(threads) > 1 and (size > CACHED_BYTES or len(threads) > CACHED_THREADS):
+                size -= threads.pop(next(iter(threads))).bytes
+            return thread
+
+    async def _thread_ids(self) -> builtins.list[str]:
+        conversations = self._store.client.conversations(prefix=self._prefix)
+        return [conversation["id"].removeprefix(self._prefix) async for conversation in conversations]
+
+    def _get(self, config: RunnableConfig, refresh: bool = True) -> Work[CheckpointTuple | None]:
+        thread_id, namespace, id = place_of(config)
+        return self._thread(thread_id).get(self.serde, thread_id, namespace, id, refresh=refresh)
+
+    async def _select(
+        self,
+        config: RunnableConfig | None,
+        filter: dict[str, Any] | None,
+        before: RunnableConfig | None,
+        limit: int | None,
+    ) -> builtins.list[RunnableConfig]:
+        given = (config or {}).get("configurable", {})
+        namespace, id = given.get("checkpoint_ns"), given.get("checkpoint_id")
+        end = get_checkpoint_id(before) if before else None
+
+        def wanted(place: Place) -> bool:
+            return namespace in (None, place[0]) and (not id or place[1] == id) and (not end or place[1] < end)
+
+        found: builtins.list[RunnableConfig] = []
+        count = sys.maxsize if limit is None else max(limit, 0)
+        for thread_id in [given["thread_id"]] if "thread_id" in given else await self._thread_ids():
+            if len(found) < count:
+                places = await self._thread(thread_id).select(self.serde, wanted, filter or {})
+                found += [config_of(thread_id, *place) for place in places]
+        return found[:count]
+
+    async def _put(
+        self, config: RunnableConfig, checkpoint: Checkpoint, metadata: CheckpointMetadata, versions: ChannelVersions
+    ) -> RunnableConfig:
+        thread_id, namespace, parent = place_of(config)
+        metadata = get_serializable_checkpoint_metadata(config, metadata)
+        await self._thread(thread_id).put(self.serde, namespace, parent, checkpoint, metadata, versions)
+        return config_of(thread_id, namespace, checkpoint["id"])
+
+    def _put_writes(
+        self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task: str, path: str
+    ) -> Work[None]:
+        thread_id, namespace, id = place_of(config)
+        return self._thread(thread_id).put_writes(self.serde, (namespace, str(id)), writes, task, path)
+
+    def _delta_history(self, config: RunnableConfig, channels: Sequence[str]) -> Work[dict[str, DeltaChannelHistory]]:
+        thread_id, namespace, id = place_of(config)
+        return self._thread(thread_id).delta_history(self.serde, namespace, id, channels)
+
+    async def _prune(self, thread_ids: Sequence[str], strategy: str) -> None:
+        if strategy not in ("keep_latest", "delete"):
+            raise ValueError(f"the strategy is 'keep_latest' or 'delete', not {strategy!r}")
+        if isinstance(thread_ids, str):
+            raise TypeError("`thread_ids` is a list of IDs")
+        for thread_id in thread_ids:
+            await self._thread(thread_id).prune(self.serde, lambda is_latest, _: is_latest and strategy != "delete")
+
+    async def _delete_for_runs(self, run_ids: Sequence[str]) -> None:
+        runs = set(map(str, run_ids))
+
+        def keeps(_: bool, metadata: Mapping[str, Any]) -> bool:
+            return str(metadata.get("run_id")) not in runs
+
+        for thread_id in await self._thread_ids() if runs else ():
+            await self._thread(thread_id).prune(self.serde, keeps)
+
+    async def _copy(self, source: str, target: str) -> None:
+        if source != target and (entries := await self._thread(source).export(self.serde)):
+            await self._thread(target).add(self.serde, entries)
+
+
+def place_of(config: RunnableConfig) -> tuple[Any, str, str | None]:
+    """The thread's ID, the namespace and the checkpoint's ID."""
+    given = config["configurable"]
+    return given["thread_id"], given.get("checkpoint_ns", ""), given.get("checkpoint_id")

@@ -1,0 +1,303 @@
+"""The checkpointer. Its oracles are LangGraph's conformance suite and LangGraph's own saver."""
+
+import asyncio
+import base64
+import operator
+import os
+import random
+import subprocess
+import sys
+import uuid
+from pathlib import Path
+from typing import Annotated, TypedDict
+
+import pytest
+from fastpaca import Fastpaca, Refused, _server
+from fastpaca.langchain import FastpacaMiddleware
+from fastpaca.langgraph import FastpacaSaver
+from langchain.agents import create_agent
+from langchain.agents.middleware import HumanInTheLoopMiddleware
+from langchain_core.messages import AIMessage, AIMessageChunk, HumanMessage, RemoveMessage, convert_to_messages
+from langchain_shop import Scripted, Shop, brief, calls
+from langgraph.channels.delta import DeltaChannel
+from langgraph.channels.transcript import TranscriptChannel
+from langgraph.checkpoint.conformance import checkpointer_test, validate
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.graph import START, StateGraph, add_messages
+from langgraph.types import Command, Send, interrupt
+from support import until
+
+SECRET = "X1234567"
+APPROVE = Command(resume={"decisions": [{"type": "approve"}]})
+
+
+class Agent(Shop):
+    def start(self, fp):
+        super().start(fp)
+        self.saver = self.agent.checkpointer = FastpacaSaver(self.history)
+
+    def states(self):
+        return list(self.agent.get_state_history(self.config))
+
+
+def stored(fp, id="chat"):
+    """The data of all entries, as the server has it."""
+    http, entries, page = fp._inner._http, {}, {"has_more": True, "cursor": None}
+
+    def read(**query):
+        return asyncio.run(http.json("GET", f"/v1/conversations/{id}/checkpoints", **query))
+
+    while page["has_more"]:
+        page = read(cursor=page["cursor"])
+        entries |= {entry["key"]: entry.get("data") for entry in page["entries"]}
+    while lazy := [key for key, data in entries.items() if data is None]:
+        entries |= {entry["key"]: entry["data"] for entry in read(keys=",".join(lazy[:500]))["entries"]}
+    return b"".join(map(base64.b64decode, entries.values()))
+
+
+def test_the_conformance_suite_passes_with_all_capabilities(fp):
+    @checkpointer_test(name="FastpacaSaver")
+    async def saver():
+        yield FastpacaSaver(getattr(fp, "inner", fp), prefix=f"{uuid.uuid4()}/")
+
+    report = getattr(fp, "run", asyncio.run)(validate(saver))
+    assert [failure for result in report.results.values() for failure in result.failures] == []
+    assert all(result.detected and result.passed and result.tests_passed for result in report.results.values())
+
+
+def add_all(messages, writes):
+    return add_messages(messages, [message for write in writes for message in write])
+
+
+CHANNELS = {
+    "list": lambda: add_messages,
+    "delta": lambda: DeltaChannel(add_all, snapshot_frequency=5),
+    "transcript": lambda: TranscriptChannel(list),
+}
+
+
+def workflow(channel):
+    """Has parallel tasks that get the messages, a subgraph that pauses, and values of several sizes."""
+    messages = Annotated[list, CHANNELS[channel]()]
+    State = TypedDict("State", {"messages": messages, "notes": Annotated[list, operator.add], "draft": str})  # noqa: UP013
+    Review = TypedDict("Review", {"draft": str})  # noqa: UP013
+
+    def plan(state):
+        turn = len(state["notes"])
+        return {"messages": [AIMessage(f"plan {turn}", id=f"plan-{turn}")], "draft": "word " * (turn % 3 * 40)}
+
+    def work(task):
+        return {"notes": [f"{task['number']} saw {[message.text for message in task['messages']]}"]}
+
+    review = StateGraph(Review).add_sequence([("ask", lambda state: {"draft": interrupt(state["draft"])})])
+    graph = StateGraph(State).add_node(plan).add_node(work)
+    graph.add_node("review", review.add_edge(START, "ask").compile())
+    graph.add_conditional_edges("plan", lambda s: [Send("work", {"number": n, **s}) for n in range(2)], ["work"])
+    return graph.add_edge(START, "plan").add_edge("work", "review")
+
+
+def summary(state):
+    return state.values, state.next, [pause.value for pause in state.interrupts], state.metadata["step"]
+
+
+@pytest.mark.parametrize("channel", CHANNELS)
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "1"))))
+def test_random_runs_on_several_workers_equal_those_with_langgraphs_saver(fastpaca, channel, seed):
+    rng, builder = random.Random(seed), workflow(channel)
+    oracle = builder.compile(InMemorySaver())
+    workers = [builder.compile(FastpacaSaver(fastpaca)) for _ in range(2)]
+    config = {"configurable": {"thread_id": "graph"}}
+    for step in range(16):
+        graph = rng.choice([*workers, builder.compile(FastpacaSaver(fastpaca))])
+        action, position = rng.choice(["ask", "ask", "ask", "edit", "remove", "travel"]), rng.random()
+        durability = rng.choice(["sync", "async", "exit"])
+        for each in (oracle, graph):
+            state = each.get_state(config)
+            messages = state.values.get("messages", [])
+            id = messages[int(position * len(messages))].id if messages else None
+            if state.interrupts and position < 0.7:
+                each.invoke(Command(resume=f"draft {step}"), config, durability=durability)
+            elif action == "ask" or not messages:
+                each.invoke({"messages": [HumanMessage("yes", id=f"user-{step}")]}, config, durability=durability)
+            elif action == "travel":
+                history = list(each.get_state_history(config))
+                each.invoke(None, history[int(position * len(history))].config, durability=durability)
+            else:
+                change = RemoveMessage(id) if action == "remove" else HumanMessage(f"edit {step}", id=id)
+                each.update_state(config, {"messages": [change]}, as_node="review")
+        assert summary(graph.get_state(config)) == summary(oracle.get_state(config)), step
+
+    expected = list(map(summary, oracle.get_state_history(config)))
+    graph, copy = workers[0], {"configurable": {"thread_id": "copy"}}
+    graph.checkpointer.copy_thread("graph", "copy")
+    for thread in (config, copy):
+        assert list(map(summary, workers[1].get_state_history(thread))) == expected
+
+    before = len(stored(fastpaca, "graph"))
+    graph.checkpointer.prune(["graph"])
+    assert len(stored(fastpaca, "graph")) < before * 2 / 3
+    assert summary(workers[1].get_state(config)) == expected[0]
+    question = {"messages": [HumanMessage("more", id="last")]}
+    assert workers[1].invoke(question, config)["messages"] == oracle.invoke(question, config)["messages"]
+
+
+def test_a_state_larger_than_a_request_is_stored_once_and_pruning_removes_old_ones(fastpaca):
+    State = TypedDict("State", {"file": bytes, "count": int})  # noqa: UP013
+    builder = StateGraph(State).add_sequence([(name, lambda state: {"count": 1}) for name in "abc"])
+    builder.add_edge(START, "a")
+    graph, config = builder.compile(FastpacaSaver(fastpaca)), {"configurable": {"thread_id": "chat"}}
+    file = random.randbytes(9 << 20)
+    graph.invoke({"count": 0}, config)
+    graph.update_state(config, {"file": file})
+    graph.invoke({"count": 0}, config)
+    assert builder.compile(FastpacaSaver(fastpaca)).get_state(config).values["file"] == file
+    assert len(stored(fastpaca)) < 10 << 20
+    graph.update_state(config, {"file": b""})
+    graph.checkpointer.prune(["chat"])
+    assert len(stored(fastpaca)) < 1_000
+
+
+def test_an_agent_reads_back_what_it_had_and_its_checkpoints_have_no_stored_message(fastpaca):
+    shop = Agent(fastpaca, limits={"token_budget": 5_000, "expires_in_seconds": 600})
+    shop.will(calls("look_up", "notify"), "First reply.").ask("First question.")
+    messages = shop.will("Second reply.").ask("Second question.")
+    states = shop.states()
+    shop.start(fastpaca)
+    assert shop.states() == states and states[0].values["messages"] == messages
+
+    data = stored(fastpaca)
+    assert [text for text in (b"question.", b"bob@example.com", b"First reply") if text in data] == []
+    conversation = fastpaca.get("chat")
+    assert (conversation["token_budget"], conversation["expires_in_seconds"]) == (5_000, 600)
+    assert sorted(shop.stored()) == sorted(map(brief, messages))
+
+    shop.saver.copy_thread("chat", "copy")
+    fastpaca.erase("chat")
+    assert shop.states() == []
+    shop.config["configurable"]["thread_id"] = "copy"
+    shop.ask("Third question.")
+    assert shop.seen() == [*map(brief, messages), "Third question."]
+
+
+def test_a_saver_without_the_middlewares_settings_is_rejected(fastpaca):
+    with pytest.raises(ValueError, match=r"FastpacaSaver\(middleware\)"):
+        Shop(fastpaca, checkpointer=FastpacaSaver(fastpaca)).ask("Hello")
+
+
+INPUTS = {
+    "text": lambda text: text,
+    "pair": lambda text: ("user", text),
+    "dictionary": lambda text: {"role": "user", "content": [{"type": "text", "text": text}]},
+    "message": HumanMessage,
+    "with ID": lambda text: HumanMessage(text, id="question"),
+}
+
+
+@pytest.mark.parametrize("durability", ["async", "exit"])
+@pytest.mark.parametrize("form", INPUTS)
+def test_a_redaction_reaches_every_checkpoint(fastpaca, form, durability):
+    shop = Agent(fastpaca, padding=f" {SECRET}")
+    call = {"id": "c0", "name": "pay", "args": f'{{"note": "{SECRET}"}}', "index": 0}
+    shop.will([AIMessageChunk("", tool_call_chunks=[call])], f"Noted {SECRET}.")
+    shop.agent.invoke({"messages": [INPUTS[form](f"I am {SECRET}")]}, shop.config, durability=durability)
+    other = Agent(fastpaca)
+    assert convert_to_messages(other.states()[0].values["messages"])[0].text == f"I am {SECRET}"
+
+    for seq in range(1, 5):
+        fastpaca.conversation("chat").redact(seq)
+    assert SECRET.encode() not in stored(fastpaca)
+    for worker in (shop, other, Agent(fastpaca)):
+        assert SECRET not in str(list(worker.saver.list(worker.config)))
+    assert [message.text for message in shop.ask("Go on.")] == [*["erased"] * 4, "Go on.", "Done."]
+    assert SECRET not in str(shop.model.inputs[-1]) and SECRET.encode() not in stored(fastpaca)
+
+
+def test_a_run_in_progress_brings_back_neither_a_redacted_message_nor_an_erased_conversation(fastpaca):
+    shop = Agent(fastpaca)
+    shop.during["pay"] = lambda: fastpaca.conversation("chat").redact(1)
+    shop.will(calls("pay")).ask(f"I am {SECRET}")
+    assert SECRET.encode() not in stored(fastpaca) and SECRET not in str(shop.states())
+
+    def start_over(state):
+        fastpaca.erase("graph")
+        fastpaca.put("graph")
+
+    State = TypedDict("State", {"name": str})  # noqa: UP013
+    graph = StateGraph(State).add_node(start_over).add_edge(START, "start_over").compile(FastpacaSaver(fastpaca))
+    with pytest.raises(Refused, match="erased"):
+        graph.invoke({"name": SECRET}, {"configurable": {"thread_id": "graph"}}, durability="sync")
+    assert stored(fastpaca, "graph") == b""
+
+
+def test_a_wipe_leaves_nothing_of_redacted_pruned_erased_or_expired_checkpoints(tmp_path):
+    words = ["redacted", "pruned", "erased", "expired", "kept"]
+    with Fastpaca.embedded(tmp_path, erase_within_ms=1_000) as fp:
+        State = TypedDict("State", {"word": str})  # noqa: UP013
+        graph = StateGraph(State).add_node("a", lambda state: {}).add_edge(START, "a").compile(FastpacaSaver(fp))
+        for word in words[1:]:
+            graph.invoke({"word": word + SECRET}, {"configurable": {"thread_id": word}})
+        graph.invoke({"word": "new"}, {"configurable": {"thread_id": "pruned"}})
+        graph.checkpointer.prune(["pruned"])
+        Agent(fp).will("redacted" + SECRET).ask("Hello")
+        fp.conversation("chat").redact(2)
+        fp.erase("erased")
+        fp.put("expired", expires_in_seconds=1)
+
+        def on_disk():
+            try:
+                files = b"".join(file.read_bytes() for file in tmp_path.rglob("*") if file.is_file())
+            except FileNotFoundError:
+                return words
+            return [word for word in words if (word + SECRET).encode() in files]
+
+        until(lambda: on_disk() == ["kept"])
+
+
+RESUME = """
+import sys
+from test_langgraph import APPROVE, Fastpaca, approving
+shop = approving(Fastpaca(sys.argv[1], sys.argv[2], trust_env=False))
+print(shop.agent.get_state(shop.config).interrupts[0].value["action_requests"][0]["name"])
+shop.agent.invoke(APPROVE, shop.config)
+print(*shop.ran, *shop.stored(), sep="\\n")
+"""
+
+
+def approving(fp):
+    return Agent(fp, HumanInTheLoopMiddleware({"pay": True}))
+
+
+def test_an_approval_resumes_in_another_process_after_its_node_was_killed(tmp_path):
+    with Fastpaca.embedded(tmp_path) as fp:
+        shop = approving(fp)
+        shop.will(calls("pay")).ask("Pay the bill.")
+        assert shop.ran == []
+        node = _server.running[tmp_path.resolve()].process
+        node.kill()
+        node.wait()
+        with Fastpaca.embedded(tmp_path) as restarted:
+            command = [sys.executable, "-c", RESUME, restarted.url, restarted.key]
+            output = subprocess.run(command, cwd=Path(__file__).parent, stdout=subprocess.PIPE, text=True, check=True)
+    assert output.stdout.splitlines() == ["pay", "pay", "Pay the bill.", "c0:pay", "c0=paid 1", "Done."]
+
+
+def test_storage_grows_with_the_steps_and_a_warm_worker_reads_only_what_is_new(fastpaca, proxy):
+    """`STEPS=500` checks the figure in the guide."""
+    steps, rng = int(os.environ.get("STEPS", "50")), random.Random(1)
+
+    def read() -> str:
+        """Reads a page."""
+        return rng.randbytes(1_024).hex()
+
+    history = FastpacaMiddleware(fastpaca, context_tokens=20_000)
+    model = Scripted(script=[calls("read", first_id=step) for step in range(steps)], inputs=[])
+    agent = create_agent(model, [read], middleware=[history], checkpointer=FastpacaSaver(history))
+    config = {"configurable": {"thread_id": "chat"}}
+    assert len(agent.invoke({"messages": ["Read."]}, config)["messages"]) == 2 * steps + 2
+    log, checkpoints = len(str(list(fastpaca.events("chat")))), len(stored(fastpaca))
+    print(f"{log} bytes of events, {checkpoints} bytes of checkpoints")
+    assert log + checkpoints <= steps * 8_000
+
+    fastpaca.url = proxy.url
+    agent.get_state(config)
+    assert 0 < len(proxy.received) < 5_000

@@ -1,0 +1,103 @@
+//! Reads and writes the entries in which a checkpointer keeps the state of an agent's graph.
+
+use axum::extract::State;
+use axum::response::Response;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use http::StatusCode;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::api::dialect::Dialect;
+use crate::api::error::ApiError;
+use crate::api::extract::{AcceptsJson, Id, JsonBody, Params};
+use crate::api::openapi::{Kind, Operation, body, describe, schema};
+use crate::api::precondition::Preconditions;
+use crate::api::scope::Scope;
+use crate::api::wire::{request, response};
+use crate::conversation::{Action, CheckpointCursor, CheckpointsQuery, Outcome};
+
+#[derive(Serialize, ToSchema)]
+struct CheckpointPage {
+    /// The request's cursor is void, or there are no entries: forget what was read before.
+    reset: bool,
+    /// Oldest first.
+    entries: Vec<StoredCheckpointEntry>,
+    cursor: String,
+    has_more: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct StoredCheckpointEntry {
+    key: String,
+    /// Base64. A lazy entry has it only if `keys` names it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct CheckpointsWritten {
+    /// After the new entries. If others have written since the request's cursor, it is that cursor.
+    cursor: String,
+}
+
+pub(crate) async fn read(
+    State(scope): State<Scope>,
+    Id(id): Id,
+    _: AcceptsJson,
+    Params(query): Params<CheckpointsQuery>,
+) -> Result<Response, ApiError> {
+    let page = scope.app.shards.checkpoints(&id, query).await?.ok_or(ApiError::NotFound)?;
+    let entries = page.entries.into_iter().map(|entry| StoredCheckpointEntry {
+        key: format!("{:016x}", entry.key),
+        data: entry.data.map(|data| STANDARD.encode(data)),
+    });
+    let (reset, cursor, has_more) = (page.is_reset, text_of(page.cursor), page.has_more);
+    Ok(response::json(
+        StatusCode::OK,
+        &CheckpointPage { reset, entries: entries.collect(), cursor, has_more },
+    ))
+}
+
+pub(crate) async fn write(
+    State(scope): State<Scope>,
+    Id(id): Id,
+    _: AcceptsJson,
+    conditions: Preconditions,
+    JsonBody(body): JsonBody,
+) -> Result<Response, ApiError> {
+    let (change, if_version) = request::checkpoints(&body.bytes)?;
+    let (seen, added, creates) = (change.cursor, change.add.len() as u64, change.create.is_some());
+    let action = Action::WriteCheckpoints(Box::new(change));
+    let outcome = if creates {
+        conditions.propose_or_create(&scope, &id, if_version, action).await?
+    } else {
+        conditions.propose(&scope, &id, if_version, action).await?
+    };
+    let Outcome::Checkpointed(after) = outcome else { return Err(ApiError::unexpected(outcome)) };
+    let has_unseen = after.epoch == seen.epoch && after.number != seen.number.saturating_add(added);
+    let cursor = text_of(if has_unseen { seen } else { after });
+    Ok(response::json(StatusCode::OK, &CheckpointsWritten { cursor }))
+}
+
+fn text_of(CheckpointCursor { epoch, number }: CheckpointCursor) -> String {
+    format!("{epoch:016x}-{number}")
+}
+
+pub(crate) fn read_doc(dialect: Dialect) -> Operation {
+    describe(&format!("read_{}_checkpoints", dialect.resource()), "Read the checkpoints of a graph")
+        .id()
+        .query("cursor", Kind::Text, "That of an earlier response. Only later entries are returned.")
+        .query("keys", Kind::Text, "Returns these entries instead, separated by commas.")
+        .responds(200, "A page of entries.", body::<CheckpointPage>())
+        .fails(&[400, 404])
+}
+
+pub(crate) fn write_doc(dialect: Dialect) -> Operation {
+    describe(&format!("write_{}_checkpoints", dialect.resource()), "Add or prune the checkpoints of a graph")
+        .id()
+        .guarded()
+        .takes(body::<schema::WriteCheckpoints>(), true)
+        .responds(200, "Written.", body::<CheckpointsWritten>())
+        .fails(&[400, 404, 408, 409, 413, 415])
+}
