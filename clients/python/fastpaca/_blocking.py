@@ -165,6 +165,7 @@ class Fastpaca(Client):
     conversations = iterating(AsyncFastpaca.conversations)
     search = blocking(AsyncFastpaca.search)
     put = blocking(AsyncFastpaca.put)
+    create = blocking(AsyncFastpaca.create)
     get = blocking(AsyncFastpaca.get)
     append = blocking(AsyncFastpaca.append)
     sync = blocking(AsyncFastpaca.sync)

@@ -255,6 +255,16 @@ class AsyncFastpaca(Client):
         """Creates a conversation, or changes its settings."""
         return await self._http.json("PUT", path(conversation), dict(settings))
 
+    async def create(self, /, conversation: str, **settings: Unpack[PutOptions]) -> Json:
+        """Creates a conversation unless it exists, and returns it either way. So only one user becomes its owner."""
+        try:
+            response = await self._http.exchange("PUT", path(conversation), dict(settings), {}, {"if-none-match": "*"})
+            return cast(Json, response[0])
+        except Refused as rejection:
+            if rejection.code != "precondition_failed":
+                raise
+        return await self.get(conversation)
+
     async def get(self, conversation: str) -> Json:
         """A conversation's settings, metadata and state."""
         return await self._http.json("GET", path(conversation))

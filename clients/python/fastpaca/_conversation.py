@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextvars
 import hashlib
+import time
 import uuid
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
@@ -60,6 +61,7 @@ else:
 
 # Bounds the memory that remembers which conversations have the settings that the code gives.
 CHECKED_MAX = 10_000
+STOP_POLL_SECONDS = 0.1
 
 # Passes a prompt to a model, and returns its text.
 Summarise = Callable[[str], str | Awaitable[str]]
@@ -383,11 +385,28 @@ class AsyncConversation(Generic[Request]):
         await reply._start(stream)
         return reply
 
-    async def stop(self, reply: str | None = None) -> list[Outcome]:
-        """Stops one reply, or all open ones, whichever process writes them. Returns their outcomes."""
-        replies = [{"id": reply}] if reply else (await self._http.json("GET", path(self.id, "replies")))["replies"]
+    async def stop(self, reply: str | None = None, *, wait_seconds: float = 0) -> list[Outcome]:
+        """Stops one reply, or all open ones, whichever process writes them. Returns their outcomes.
+
+        If no reply is open, waits `wait_seconds` for one to begin. A browser's stop can overtake its own request.
+        """
+        replies = [{"id": reply}] if reply else await self._open_replies(wait_seconds)
         stops = [path(self.id, "replies", each["id"], "stop") for each in replies]
         return [cast(Outcome, await self._http.json("POST", stop)) for stop in stops]
+
+    async def _open_replies(self, wait_seconds: float) -> list[Json]:
+        deadline = time.monotonic() + wait_seconds
+        while True:
+            replies: list[Json] = []
+            try:
+                replies = (await self._http.json("GET", path(self.id, "replies")))["replies"]
+            except Refused as rejection:
+                # The request that is awaited may also create the conversation.
+                if rejection.code != "not_found" or not wait_seconds:
+                    raise
+            if replies or time.monotonic() >= deadline:
+                return replies
+            await self._http.runtime.sleep(STOP_POLL_SECONDS)
 
     async def summarise(self, /, **call: Unpack[ModelCall]) -> int:
         """Writes the summaries that are due, and returns their number. Call it if background work is impossible.

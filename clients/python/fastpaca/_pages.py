@@ -42,4 +42,4 @@ async def full_page(http: Http, path: str, field: str, query: Json) -> Json:
         trimmed |= page.get("trimmed", False)
         cursor = page["next_cursor"] if page.get("has_more", True) else None
         if cursor is None or len(results) >= limit:
-            return {field: results, "next_cursor": cursor, "trimmed": trimmed}
+            return {field: results, "next_cursor": cursor, "has_more": cursor is not None, "trimmed": trimmed}

@@ -205,6 +205,7 @@ class FoundConversations(TypedDict):
 
     conversations: list[Json]
     next_cursor: str | None
+    has_more: bool
     trimmed: bool
 
 
@@ -213,6 +214,7 @@ class FoundEvents(TypedDict):
 
     events: list[Json]
     next_cursor: int | None
+    has_more: bool
     trimmed: bool
 
 

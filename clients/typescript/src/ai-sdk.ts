@@ -1,9 +1,11 @@
 // The routes behind `useChat` of the Vercel AI SDK. Its streams and messages are JSON, so only a retry imports it.
 
+export { branches } from "./ai-sdk/branches.js";
 export { history, resume } from "./ai-sdk/page.js";
 export { recallTool } from "./ai-sdk/tools.js";
 export { turn } from "./ai-sdk/turn.js";
 
+export type { Branches } from "./ai-sdk/branches.js";
 export type { History, HistoryOptions } from "./ai-sdk/page.js";
 export type { TurnBody } from "./ai-sdk/store.js";
-export type { Turn, TurnOptions } from "./ai-sdk/turn.js";
+export type { FittedTurn, Turn, TurnOptions } from "./ai-sdk/turn.js";

@@ -17,7 +17,7 @@ import type { TokenOptions } from "./token.js";
 import { Transcript, watch, WatchOptions } from "./transcript.js";
 import type {
   Appended, AppendOptions, Conversation, EventPage, EventsOptions, FollowOptions, Format, FormattedEvent, Frame, LogEvent,
-  Metadata, Outcome, Part, Patched, RequestOptions, RewindOptions, Rewound, Room, Settings, Switched, SwitchOptions,
+  Metadata, Outcome, Part, Patched, RequestOptions, RewindOptions, Rewound, Room, Settings, ShowOptions, Switched, SwitchOptions,
   SyncOptions, Window, WindowOptions,
 } from "./types.js";
 
@@ -95,8 +95,8 @@ export class Chat {
   }
 
   /** Appends data that no model sees, such as a handover, as an event with one part of the type `data-KIND`. */
-  note(kind: string, data: unknown): Promise<Appended> {
-    return this.client.append(this.id, { role: "assistant", parts: [{ type: `data-${kind}`, data }] }, { create: this.create });
+  note(kind: string, data: unknown, options: Omit<AppendOptions, "format"> = {}): Promise<Appended> {
+    return this.client.append(this.id, { role: "assistant", parts: [{ type: `data-${kind}`, data }] }, { create: this.create, ...options });
   }
 
   /** Merges keys, such as a rating, into the metadata of a message, named by its seq or its ID; `null` removes one. */
@@ -167,9 +167,9 @@ export class Chat {
    * All messages as they were appended, without notes and rewound or redacted messages. If some are in another
    * format than the conversation's, the server translates the transcript.
    */
-  async messages<Message = any>(): Promise<Message[]> {
+  async messages<Message = any>({ media }: Pick<ShowOptions, "media"> = {}): Promise<Message[]> {
     const messages: Message[] = [];
-    const query = { format: this.format, include_taken_back: false };
+    const query = { format: this.format, include_taken_back: false, media };
     let [hasForeign, hasUIMessages] = [false, false];
     try {
       for await (const event of this.client.events<any>(this.id, 1, undefined, query)) {

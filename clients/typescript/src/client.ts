@@ -5,6 +5,7 @@ import { follow } from "./follow.js";
 import { Credential, Http, isRefused, path, queryString, randomId, segment } from "./http.js";
 import { withUrls } from "./links.js";
 import { withMetadata } from "./metadata.js";
+import { Recent } from "./recent.js";
 import { readFor } from "./room.js";
 import { STALE_MAX } from "./summaries.js";
 import { Scope, sign, TOKEN_OPTIONS, TokenOptions } from "./token.js";
@@ -40,6 +41,8 @@ export class Fastpaca {
   readonly jobs = new Map<string, Promise<unknown>>();
   /** @internal The conversations whose settings were compared with those of a handle, and those settings. */
   readonly checked = new Set<string>();
+  /** @internal */
+  readonly recent = new Recent();
   readonly #key?: Credential;
   readonly #keyName?: string;
 
@@ -69,6 +72,12 @@ export class Fastpaca {
     return this.http.json("PUT", path(conversation), settings);
   }
 
+  /** Creates a conversation unless it exists, and returns it either way. So of two users, only one becomes its owner. */
+  async create(conversation: string, settings: Omit<PutOptions, "if_version"> = {}): Promise<Conversation> {
+    return this.http.json<Conversation>("PUT", path(conversation), settings, { headers: { "if-none-match": "*" } })
+      .catch((error) => (isRefused(error, "precondition_failed") ? this.get(conversation) : Promise.reject(error)));
+  }
+
   async get(conversation: string): Promise<Conversation> {
     return this.http.json("GET", path(conversation));
   }
@@ -79,12 +88,12 @@ export class Fastpaca {
   }
 
   /** The `limit` most recently changed conversations that have every term, 20 by default, and the `cursor` for more. */
-  async search(q: string, { limit = 20, ...filters }: Omit<ListOptions, "q"> = {}): Promise<Required<ConversationPage>> {
+  async search(q: string, { limit = 20, ...filters }: Omit<ListOptions, "q"> = {}): Promise<Required<ConversationPage> & { has_more: boolean }> {
     let found: Required<ConversationPage> = { conversations: [], next_cursor: null, trimmed: false };
     for await (const { conversations, next_cursor, trimmed = false } of this.conversationPages({ order: "updated", ...filters, q, limit })) {
       found = { conversations: found.conversations.concat(conversations), next_cursor, trimmed: found.trimmed || trimmed };
     }
-    return found;
+    return { ...found, has_more: found.next_cursor !== null };
   }
 
   private async *conversationPages({ max_results, limit: given, cursor, ...filters }: ListOptions): AsyncGenerator<ConversationPage> {
@@ -211,6 +220,7 @@ export class Fastpaca {
 
   /** Redacts one event, named by its seq or its message ID. */
   async redact(conversation: string, event: number | string): Promise<{ erasure: number; version: number; summaries: { from_seq: number; to_seq: number }[] }> {
+    this.recent.forget(conversation);
     return this.http.json("DELETE", path(conversation, `/events/${segment(String(event))}`));
   }
 
@@ -220,6 +230,7 @@ export class Fastpaca {
   }
 
   async erase(conversation: string): Promise<{ erasure: number }> {
+    this.recent.forget(conversation);
     return this.http.json("DELETE", path(conversation, "", { erase: true }));
   }
 

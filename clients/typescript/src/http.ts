@@ -12,6 +12,8 @@ const FAILOVER_MS = 10_000;
 const CHARACTERS_PER_MS = 1_000;
 /** The longest pause of a request with a deadline, which must not sleep through a server's return. */
 const URGENT_PAUSE_MAX_MS = 1_000;
+/** Parameters that this package adds by itself, and that an older server may ignore. */
+const OPTIONAL = ["delta", "ping_seconds"];
 
 /** Replaces the default number of attempts. */
 export interface Patience {
@@ -62,15 +64,19 @@ export class Http {
     this.leaders = new Leaders(urls.length);
   }
 
+  get canFailOver(): boolean {
+    return this.urls.length > 1;
+  }
+
   /** Where a page finds the files that links name. */
   get filesUrl(): string {
     return this.publicUrl ?? this.urls[this.node];
   }
 
   /** The parsed response, or `undefined` for a 204. A string as `body` is JSON already. */
-  async json<T>(method: string, path: string, body?: object | string, patience?: Patience): Promise<T> {
+  async json<T>(method: string, path: string, body?: object | string, { patience, headers: given }: { patience?: Patience; headers?: object } = {}): Promise<T> {
     const text = typeof body === "object" ? encode(body) : body;
-    const headers: Record<string, string> = text === undefined ? {} : { "content-type": "application/json" };
+    const headers = { ...given, ...(text !== undefined && { "content-type": "application/json" }) };
     const attemptMs = patience?.attemptMs ?? (this.urls.length > 1 ? FAILOVER_MS : RESPONSE_MAX_MS);
     const deadline = patience && Date.now() + patience.totalMs;
     const conversation = this.urls.length > 1 && /^\/v1\/conversations\/([^/?]+)/.exec(path)?.[1];
@@ -111,7 +117,7 @@ export class Http {
     const authorization = token && { authorization: `Bearer ${await token}` };
     const response = await fetch(this.urls[node] + path, { ...init, headers: { ...init.headers, ...authorization } });
     const ignored = response.headers.get("fastpaca-ignored");
-    if (ignored) this.warnOnce(`the server ignored these unknown names: ${ignored}`);
+    if (ignored && !OPTIONAL.includes(ignored)) this.warnOnce(`the server ignored these unknown names: ${ignored}`);
     if (response.ok) return response;
 
     const rejection = await readRejection(response);

@@ -40,6 +40,29 @@ export function digest(value: unknown): string {
   return `${hash(0x01000193)}-${hash(0x5bd1e995)}`;
 }
 
+/** Copies lists and plain objects. Texts are shared, so this and `isEqual` cost a fraction of a serialisation. */
+export function copy<T>(value: T): T {
+  if (Array.isArray(value)) return value.map(copy) as T;
+  if (!isPlain(value)) return value;
+  const copied = { ...value } as Record<string, unknown>;
+  for (const name in copied) if (typeof copied[name] === "object") copied[name] = copy(copied[name]);
+  return copied as T;
+}
+
+export function isEqual(a: any, b: any): boolean {
+  if (a === b) return true;
+  if (Array.isArray(a)) return Array.isArray(b) && a.length === b.length && a.every((each, at) => isEqual(each, b[at]));
+  if (!isPlain(a) || !isPlain(b)) return JSON.stringify(a) === JSON.stringify(b);
+  for (const name in a) if (!isEqual(a[name], b[name])) return false;
+  for (const name in b) if (a[name] === undefined && b[name] !== undefined) return false;
+  return true;
+}
+
+/** A framework may run the application in another realm than `fetch`, so the prototype does not tell. */
+function isPlain(value: any): boolean {
+  return value?.constructor?.name === "Object" || (typeof value === "object" && value !== null && Object.hasOwn(value, "constructor"));
+}
+
 export function base64(bytes: Uint8Array): string {
   let binary = "";
   for (let at = 0; at < bytes.length; at += 8192) binary += String.fromCharCode(...bytes.subarray(at, at + 8192));

@@ -16,6 +16,8 @@ const ATTEMPT_MAX_MS = 5_000;
 /** A request takes no further chunk beyond either bound. */
 const BATCH_CHUNKS_MAX = 500;
 const BATCH_CHARACTERS_MAX = 250_000;
+/** An urgent chunk waits this long for those that come with it, such as the results of parallel tools. */
+const URGENT_MS = 10;
 const ERROR_CHARACTERS_MAX = 2_000;
 
 /** The stream of a provider's SDK, or a function that calls the model once the reply has begun. */
@@ -40,6 +42,8 @@ export interface ReplyOptions {
   restart?: boolean;
   /** The seq of an AI SDK message that the reply continues. */
   continues?: number;
+  /** @internal Chooses the chunks that do not wait for their batch. By default, only the first. */
+  isUrgent?: (chunk: any) => boolean;
 }
 
 /** @internal The requests that the reply's conversation has made. */
@@ -57,10 +61,11 @@ export class Reply<T> implements AsyncIterable<T> {
   private stored = 0;
   private readonly model = new AbortController();
   private modelEnd?: { failed: boolean; error?: unknown };
-  private changed = new AbortController();
-  private readonly outcome: Promise<Outcome>;
-  /** How many chunks must not wait for their batch. */
-  private urgent = 0;
+  private readonly waiting = new Set<() => void>();
+  /** @internal */
+  readonly outcome: Promise<Outcome>;
+  /** When the next write is due, if that is before the end of its batch. */
+  private dueAt = Infinity;
   private isOver = false;
   private isObserved = false;
   /** @internal Resolves when nothing is left to write, and never rejects. */
@@ -68,7 +73,7 @@ export class Reply<T> implements AsyncIterable<T> {
 
   /** @internal */
   static async begin<T>(http: Http, conversation: string, source: Source<T>, options: ReplyOptions, requests: Requests): Promise<Reply<T>> {
-    const { id = randomId(), batch_ms = 0, ...body } = options;
+    const { id = randomId(), batch_ms = 0, isUrgent, ...body } = options;
     const idleMs = 1000 * (options.idle_seconds ?? IDLE_SECONDS);
     // A silent node must be left while there is time to reach another.
     const patience = { totalMs: idleMs + RECOVERY_MS, attemptMs: Math.min(ATTEMPT_MAX_MS, idleMs / 4) };
@@ -79,7 +84,7 @@ export class Reply<T> implements AsyncIterable<T> {
       // Nobody else knows a random ID, so it was our own first response that got lost.
       if (begun.writer === undefined && options.id === undefined) begun = await put({ ...body, take_over: true });
       if (begun.writer === undefined) throw new Refused(409, "exists", `reply ${id} has begun before`);
-      return new Reply(id, http, patience, Math.min(batch_ms, idleMs / 2), url, begun.writer, begun.next, source, requests);
+      return new Reply(id, http, patience, { ms: Math.min(batch_ms, idleMs / 2), isUrgent }, url, begun.writer, begun.next, source, requests);
     } catch (error) {
       if (typeof source !== "function") readerOf(source).close();
       throw error;
@@ -90,7 +95,7 @@ export class Reply<T> implements AsyncIterable<T> {
     readonly id: string,
     private readonly http: Http,
     private readonly patience: Patience,
-    private readonly batchMs: number,
+    private readonly batches: { ms: number; isUrgent?: (chunk: T) => boolean },
     private readonly url: string,
     private readonly writer: string,
     private next: number,
@@ -99,10 +104,12 @@ export class Reply<T> implements AsyncIterable<T> {
   ) {
     void this.read(source, requests);
     const writing = new AbortController();
-    void this.abortWhenEnded(writing.signal);
+    const watched = this.abortWhenEnded(writing.signal);
     this.outcome = this.write().finally(() => {
       this.isOver = true;
-      writing.abort();
+      // The end also completes the long poll. Aborting that would cost its connection.
+      const timer = setTimeout(() => writing.abort(), HEARTBEAT_MS);
+      void watched.then(() => clearTimeout(timer));
       if (this.modelEnd === undefined) this.model.abort();
       this.notify();
     });
@@ -124,7 +131,7 @@ export class Reply<T> implements AsyncIterable<T> {
 
   async *[Symbol.asyncIterator](): AsyncGenerator<T> {
     for (let at = 0; at < this.stored || !this.isOver; ) {
-      if (at === this.stored) await sleep(HEARTBEAT_MS, this.changed.signal);
+      if (at === this.stored) await this.changed();
       else if (this.chunks[at++] !== undefined) yield this.chunks[at - 1] as T;
     }
     await this.wait();
@@ -132,16 +139,29 @@ export class Reply<T> implements AsyncIterable<T> {
 
   /** @internal Resolves when the chunks that were read so far are stored. Rejects if the reply has ended. */
   async flush(): Promise<void> {
-    const count = (this.urgent = this.chunks.length);
+    const count = this.chunks.length;
+    if (this.stored < count) this.dueAt = 0;
     this.notify();
-    while (this.stored < count && !this.isOver) await sleep(HEARTBEAT_MS, this.changed.signal);
+    while (this.stored < count && !this.isOver) await this.changed();
     if (this.signal.aborted) throw this.signal.reason;
     if (this.isOver) throw new Error("the reply has ended");
   }
 
   private notify(): void {
-    this.changed.abort();
-    this.changed = new AbortController();
+    for (const wake of this.waiting) wake();
+  }
+
+  /** Resolves at the next `notify`, or after `ms`. An `AbortSignal` would build an exception for each chunk. */
+  private changed(ms = HEARTBEAT_MS): Promise<void> {
+    return new Promise((resolve) => {
+      const wake = () => {
+        clearTimeout(timer);
+        this.waiting.delete(wake);
+        resolve();
+      };
+      const timer = setTimeout(wake, ms);
+      this.waiting.add(wake);
+    });
   }
 
   private async read(source: Source<T>, requests: Requests): Promise<void> {
@@ -182,12 +202,13 @@ export class Reply<T> implements AsyncIterable<T> {
   private add(json: string, chunk?: T): void {
     this.unsent.push(json);
     this.chunks.push(chunk);
+    if (chunk !== undefined && this.batches.isUrgent?.(chunk)) this.dueAt = Math.min(this.dueAt, Date.now() + URGENT_MS);
     this.notify();
   }
 
   /** Learns of a stop immediately, so that no tool starts after it. A write would tell only a heartbeat later. */
   private async abortWhenEnded(signal: AbortSignal): Promise<void> {
-    while (!signal.aborted) {
+    while (!this.isOver) {
       const response = this.http.open(`${this.url}?wait=60`, { signal });
       const status = await response.then(async (it) => (await it.json()).status).catch(() => undefined);
       if (status === undefined) await sleep(HEARTBEAT_MS, signal);
@@ -218,8 +239,9 @@ export class Reply<T> implements AsyncIterable<T> {
 
   /** Keeps one request in flight. What arrives meanwhile is the next batch. */
   private async writeChunks(): Promise<{ failed: boolean; error?: unknown }> {
+    if (this.batches.isUrgent) await this.collect();
     for (let chunksMax = BATCH_CHUNKS_MAX; ; ) {
-      if (this.unsent.length === 0 && this.modelEnd === undefined) await sleep(HEARTBEAT_MS, this.changed.signal);
+      if (this.unsent.length === 0 && this.modelEnd === undefined) await this.changed();
       if (this.unsent.length === 0 && this.modelEnd !== undefined) return this.modelEnd;
       const batch = this.nextBatch(chunksMax);
       const isAll = batch.length === this.unsent.length;
@@ -234,6 +256,7 @@ export class Reply<T> implements AsyncIterable<T> {
       this.unsent.splice(0, batch.length);
       this.next += batch.length;
       this.stored += batch.length;
+      if (this.unsent.length === 0) this.dueAt = Infinity;
       this.notify();
       if (isAll) await this.collect();
     }
@@ -241,8 +264,9 @@ export class Reply<T> implements AsyncIterable<T> {
 
   /** Lets the next batch grow, unless something waits for it. */
   private async collect(): Promise<void> {
-    const due = Date.now() + this.batchMs;
-    while (Date.now() < due && this.urgent <= this.stored && !this.modelEnd && !this.signal.aborted) await sleep(due - Date.now(), this.changed.signal);
+    const end = Date.now() + this.batches.ms;
+    const leftMs = () => Math.min(end, this.dueAt) - Date.now();
+    while (leftMs() > 0 && !this.modelEnd && !this.signal.aborted) await this.changed(leftMs());
   }
 
   private nextBatch(chunksMax: number): string[] {
@@ -253,7 +277,7 @@ export class Reply<T> implements AsyncIterable<T> {
   }
 
   private post<R>(route: string, query: object, body: object | string): Promise<R> {
-    return this.http.json<R>("POST", `${this.url}/${route}${queryString({ writer: this.writer, ...query })}`, body, this.patience);
+    return this.http.json<R>("POST", `${this.url}/${route}${queryString({ writer: this.writer, ...query })}`, body, { patience: this.patience });
   }
 }
 

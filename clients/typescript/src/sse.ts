@@ -1,24 +1,33 @@
 // Reads server-sent events.
 
-import type { Http } from "./http.js";
+import { Http, path, Refused } from "./http.js";
 
 /** The server pings every 30 s, so a connection that is silent for longer is dead. */
 const SILENCE_MAX_MS = 75_000;
+/** With several nodes, a stream asks for pings this often, if it can. After a longer silence, it probes its node. */
+export const PING_SECONDS = 5;
+const PROBE_AFTER_MS = 6_000;
+const PROBE_MAX_MS = 4_000;
 
 interface ServerSentEvent { id?: string; data?: string }
 
 /** The complete events of one connection, or "over" if the server says that there will be no more. */
-export async function* serverSentEvents(http: Http, path: string, signal?: AbortSignal): AsyncGenerator<ServerSentEvent | "over"> {
+export async function* serverSentEvents(http: Http, conversation: string, url: string, signal?: AbortSignal): AsyncGenerator<ServerSentEvent | "over"> {
   const connection = new AbortController();
   const close = () => connection.abort();
+  const { node } = http;
   const unlessSilent = <T>(waiting: Promise<T>) => {
     const timer = setTimeout(close, SILENCE_MAX_MS);
-    return waiting.finally(() => clearTimeout(timer));
+    const probe = http.canFailOver ? setInterval(async () => await isLost(http, node, conversation) && close(), PROBE_AFTER_MS) : undefined;
+    return waiting.finally(() => {
+      clearTimeout(timer);
+      clearInterval(probe);
+    });
   };
   signal?.addEventListener("abort", close);
   try {
     const headers = { accept: "text/event-stream" };
-    const { status, body } = await unlessSilent(http.open(path, { headers, signal: connection.signal }));
+    const { status, body } = await unlessSilent(http.open(url, { headers, signal: connection.signal }));
     if (status === 204 || body === null) return yield "over";
     const reader = body.pipeThrough(new TextDecoderStream()).getReader();
     let event: ServerSentEvent = {};
@@ -42,4 +51,10 @@ export async function* serverSentEvents(http: Http, path: string, signal?: Abort
     signal?.removeEventListener("abort", close);
     close();
   }
+}
+
+/** Tells an idle conversation from a node that hangs or has lost its cluster. */
+function isLost(http: Http, node: number, conversation: string): Promise<boolean> {
+  const read = http.open(path(conversation), { signal: AbortSignal.timeout(PROBE_MAX_MS) }, node).then((response) => response.text());
+  return read.then(() => false, (error) => !(error instanceof Refused && error.status < 500));
 }

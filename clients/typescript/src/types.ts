@@ -105,6 +105,9 @@ export interface NextRequest extends WindowSize {
   request: any;
   /** The cache breakpoint for the instructions, in the request's format. */
   instructions_breakpoint?: object;
+  /** With `explain`. */
+  left_out?: Window["left_out"];
+  notes?: { seq: number; text: string }[];
 }
 
 export interface Policy { strategy: string; config?: Record<string, unknown> }
@@ -324,6 +327,8 @@ export interface Appended {
 }
 
 export interface RewindOptions {
+  /** That of the events in the result. By default, they have their stored form. */
+  format?: Format;
   idempotency_key?: string;
   if_version?: number;
   if_replying?: "reject" | "stop";
@@ -331,7 +336,7 @@ export interface RewindOptions {
 
 export interface Rewound { version: number; events: LogEvent[] }
 
-export type SwitchOptions = Omit<RewindOptions, "idempotency_key">;
+export type SwitchOptions = Omit<RewindOptions, "idempotency_key" | "format">;
 
 export interface Switched {
   version: number;

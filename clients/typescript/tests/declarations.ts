@@ -67,3 +67,11 @@ export async function typed(fp: Fastpaca, metadata: Owner, instructions: import(
   const { request } = await turn(fp, { id: "chat-1" }, { policy: "last_n", metadata, instructions, agent, tools: { recall_conversation: recallTool(fp, "chat-1") } });
   return agent.stream(request);
 }
+
+export async function hooks(fp: Fastpaca) {
+  const { request } = await turn(fp, { id: "chat-1" }, { context_tokens: 128_000, onStart() {} });
+  // @ts-expect-error
+  streamText({ model: "m", onStart() {}, ...request });
+  // @ts-expect-error
+  streamText({ model: "m", prepareStep: () => ({}), ...request });
+}

@@ -110,6 +110,24 @@ test("a writer leaves a silent node before the server gives its reply up", async
   await assertSurvives(t, [url, fp.url], (say) => ((isSilent = true), say()), { idle_seconds: 5 });
 });
 
+test("a stream leaves a node that hangs, but not one whose conversation is idle", async (t) => {
+  let [isHung, streams] = [false, 0];
+  const hanging = await proxy(t, ({ url }) => (isHung ? "silent" : url.includes("/stream") ? 0 : undefined));
+  const healthy = await proxy(t, ({ url }) => void (streams += url.includes("/stream")));
+  // The probe comes after 100 ms instead of 6 s.
+  const { setInterval } = globalThis;
+  const { timeout } = AbortSignal;
+  t.mock.method(globalThis, "setInterval", (run, ms) => setInterval(run, ms === 6_000 ? 100 : ms));
+  t.mock.method(AbortSignal, "timeout", (ms) => timeout(isHung ? 100 : ms));
+  const { version } = await fp.put("hung");
+  const frames = collect(t, (signal) => new Fastpaca([hanging.url, healthy.url], KEY).follow("hung", version, { signal }));
+  await fp.append("hung", user("Hello"));
+  await sleep(500);
+  assert.equal(streams, 0);
+  isHung = true;
+  await until(() => frames.some(({ type }) => type === "event"));
+});
+
 test("a resumed stream moves to another node without losing or repeating a chunk", async (t) => {
   const relay = await proxy(t, () => undefined);
   const chat = fp.conversation("resumed", { format: "ai-sdk" });

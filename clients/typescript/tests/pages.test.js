@@ -138,7 +138,7 @@ test("a search of one chat passes empty pages, and continues at its cursor", asy
 test("a search of the list collects short pages, and reports trimmed messages of any", async (t) => {
   const pages = [{ conversations: [], next_cursor: "a", trimmed: true }, { conversations: [{ id: "found" }], next_cursor: null }];
   t.mock.method(globalThis, "fetch", async (url) => Response.json(pages[Number(url.includes("cursor=a"))]));
-  assert.deepEqual(await fp.search("refund"), { conversations: [{ id: "found" }], next_cursor: null, trimmed: true });
+  assert.deepEqual(await fp.search("refund"), { conversations: [{ id: "found" }], next_cursor: null, has_more: false, trimmed: true });
 });
 
 test("the list is filtered by tags, by absent keys and by words", async () => {

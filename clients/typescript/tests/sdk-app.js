@@ -68,11 +68,13 @@ export class App {
   bodies = [];
   ran = [];
   #jobs = [];
+  #client = new Fastpaca(fp.url, KEY);
 
   /**
    * @param script The model's responses, or a function that returns the next one.
    * @param setup.options More options for `turn`.
    * @param setup.context The model's context size, which `turn` is told.
+   * @param setup.client Returns the client for a request, which stands for the process that gets it.
    * @param setup.stream Replaces the usual call of `streamText`.
    * @param setup.during What happens while a tool runs.
    * @param setup.isPlain Uses only the SDK, with the page's own history.
@@ -131,8 +133,7 @@ export class App {
       return ai.createUIMessageStreamResponse({ stream: this.#stream({ instructions: "Be brief.", tools, messages, abortSignal: this.plainCall.signal }) });
     }
     const size = setup.context ? { context_tokens: setup.context } : { token_budget: 50_000 };
-    // Each request may reach another process.
-    const { request, save, done } = await turn(new Fastpaca(fp.url, KEY), body, { instructions: "Be brief.", ...size, tools, ...setup.options });
+    const { request, save, done } = await turn(setup.client?.() ?? this.#client, body, { instructions: "Be brief.", ...size, tools, ...setup.options });
     this.#jobs.push(done);
     return ai.createUIMessageStreamResponse({ stream: save(() => this.#stream(request)) });
   }

@@ -194,7 +194,9 @@ test("an agent keeps its `prepareStep` if `turn` has the agent, and no hook is r
     [(agent) => ({ options: { agent }, stream: (call) => agent.stream(call).then(ai.toUIMessageStream) }), true, /^$/],
     [(agent) => ({ stream: (call) => agent.stream(call).then(ai.toUIMessageStream) }), false, /Give the `agent`/],
     [() => ({ call: { prepareStep } }), true, /Give yours to `turn`/],
-    [() => ({ call: { onStart() {} } }), false, /Call `request.onStart`/],
+    [() => ({ call: { onStart() {} } }), false, /an `onStart` has replaced/],
+    [() => ({ call: { instructions: "PREPARED" } }), true, /replace those of `turn`/],
+    [() => ({ options: { onStart: () => console.warn("started") } }), false, /^started$/],
   ]) {
     const { app, page } = await open([], setup(new ai.ToolLoopAgent({ model: "test", prepareStep })));
     await page.ask("Hello");

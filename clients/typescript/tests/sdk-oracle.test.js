@@ -5,7 +5,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { Fastpaca } from "fastpaca";
+
 import { App, calls, Pause, says, texts, thinks, use, visible, words } from "./sdk-app.js";
+import { fp, KEY, picker } from "./support.js";
 
 const ACTIONS = 17;
 /** A chat begins with enough turns to fill the small context. */
@@ -13,16 +16,6 @@ const FIRST_TURNS = 7;
 const SMALL_CONTEXT = 2_000;
 const MARKER = /messages? .{0,30}omitted/i;
 const seeds = process.env.SEED ? [Number(process.env.SEED)] : Array.from({ length: Number(process.env.SEEDS ?? 4) }, (_, at) => at + 1);
-
-/** Returns a function that picks one of a list. */
-function picker(seed) {
-  let state = seed;
-  return (list) => {
-    state = (state + 0x9e3779b9) | 0;
-    const mixed = Math.imul(state ^ (state >>> 16), 0x21f0aaad);
-    return list[((Math.imul(mixed ^ (mixed >>> 15), 0x735a2d97) >>> 8) % list.length)];
-  };
-}
 
 /** Texts and call IDs collide on purpose. */
 async function run(seed, setup) {
@@ -43,7 +36,9 @@ async function run(seed, setup) {
     () => new Error("overloaded"),
   ];
   const forced = [];
-  const app = new App(() => forced.shift() ?? pick(responses)(), setup);
+  // Most requests reach the same process, and what another one remembers is out of date.
+  const [usual, other, pickClient] = [new Fastpaca(fp.url, KEY), new Fastpaca(fp.url, KEY), picker(-seed)];
+  const app = new App(() => forced.shift() ?? pick(responses)(), { ...setup, client: () => pickClient([usual, usual, usual, other]) });
   let page = await app.page();
 
   const shown = (role) => visible(page.messages).filter((message) => !role || message.role === role);

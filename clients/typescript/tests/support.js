@@ -27,6 +27,16 @@ export async function until(condition) {
   }
 }
 
+/** Returns a function that picks one of a list. */
+export function picker(seed) {
+  let state = seed;
+  return (list) => {
+    state = (state + 0x9e3779b9) | 0;
+    const mixed = Math.imul(state ^ (state >>> 16), 0x21f0aaad);
+    return list[((Math.imul(mixed ^ (mixed >>> 15), 0x735a2d97) >>> 8) % list.length)];
+  };
+}
+
 /** Collects an endless iteration in the background, until the test ends. */
 export function collect(t, iterate) {
   const items = [];

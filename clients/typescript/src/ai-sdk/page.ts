@@ -3,6 +3,7 @@
 import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { isRefused, path } from "../http.js";
+import { hasSignedLinks } from "../links.js";
 import { readable } from "../streams.js";
 import type { FormattedEvent, Metadata, Part, ShowOptions } from "../types.js";
 import { isConverted, UIMessage } from "./message.js";
@@ -12,6 +13,8 @@ import { Chunk, followed, withoutAutoSend } from "./stream.js";
 /** How many of the newest events `resume` searches for the page's last message. Notes may follow that. */
 const TAIL_MAX = 20;
 const NEWEST_FIRST = { format: "ai-sdk", order: "desc", include_taken_back: false } as const;
+
+type Event = FormattedEvent<UIMessage>;
 
 export interface History<Message> {
   /** For `useChat`. */
@@ -33,28 +36,54 @@ export interface HistoryOptions extends ShowOptions {
 
 /** The messages of a page, as they were when it showed them. */
 export async function history<Message = any>(client: Fastpaca, id: string, options: HistoryOptions = {}): Promise<History<Message>> {
-  const [messages, details]: [Message[], [string, History<Message>["details"][string]][]] = [[], []];
   try {
-    // In this order, a reply that ends in between is replayed rather than missed. A share token may only read events.
-    const { version } = await client.get(id).catch((error) => (isRefused(error, "forbidden") ? { version: 0 } : Promise.reject(error)));
-    let [events, cursor]: [FormattedEvent<UIMessage>[], number?] = [[]];
-    for await (const page of client.eventPages<FormattedEvent<UIMessage>>(id, 1, undefined, { ...options, ...NEWEST_FIRST })) {
-      [events, cursor] = [events.concat(page.events), page.has_more ? page.next_cursor ?? undefined : undefined];
-    }
-    for (const event of events.reverse().filter(isShown)) {
-      const { seq, message, versions, next_versions, metadata, created_at = event.inserted_at } = event;
-      const finish_reason = message.role === "assistant" ? message.metadata?.reply?.finish_reason : undefined;
-      removeServerFields(message, Boolean(finish_reason));
-      message.parts = message.parts?.filter((part) => !isConverted(part)) ?? textParts(Object(message).content);
-      messages.push(message as Message);
-      const known = { ...(finish_reason && { finish_reason }), ...(versions && { versions }), ...(next_versions && { next_versions }), ...(metadata && { metadata }) };
-      if (message.id) details.push([message.id, { seq, created_at, ...known }]);
-    }
-    return { messages, version, details: Object.fromEntries(details), ...(cursor && { cursor }) };
+    const version = await versionOf(client, id);
+    const { events, cursor } = await readEvents(client, id, 1, options);
+    const shown = events.filter(isShown);
+    const details = shown.filter(({ message }) => message.id).map((event) => [event.message.id, detailsOf(event)]);
+    return { messages: shown.map(asShown) as Message[], version, details: Object.fromEntries(details), ...(cursor && { cursor }) };
   } catch (error) {
     if (isRefused(error, "not_found")) return { messages: [], version: 0, details: {} };
     throw error;
   }
+}
+
+/** Read it before the events, so that a reply that ends in between is replayed rather than missed. A share token gets 0. */
+export function versionOf(client: Fastpaca, id: string): Promise<number> {
+  return client.get(id).then(({ version }) => version, (error) => (isRefused(error, "forbidden") ? 0 : Promise.reject(error)));
+}
+
+/** The newest events from a seq on, oldest first, and the cursor for those before them. */
+export async function readEvents(client: Fastpaca, id: string, fromSeq: number, options: HistoryOptions): Promise<{ events: Event[]; cursor?: number }> {
+  let [events, cursor]: [Event[], number?] = [[]];
+  for await (const page of client.eventPages<Event>(id, fromSeq, undefined, { ...options, ...NEWEST_FIRST })) {
+    [events, cursor] = [events.concat(page.events), page.has_more ? page.next_cursor ?? undefined : undefined];
+  }
+  if (options.media === "link") for (const event of events) await restoreOwnData(client, id, event, options.branch);
+  return { events: events.reverse(), cursor };
+}
+
+/** A tool's output and a data part are the application's own JSON, in which a page cannot expect a link. */
+async function restoreOwnData(client: Fastpaca, id: string, { seq, message }: Event, branch?: number): Promise<void> {
+  const isChanged = (part: Part) => !part.type.endsWith("file") && hasSignedLinks([part]);
+  if (!message.parts?.some(isChanged)) return;
+  for await (const inline of client.events<Event>(id, seq, seq, { format: "ai-sdk", branch })) {
+    if (!inline.erased) message.parts = message.parts.map((part, at) => (isChanged(part) ? inline.message.parts[at] : part));
+  }
+}
+
+function detailsOf({ seq, message, versions, next_versions, metadata, inserted_at, created_at = inserted_at }: Event): History<unknown>["details"][string] {
+  const finish_reason = finishReasonOf(message);
+  return { seq, created_at, ...(finish_reason && { finish_reason }), ...(versions && { versions }), ...(next_versions && { next_versions }), ...(metadata && { metadata }) };
+}
+
+function finishReasonOf({ role, metadata }: UIMessage): string | undefined {
+  return role === "assistant" ? metadata?.reply?.finish_reason : undefined;
+}
+
+export function asShown({ message }: Event): UIMessage {
+  removeServerFields(message, Boolean(finishReasonOf(message)));
+  return { ...message, parts: message.parts?.filter((part) => !isConverted(part)) ?? textParts(Object(message).content) };
 }
 
 /** The page never had these, so a reload must not show them. The server's report may also have the words of an error. */
@@ -69,7 +98,7 @@ function textParts(content: string | Part[] = []): Part[] {
   return typeof content === "string" ? [{ type: "text", text: content }] : content.filter(({ type }) => type === "text");
 }
 
-function isShown({ erased, message }: FormattedEvent): boolean {
+export function isShown({ erased, message }: FormattedEvent): boolean {
   return !erased && !message.erased && !isNote(message);
 }
 
@@ -104,7 +133,7 @@ export async function resume(client: Fastpaca, id: string, afterVersion?: number
 async function belongsOnPage(client: Fastpaca, id: string, messageId?: string, version?: number | string | null, last?: string | null): Promise<boolean> {
   if (last == null && version == null) return true;
   if (last != null) {
-    for await (const event of client.events<FormattedEvent<UIMessage>>(id, 1, undefined, { ...NEWEST_FIRST, limit: TAIL_MAX })) {
+    for await (const event of client.events<Event>(id, 1, undefined, { ...NEWEST_FIRST, limit: TAIL_MAX })) {
       const { message } = event;
       if (isShown(event) && message.id && message.id !== messageId && message.role !== "system") return [message.id, messageId].includes(last);
     }

@@ -2,9 +2,12 @@
 
 import type { Fastpaca } from "../client.js";
 import { normalised, withInstructions } from "../instructions.js";
+import { copy } from "../json.js";
 import type { FormattedEvent, Instructions, NextRequest, Part, RequestOptions } from "../types.js";
+import { checkWindow } from "./check.js";
 import { callsOf, UIMessage } from "./message.js";
 import { cutOutput } from "./shorten.js";
+import type { Stored } from "./store.js";
 import type { Tools } from "./tools.js";
 
 /** How the server marks a text that it has shortened. */
@@ -19,14 +22,27 @@ export interface Prompt {
 }
 
 /** A window whose `request` is as the model must get it. */
-export async function readWindow(client: Fastpaca, id: string, query: RequestOptions, continues?: number, tools?: Tools): Promise<NextRequest> {
-  const window = await client.window(id, { ...query, format: "ai-sdk" });
-  const { request } = window;
-  const parts: any[] = request.messages.flatMap(({ content }: any) => (Array.isArray(content) ? content : []));
-  if (tools) await applyToModelOutput(parts, tools, storedCalls(client, id), query.context_tokens !== undefined);
-  if (continues) await restoreApprovedIds(parts, storedCalls(client, id, continues));
+export async function readWindow(client: Fastpaca, id: string, query: RequestOptions, newest: Stored, tools?: Tools): Promise<NextRequest> {
+  const window = await readChanges(client, id, query);
+  await checkWindow(window, newest, () => client.window(id, { ...query, format: "ai-sdk", at_version: window.version, explain: true }));
+  const parts: any[] = window.request.messages.flatMap(({ content }: any) => (Array.isArray(content) ? content : []));
+  if (tools) await applyToModelOutput(client, id, parts, tools, query.context_tokens !== undefined);
+  if (newest.continues) await restoreApprovedIds(parts, storedCalls(client, id, newest.seq));
   explainDenials(parts);
   return window;
+}
+
+/** The server replaces each run of messages that the last window had by its position and length there. */
+async function readChanges(client: Fastpaca, id: string, query: RequestOptions): Promise<NextRequest> {
+  const { delta = "start", messages: known = [] } = client.recent.get(id).window ?? {};
+  const changes = { ...query, format: "ai-sdk", delta } as const;
+  const { next_delta, ...window }: NextRequest & { next_delta?: string } = await client.window(id, changes);
+  if (next_delta === undefined) return window;
+  const entries: (object | [number, number])[] = window.request.messages;
+  const messages = entries.flatMap((entry) =>
+    (Array.isArray(entry) ? known.slice(entry[0], entry[0] + entry[1]) : { message: entry, characters: JSON.stringify(entry).length }));
+  client.recent.update(id, { window: { delta: next_delta, messages } });
+  return { ...window, request: { ...window.request, messages: messages.map(({ message }) => copy(message)) } };
 }
 
 export function promptOf(window: NextRequest, given?: Instructions): Prompt {
@@ -62,24 +78,52 @@ function isResultOf({ toolName, toolCallId }: any, call: Part): boolean {
   return toolName === (call.toolName ?? call.type.slice("tool-".length)) && toolCallId.startsWith(id) && /^(_\d+)*$/.test(toolCallId.slice(id.length));
 }
 
-/** The window may have only a part of an output, so the whole comes from the log, which is read as far as necessary. */
-async function applyToModelOutput(parts: any[], tools: Tools, calls: AsyncGenerator<Part>, isFitted: boolean): Promise<void> {
-  const pending = parts.filter(({ type, toolName, output }) =>
-    type === "tool-result" && ["text", "json"].includes(output.type) && Object(tools[toolName]).toModelOutput).reverse();
-  if (pending.length === 0) return;
+/** The window may have only a part of an output, so the whole comes from the log. */
+async function applyToModelOutput(client: Fastpaca, id: string, parts: any[], tools: Tools, isFitted: boolean): Promise<void> {
+  const results = parts.filter(({ type, toolName, output }) =>
+    type === "tool-result" && ["text", "json"].includes(output.type) && Object(tools[toolName]).toModelOutput);
+  if (results.length === 0) return;
+  const [known, keys] = [client.recent.get(id).calls, keysOf(results, parts)];
+  const calls = await findCalls(results.filter((result) => !known?.has(keys.get(result) ?? "")), storedCalls(client, id));
+  for (const [result, key] of keys) if (known?.has(key)) calls.set(result, known.get(key)!);
+  client.recent.update(id, { calls: new Map([...keys].map(([result, key]) => [key, calls.get(result) ?? ""])) });
+
+  for (const [result, json] of calls) {
+    if (json === "") continue;
+    const call = JSON.parse(json);
+    const [wasWhole, length] = [isWhole(result, call), result.output.value?.length];
+    const converted = await Object(tools[result.toolName]).toModelOutput(call);
+    result.output = wasWhole ? converted : isFitted && length <= CUT_CHARACTERS_MAX ? cutOutput(converted) : cutTo(length, converted);
+  }
+}
+
+/** What names a result from one window to the next. One whose ID recurs has no such name, because its number changes. */
+function keysOf(results: any[], parts: any[]): Map<object, string> {
+  const calls = new Map(parts.filter(({ type }) => type === "tool-call").map((call) => [call.toolCallId, call]));
+  const unnumbered = (id: string) => id.replace(/_\d+$/, "");
+  const recurring = new Set([...calls.keys()].filter((id) => unnumbered(id) !== id && calls.has(unnumbered(id))).flatMap((id) => [id, unnumbered(id)]));
+  const named = results.filter(({ toolCallId }) => !recurring.has(toolCallId));
+  return new Map(named.map((result) => [result, JSON.stringify([result.toolName, result.toolCallId, calls.get(result.toolCallId)?.input, result.output])]));
+}
+
+/** The arguments of `toModelOutput` for each result, as JSON. The log is read only as far as necessary. */
+async function findCalls(results: any[], calls: AsyncGenerator<Part>): Promise<Map<any, string>> {
+  const [pending, found] = [[...results].reverse(), new Map<any, string>()];
+  if (pending.length === 0) return found;
+  const isShortened = (result: any) => result.output.type === "text" && SHORTENED.test(result.output.value);
   for await (const call of calls) {
     if (call.state !== "output-available" || call.preliminary) continue;
-    const { toolCallId, input, output } = call;
-    const isWhole = (result: any) => JSON.stringify(result.output.value) === JSON.stringify(output ?? null);
-    const isShortened = (result: any) => result.output.type === "text" && SHORTENED.test(result.output.value);
-    const at = pending.findIndex((result) => isResultOf(result, call) && (isWhole(result) || isShortened(result)));
+    const at = pending.findIndex((result) => isResultOf(result, call) && (isWhole(result, call) || isShortened(result)));
     if (at < 0) continue;
-    const [result] = pending.splice(at, 1);
-    const converted = await Object(tools[result.toolName]).toModelOutput({ toolCallId, input, output });
-    const length = result.output.value?.length;
-    result.output = isWhole(result) ? converted : isFitted && length <= CUT_CHARACTERS_MAX ? cutOutput(converted) : cutTo(length, converted);
-    if (pending.length === 0) return;
+    const { toolCallId, input, output } = call;
+    found.set(pending.splice(at, 1)[0], JSON.stringify({ toolCallId, input, output }));
+    if (pending.length === 0) break;
   }
+  return found;
+}
+
+function isWhole(result: any, { output = null }: Partial<Part>): boolean {
+  return JSON.stringify(result.output.value) === JSON.stringify(output);
 }
 
 /** Keeps the text of an output within the room that the window has for it. Files stay whole. */

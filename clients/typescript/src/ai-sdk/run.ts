@@ -11,6 +11,7 @@ import { reportOverflow } from "../overflow.js";
 import { CHANGED } from "../receipts.js";
 import type { NextRequest, RequestOptions, Room } from "../types.js";
 import { withBreakpoints } from "./breakpoints.js";
+import { checkSteps } from "./check.js";
 import type { WindowFields } from "./metadata.js";
 import { withRetry } from "./model.js";
 import type { Sent } from "./receipt.js";
@@ -36,7 +37,7 @@ const MESSAGE_TOKENS = 10;
 export interface RunContext {
   client: Fastpaca;
   id: string;
-  options: Call & { context_tokens: number; output_tokens?: number; agent?: object; prepareStep?: PrepareStepFunction<ToolSet> };
+  options: Call & { context_tokens: number; output_tokens?: number; agent?: object; prepareStep?: PrepareStepFunction<ToolSet>; onStart?: (call: object) => unknown };
   /** `tools` convert the stored results, in place of those of the turn. */
   read(query: RequestOptions, tools?: Tools): Promise<NextRequest>;
 }
@@ -50,6 +51,8 @@ export class Run {
   private instructions: { given?: Step["instructions"]; sent?: Step["instructions"] } = {};
   /** The messages of this run as they were last sent, their count, and how many of the SDK's they stand for. */
   private tail = { messages: [] as ModelMessage[], tokens: 0, taken: 0 };
+  /** The newest of them, which that count lacks. */
+  private uncounted: ModelMessage[] = [];
   /** How many of them the previous request lacked. */
   private fresh = 0;
   /** A bill is about `ratio` times our count, plus `unseen`. */
@@ -58,6 +61,7 @@ export class Run {
   private limit = Infinity;
   private first: WindowFields = {};
   private hasChanged = false;
+  private checked = 0;
 
   /**
    * @param added Absent if the application has rewritten the messages.
@@ -81,6 +85,10 @@ export class Run {
   }
 
   async prepare(step: Step): Promise<object | undefined> {
+    const responses = [...step.responseMessages, ...step.experimental_steeringMessages ?? []];
+    // Earlier steps were checked before, and a cut may have dropped them since.
+    if (this.added) checkSteps(responses.slice(this.tail.taken), this.results.slice(this.checked));
+    this.checked = this.results.length;
     // The SDK carries the last step's instructions forward, with our breakpoint.
     const instructions = step.instructions === this.instructions.sent ? this.instructions.given : step.instructions;
     const own = await this.context.options.prepareStep?.({ ...step, instructions });
@@ -93,7 +101,7 @@ export class Run {
     const call = { ...this.call, ...step, instructions: own?.system ?? instructions, ...overrides };
     const { context_tokens, output_tokens = call.maxOutputTokens } = this.context.options;
     const room = { ...await roomOf(call, this.added.flat()), context_tokens, output_tokens };
-    await this.fit(room, [...step.responseMessages, ...step.experimental_steeringMessages ?? []]);
+    await this.fit(room, responses);
 
     const { system, messages } = this.prompt(call.instructions);
     this.instructions = { given: call.instructions, sent: system };
@@ -116,11 +124,13 @@ export class Run {
 
   private async fit(room: Room, responses: ModelMessage[]): Promise<void> {
     const isFirst = this.results.length === 0;
-    if (!isFirst) this.learn(billed(this.results.at(-1)));
-    const fresh = responses.slice(this.tail.taken);
-    this.tail.messages = [...this.tail.messages, ...fresh];
-    if (JSON.stringify(room) !== JSON.stringify(this.room)) {
-      const before = this.prefix();
+    const [bill, fresh] = [billed(this.results.at(-1)), responses.slice(this.tail.taken)];
+    const isSameRoom = JSON.stringify(room) === JSON.stringify(this.room);
+    if (!isSameRoom || !this.surelyFits(fresh, bill)) await this.countTail();
+    if (this.uncounted.length === 0) this.learn(bill);
+    this.tail = { ...this.tail, messages: [...this.tail.messages, ...fresh], taken: responses.length };
+    if (!isSameRoom) {
+      const before = !isFirst && this.prefix();
       // Nothing may come between the window and this run's messages.
       this.window = await this.read({ ...room, at_version: responses.length > 0 ? this.window.version : undefined });
       this.room = room;
@@ -128,8 +138,26 @@ export class Run {
     }
     if (isFirst) this.learn(this.window.input_tokens);
     this.fresh = fresh.length;
-    this.tail = { ...this.tail, tokens: this.tail.tokens + await this.count(fresh), taken: responses.length };
+    const fits = this.surelyFits(fresh);
+    this.uncounted = [...this.uncounted, ...fresh];
+    if (fits) return;
+    await this.countTail();
     if (responses.length > 0 && this.window.used_tokens + this.tail.tokens > this.available()) await this.cut();
+  }
+
+  /** A count takes a request. No text has more tokens than bytes, so most runs need none. */
+  private surelyFits(fresh: ModelMessage[], bill = 0): boolean {
+    const atMost = (messages: ModelMessage[]) => {
+      const { text, files } = contentOf(messages);
+      return new TextEncoder().encode(text).length + files * FILE_TOKENS + messages.length * MESSAGE_TOKENS;
+    };
+    const { used_tokens, reserved_tokens = 0 } = this.window;
+    return Math.max(used_tokens + this.tail.tokens + atMost(this.uncounted), bill - reserved_tokens) + atMost(fresh) <= this.available();
+  }
+
+  private async countTail(): Promise<void> {
+    this.tail.tokens += await this.count(this.uncounted);
+    this.uncounted = [];
   }
 
   private read(query: RequestOptions): Promise<NextRequest> {
@@ -154,6 +182,7 @@ export class Run {
 
   private async report(error: unknown): Promise<boolean> {
     const { client, id, options: { context_tokens } } = this.context;
+    await this.countTail();
     const rejected = { receipt: this.window.receipt, added_tokens: Math.ceil(this.tail.tokens) || undefined, context_tokens };
     const overflow = await reportOverflow(client.http, id, rejected, error);
     if (overflow) this.limit = overflow.max_tokens;

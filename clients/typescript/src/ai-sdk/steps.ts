@@ -4,7 +4,7 @@
 import type { ModelMessage } from "ai";
 
 import { normalised, staysApart } from "../instructions.js";
-import { digest } from "../json.js";
+import { copy, digest, isEqual } from "../json.js";
 import { RECALL_TOOL } from "../recall.js";
 import type { NextRequest, Room } from "../types.js";
 import type { Sent } from "./receipt.js";
@@ -14,7 +14,7 @@ import { Added, Run, RunContext, Step } from "./run.js";
 import type { Chunk } from "./stream.js";
 
 export interface Callbacks {
-  onStart?: (call: any) => void;
+  onStart?: (call: any) => any;
   prepareStep?: (step: any) => any;
 }
 
@@ -29,12 +29,13 @@ export interface Calls {
 }
 
 /** Without a context size, the request has no callbacks of ours, so nothing more is learnt about the call. */
-export async function unfitted({ prepareStep, cache_ttl, ...call }: Call & Callbacks & { cache_ttl?: string }, read: RunContext["read"]): Promise<Calls> {
+export async function unfitted({ prepareStep, onStart, cache_ttl, ...call }: Call & Callbacks & { cache_ttl?: string }, read: RunContext["read"]): Promise<Calls> {
   const { model, instructions, tools } = await roomOf(call);
   // The call is not posted, so that the budget stays for the messages alone.
   const preamble_id = digest([instructions, staysApart(normalised("ai-sdk", call.instructions), cache_ttl), tools]);
   const window = await read({ model, preamble_id, recall: Object.hasOwn(tools ?? {}, RECALL_TOOL) || undefined });
-  return { prompt: { ...promptOf(window, call.instructions), ...(prepareStep && { prepareStep }) }, sentBefore: () => sentWith(window, call), room: {} };
+  const callbacks = { ...(prepareStep && { prepareStep }), ...(onStart && { onStart }) };
+  return { prompt: { ...promptOf(window, call.instructions), ...callbacks }, sentBefore: () => sentWith(window, call), room: {} };
 }
 
 function sentWith({ receipt, request }: NextRequest, { tools }: Call): Sent {
@@ -46,8 +47,8 @@ export class Steps implements Calls {
   private readonly started: Started[] = [];
   /** By the SDK's list of finished steps, which is one object throughout a call. */
   private readonly runs = new Map<unknown[], Run>();
-  /** The JSON of the messages that the application was given. */
-  private readonly given: string[];
+  /** A copy of the messages that the application was given, and may change. */
+  private readonly given: ModelMessage[];
 
   /** Reads a window for what is known before the call. The SDK needs its approvals, and reports the rest to the callbacks. */
   static async read(context: RunContext): Promise<Steps> {
@@ -57,7 +58,7 @@ export class Steps implements Calls {
   }
 
   private constructor(private readonly context: RunContext, private readonly firstRoom: Room, private readonly window: NextRequest) {
-    this.given = promptOf(window).messages.map((message) => JSON.stringify(message));
+    this.given = copy(promptOf(window).messages);
   }
 
   get prompt(): Prompt & Callbacks {
@@ -85,13 +86,18 @@ export class Steps implements Calls {
     return [...this.runs.values()].filter(({ call }) => call.operationId !== "ai.generateText");
   }
 
-  private start(call: Started): void {
+  private start(call: Started): unknown {
     this.started.push(call);
-    const { agent, prepareStep } = this.context.options;
+    const { agent, prepareStep, onStart, instructions } = this.context.options;
     // An agent's settings give way to those of the request, and only its header tells that there is one.
     if (!agent && !prepareStep && call.headers?.["user-agent"]?.includes("ai-sdk-agent")) {
       this.warn("`request` replaces any `prepareStep` of your agent. Give the `agent` to `turn`.");
     }
+    const textOf = (given: Call["instructions"]) => [given ?? []].flat().map((each) => each.content ?? each).join("\n");
+    if (!textOf(call.instructions).includes(textOf(instructions))) {
+      this.warn("the `instructions` of the call or of its agent replace those of `turn`. Give them in only one place.");
+    }
+    return onStart?.(call);
   }
 
   private warn(message: string): void {
@@ -102,7 +108,7 @@ export class Steps implements Calls {
     let run = this.runs.get(steps);
     if (run === undefined) {
       const at = this.started.findIndex(({ messages = initialMessages }) => messages === initialMessages);
-      if (at < 0) this.warn("an `onStart` has replaced that of `request`, so only what `turn` was given is counted. Call `request.onStart` from yours.");
+      if (at < 0) this.warn("an `onStart` has replaced that of `request`, so only what `turn` was given is counted. Give yours to `turn`.");
       const call = at < 0 ? this.context.options : this.started.splice(at, 1)[0];
       run = new Run(this.context, call, this.firstRoom, this.window, this.addedIn(initialMessages), steps);
       this.runs.set(steps, run);
@@ -111,9 +117,8 @@ export class Steps implements Calls {
   }
 
   private addedIn(messages: ModelMessage[]): Added | undefined {
-    const sent = messages.map((message) => JSON.stringify(message));
-    const start = sent.indexOf(this.given[0]);
-    if (this.given.every((message, at) => message === sent[start + at])) return [messages.slice(0, start), messages.slice(start + this.given.length)];
+    const start = messages.findIndex((message) => isEqual(message, this.given[0]));
+    if (this.given.every((message, at) => isEqual(message, messages[start + at]))) return [messages.slice(0, start), messages.slice(start + this.given.length)];
     this.warn("the messages of `request` were changed, so its steps are not fitted to the context.");
     return undefined;
   }

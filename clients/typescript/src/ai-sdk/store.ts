@@ -5,6 +5,7 @@ import type { Fastpaca } from "../client.js";
 import { isRefused, Refused } from "../http.js";
 import { hasForeignLink } from "../links.js";
 import type { Conversation, EventsOptions, FormattedEvent, Settings, SyncOptions } from "../types.js";
+import type { Newest } from "./check.js";
 import { callsOf, ConvertDataPart, invalid, UIMessage, userMessage, withResponses } from "./message.js";
 
 /** How many of a page's newest messages are looked up, until one is in the transcript. */
@@ -27,13 +28,11 @@ export interface StoreOptions {
   convertDataPart?: ConvertDataPart;
 }
 
-export interface Stored {
-  /** The version at which the transcript ends with the browser's message. */
-  version: number;
+export interface Stored extends Newest {
   /** The request edits or regenerates, so it may take the place of an open reply. */
   replaces?: boolean;
-  /** The message that the reply continues. */
-  continues?: { seq: number; message: UIMessage };
+  /** The reply continues the message. */
+  continues?: boolean;
   /** The ID that the page has for the reply, if any. */
   messageId?: string;
 }
@@ -50,8 +49,7 @@ export class Store {
   ) {}
 
   private get sent(): UIMessage[] {
-    const { message, messages } = this.body;
-    return (message ? [message] : Array.isArray(messages) ? messages : []) as UIMessage[];
+    return messagesOf(this.body);
   }
 
   async run(): Promise<Stored> {
@@ -63,6 +61,8 @@ export class Store {
     const known = event?.taken_back ? undefined : event;
     // A sync would rewind to the message, and leave the model nothing to reply to.
     if (known?.erased) throw movedOn("the message was redacted");
+    // An edit under the same ID would be lost by a return to that ID's branch.
+    if (event?.taken_back && !event.erased && this.options.rewind && (last.role === "assistant" || trigger === "regenerate-message")) await this.returnTo(event);
     if (last.role === "user") return known ? this.repeat(known, last) : this.addWhatFits(sent);
     if (known === undefined) return this.retry(sent, last, event);
     if (trigger !== "regenerate-message") return this.continue(known, last);
@@ -163,7 +163,7 @@ export class Store {
     }
     const later = (await this.unshown(known)).filter(({ role }) => role !== "user");
     const { version, appended } = await this.sync([message, ...later], { if_replying: "reject" });
-    return { version, continues: { seq: appended[0] ?? known.seq, message }, messageId: stored.id };
+    return { version, seq: appended[0] ?? known.seq, message, continues: true, messageId: stored.id };
   }
 
   /** The messages after an event that even a current page may lack: the application's own, and interrupted replies. */
@@ -176,7 +176,7 @@ export class Store {
   }
 
   /** Syncs a list that begins with an event. With `rewind`, the messages that the page has deleted before that go too. */
-  private async syncFrom({ seq }: Event, list: UIMessage[], options: SyncOptions = {}): Promise<{ version: number }> {
+  private async syncFrom({ seq }: Event, list: UIMessage[], options: SyncOptions = {}): Promise<Newest> {
     const kept = this.options.rewind && this.sent.length > 1 ? await this.keptBefore(seq) : [];
     return this.sync([...kept, ...list], kept.length > 0 ? { ...options, rewind: true } : options);
   }
@@ -219,19 +219,27 @@ export class Store {
     return events;
   }
 
-  private async sync(list: UIMessage[], options: SyncOptions = {}): Promise<{ version: number; appended: number[] }> {
+  private async sync(list: UIMessage[], options: SyncOptions = {}): Promise<Newest & { appended: number[] }> {
     const { create, if_replying, estimator } = this.options;
-    // The route has checked only who owns this chat, while its key may read all of them.
-    if (hasForeignLink(list, this.body.id)) throw invalid("a link names a file of another chat");
+    checkLinks(list, this.body.id);
     const if_version = this.conversation?.version;
-    const { version, appended, rewound } = await this.client.sync(this.body.id, list, { create, if_replying, estimator, if_version, ...options, format: "ai-sdk" });
+    const { version, appended, rewound, seq = 0 } = await this.client.sync(this.body.id, list, { create, if_replying, estimator, if_version, ...options, format: "ai-sdk" });
     // The server checks `if_version` only if there is something to write, but the checks here relied on it.
     if (appended.length === 0 && !rewound && version !== if_version) throw changed();
-    return { version, appended };
+    return { version, seq, message: list[list.length - 1], appended };
   }
 }
 
-function isMessage(message: UIMessage | undefined): message is UIMessage {
+export function messagesOf({ message, messages }: TurnBody): UIMessage[] {
+  return (message ? [message] : Array.isArray(messages) ? messages : []) as UIMessage[];
+}
+
+/** The route has checked only who owns this chat, while its key may read all of them. */
+export function checkLinks(messages: UIMessage[], id: string): void {
+  if (hasForeignLink(messages, id)) throw invalid("a link names a file of another chat");
+}
+
+export function isMessage(message: UIMessage | undefined): message is UIMessage {
   return typeof message?.id === "string" && message.id !== "" && Array.isArray(message.parts);
 }
 

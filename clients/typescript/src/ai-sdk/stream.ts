@@ -8,14 +8,14 @@ import { serverSentEvents } from "../sse.js";
 const RECONNECTS_MAX = 20;
 const DRAIN_MAX_MS = 1_000;
 
-export interface Chunk { type: string; messageId?: string; toolCallId?: string; messageMetadata?: unknown; output?: unknown; errorText?: string }
+export interface Chunk { type: string; messageId?: string; toolCallId?: string; messageMetadata?: unknown; output?: unknown; preliminary?: boolean; errorText?: string }
 
 /**
  * The model's chunks with one ID, on which the page and the log must agree, and with the `start` and `finish` that a
  * hand-written stream may lack. Unless it is given, the ID is that of the first chunk. `onRead` is called once the reply
  * has taken a chunk.
  */
-export async function* framed(reader: ReadableStreamDefaultReader<Chunk>, messageId: string | undefined, onRead: (chunk: Chunk) => void): AsyncGenerator<Chunk> {
+export async function* framed(reader: ReadableStreamDefaultReader<Chunk>, messageId: string | undefined, onRead: (chunk: Chunk, messageId: string) => void): AsyncGenerator<Chunk> {
   let [hasStarted, hasEnded, hasFailed] = [false, false, false];
   for (let step = await reader.read(); !step.done; step = await reader.read()) {
     const chunk = step.value;
@@ -25,7 +25,7 @@ export async function* framed(reader: ReadableStreamDefaultReader<Chunk>, messag
     hasEnded = chunk.type === "finish" || (hasEnded && chunk.type !== "start" && chunk.type !== "start-step");
     hasFailed ||= chunk.type === "error" || chunk.type === "abort";
     yield chunk.type === "start" ? { ...chunk, messageId } : chunk;
-    onRead(chunk);
+    onRead(chunk, messageId);
   }
   if (!hasEnded && !hasFailed) yield { type: "finish" };
 }
@@ -52,7 +52,7 @@ export async function* followed(http: Http, id: string, after_version: unknown, 
   for (let failures = 1; !signal.aborted; failures++) {
     const { node } = http;
     try {
-      for await (const event of serverSentEvents(http, url, signal)) {
+      for await (const event of serverSentEvents(http, id, url, signal)) {
         if (event === "over" || event.data?.trim() === "[DONE]") return;
         const [, reply, number] = event.id?.match(/^(.*):(\d+)$/) ?? [];
         if (reply) [url, failures] = [path(id, `/replies/${segment(reply)}/stream`, { from: Number(number) + 1 }), 1];

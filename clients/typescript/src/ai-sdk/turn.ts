@@ -10,11 +10,13 @@ import { readable } from "../streams.js";
 import type { Conversation, Instructions, RequestOptions, Room, Settings } from "../types.js";
 import { ConvertDataPart, invalid } from "./message.js";
 import { forPage, withWindow } from "./metadata.js";
+import { closesCall, Pace } from "./pace.js";
 import { MessageReceipt } from "./receipt.js";
 import { Prompt, readWindow } from "./request.js";
 import { nameOf } from "./room.js";
+import { Shortcut } from "./shortcut.js";
 import { Callbacks, Steps, unfitted } from "./steps.js";
-import { Store, TurnBody } from "./store.js";
+import { Store, Stored, TurnBody } from "./store.js";
 import { Chunk, drain, framed, withoutAutoSend, written } from "./stream.js";
 import { guarded, Tools } from "./tools.js";
 
@@ -38,6 +40,8 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
   agent?: { settings: { model?: string | { modelId: string }; tools?: Tools; prepareStep?: Callbacks["prepareStep"] } };
   /** Your own `prepareStep`. Give it here, because with `context_tokens` the request has one too. */
   prepareStep?: Callbacks["prepareStep"];
+  /** Your own `onStart`. Give it here, because with `context_tokens` the request has one too. */
+  onStart?: Callbacks["onStart"];
   /** The system prompt. Give it either here, or to `streamText` or the agent. */
   instructions?: Instructions;
   /** All tools of the call. Their `toModelOutput` is applied, and they wait until their call is stored. */
@@ -52,7 +56,7 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
   generateMessageId?: () => string;
   /** How long the reply waits for this process, if it goes silent. */
   idle_seconds?: number;
-  /** Writes chunks at most this often, for hosts that limit outgoing requests. */
+  /** Writes text at most this often: every 200 ms by default. Raise it for a host that limits outgoing requests. */
   batch_ms?: number;
 }
 
@@ -70,35 +74,49 @@ export interface Turn<T extends Tools | undefined = undefined> {
   done: Promise<void>;
 }
 
+/** Its request always has the callbacks, so TypeScript rejects a call in which they would replace the application's own. */
+export type FittedTurn<T extends Tools | undefined = undefined> = Turn<T> & { request: Required<Callbacks> };
+
 /**
  * Stores the browser's message, reads the model's request, and begins the reply. Check first that the user owns
  * `body.id`. A body that the browser may not send throws `Refused` with a status of 400 or 409.
  */
+export function turn<T extends Tools | undefined = undefined>(client: Fastpaca, body: TurnBody, options: TurnOptions<T> & { context_tokens: number }): Promise<FittedTurn<T>>;
+export function turn<T extends Tools | undefined = undefined>(client: Fastpaca, body: TurnBody, options?: TurnOptions<T>): Promise<Turn<T>>;
 export async function turn<T extends Tools | undefined = undefined>(client: Fastpaca, body: TurnBody, options: TurnOptions<T> = {}): Promise<Turn<T>> {
-  const { agent, context_tokens, output_tokens, instructions, cache_ttl, ...given } = options;
+  const { agent, context_tokens, output_tokens, instructions, cache_ttl, onStart, ...given } = options;
   const { model = agent?.settings.model, prepareStep = agent?.settings.prepareStep, tools = agent?.settings.tools, ...rest } = given;
   const { if_replying = "stop", rewind = false, idle_seconds, batch_ms, generateMessageId, convertDataPart, summarise, ...settings } = rest;
-  const call = { output_tokens, model, prepareStep, instructions, tools };
+  const call = { output_tokens, model, prepareStep, onStart, instructions, tools };
   const [create, estimator] = [withDefaults(settings, context_tokens), estimatorFor(nameOf(model))];
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
   const chat = client.conversation(body.id, { format: "ai-sdk", summarise });
+  const storing = { create, if_replying, rewind, estimator, convertDataPart };
+  const shortcut = new Shortcut(client, body, storing);
+  const store = async (): Promise<Stored> => {
+    client.recent.update(chat.id, { end: undefined, calls: undefined });
+    return new Store(client, body, await withSettings(chat, settings), storing).run();
+  };
 
   for (let attempt = 1; ; attempt++) {
     let mayStop = false;
     try {
-      const conversation = await withSettings(chat, settings);
-      const stored = await new Store(client, body, conversation, { create, if_replying, rewind, estimator, convertDataPart }).run();
-      const { version: if_version, continues, messageId = generateMessageId?.() } = stored;
+      const stored = (attempt === 1 && await shortcut.take()) || await store();
+      const { version: if_version, messageId = generateMessageId?.() } = stored;
+      const continued = stored.continues ? stored : undefined;
       mayStop = stored.replaces === true && if_replying === "stop";
-      const read = (query: RequestOptions, ofCall?: Tools) => readWindow(client, chat.id, { ...query, cache_ttl }, continues?.seq, ofCall ?? tools);
+      const read = (query: RequestOptions, ofCall?: Tools) => readWindow(client, chat.id, { ...query, cache_ttl }, stored, ofCall ?? tools);
       const steps = await (context_tokens === undefined ? unfitted({ ...call, cache_ttl }, read) : Steps.read({ client, id: chat.id, options: { ...call, context_tokens, agent }, read }));
-      const { prompt } = steps;
-      const output = new Output(messageId, continues !== undefined, prompt, new MessageReceipt((chunk) => steps.sentBefore(chunk), continues?.message));
+      const [{ prompt }, pace] = [steps, new Pace(batch_ms)];
+      const output = new Output(messageId, continued !== undefined, prompt, new MessageReceipt((chunk) => steps.sentBefore(chunk), continued?.message), pace);
+      const batches = { batch_ms: pace.batchMs, isUrgent: (chunk: Chunk) => pace.isUrgent(chunk) };
       // This is the lock: of several equal requests, only one begins its reply and gets to call the model.
-      const reply = await chat.reply((signal) => output.chunks(signal), { if_version, continues: continues?.seq, idle_seconds, batch_ms, estimator });
+      const reply = await chat.reply((signal) => output.chunks(signal), { if_version, continues: continued?.seq, idle_seconds, estimator, ...batches });
+      reply.outcome.then((outcome) => shortcut.remember(stored, outcome, output.closedId), () => {});
       const done = reply.settled.then(() => output.drained).then(() => chat.summariseOrWarn(steps.room));
       client.track(`turn ${reply.id}`, done);
-      const request = { ...prompt, abortSignal: reply.signal, ...(tools && { tools: guarded(tools, (id) => output.isStored(reply, id)) }) };
+      const waiting = tools && guarded(tools, (id) => output.isStored(reply, id), (message) => client.http.warnOnce(message));
+      const request = { ...prompt, abortSignal: reply.signal, ...(waiting && { tools: waiting }) };
       return { request: request as Turn<T>["request"], save: (stream) => output.save(reply, stream), done };
     } catch (error) {
       const isInTheWay = mayStop && isRefused(error, "replying");
@@ -123,11 +141,24 @@ class Output {
   private readonly provided = new Promise<Streamed<Chunk>>((resolve) => (this.provide = resolve));
   /** The calls that the reply has, and whose tools have not started. */
   private readonly calls = new Set<string | undefined>();
+  /** The calls that have no result. */
+  private readonly open = new Set<string | undefined>();
   private readAt = 0;
   drained?: Promise<void>;
 
-  constructor(private readonly messageId: string | undefined, private readonly continues: boolean, { messages }: Prompt, private readonly receipt: MessageReceipt) {
+  constructor(
+    private messageId: string | undefined,
+    private readonly continues: boolean,
+    { messages }: Prompt,
+    private readonly receipt: MessageReceipt,
+    private readonly pace: Pace,
+  ) {
     for (const part of messages.flatMap(({ content }) => content)) if (part.type === "tool-approval-request") this.calls.add(part.toolCallId);
+  }
+
+  /** The message's ID, unless it has open calls. */
+  get closedId(): string | undefined {
+    return this.open.size === 0 ? this.messageId : undefined;
   }
 
   async chunks(signal: AbortSignal): Promise<AsyncIterable<Chunk>> {
@@ -138,16 +169,18 @@ class Output {
     const onAbort = () => void (this.drained = drain(reader));
     if (signal.aborted) onAbort();
     signal.addEventListener("abort", onAbort);
-    const chunks = framed(reader, this.messageId, (chunk) => {
-      this.readAt = Date.now();
-      if (chunk.type === "tool-input-available") this.calls.add(chunk.toolCallId);
+    const chunks = framed(reader, this.messageId, (chunk, messageId) => {
+      [this.readAt, this.messageId] = [Date.now(), messageId];
+      if (chunk.type === "tool-input-available") for (const calls of [this.calls, this.open]) calls.add(chunk.toolCallId);
+      if (closesCall(chunk)) this.open.delete(chunk.toolCallId);
     });
     return withWindow(chunks, (chunk) => this.receipt.fieldsBefore(chunk));
   }
 
   save<C extends Chunk>(reply: Reply<Chunk>, stream: Streamed<C>): ReadableStream<C> {
     this.provide(stream);
-    return readable(withoutAutoSend(forPage(written(reply)), this.continues ? this.messageId : undefined)) as ReadableStream<C>;
+    const chunks = forPage(this.pace.smoothed(written(reply), reply.settled));
+    return readable(withoutAutoSend(chunks, this.continues ? this.messageId : undefined)) as ReadableStream<C>;
   }
 
   async isStored(reply: Reply<Chunk>, toolCallId: string): Promise<void> {

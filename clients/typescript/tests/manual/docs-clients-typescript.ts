@@ -5,7 +5,6 @@ import { Fastpaca, highlight, type LogEvent, Refused } from "fastpaca";
 import { secret, url } from "./manual/reader.js";
 import { REPLY } from "./providers.js";
 
-const tools = [{ type: "function", name: "stock", parameters: { type: "object" } }];
 const messages = [{ role: "user", content: "Is A-19 in stock?" }];
 const edited = [{ role: "user", content: "Is B-20 in stock?" }];
 

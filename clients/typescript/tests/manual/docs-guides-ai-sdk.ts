@@ -1,7 +1,6 @@
 import assert from "node:assert/strict";
 
 import { tool } from "ai";
-import { history } from "fastpaca/ai-sdk";
 import { createElement } from "react";
 import { renderToString } from "react-dom/server";
 import { z } from "zod";
@@ -27,6 +26,7 @@ await seeded.append([said("second", "assistant")], { rewind_to: 1 });
 // The page's examples.
 
 assert.deepEqual([messages.map(({ id }) => id), details.first.versions], [["question", "first"], [2, 3]]);
+assert.deepEqual(tree.messages.map(({ parentId }) => parentId), [null, "question", "question"]);
 
 const statuses: number[] = [];
 const { fetch: send } = globalThis;
