@@ -1,0 +1,173 @@
+"""What a user does on the page, in Chromium. After each step, a reload must show the same."""
+
+import os
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+from fastpaca import Fastpaca
+from playwright.sync_api import expect, sync_playwright
+
+expect.set_options(timeout=30_000)
+
+
+@pytest.fixture(scope="module")
+def server():
+    with Fastpaca.embedded() as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def url(server):
+    env = {name: value for name, value in os.environ.items() if not name.startswith("ANTHROPIC_")}
+    env |= {"FASTPACA_URL": server.url, "FASTPACA_API_KEY": server.key, "NO_COLOR": "1"}
+    command = ["next", "start", "--hostname", "127.0.0.1", "--port", "0"]
+    with subprocess.Popen(command, cwd=Path(__file__).parents[1], env=env, stdout=subprocess.PIPE, text=True) as app:
+        try:
+            yield next(found[0] for line in app.stdout if (found := re.search(r"http://127.0.0.1:\d+", line)))
+        finally:
+            app.kill()
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--no-proxy-server"])
+
+
+@pytest.fixture
+def page(browser, url):
+    """The page of a new user. An exception in it fails the test."""
+    errors = []
+    with browser.new_context(base_url=url, viewport={"width": 1200, "height": 780}) as context:
+        context.on("weberror", lambda error: errors.append(error.error))
+        page = context.new_page()
+        load(page, lambda: page.goto("/"))
+        yield page
+    assert errors == []
+
+
+def load(page, action):
+    """The page reacts to input once it has asked for an open reply."""
+    with page.expect_response(re.compile(r"/stream\?")):
+        action()
+
+
+def button(page, name):
+    return page.get_by_role("button", name=name, exact=True)
+
+
+def send(page, text):
+    page.get_by_label("Message", exact=True).fill(text)
+    button(page, "Send").click()
+
+
+def shows(page, *texts, versions=()):
+    """Waits until the page is idle, and has messages that contain these texts."""
+    expect(page.locator(".message")).to_have_text([re.compile(text) for text in texts])
+    expect(button(page, "Send")).to_be_visible()
+    expect(page.locator(".versions")).to_have_text(list(versions))
+
+
+def keeps(page, *texts, versions=()):
+    shows(page, *texts, versions=versions)
+    load(page, page.reload)
+    shows(page, *texts, versions=versions)
+
+
+def edit(page, text):
+    button(page, "Edit").first.click()
+    page.get_by_label("Edited message").fill(text)
+    button(page, "Save").click()
+
+
+def test_the_list_has_a_users_chats_and_erases_them(page, browser, server):
+    for city in ("Rome", "Oslo"):
+        load(page, button(page, "New chat").click)
+        send(page, f"A day in {city}")
+        shows(page, city, "Evening")
+    expect(page.locator(".chat")).to_have_text(["A day in Oslo", "A day in Rome"])
+    load(page, page.go_back)
+    shows(page, "Rome", "Evening")
+    load(page, button(page, "A day in Oslo").click)
+    shows(page, "Oslo", "Oslo")
+
+    with browser.new_context() as stranger:
+        other = stranger.new_page()
+        load(other, lambda: other.goto(page.url))
+        expect(other.locator(".message, .chat")).to_have_count(0)
+
+    load(page, button(page, "Erase").first.click)
+    expect(page.locator(".chat")).to_have_text(["A day in Rome"])
+    shows(page)
+    assert "A day in Oslo" not in [chat["metadata"]["title"] for chat in server.conversations()]
+
+
+def test_edits_and_regenerates_are_branches_and_any_of_them_continues(page):
+    send(page, "A day in Kyoto")
+    shows(page, "Kyoto", "Kyoto")
+    button(page, "Regenerate").click()
+    shows(page, "Kyoto", "Kyoto", versions=["2 / 2"])
+    edit(page, "A day in Lima")
+    keeps(page, "Lima", "Lima", versions=["2 / 2"])
+
+    button(page, "Previous version").click()
+    shows(page, "Kyoto", "Kyoto", versions=["1 / 2", "1 / 2"])
+    send(page, "And the weather?")
+    # The scripted model takes the city from what it is sent.
+    keeps(page, "Kyoto", "Kyoto", "weather", "city: Kyoto.*Sunny.*good day", versions=["1 / 2", "1 / 2"])
+
+
+def test_an_approval_waits_through_a_reload(page):
+    send(page, "Book a hotel in Rome")
+    keeps(page, "Book", "book_hotel.*Approve")
+    button(page, "Approve").click()
+    keeps(page, "Book", "Booking.*is booked")
+    for text, action, outcome in [
+        ("Book another", lambda: button(page, "Deny").click(), ["Denied.*nothing"]),
+        ("Book a third", lambda: send(page, "Never mind"), ["Not done", "Never mind", "Morning"]),
+    ]:
+        before = [re.escape(text[:8]) for text in page.locator(".message").all_text_contents()]
+        send(page, text)
+        shows(page, *before, text, "Approve")
+        action()
+        keeps(page, *before, text, *outcome)
+
+
+def test_a_reply_goes_on_through_a_reload_until_it_is_stopped(page, server):
+    send(page, "Count")
+    reply = page.locator(".assistant .text")
+    expect(reply).to_contain_text("1, 2, 3")
+    load(page, page.reload)
+    later = reply.inner_text().count(",") + 20
+    expect(reply).to_contain_text(", ".join(map(str, range(1, later))))
+    button(page, "Stop").click()
+    shows(page, "Count", "1, 2, 3")
+    send(page, "The weather in Bern")
+    keeps(page, "Count", "1, 2, 3", "Bern", "good day")
+    [chat] = [chat for chat in server.conversations() if chat["metadata"]["title"] == "Count"]
+    assert list(server.events(chat["id"]))[1]["metadata"]["interrupted"] == "stopped"
+
+    button(page, "Regenerate").first.click()
+    expect(page.locator(".message")).to_have_text([re.compile("Count"), re.compile("1, 2, 3")])
+    load(page, page.reload)
+    expect(reply).to_contain_text("1, 2, 3")
+    button(page, "Stop").click()
+    keeps(page, "Count", "1, 2, 3", versions=["2 / 2"])
+
+
+@pytest.mark.skipif("SCREENSHOT" not in os.environ, reason="takes the README's picture")
+def test_screenshot(page):
+    for text in ("A weekend in Copenhagen", "What to see in Kyoto", "Plan a day in Lisbon"):
+        load(page, button(page, "New chat").click)
+        send(page, text)
+        shows(page, text, "Evening")
+    button(page, "Regenerate").click()
+    shows(page, "Lisbon", "Evening", versions=["2 / 2"])
+    send(page, "How is the weather there?")
+    shows(page, "Lisbon", "Evening", "weather", "outside", versions=["2 / 2"])
+    send(page, "Book a hotel for two nights")
+    shows(page, "Lisbon", "Evening", "weather", "outside", "Book", "Approve", versions=["2 / 2"])
+    page.screenshot(path=os.environ["SCREENSHOT"])
