@@ -22,6 +22,7 @@ from typing import Any, TypeVar
 from . import _recall
 from ._blocking import Fastpaca, Reply
 from ._budget import policy_of, split
+from ._cache import Entry, ReadFor, derived
 from ._client import AsyncFastpaca
 from ._conversation import AsyncConversation, Summarise
 from ._http import Refused
@@ -34,6 +35,7 @@ JsonPath = list[str | int]
 
 # Strings of this length are stored only in the parts, and not again in the original.
 SHARED_LENGTH_MIN = 100
+RESULT_TYPES = ("tool-result", "tool_result")
 URL_SAFE = str.maketrans("+/", "-_")
 # Further requests of a blocking client wait for one of these.
 THREADS_MAX = 64
@@ -162,8 +164,10 @@ def answers(call: str, message: Json) -> bool:
 
 async def read_window(chat: AsyncConversation, call: ModelCall, preamble_id: str | None = None) -> Json:
     """The window for a framework's call. What the application has stated about its model takes precedence."""
+    read_for = (chat._limits, call, preamble_id)
     if chat._limits:
-        return without_unchecked(await chat._window(split(call | chat._limits)[0], {"preamble_id": preamble_id}))
+        described = split(call | chat._limits)[0]
+        return without_unchecked(await read_changes(chat, described, {"preamble_id": preamble_id}, read_for))
     # The budget covers only the messages, but reasoning is still bound to what precedes them.
     tools = call.get("tools") or []
     query = {
@@ -171,17 +175,45 @@ async def read_window(chat: AsyncConversation, call: ModelCall, preamble_id: str
         "preamble_id": digest([call.get("instructions"), tools, preamble_id]),
         "recall": any(tool.get("function", tool).get("name") == _recall.NAME for tool in tools) or None,
     }
-    return await chat._window({}, query)
+    return await read_changes(chat, {}, query, read_for)
+
+
+async def read_changes(
+    chat: AsyncConversation, call: ModelCall, query: Json, read_for: ReadFor | None = None, may_summarise: bool = True
+) -> Json:
+    """Reads a window, of which only the messages that this process lacks are sent. They must not be changed."""
+    cache = chat._client._cache
+    last = cache.get(chat.id)
+    try:
+        window = await chat._window(call, query | {"delta": last.delta}, may_summarise=may_summarise)
+    except Refused as rejection:
+        if rejection.code == "not_found":
+            cache.forget(chat.id)
+        raise
+    messages = last.completed(window)
+    cache.put(chat.id, Entry(window.get("next_delta", "start"), messages, read_for or last.read_for))
+    return window | {"messages": list(messages)}
+
+
+def last_call(chat: AsyncConversation) -> tuple[ModelCall, str | None] | None:
+    """What this process has last passed to `read_window`. The next turn probably has the same."""
+    read_for = chat._client._cache.get(chat.id).read_for
+    return read_for[1:] if read_for and read_for[0] == chat._limits else None
 
 
 def without_unchecked(window: Json) -> Json:
     """An earlier release stored receipts that the server cannot check. Such reasoning goes, and all before it."""
-    is_unchecked = False
-    for message in reversed(window["messages"] if window.get("binds_reasoning") else []):
-        is_unchecked |= any("receipt" in message["metadata"].get(name, ()) for name in ("langchain", "pydantic_ai"))
-        if is_unchecked:
-            message["parts"] = [part for part in message["parts"] if part["type"] != "reasoning"]
+    messages = window["messages"] if window.get("binds_reasoning") else []
+    end = max((at for at, message in enumerate(messages, 1) if derived(message, has_old_receipt)), default=0)
+    for at, message in enumerate(messages[:end]):
+        if has_reasoning(message):
+            parts = [part for part in message["parts"] if part["type"] != "reasoning"]
+            messages[at] = copy.deepcopy({**message, "parts": parts})
     return window
+
+
+def has_old_receipt(message: Json) -> bool:
+    return any("receipt" in message["metadata"].get(name, ()) for name in ("langchain", "pydantic_ai"))
 
 
 def is_marker(message: Json) -> bool:
@@ -294,30 +326,46 @@ def text_of(parts: list[Json]) -> str:
     return "\n".join(part["text"] for part in parts if part["type"] in ("text", "input_text", "output_text"))
 
 
-def readable(window: list[Json]) -> Iterator[tuple[Json, str, list[Json]]]:
-    """Each message with the role and parts to rebuild it from: text, tool calls, and their results as text.
+def converted(window: list[Json], convert: Callable[[Json, str, list[Json]], T]) -> Iterator[T]:
+    """What `convert` makes of each message. Later reads share the results, so they must not be changed.
 
-    That serves summaries, shortened and redacted results, and messages that others have appended.
+    It also gets the role and the parts to rebuild the message from: text, tool calls, and their results as text. That
+    serves summaries, shortened and redacted results, and messages that others have appended.
     """
     tools: dict[str, str] = {}
     has_begun = False
     for message in window:
-        role: str = {"developer": "system", "model": "assistant"}.get(message["role"]) or message["role"]
+        role, calls, results = derived(message, outline)
         has_begun = has_begun or role != "system"
-        parts = [text(words)] if (words := text_of(message["parts"])) else []
-        for part in message["parts"]:
-            call = part.get("toolCallId") or part.get("tool_use_id")
-            if part["type"] == "tool-call" and role == "assistant":
-                tools[call] = part["toolName"]
-                parts.append(part)
-            elif part["type"] in ("tool-result", "tool_result") and call in tools:
-                result = part["output"].get("value") if "output" in part else part.get("content")
-                if part.get("output", {}).get("type") == "content":
-                    result = text_of(result)
-                words = result if isinstance(result, str) else json.dumps(result)
-                failed = part.get("output", {}).get("type") == "error-text"
-                parts.append(
-                    text(words, "tool-result") | {"toolCallId": call, "toolName": tools[call], "failed": failed}
-                )
+        tools.update(calls)
         # Most providers accept system messages only at the start.
-        yield message, role if role == "assistant" or not has_begun else "user", parts
+        role = role if role == "assistant" or not has_begun else "user"
+        yield derived(message, convert_one, convert, role, *map(tools.get, results))
+
+
+def outline(message: Json) -> tuple[str, dict[str, str], list[str]]:
+    """The role, the tool of each call, and the calls that it has results for."""
+    role: str = {"developer": "system", "model": "assistant"}.get(message["role"]) or message["role"]
+    calls = [part for part in message["parts"] if part["type"] == "tool-call" and role == "assistant"]
+    results = [call_of(part) for part in message["parts"] if part["type"] in RESULT_TYPES]
+    return role, {call_of(part): part["toolName"] for part in calls}, results
+
+
+def call_of(part: Json) -> Any:
+    return part.get("toolCallId") or part.get("tool_use_id")
+
+
+def convert_one(message: Json, convert: Callable[[Json, str, list[Json]], T], role: str, *tools: str | None) -> T:
+    """`tools` has the tool of each result, or `None` if its call is not in the window."""
+    parts, names = [text(words)] if (words := text_of(message["parts"])) else [], iter(tools)
+    for part in message["parts"]:
+        if part["type"] == "tool-call" and role == "assistant":
+            parts.append(part)
+        elif part["type"] in RESULT_TYPES and (tool := next(names)) is not None:
+            result = part["output"].get("value") if "output" in part else part.get("content")
+            if part.get("output", {}).get("type") == "content":
+                result = text_of(result)
+            words = result if isinstance(result, str) else json.dumps(result)
+            failed = part.get("output", {}).get("type") == "error-text"
+            parts.append(text(words, "tool-result") | {"toolCallId": call_of(part), "toolName": tool, "failed": failed})
+    return convert(message, role, parts)

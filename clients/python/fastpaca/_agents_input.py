@@ -9,6 +9,7 @@ approximation. If nothing has filtered that history, the window replaces it.
 
 from __future__ import annotations
 
+import functools
 import inspect
 import itertools
 from collections import Counter, defaultdict
@@ -22,11 +23,14 @@ from agents.run import CallModelData, ModelInputData
 from agents.run_internal.items import apply_reasoning_item_id_policy, normalize_input_items_for_api
 
 from . import _agents_items as convert
-from ._adapters import check_budget, is_marker, read_window
+from ._adapters import check_budget, check_shown, is_marker, read_changes, read_window
 from ._agents_call import describe
 from ._agents_items import fingerprint, identity, is_result
+from ._cache import clone
+from ._http import Probe
 from ._links import inline_files
 from ._receipts import CHANGED, Receipt, receipt_of
+from ._run import Run
 from ._types import Json, ModelCall
 
 if TYPE_CHECKING:
@@ -46,6 +50,7 @@ async def resolved(value: T | Awaitable[T]) -> T:
 class View:
     """One read of a session."""
 
+    items: list[Json] = field(default_factory=list)
     fingerprints: list[str] = field(default_factory=list)
     # How many items the session had saved by then.
     saved_count: int = 0
@@ -77,6 +82,9 @@ class Input:
         self._fitted: tuple[CallModelData[Any], ModelCall] | None = None
         self._window: Json = {}
         self._shown: list[Json] = []
+        # The run that holds the turn, and what the last `filter` has learnt about its lock.
+        self.run = Run(self._chat)
+        self.probed: Probe | None = None
 
     def callbacks(self) -> Json:
         return {"session_input_callback": self.combine, "call_model_input_filter": self.filter}
@@ -112,6 +120,17 @@ class Input:
             self._view, self._new, self.agent_starts = view, added, True
         return combined
 
+    def is_plain(self, new: list[Json]) -> bool:
+        """Whether `combine` would only join the history and this input, if the last turn has finished."""
+        is_said = all(isinstance(item, dict) and item.get("role") == "user" for item in new)
+        return self._combine is None and self._limit is None and is_said and "/files/" not in str(new)
+
+    def begin(self, new: list[Json]) -> None:
+        """Takes the place of `combine` for a plain input."""
+        view, self._session._view = self._session._view or View(), None
+        self._view, self._new, self.is_new = view, new, bool(new)
+        self._has_history = self.agent_starts = True
+
     async def _awaits_model(self, last: Json) -> bool:
         # An agent that is a tool inherits this callback, and may have another session.
         return any(
@@ -125,6 +144,7 @@ class Input:
         # Only a tool round makes the input grow. One that is not in the log is that of an agent that is a tool.
         is_due = bool(items) and is_result(items[-1]) and fingerprint(items[-1]) in self._session._stored
         described: ModelCall = {}
+        self.probed = None
         if self._session._store.context_tokens and (is_due or self.agent_starts):
             is_due, self.agent_starts, described = True, False, await describe(call, self._config)
             # A streamed run saves its input only after this filter.
@@ -137,7 +157,7 @@ class Input:
         """For the response to the items that the model got after the last `filter`."""
         if "reserved_tokens" not in self._window:
             return {}
-        is_window = list(map(fingerprint, sent)) == list(map(fingerprint, self._replayed(self._shown)))
+        is_window = sent == self._shown or list(map(fingerprint, sent)) == list(map(fingerprint, self._shown))
         return receipt_of(self._window) | ({} if is_window else CHANGED)
 
     async def shorter(self, error: Exception) -> list[Json] | None:
@@ -152,7 +172,11 @@ class Input:
 
     async def _filtered(self, call: CallModelData[Any], described: ModelCall | None) -> ModelInputData:
         if described is not None:
-            fitted = await self._session._store.run(self._fit(cast(list[Json], call.model_data.input), described))
+            items = cast(list[Json], call.model_data.input)
+            with self.run.probing() as probed:
+                fitted = await self._session._store.run(self._fit(items, described))
+            # The application's filter may take any time.
+            self.probed = None if self._filter else probed
             call = replace(call, model_data=replace(call.model_data, input=cast(Any, fitted)))
         return call.model_data if self._filter is None else await resolved(self._filter(call))
 
@@ -163,18 +187,43 @@ class Input:
         unsaved = self._unsaved() if call else []
         if unsaved and not self._view.fingerprints:
             return items  # The conversation may not exist yet.
-        window = await (read_window(self._chat, call) if call else self._chat.window())
+        window = await (read_window(self._chat, call) if call else read_changes(self._chat, {}, {}))
         # Until the input is saved, this is about the previous run.
         check_budget(self._chat, None if unsaved else window.get("over_budget"))
         shown = await convert.window_items(self._chat, window)
         self._window, self._shown = window, [item for _, item in shown]
+        if items == self._shown:
+            return items
+        self._shown = self._replayed(self._shown)
         new = list(map(fingerprint, unsaved))
-        known = Counter(self._view.fingerprints + self._session._saved[self._view.saved_count :] + new)
-        if call and self._combine is None and self._limit is None and Counter(map(fingerprint, items)) == known:
-            return self._replayed(self._shown) + unsaved
-        if not self._has_history:
-            await self._recall(items)
-        return await self._still_shown(items, shown, new)
+        if call and self._combine is None and self._limit is None and self._is_unfiltered(items, new):
+            fitted = self._shown + unsaved
+        else:
+            if not self._has_history:
+                await self._recall(items)
+            fitted = await self._still_shown(items, shown, new)
+        await self._check_turn(items, fitted)
+        return clone(fitted)
+
+    def _is_unfiltered(self, items: list[Json], unsaved: list[str]) -> bool:
+        """Whether the SDK's input has the history and the run's own items, and nothing else."""
+        history, known = self._view.items, self._session._saved[self._view.saved_count :] + unsaved
+        if (start := items[: len(history)]) == history or start == self._replayed(history):
+            return Counter(map(fingerprint, items[len(history) :])) == Counter(known)
+        return Counter(map(fingerprint, items)) == Counter(self._view.fingerprints + known)
+
+    async def _check_turn(self, items: list[Json], fitted: list[Json]) -> None:
+        """Raises if the window has lost the newest user message or results. Earlier calls have checked the others."""
+        asked = (item for item in reversed(items) if item.get("role") == "user" and item not in self._view.markers)
+        for item in [*itertools.islice(asked, 1), *itertools.takewhile(is_result, reversed(items))]:
+            name = identity(item)
+            if not any(identity(other) == name for other in reversed(fitted)):
+                what = (
+                    f"the result of the call {convert.call_id(item)!r}"
+                    if is_result(item)
+                    else "the newest user message"
+                )
+                await check_shown(self._chat, [], what, functools.partial(has_identity, name))
 
     def _replayed(self, items: list[Json]) -> list[Json]:
         """What the SDK does to stored items before a model gets them."""
@@ -246,6 +295,10 @@ class Input:
         stored += [item for item in items if convert.call_id(item) and convert.is_shortened(item)]
         self._session._stored.update(map(fingerprint, stored))
         self._has_history = True
+
+
+def has_identity(name: str, event: Json) -> bool:
+    return identity(convert.to_item(event, {})) == name
 
 
 def unwrapped(config: Json, name: str) -> Any:

@@ -6,9 +6,12 @@ import hashlib
 import json
 from collections.abc import Iterator
 from contextlib import aclosing, suppress
+from itertools import pairwise
+from typing import cast
 
 from ._adapters import text_of
 from ._budget import is_models, is_note
+from ._cache import derived
 from ._conversation import AsyncConversation
 from ._http import Refused, path
 from ._run import EVENTS_MAX
@@ -44,9 +47,9 @@ def call_id(item: Json) -> str | None:
     return item.get("id") if is_request else item.get("call_id") or item.get("approval_request_id")
 
 
-def identity(item: Json) -> str:
+def identity(item: Json, known_fingerprint: str = "") -> str:
     """Stays the same if a result is shortened or redacted."""
-    return f"{item.get('type')}:{call_id(item)}" if call_id(item) else fingerprint(item)
+    return f"{item.get('type')}:{call}" if (call := call_id(item)) else known_fingerprint or fingerprint(item)
 
 
 def is_shortened(item: Json) -> bool:
@@ -89,11 +92,14 @@ async def to_items(chat: AsyncConversation, events: list[Json]) -> list[Json]:
 
 
 async def with_events(chat: AsyncConversation, events: list[Json]) -> list[tuple[Json | None, Json]]:
-    """The items, each with its event unless the server has translated it from another format."""
+    """The items, each with its event unless the server has translated it from another format.
+
+    Those of a window are shared with later reads, so they must not be changed.
+    """
     calls: dict[str, str] = {}
     found: list[tuple[Json | None, Json]] = []
     for group in groups(events):
-        if any(map(is_foreign, group)):
+        if any(derived(event, is_foreign) for event in group):
             query = {"format": "openai-responses", "from_seq": group[0]["seq"], "to_seq": group[-1]["seq"]}
             translated = await chat._http.json("GET", path(chat.id, "transcript"), **query)
             found += [(None, item) for item in translated["request"]["input"]]
@@ -109,15 +115,31 @@ async def with_events(chat: AsyncConversation, events: list[Json]) -> list[tuple
     return found
 
 
+def ordinary_item(event: Json) -> Json | None:
+    """The item of an event that needs neither the server nor other events to convert it."""
+    return None if event.get("erased") or is_foreign(event) or is_stray(event) else to_item(event, {})
+
+
+def is_stray(event: Json) -> bool:
+    """Whether a window has turned this result into text."""
+    return bool(event.get("sent_as") == "item" and event["parts"][0]["type"] == "text")
+
+
+def own_fingerprint(event: Json) -> str:
+    return fingerprint(to_item(event, {}))
+
+
+def fingerprints(found: list[tuple[Json | None, Json]]) -> list[str]:
+    return [derived(e, own_fingerprint) if e and not e.get("erased") else fingerprint(item) for e, item in found]
+
+
 async def rejoined(chat: AsyncConversation, messages: list[Json]) -> list[Json]:
     """Restores the calls of a response that also has items of the provider's own, such as a tool search.
 
     A window ends a round at those. It then leaves out the calls before them, and turns their results into text.
     """
     by_seq = {message["seq"]: message for message in messages if "to_seq" not in message}
-    for message in list(by_seq.values()):
-        if message.get("sent_as") != "item" or message["parts"][0]["type"] != "text":
-            continue
+    for message in filter(is_stray, messages):
         if events := await exchange_of(chat, message["seq"]):
             if is_shortened(message) and events[-1]["parts"][0]["type"] == "function_call_output":
                 events[-1]["parts"][0]["output"] = text_of(message["parts"])
@@ -147,6 +169,9 @@ async def exchange_of(chat: AsyncConversation, seq: int) -> list[Json]:
 
 
 async def window_items(chat: AsyncConversation, window: Json) -> list[tuple[Json | None, Json]]:
+    items = [derived(event, ordinary_item) for event in window["messages"]]
+    if all(items) and all(is_models(b) for a, b in pairwise(items) if a and b and a.get("type") == "reasoning"):
+        return list(zip(window["messages"], cast(list[Json], items), strict=True))
     found = await with_events(chat, await rejoined(chat, window["messages"]))
     # `omitted` does not count the old results that the policy `auto` cuts.
     if any(event is None for event, _ in found) and (
@@ -167,12 +192,14 @@ def groups(events: list[Json]) -> Iterator[list[Json]]:
     def stands_alone(event: Json) -> bool:
         return "to_seq" in event or "type" in event or event.get("sent_as") == "item" or is_opaque(event)
 
-    group: list[Json] = []
-    for event in events:
+    def follows(event: Json, last: Json) -> bool:
         # A range must not span what the window leaves out, which never lies between a call and its result.
         has_results = any(part["type"] in ("tool_result", "toolResult", "functionResponse") for part in event["parts"])
-        follows = group and (event["seq"] == group[-1]["seq"] + 1 or event["role"] == "tool" or has_results)
-        if group and (not follows or stands_alone(event) or stands_alone(group[-1])):
+        return bool(event["seq"] == last["seq"] + 1 or event["role"] == "tool" or has_results)
+
+    group: list[Json] = []
+    for event in events:
+        if group and (stands_alone(event) or stands_alone(group[-1]) or not follows(event, group[-1])):
             yield group
             group = []
         group.append(event)

@@ -56,6 +56,8 @@ RESUMED = "data-agents-resumed"
 
 # Tells `FastpacaSession.add_items`, which a subclass may override, for which run it saves.
 saving: contextvars.ContextVar[Run | None] = contextvars.ContextVar("fastpaca_agents_run", default=None)
+# Whether it saves a response that may end the run.
+is_final: contextvars.ContextVar[bool] = contextvars.ContextVar("fastpaca_agents_final", default=False)
 # The newest run that the current code has started, or is part of.
 current: contextvars.ContextVar[AgentRun | None] = contextvars.ContextVar("fastpaca_agents_current", default=None)
 
@@ -83,7 +85,7 @@ class AgentRun(RunHooks[Any]):
 
     def __init__(self, session: FastpacaSession, agent: Agent[Any], options: Mapping[str, Any]) -> None:
         options = dict(options)
-        metadata = options.pop("metadata", None)
+        metadata = options.pop("conversation_metadata", options.pop("metadata", None))
         self.session_id, self.session_settings = session.session_id, session.session_settings
         self._session, self._chat, self._call, self._metadata = session, session._chat, session._store.run, metadata
         self._hooks: RunHooks[Any] = options.get("hooks") or RunHooks()
@@ -104,6 +106,7 @@ class AgentRun(RunHooks[Any]):
         self._before_tools: list[Json] = []
         self._saved: set[str] = set()
         self._awaits_model = False
+        self._plain_input: list[Json] | None = None
         # The input of the model call in progress. A retry sends the same list.
         self._sent: list[Json] | None = None
         # The last response's receipt, and its bill until its first item is saved.
@@ -114,7 +117,7 @@ class AgentRun(RunHooks[Any]):
     @asynccontextmanager
     async def holding_the_turn(self, input: RunInput) -> AsyncIterator[None]:
         """Raises `replying` if another run has the turn, and `moved_on` if an approval is outdated."""
-        self._run = Run(self._chat, metadata=self._metadata, format=None)
+        self._run = self._input.run = Run(self._chat, metadata=self._metadata, format=None)
         self.is_running = True
         current.set(self)
         try:
@@ -146,6 +149,8 @@ class AgentRun(RunHooks[Any]):
         if isinstance(input, RunState):
             # An outdated approval must not stop the reply of a later turn.
             self._check_pause(input, await self._call(self._last_round()))
+        elif await self._call(self._lock_finished_turn()):
+            return self._skip_callback(input)
         await self._call(self._lock())
         last = await self._call(self._last_round())
         if isinstance(input, RunState):
@@ -166,6 +171,25 @@ class AgentRun(RunHooks[Any]):
             ],
             awaits_model=True,
         )
+        if not calls and last.items and last.items[-1].get("role") == "assistant":
+            self._skip_callback(input)
+
+    def _skip_callback(self, input: str | list[TResponseInputItem]) -> None:
+        """After a finished turn, no input is a retry. For any callback, the SDK would copy and index the history."""
+        new = cast(list[Json], ItemHelpers.input_to_new_input_list(input))
+        if self._input.is_plain(new):
+            config = self.options["run_config"]
+            (vars(config) if isinstance(config, RunConfig) else config)["session_input_callback"] = None
+            self._plain_input = new
+
+    async def _lock_finished_turn(self) -> bool:
+        """Takes the turn, if nothing has happened since this process has finished the last one."""
+        version = self._chat._client._cache.get(self.session_id).finished_at
+        if version is not None and self._run.reply is None:
+            with suppress(Refused):
+                await self._run.lock(version)
+                return True
+        return False
 
     async def _lock(self) -> None:
         try:
@@ -240,6 +264,7 @@ class AgentRun(RunHooks[Any]):
         if items:
             # Every caller is a task of its own, so the variable needs no reset.
             saving.set(self._run)
+            is_final.set(bool(self._before_tools))
             await self._session.add_items(cast(list[TResponseInputItem], items))
 
     @asynccontextmanager
@@ -289,7 +314,11 @@ class AgentRun(RunHooks[Any]):
     # The SDK's `Session`.
 
     async def get_items(self, limit: int | None = None) -> list[TResponseInputItem]:
-        return await self._session.get_items(limit)
+        items = await self._session.get_items(limit)
+        if self._plain_input is not None:
+            self._input.begin(self._plain_input)
+            self._plain_input = None
+        return items
 
     async def add_items(self, items: list[TResponseInputItem]) -> None:
         await self._save(cast(list[Json], items), is_early=False)
@@ -313,7 +342,10 @@ class AgentRun(RunHooks[Any]):
         if not self._input.is_new:
             self._mark_started(True)
         await self._call(self._session._flush())
-        await self._call(self._run.check())
+        if self._run.reply is None:
+            # The last response has given up the turn, but has not ended the run after all.
+            await self._call(self._run.lock())
+        await self._call(self._run.check(self._input.probed))
         await self._hooks.on_llm_start(context, agent, system_prompt, input_items)
         self._sent = cast(list[Json], input_items)
 
@@ -332,8 +364,9 @@ class AgentRun(RunHooks[Any]):
 
     async def on_tool_start(self, context: RunContextWrapper[Any], agent: Agent[Any], tool: Tool) -> None:
         await self._hooks.on_tool_start(context, agent, tool)
-        await self._save(self._before_tools)
-        await self._call(self._run.check())
+        with self._run.probing() as probed:
+            await self._save(self._before_tools)
+        await self._call(self._run.check(probed))
 
     async def on_tool_end(self, context: RunContextWrapper[Any], agent: Agent[Any], tool: Tool, result: object) -> None:
         call = context.tool_call if isinstance(context, ToolContext) else None

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 import httpx2
 
 from . import _budget, _links, _server, _tokens
+from ._cache import CACHE_BYTES, Cache
 from ._conversation import AsyncConversation, Summarise
 from ._http import ATTEMPTS_MAX, Http, Refused, node_urls, path, pause, present
 from ._pages import PAGE_MAX, full_page, list_query
@@ -59,13 +60,14 @@ class Client:
         *,
         key_name: str | None = None,
         trust_env: bool = True,
+        cache_bytes: int = CACHE_BYTES,
     ) -> None:
         """`url` and `key` default to `FASTPACA_URL` and `FASTPACA_API_KEY`.
 
         `url` may be several nodes, as a list or with commas. The client goes on to the next if one fails.
 
         To sign tokens, pass a named key's secret as `key` and its name as `key_name`. With `trust_env=False`, the
-        environment's proxies are ignored.
+        environment's proxies are ignored. `cache_bytes` bounds the memory in which adapters keep recent windows.
         """
         url = url or os.environ.get("FASTPACA_URL") or "http://localhost:4000"
         if key is None:
@@ -73,6 +75,7 @@ class Client:
             key = os.environ.get("FASTPACA_API_KEY", "").split(",")[0].strip()
         self.key, self.key_name, self._trust_env = key or None, key_name, trust_env
         self._http = Http(type(self)._runtime(trust_env), url, key, timeout)
+        self._cache = Cache(cache_bytes)
         self._summarising: dict[str, object] = {}
         # Set once an event loop has ended before its summary, as with one `asyncio.run` for each job.
         self._waits_for_summaries = False
@@ -94,7 +97,8 @@ class Client:
 
     def __getstate__(self) -> Json:
         """Process pools and job queues pickle their arguments. A copy has its own connections."""
-        arguments = {"key": self.key or "", "key_name": self.key_name, "trust_env": self._trust_env}
+        arguments: Json = {"key": self.key or "", "key_name": self.key_name, "trust_env": self._trust_env}
+        arguments["cache_bytes"] = self._cache.bytes_max
         return {"url": self._http.urls, "timeout": self.timeout, "headers": self.headers, **arguments}
 
     def __setstate__(self, state: Json) -> None:
@@ -368,6 +372,7 @@ class AsyncFastpaca(Client):
 
     async def erase(self, conversation: str) -> Json:
         """Erases a conversation. For ten minutes, appends to its ID are rejected with `409 erased`."""
+        self._cache.forget(conversation)
         return await self._http.json("DELETE", path(conversation), erase=True)
 
     async def follow(

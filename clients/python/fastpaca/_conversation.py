@@ -256,7 +256,7 @@ class AsyncConversation(Generic[Request]):
         """The stored messages that fit the budget. Starts a summary in the background if one is due."""
         return await self._window(*_budget.split(options))
 
-    async def _window(self, call: ModelCall, query: Json) -> Json:
+    async def _window(self, call: ModelCall, query: Json, *, may_summarise: bool = True) -> Json:
         self._call = call = self._limits | call
         self._count_for(call.get("model") or query.get("model"))
         if query.get("format"):
@@ -265,7 +265,7 @@ class AsyncConversation(Generic[Request]):
         if window.get("omitted") and not query.get("explain"):
             message = f"The window of {self.id!r} omits or changes content. Read it with explain=True to see what."
             self._http.warn_once("omitted", message)
-        if window.get("compaction_due") and self._summarise is not None:
+        if may_summarise and window.get("compaction_due") and self._summarise is not None:
             await self._start_summary(call)
         return window
 
@@ -492,6 +492,7 @@ class AsyncConversation(Generic[Request]):
 
     async def redact(self, event: int | str) -> Json:
         """Redacts one message, given its seq or its ID."""
+        self._client._cache.forget(self.id)
         return await self._http.json("DELETE", path(self.id, "events", event))
 
     async def delete(self) -> None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextvars
 import json
 import logging
 import random
 import time
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
+from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
@@ -25,7 +27,10 @@ SILENCE_MAX = 75
 CONNECT_SECONDS = 3
 # So is one that does not respond within this time, unless all others have failed. A large body gets more time.
 FAILOVER_SECONDS = 10
+PING_SECONDS = 5
 BYTES_PER_SECOND = 1_000_000
+# Parameters that only save time, so an older server may ignore them.
+OPTIONAL = {"delta", "ping_seconds"}
 # Bounds the memory that remembers which warnings were logged.
 WARNINGS_MAX = 100
 
@@ -56,6 +61,19 @@ class Refused(Exception):
 
 class Unreachable(ConnectionError):
     """No response arrived. A write may have been applied."""
+
+
+@dataclass
+class Probe:
+    """Has requests ask whether a reply is open, which saves the heartbeat that would tell."""
+
+    path: str
+    reply: str | None
+    # According to the last response.
+    is_open: bool = False
+
+
+probe: contextvars.ContextVar[Probe | None] = contextvars.ContextVar("fastpaca_probe", default=None)
 
 
 def pause(attempt: int) -> float:
@@ -113,6 +131,8 @@ class Http:
         failover = min(timeout, FAILOVER_SECONDS + len(content or b"") / BYTES_PER_SECOND)
         attempt, deadline = 1, time.monotonic() + patience
         conversation = path.split("/")[3] if path.startswith("/v1/conversations/") else ""
+        if (asking := probe.get()) and asking.reply and path.startswith(f"{asking.path}/"):
+            headers["fastpaca-reply"] = asking.reply
         while True:
             url, wait = self._leaders.choose(self.urls, conversation), 0.0
             # Each round tries every node once.
@@ -122,6 +142,8 @@ class Http:
                 response = await self._open(method, url + path, query, headers, limit, content)
                 if conversation and len(self.urls) > 1:
                     self._leaders.learn(url, conversation, response.headers)
+                if asking:
+                    asking.is_open = response.headers.get("fastpaca-reply-status") == "open"
                 return await (self._file if is_file else self._read)(response), attempt
             except (Refused, httpx2.TransportError) as error:
                 if isinstance(error, Refused) and not error.may_pass():
@@ -150,10 +172,12 @@ class Http:
     async def server_sent_events(self, url: str, **query: Any) -> AsyncGenerator[dict[bytes, bytes], None]:
         """The fields of each complete event of one connection. Raises `EOFError` if no event will ever follow.
 
-        Raises `TimeoutError` after a silence, which is short if there are other nodes. A new connection then shows
-        whether the conversation is idle or the node hangs.
+        If there are other nodes, this one is asked for frequent pings, and a short silence is an error. An older node
+        ignores that. Its silence raises `TimeoutError`, and a new connection then shows whether it hangs.
         """
-        silence = FAILOVER_SECONDS if len(self.urls) > 1 else SILENCE_MAX
+        silence = SILENCE_MAX
+        if len(self.urls) > 1:
+            silence, query["ping_seconds"] = FAILOVER_SECONDS, PING_SECONDS
         response = await self._open("GET", url, query, {"accept": "text/event-stream"}, silence)
         if response.status_code == 204:
             await self._read(response)
@@ -163,7 +187,9 @@ class Http:
                 async for fields in events:
                     yield fields
         except httpx2.ReadTimeout as error:
-            raise TimeoutError from error
+            if "ping_seconds" in response.headers.get("fastpaca-ignored", ""):
+                raise TimeoutError from error
+            raise
 
     async def _events(self, response: httpx2.Response) -> AsyncGenerator[dict[bytes, bytes], None]:
         fields: dict[bytes, bytes] = {}
@@ -201,7 +227,7 @@ class Http:
             extensions={"timeout": httpx2.Timeout(timeout, connect=connect).as_dict()},
         )
         response = await self.runtime.send(request)
-        if ignored := response.headers.get("fastpaca-ignored"):
+        if (ignored := response.headers.get("fastpaca-ignored")) and ignored not in OPTIONAL:
             self.warn_once(ignored, f"Fastpaca ignored unknown fields or parameters: {ignored}")
         if not response.is_success:
             wait = response.headers.get("retry-after", "")

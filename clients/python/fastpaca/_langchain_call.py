@@ -1,19 +1,21 @@
-"""Describes LangChain's next model call to the server, and turns on Claude's prompt cache for it."""
+"""LangChain's next model call: its description for the server, what middleware has made of it, and Claude's cache."""
 
 from __future__ import annotations
 
+import uuid
 from collections.abc import Sequence
 from typing import Any
 
 from langchain.agents.middleware import ModelRequest
 from langchain.agents.structured_output import AutoStrategy, ProviderStrategy, ToolStrategy
 from langchain_core.language_models import BaseChatModel
-from langchain_core.messages import BaseMessage
+from langchain_core.messages import BaseMessage, ToolMessage
 from langchain_core.utils.function_calling import convert_to_openai_tool
 
 from ._adapters import digest
 from ._http import present
-from ._langchain_messages import jsonable
+from ._langchain_messages import is_instruction, jsonable
+from ._langchain_step import Step, is_stored
 from ._types import CacheTtl, Json, ModelCall
 
 BREAKPOINTS_MAX = 4
@@ -54,6 +56,48 @@ def shape_of(system: Sequence[BaseMessage]) -> str | None:
     """Texts are joined with the summaries, and blocks are not. Reasoning is bound to that difference too."""
     blocks = blocks_of(system)
     return digest([b.get("text") if isinstance(b, dict) else b for b in blocks]) if blocks else None
+
+
+def repaired_state(request: ModelRequest[Any]) -> Json:
+    """The graph's state, with the results that LangChain has given to invalid calls and is about to add to it."""
+    own = {message.id or id(message) for message in request.state["messages"]}
+    results = {m.tool_call_id: m for m in request.messages if (m.id or id(m)) not in own and isinstance(m, ToolMessage)}
+    messages: list[BaseMessage] = []
+    for message in request.state["messages"]:
+        messages.append(message)
+        for call in getattr(message, "invalid_tool_calls", ()) if results else ():
+            if result := results.pop(call["id"], None):
+                # Each attempt must store it under the same ID.
+                result.id = str(uuid.uuid5(uuid.NAMESPACE_OID, f"{message.id} {call['id']}"))
+                messages.append(result)
+    return {**request.state, "messages": messages}
+
+
+def as_requested(window: list[BaseMessage], messages: Sequence[BaseMessage], step: Step) -> list[BaseMessage]:
+    """Repeats on the window what earlier middleware has added to a request's messages, changed or left out."""
+    if messages == (own := step.given):
+        return window
+    state, requested = ({m.id or id(m): m for m in each if not is_instruction(m)} for each in (own, messages))
+    if state == requested:
+        return window
+    keys = {named.id: m.id or id(m) for named, m in zip(step.messages, filter(is_stored, own), strict=True)}
+    shown = {keys.get(message.id) for message in window}
+
+    # Each new message stays before the one that follows it.
+    added: dict[object, list[BaseMessage]] = {}
+    following = None
+    for key, message in reversed(requested.items()):
+        if key in state:
+            following = key if key in shown else following
+        else:
+            added.setdefault(following, []).insert(0, message)
+    result = added.pop(following, []) if following == next(iter(state), None) else []
+    for stored in window:
+        if (key := keys.get(stored.id, "")) not in state:
+            result.append(stored)
+        elif key in requested:
+            result += [*added.pop(key, []), stored if requested[key] == state[key] else requested[key]]
+    return result + added.get(None, [])
 
 
 def with_cache(request: ModelRequest[Any], ttl: CacheTtl | None) -> ModelRequest[Any]:

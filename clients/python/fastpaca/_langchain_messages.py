@@ -17,6 +17,7 @@ from langchain_core.messages import (
 from pydantic_core import to_jsonable_python
 
 from . import _adapters as shared
+from ._cache import clone
 from ._receipts import with_receipt
 from ._types import Json
 
@@ -86,30 +87,30 @@ def original(event: Json) -> BaseMessage | None:
 
 
 def from_events(events: list[Json]) -> list[BaseMessage]:
-    """The original messages. Those that the window has changed, or others have appended, are rebuilt."""
+    return [clone(message) for messages in shared.converted(events, from_event) for message in messages]
+
+
+def from_event(event: Json, role: str, parts: list[Json]) -> list[BaseMessage]:
+    """The original message. One that the window has changed, or another writer has appended, is rebuilt."""
+    words, id = shared.text_of(parts), event.get("id")
+    if message := original(event):
+        return [message]
+    if (kept := shared.shortened(FRAMEWORK, event)) and role == "user":
+        return messages_from_dict([kept])
+    if role == "assistant" and parts:
+        calls = [part for part in parts if part["type"] == "tool-call" and isinstance(part["input"], dict)]
+        tool_calls = [{"id": call["toolCallId"], "name": call["toolName"], "args": call["input"]} for call in calls]
+        data = kept["data"] if kept else {}
+        return [rebuilt_reply(words, data, shared.has_reasoning(event), id=id, tool_calls=tool_calls)]
     messages: list[BaseMessage] = []
-    for event, role, parts in shared.readable(events):
-        words, id = shared.text_of(parts), event.get("id")
-        if message := original(event):
-            messages.append(message)
-        elif (kept := shared.shortened(FRAMEWORK, event)) and role == "user":
-            messages += messages_from_dict([kept])
-        elif role == "assistant" and parts:
-            calls = [part for part in parts if part["type"] == "tool-call" and isinstance(part["input"], dict)]
-            tool_calls = [{"id": call["toolCallId"], "name": call["toolName"], "args": call["input"]} for call in calls]
-            data = kept["data"] if kept else {}
-            messages.append(rebuilt_reply(words, data, shared.has_reasoning(event), id=id, tool_calls=tool_calls))
-        else:
-            for part in parts:
-                if part["type"] == "tool-result":
-                    call, status = part["toolCallId"], "error" if part["failed"] else "success"
-                    # Its ID keeps a shortened result at its position among those of its round.
-                    own = id if FRAMEWORK in event["metadata"] else None
-                    messages.append(
-                        ToolMessage(part["text"], id=own, tool_call_id=call, name=part["toolName"], status=status)
-                    )
-            if words:
-                messages.append(SystemMessage(words) if role == "system" else HumanMessage(words, id=id))
+    for part in parts:
+        if part["type"] == "tool-result":
+            call, status = part["toolCallId"], "error" if part["failed"] else "success"
+            # Its ID keeps a shortened result at its position among those of its round.
+            own = id if FRAMEWORK in event["metadata"] else None
+            messages.append(ToolMessage(part["text"], id=own, tool_call_id=call, name=part["toolName"], status=status))
+    if words:
+        messages.append(SystemMessage(words) if role == "system" else HumanMessage(words, id=id))
     return messages
 
 
@@ -146,7 +147,9 @@ def paired(messages: list[BaseMessage], state: Sequence[BaseMessage]) -> list[Ba
 def call_ids(message: BaseMessage) -> list[str]:
     if not isinstance(message, AIMessage):
         return []
-    return [call["id"] or "" for call in message.tool_calls] + [call["id"] or "" for call in message.invalid_tool_calls]
+    return [call["id"] or "" for call in message.tool_calls] + [
+        id for call in message.invalid_tool_calls if (id := call["id"])
+    ]
 
 
 def joined(system: Sequence[BaseMessage]) -> SystemMessage | None:

@@ -60,7 +60,8 @@ class Step(Run):
         has_checkpointer: bool,
     ) -> None:
         super().__init__(chat, metadata=metadata)
-        messages = [message for message in state["messages"] if is_stored(message)]
+        self.given: list[BaseMessage] = state["messages"]
+        messages = list(filter(is_stored, self.given))
         marks = [state.get("fastpaca_stored"), *(message.response_metadata.get(MARK) for message in messages)]
         seed = next((mark["seed"] for mark in marks if mark and "seed" in mark), None)
         # Until a mark has the seed, the ID of a first message differs from that of an earlier attempt.
@@ -76,6 +77,7 @@ class Step(Run):
         chat._count_for(self._mark.get("model"))
         # Of two simultaneous replies, the one that is rejected must not leave its user message in the log.
         self._alone_since: int | None = None
+        self._digests: dict[int, str] = {}
 
     async def discard_text(self, text: str = "") -> None:
         # LangGraph streams a node's text before it starts the next node, so none is still to arrive.
@@ -95,6 +97,63 @@ class Step(Run):
             await self._sync_history(replied)
         else:
             await self._save_input(self.messages, is_end)
+
+    async def save_end(self) -> None:
+        if not await self.save_response(is_end=True):
+            await self.save(is_end=True)
+
+    async def save_response(self, *, is_end: bool = False) -> int | None:
+        """Saves the model's response without reading the log, unless that has changed since the model was called.
+
+        Returns the new version. After `None`, call `save`.
+        """
+        if self.reply is not None or len(self.messages) != self._start + 1 or not self._is_as_marked():
+            return None
+        if role_of(response := self.messages[-1]) != "assistant":
+            return None
+        event = to_event(response)
+        event["metadata"][FRAMEWORK] |= {"ends_turn": True} if is_end else {}
+        return await self._append_if_new(event, if_version=self._mark["version"])
+
+    async def extend(self, added: Sequence[BaseMessage]) -> Mark:
+        """Saves messages that have joined the graph's during a model call. Returns what they change in its mark."""
+        for message in added:
+            message.id = message.id or str(uuid.uuid4())
+        self.messages += (new := list(filter(is_stored, added)))
+        if not (appended := await self.append(list(map(to_event, new)))):
+            return {}
+        covered = "" if self.edits else digest(self.messages)
+        return {"version": appended["version"], "id": new[-1].id, "digest": covered}
+
+    def may_be_saved(self) -> bool:
+        """Whether the graph has only run tools since its last model call. They save their own results."""
+        return self._is_as_marked() and role_of(self.messages[-1]) == "tool"
+
+    def is_saved_in(self, window: Json) -> bool:
+        """Whether the window shows that `save` would do nothing."""
+        events, tail = {event.get("id"): event for event in window["messages"]}, self.messages[self._start :]
+        saved = [events.get(message.id, {}).get("metadata", {}).get(FRAMEWORK, {}).get("digest") for message in tail]
+        self.base = {"version": window["version"], "digests": ""}
+        return saved == [shared.digest(to_parts(message)) for message in tail]
+
+    def _is_as_marked(self) -> bool:
+        """Whether this run has set the mark, and nothing has changed the messages that it covers."""
+        return not self._is_first and self._mark.get("digest") == self._digest(self._start)
+
+    def _digest(self, count: int) -> str:
+        if count not in self._digests:
+            self._digests[count] = digest(self.messages[:count])
+        return self._digests[count]
+
+    async def _append_if_new(self, event: Json, **condition: int) -> int | None:
+        """Returns the new version, or `None` if the condition fails or the log has the event's ID."""
+        try:
+            appended = await self.append([event], **condition)
+        except Refused as rejection:
+            if rejection.code not in ("conflict", "event_id_taken", "erased", "not_found"):
+                raise
+            return None
+        return appended["version"] if appended and not appended.get("deduped") else None
 
     def _needs_turn(self) -> bool:
         return self.reply is not None and self.reply._writer is None and self._if_replying() in (None, "reject")
@@ -118,7 +177,7 @@ class Step(Run):
             "seq": newest["seq"],
             "inserted_at": newest["inserted_at"],
             "id": self.messages[-1].id if self.messages else None,
-            "digest": "" if self.edits else digest(self.messages),
+            "digest": "" if self.edits else self._digest(len(self.messages)),
             "seed": self._seed,
         }
 
@@ -150,7 +209,7 @@ class Step(Run):
         log = await self.read()
         if mark and not (log and is_marked(log[0], mark)):
             return await self._begin_anew(is_end)
-        is_changed = bool(mark) and mark.get("digest") != digest(self.messages[: self._start])
+        is_changed = bool(mark) and mark.get("digest") != self._digest(self._start)
         if (is_changed or self._first_edited(log) or self._first_dropped(log)) and await self._go_back():
             version, log = await self._version(), await self.read()
 
@@ -176,6 +235,10 @@ class Step(Run):
 
     async def _save_input(self, messages: list[BaseMessage], is_end: bool) -> None:
         """Adds messages that follow whatever the log has."""
+        is_plain = self.reply is None and not is_end and list(map(role_of, messages)) == ["user"]
+        if is_plain and not await self._open_turn() and (version := await self._append_if_new(to_event(messages[0]))):
+            given[messages[0].id], self.base = messages[0], {"version": version, "digests": ""}
+            return
         version = await self._version()
         same_id = [event async for event in self.chat.events(id=messages[0].id)] if messages and version else []
         if any(is_edited(event, messages[0]) for event in same_id):
@@ -184,13 +247,17 @@ class Step(Run):
         if any(not event.get("taken_back") for event in same_id) and given.get(messages[0].id) is not messages[0]:
             messages = await self._redelivered(messages, same_id[-1]["seq"])
         given.update((message.id, message) for message in messages[:1])
+        await self._add(without_retried(messages, await self._open_turn()), version, is_end)
+
+    async def _open_turn(self) -> list[Json]:
+        """The events after the last finished turn."""
         turn: list[Json] = []
         async with aclosing(self.chat.events(order="desc", include_taken_back=False, limit=8)) as events:
             async for event in events:
                 if ends_turn(event):
                     break
                 turn.insert(0, event)
-        await self._add(without_retried(messages, turn), version, is_end)
+        return turn
 
     async def _redelivered(self, messages: list[BaseMessage], seq: int) -> list[BaseMessage]:
         """What is new of an input whose first message is stored at `seq`. Raises if its turn has finished."""

@@ -17,9 +17,9 @@ from langgraph.types import Command
 
 from . import _adapters as shared
 from ._http import Refused, log, present
-from ._langchain_messages import FRAMEWORK, jsonable, original, to_event, to_parts
+from ._langchain_messages import FRAMEWORK, call_ids, jsonable, original, to_event, to_parts
 from ._langchain_step import Step
-from ._locks import Claim
+from ._locks import Claim, unlock_with
 from ._types import Json
 
 T = TypeVar("T")
@@ -49,10 +49,15 @@ class ToolCall:
     async def begin(self) -> ToolResult | None:
         """Returns the result if the tool has run before. Raises if it must not run."""
         step = self._step
-        await step.save()
+        is_only_call = bool(step.messages) and call_ids(step.messages[-1]) == [self._call["id"]]
+        if not (version := await step.save_response() if is_only_call else None):
+            await step.save()
         # A run in a reply has the turn already.
         if step.reply is None:
-            await self._claim.take()
+            await self._claim.take(version)
+        if self._claim.exclusive:
+            # The log still ends with the call.
+            return None
         await step.read()
         if (caller := step.known.get(self._caller)) is None or caller.get("taken_back"):
             raise Refused(409, {"error": "moved_on", "message": f"{step.chat.id!r} no longer has this tool call"})
@@ -112,8 +117,11 @@ class ToolCall:
             # With the digest of the whole message, later steps do not take the graph's copy for an edit.
             event["metadata"][FRAMEWORK] |= dict.fromkeys(kept) if is_last else kept
             event["metadata"][FRAMEWORK] |= present(digest=whole, ends_turn=self._ends_turn or None)
+            if (lock := self._claim.exclusive) and not update and await unlock_with(lock, [event], "ai-sdk"):
+                return
             try:
-                return await self._step.append([event])
+                await self._step.append([event])
+                return
             except Refused as rejection:
                 if rejection.status != 413 or is_last:
                     raise

@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ._conversation import AsyncConversation
-from ._http import Refused, path
+from ._http import Refused, path, present
 from ._reply import AsyncReply
-from ._types import ReplyOptions
+from ._types import Format, Json, ReplyOptions
 
 INSTANCE = uuid.uuid4().hex[:12]
 
@@ -28,7 +28,20 @@ async def lock(chat: AsyncConversation[Any], options: ReplyOptions, prefix: str 
 async def unlock(reply: AsyncReply) -> None:
     reply._end_of_stream()
     with suppress(Refused):
-        await reply.wait()
+        await reply._wait()
+
+
+async def unlock_with(reply: AsyncReply, events: list[Json], format: Format | None) -> int | None:
+    """Appends events and unlocks, in one request. Returns the new version, or `None` if nothing was appended."""
+
+    async def end() -> None:
+        body = present(next=0, events=events, format=format, estimator=reply._chat._estimator)
+        reply._outcome = await reply._request("POST", "end", body, writer=reply._writer)
+        reply._end_of_stream()
+
+    with suppress(Refused):
+        await reply._http.runtime.wait(reply._step(end))
+    return reply._outcome["version"] if reply._outcome.get("status") == "completed" else None
 
 
 @dataclass
@@ -50,8 +63,10 @@ class Claim:
         self._chat, self._name, self._call = chat, round, call
         self._prefix = f"{round}-{INSTANCE}-{os.getpid()}-"
         self._round: Round | None = None
+        # The lock, if this call has got it at the expected version, while no other reply was open.
+        self.exclusive: AsyncReply | None = None
 
-    async def take(self) -> None:
+    async def take(self, version: int | None = None) -> None:
         """Raises `replying` if this call is running, or if another process runs any of its round."""
         with mutex:
             round = rounds.setdefault((self._chat.id, self._prefix), Round())
@@ -63,7 +78,7 @@ class Claim:
             # A cancelled waiter must not cancel the future for the others.
             round.lock.set_running_or_notify_cancel()
             try:
-                round.lock.set_result(await self._lock())
+                round.lock.set_result(await self._lock(version))
             except BaseException as error:
                 round.lock.set_exception(error)
         await self._chat._http.runtime.wait(round.lock)
@@ -79,8 +94,12 @@ class Claim:
         if round.lock.exception() is None:
             await unlock(round.lock.result())
 
-    async def _lock(self) -> AsyncReply:
+    async def _lock(self, version: int | None) -> AsyncReply:
         """Of several processes, the one whose reply has begun first goes on."""
+        if version is not None:
+            with suppress(Refused):
+                self.exclusive = await lock(self._chat, {"if_version": version}, self._prefix)
+                return self.exclusive
         reply = await lock(self._chat, {"if_replying": "proceed"}, self._prefix)
         try:
             for other in (await self._chat._http.json("GET", path(self._chat.id, "replies")))["replies"]:

@@ -14,7 +14,7 @@ from pydantic_ai import messages as m
 from ._adapters import digest
 from ._conversation import AsyncConversation
 from ._pydantic_messages import FRAMEWORK
-from ._pydantic_turn import since
+from ._pydantic_turn import ENDS_RUN, since
 from ._types import Json
 
 # In an event's metadata, next to the original.
@@ -28,9 +28,11 @@ def loaded(ctx: RunContext[Any]) -> Json:
     return {LOADED: names} if any(names.values()) else {}
 
 
-async def earlier_loads(chat: AsyncConversation[Any]) -> list[m.ModelRequestPart]:
-    """The parts that load the same again."""
-    events = await since(chat, lambda event: FRAMEWORK in event["metadata"], page=2)
+async def earlier_loads(chat: AsyncConversation[Any], window: list[Json]) -> list[m.ModelRequestPart]:
+    """The parts that load the same again. `window` may be empty."""
+    events = window[-1:]
+    if not (events and events[0]["metadata"].get(FRAMEWORK, {}).get(ENDS_RUN)):
+        events = await since(chat, lambda event: FRAMEWORK in event["metadata"], page=2)
     names = events[0]["metadata"].get(FRAMEWORK, {}).get(LOADED, {}) if events else {}
     parts: list[m.ModelRequestPart] = []
     if names.get("capabilities"):

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import json
 import uuid
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime, timezone
+from typing import Any
 
 from pydantic_ai import messages as m
 
 from . import _adapters as shared
+from ._cache import clone
 from ._receipts import Receipt, with_receipt
 from ._types import Json
 
@@ -82,19 +84,22 @@ def content_parts(content: Sequence[object]) -> Iterator[Json]:
             yield shared.text(str(words))
 
 
-def to_messages(events: list[Json], conversation_id: str | None, *, is_window: bool = False) -> list[m.ModelMessage]:
-    """The messages of a window or a transcript. Results are stored as tools finish, and return in call order."""
+def to_messages(events: list[Json], conversation_id: str | None) -> list[m.ModelMessage]:
+    return arranged(map(clone, converted(events)), conversation_id)
+
+
+def converted(events: list[Json]) -> list[m.ModelMessage]:
+    """One message for each event. Later reads share them, so the framework may only get clones."""
+    return list(filter(None, shared.converted(events, to_message)))
+
+
+def arranged(stored: Iterable[m.ModelMessage], conversation_id: str | None) -> list[m.ModelMessage]:
+    """Results are stored one by one as tools finish, and return as one request, in call order."""
     messages: list[m.ModelMessage] = []
     # For each call's ID: the request that follows the call, and the call's position in its response.
     rounds: dict[str, tuple[m.ModelRequest, int]] = {}
     results: list[tuple[int, m.ModelRequest, m.ModelRequest]] = []
-    for event, role, parts in shared.readable(events):
-        if original := shared.original(FRAMEWORK, event):
-            message = parsed(original)
-        elif original := shared.shortened(FRAMEWORK, event):
-            message = parsed(original) if role == "user" else rebuilt_response(parts, event, original)
-        elif not (message := rebuilt(role, parts, event)).parts:
-            continue
+    for message in stored:
         if isinstance(message, m.ModelResponse):
             following = m.ModelRequest([])
             rounds |= {call.tool_call_id: (following, at) for at, call in enumerate(message.tool_calls)}
@@ -110,8 +115,15 @@ def to_messages(events: list[Json], conversation_id: str | None, *, is_window: b
         following.run_id, following.timestamp = result.run_id, result.timestamp
     for message in messages:
         message.conversation_id = conversation_id
-    messages = [message for message in messages if message.parts or isinstance(message, m.ModelResponse)]
-    return merged(messages) if is_window else messages
+    return [message for message in messages if message.parts or isinstance(message, m.ModelResponse)]
+
+
+def to_message(event: Json, role: str, parts: list[Json]) -> m.ModelMessage | None:
+    if original := shared.original(FRAMEWORK, event):
+        return parsed(original)
+    if original := shared.shortened(FRAMEWORK, event):
+        return parsed(original) if role == "user" else rebuilt_response(parts, event, original)
+    return message if (message := rebuilt(role, parts, event)).parts else None
 
 
 def parsed(original: Json) -> m.ModelMessage:
@@ -224,3 +236,11 @@ def timestamps(messages: Sequence[m.ModelMessage]) -> set[datetime]:
 def storable(messages: Sequence[m.ModelMessage]) -> list[object]:
     """The parts that the log would hold."""
     return [p for x in messages for p in x.parts if isinstance(x, m.ModelResponse) or isinstance(p, STORED_PARTS)]
+
+
+def copies(parts: list[Any]) -> list[object]:
+    """Like `copy.copy` of each, in a fraction of the time."""
+    new: list[object] = [object.__new__(type(part)) for part in parts]
+    for copy, part in zip(new, parts, strict=True):
+        copy.__dict__.update(part.__dict__)
+    return new

@@ -12,16 +12,20 @@ from typing import Any, Literal
 from pydantic_ai import messages as m
 
 from . import _adapters as shared
+from ._cache import clone
 from ._http import ATTEMPTS_MAX, Refused
-from ._pydantic_loads import preamble_id
+from ._pydantic_loads import earlier_loads, preamble_id
 from ._pydantic_messages import (
     FRAMEWORK,
     FROM_LOG,
+    arranged,
+    converted,
+    merged,
     prompt_parts,
     request_events,
     response_event,
+    storable,
     timestamps,
-    to_messages,
     with_unstored,
 )
 from ._pydantic_turn import (
@@ -57,6 +61,9 @@ class Recorder:
         self._window: list[Json] = []
         self._over_budget: Json | None = None
         self._version: int | None = None
+        # The events that were last converted, with their messages, and each of those with the clone for this run.
+        self._converted: tuple[list[Json], list[m.ModelMessage]] = [], []
+        self._clones: dict[int, tuple[m.ModelMessage, m.ModelMessage]] = {}
         # The model call that the last window was read for.
         self._call: ModelCall = {}
         self._preamble_id: str | None = None
@@ -64,6 +71,8 @@ class Recorder:
         self._receipt: Receipt = {}
         # Whether the hooks have made something else of that window.
         self.is_rewritten = False
+        # Whether the request that they were given has the messages of the last window.
+        self.is_request_current = False
         # The calls of the last response, and its timestamp.
         self._calls: list[m.ToolCallPart] = []
         self._called_at = ""
@@ -75,6 +84,7 @@ class Recorder:
         self.output_call: str | None = None
         # While the run answers an earlier run's calls: those whose tools it has started.
         self._resumed: set[str] | None = None
+        self._is_read_ahead = False
         self._has_prompt = self._has_written = self._has_response = False
         self._is_claimed = self._is_marked = self._has_crashed = False
         self._failure: Exception | None = None
@@ -89,6 +99,14 @@ class Recorder:
                     raise
         self.turn = await find_turn(self._chat, self._id, history, has_prompt, has_answers)
         self._pending, self._has_prompt = list(self.turn.adopted), has_prompt
+
+    async def earlier_loads(self) -> list[m.ModelRequestPart]:
+        """Reads the first request's window already, if its call can be guessed. That has the loads too."""
+        if not self.turn.history and (guess := shared.last_call(self._chat)):
+            self._call, self._preamble_id = guess
+            await self._read_window()
+            self._is_read_ahead = True
+        return await earlier_loads(self._chat, self._window)
 
     async def resume(self, response: m.ModelResponse) -> None:
         """Takes the turn, to answer the calls of an earlier run."""
@@ -106,7 +124,8 @@ class Recorder:
         try:
             await self._flush(max(0, after_last_response(self._pending) - 1))
             await self._claim()
-            await self._flush(len(self._pending))
+            with self._run.probing() as probed:
+                await self._flush(len(self._pending))
             if is_early and call not in self._early:
                 await self._write([response_event(m.ModelResponse([call], run_id=self._run_id))])
                 self._calls = self._early = [*self._early, call]
@@ -115,7 +134,7 @@ class Recorder:
             # The calls are not in the log, so neither this tool nor the others of its round may run.
             self._failure = error
             raise
-        await self._run.check()
+        await self._run.check(None if is_early else probed)
         if self._resumed is not None:
             if not self._is_marked:
                 await self._chat.update(metadata={STARTED: self._called_at}, touch=False)
@@ -131,8 +150,12 @@ class Recorder:
         # Only at the end of the round does the framework say how it presents anything but a plain value.
         if holds_result or returned is value or call.tool_kind:
             self._held.append(result)
+            return
+        events, is_only_call = self._events([result]), self._calls == [call] and self._resumed is None
+        if is_only_call and not self._early and await self._run.unlock_with(events):
+            self._is_claimed = False
         else:
-            await self._write(self._events([result]))
+            await self._write(events)
 
     async def before_hooks(self, messages: list[m.ModelMessage], holds_results: bool, call: ModelCall) -> None:
         """Stores what a request's hooks need not see first, and reads the window."""
@@ -144,8 +167,11 @@ class Recorder:
             await self._flush(after_last_response(self._pending))
         if not (holds_results or after_last_response(self._pending)):
             await self._write(self._results())
+        read_for = self._call, self._preamble_id
         self._call, self._preamble_id = call, preamble_id(messages)
-        await self._read_window()
+        if not (self._is_read_ahead and read_for == (self._call, self._preamble_id)):
+            await self._read_window()
+        self._is_read_ahead = False
         if not after_last_response(self._pending):
             known = timestamps(self._kept()) if self.turn.is_repeated or self._has_written else set()
             self._pending = [rest for request in self._pending if (rest := self._unstored(request, known)).parts]
@@ -170,6 +196,7 @@ class Recorder:
             # A result that a processor has dropped is stored all the same, since its tool has run.
             events[:0] = self._results()
         preamble = preamble_id(messages)
+        is_as_pending = storable(new[::-1] if events else []) == storable(self._pending)
         is_changed = bool(events) or not self._has_written or (call, preamble) != (self._call, self._preamble_id)
         self._pending, self._call, self._preamble_id = [], call, preamble
         await (self._write(events) if self._has_written else self._begin_turn(events))
@@ -180,7 +207,9 @@ class Recorder:
         await self._check_window(messages[-1])
         old, added = self._window[: len(seen)], self._window[len(seen) :]
         is_kept = [event["parts"] for event in old] == [event["parts"] for event in seen]
-        return is_kept and len(added) == len(events) and all(shared.is_whole(FRAMEWORK, event) for event in added)
+        is_as_seen = is_kept and len(added) == len(events) and all(shared.is_whole(FRAMEWORK, e) for e in added)
+        self.is_request_current = is_as_seen and is_as_pending
+        return is_as_seen
 
     async def _check_window(self, request: m.ModelMessage) -> None:
         """Raises if the window has lost the request's prompt or results. Earlier requests have checked the others."""
@@ -203,7 +232,7 @@ class Recorder:
 
     def request(self, messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
         """The window, followed by the input that is not stored yet."""
-        request = with_unstored([*self._kept(), *self._pending], messages)
+        request = with_unstored([*self._kept_clones(), *self._pending], messages)
         if isinstance(last := messages[-1], m.ModelResponse):
             # The provider has suspended this response, and continues it now.
             return [*request, last]
@@ -398,6 +427,12 @@ class Recorder:
         """Holds the turn while tools run, unless the log has moved on since the run chose them."""
         if self._is_claimed:
             return
+        if self._run.reply is None and self._version is not None:
+            # If the log has changed, the rest finds out how.
+            with suppress(Refused):
+                await self._run.lock(self._version)
+                self._is_claimed = True
+                return
         is_exposed = self._run.reply is None or not self._has_written
         await self._run.lock()
         if is_exposed and self._version is not None:
@@ -432,7 +467,15 @@ class Recorder:
         return [x for x in self._window if not replaces or (x.get("to_seq") or x["seq"]) < replaces["seq"]]
 
     def _kept(self) -> list[m.ModelMessage]:
-        return to_messages(self._kept_events(), self._id, is_window=True)
+        if (events := self._kept_events()) != self._converted[0]:
+            self._converted = events, converted(events)
+        return self._converted[1]
+
+    def _kept_clones(self) -> list[m.ModelMessage]:
+        """A run reuses its clones until a hook changes them."""
+        old = {} if self.is_rewritten else self._clones
+        self._clones = {id(message): old.get(id(message)) or (message, clone(message)) for message in self._kept()}
+        return merged(arranged((own for _, own in self._clones.values()), self._id))
 
 
 def without_prompts(message: m.ModelMessage, known: set[datetime]) -> m.ModelMessage:

@@ -97,9 +97,7 @@ class AsyncReply:
 
     async def wait(self) -> Outcome:
         """Returns the outcome, with `status` and `messages`. If the provider's stream raised an error, so does this."""
-        await self._changed.until(lambda: self._has_ended)
-        if self._error is not None:
-            raise self._error
+        await self._wait()
         if "messages" not in self._outcome:
             seqs = self._outcome.get("seqs")
             self._outcome["messages"] = await self._chat._messages(min(seqs), max(seqs)) if seqs else []
@@ -108,6 +106,11 @@ class AsyncReply:
     async def stop(self) -> Outcome:
         """Ends the reply with what it has so far, and returns the outcome."""
         return cast(Outcome, await self._http.json("POST", self._path("stop")))
+
+    async def _wait(self) -> None:
+        await self._changed.until(lambda: self._has_ended)
+        if self._error is not None:
+            raise self._error
 
     def _path(self, *rest: str) -> str:
         return path(self._chat.id, "replies", self.id, *rest)
@@ -207,7 +210,7 @@ class AsyncReply:
                 if not has_ended(error):
                     # The server would keep the reply open, and reject every user message meanwhile.
                     self._error = error
-            if self._writer is not None:
+            if self._writer is not None and not self._outcome:
                 self._outcome = await self._end()
         except BaseException as error:
             self._error = error

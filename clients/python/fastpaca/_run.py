@@ -6,15 +6,16 @@ saved, the reply discards the text, so it is stored once. The last message is st
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 from . import _locks, _reply
 from ._budget import is_models
 from ._conversation import AsyncConversation
 from ._history import History
-from ._http import ATTEMPTS_MAX, Refused, present
-from ._types import AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
+from ._http import ATTEMPTS_MAX, Probe, Refused, path, present, probe
+from ._types import Appended, AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
 
 EVENTS_MAX = 1_000
 
@@ -35,7 +36,9 @@ class Run:
         self.chat, self.base, self._metadata, self._format = chat, base, metadata or None, format
         reply = _reply.current.get()
         self.reply = reply if reply is not None and reply._chat.id == chat.id else None
-        self._is_lock = False
+        self._is_lock = self._has_saved = False
+        # After this run's last append, or when it has locked.
+        self._last_version: int | None = None
 
     async def sync(self, events: Sequence[Json], *, rewind: bool = False, alone_since: int | None = None) -> Synced:
         """Saves all the messages that the framework holds. Only those that are new since `base` are sent.
@@ -55,20 +58,33 @@ class Run:
                 # A summary or a note also changes the version.
                 if rejection.code != "conflict" or attempt == ATTEMPTS_MAX:
                     raise
-        self.base = synced["base"]
+        self.base, self._has_saved = synced["base"], True
         await self._begin(synced["version"])
         return synced
 
-    async def append(self, events: Sequence[Json], **options: Any) -> None:
+    async def append(self, events: Sequence[Json], **options: Any) -> Appended | None:
         """Saves new messages. Tool results are saved even after a stop, since those tools have run."""
+        if self._if_replying() == "proceed" and self._is_lock and probe.get() and self._last_version and not options:
+            # `_settle` keeps a stopped run out of the next turn. Here the version does, and the probe tells of a stop.
+            try:
+                return await self._append(events, {"if_version": self._last_version})
+            except Refused as rejection:
+                if rejection.code != "conflict":
+                    raise
         await self._settle(events)
+        return await self._append(events, options)
+
+    async def _append(self, events: Sequence[Json], options: Json) -> Appended | None:
         given: AppendOptions = {"format": self._format, "metadata": self._metadata, "if_replying": self._if_replying()}
         given.update(options)  # type: ignore[typeddict-item]
         for start in range(0, len(events), EVENTS_MAX):
             appended = await self.chat.append(list(events[start : start + EVENTS_MAX]), **given)
             given.update({"rewind_to": None, "if_version": None, "idempotency_key": None})
-        if events:
-            await self._begin(appended["version"])
+        if not events:
+            return None
+        self._has_saved, self._last_version = True, appended["version"]
+        await self._begin(appended["version"])
+        return appended
 
     def end_with(self, events: Sequence[Json]) -> bool:
         """Has the end of the reply store the run's last messages, so that its readers keep their text.
@@ -90,9 +106,19 @@ class Run:
         reply._late_text += text[len(arrived) :] if text.startswith(arrived) else ""
         await self.chat._http.runtime.wait(reply._step(reply._restart if arrived else lambda: reply._send_chunks([])))
 
-    async def check(self) -> None:
+    @contextmanager
+    def probing(self) -> Iterator[Probe]:
+        """The requests inside find out whether the lock still holds. Pass the result to a `check` that follows."""
+        asking = Probe(path(self.chat.id), self.reply.id if self.reply and self._is_lock else None)
+        token = probe.set(asking)
+        try:
+            yield asking
+        finally:
+            probe.reset(token)
+
+    async def check(self, probed: Probe | None = None) -> None:
         """Raises if the reply was stopped. Call it right before a tool starts."""
-        if (reply := self.reply) is not None and reply._writer is not None:
+        if (reply := self.reply) is not None and reply._writer is not None and not (probed and probed.is_open):
             await self.chat._http.runtime.wait(reply._step(lambda: reply._send_chunks([])))
 
     async def lock(self, if_version: int | None = None) -> None:
@@ -100,11 +126,21 @@ class Run:
         if self.reply is not None:
             return await self._begin(if_version)
         self.reply, self._is_lock = await _locks.lock(self.chat, {"if_version": if_version}), True
+        self._last_version = if_version
 
     async def unlock(self) -> None:
         if self._is_lock and self.reply is not None:
             reply, self.reply, self._is_lock = self.reply, None, False
             await _locks.unlock(reply)
+
+    async def unlock_with(self, events: Sequence[Json]) -> int | None:
+        """Appends the events as it unlocks, and returns the new version. After `None`, do both yourself."""
+        # The end of a reply takes no metadata for the conversation.
+        if not (self._is_lock and self.reply and events) or (self._metadata and not self._has_saved):
+            return None
+        if (version := await _locks.unlock_with(self.reply, list(events), self._format)) is not None:
+            await self.unlock()
+        return version
 
     def _if_replying(self) -> IfReplying | None:
         # A run whose reply was stopped must not write into the next turn.

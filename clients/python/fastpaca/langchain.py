@@ -29,7 +29,7 @@ from . import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summari
 from . import _adapters as shared
 from ._budget import is_note
 from ._http import path
-from ._langchain_call import describe, shape_of, with_cache
+from ._langchain_call import as_requested, describe, repaired_state, shape_of, with_cache
 from ._langchain_messages import (
     MARK,
     from_events,
@@ -84,13 +84,15 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         config: RunnableConfig,
         *,
         context: Any = None,
+        reply_options: ReplyOptions | None = None,
         **options: Unpack[ReplyOptions],
     ) -> Reply:
         """Runs an agent that has this middleware in the background, and streams its text into a reply.
 
-        Returns once the input is stored and the reply has begun. `options` are fields such as `if_replying`.
+        Returns once the input is stored and the reply has begun. `reply_options` are fields such as `if_replying`,
+        which may also be given directly.
         """
-        id = self._id(config.get("configurable", {}).get("thread_id"))
+        id, options = self._id(config.get("configurable", {}).get("thread_id")), (reply_options or {}) | options
 
         def stream() -> Iterator[str]:
             text = ReplyText(Run(self._store.conversation(id)))
@@ -113,10 +115,11 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         config: RunnableConfig,
         *,
         context: Any = None,
+        reply_options: ReplyOptions | None = None,
         **options: Unpack[ReplyOptions],
     ) -> AsyncReply:
         """Like `reply`, as a task of the current event loop."""
-        id = self._id(config.get("configurable", {}).get("thread_id"))
+        id, options = self._id(config.get("configurable", {}).get("thread_id")), (reply_options or {}) | options
 
         async def stream() -> AsyncIterator[str]:
             text = ReplyText(Run(self._store.conversation(id)))
@@ -162,7 +165,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     def wrap_model_call(
         self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], ModelResponse[Any]]
     ) -> ModelResponse[Any] | ExtendedModelResponse[Any]:
-        if not (step := self._step(request.state, request.runtime)):
+        if not (step := self._step(repaired_state(request), request.runtime)):
             return handler(request)
         call, run = Call(step, request, self._store), self._store.run_blocking
         request = run(call.begin())
@@ -177,7 +180,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     async def awrap_model_call(
         self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Awaitable[ModelResponse[Any]]]
     ) -> ModelResponse[Any] | ExtendedModelResponse[Any]:
-        if not (step := self._step(request.state, request.runtime)):
+        if not (step := self._step(repaired_state(request), request.runtime)):
             return await handler(request)
         call, run = Call(step, request, self._store), self._store.run
         request = await run(call.begin())
@@ -222,11 +225,11 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
     def after_agent(self, state: State, runtime: Runtime[Any]) -> None:
         if step := self._step(state, runtime):
-            self._store.run_blocking(step.save(is_end=True))
+            self._store.run_blocking(step.save_end())
 
     async def aafter_agent(self, state: State, runtime: Runtime[Any]) -> None:
         if step := self._step(state, runtime):
-            await self._store.run(step.save(is_end=True))
+            await self._store.run(step.save_end())
 
     def _id(self, thread: object) -> str:
         if thread is None:
@@ -274,19 +277,33 @@ class Call:
         self._described = describe(request, self._system, store.context_tokens)
         self._receipt: str | None = None
         self._mark: Mark = {}
+        self._sent: list[Any] = []
+        self._sent_count = 0
 
     async def begin(self) -> ModelRequest[Any]:
-        self._step.chat._count_for(self._described["model"])
-        await self._step.save()
-        return await self._with_window()
+        step = self._step
+        step.chat._count_for(self._described["model"])
+        if step.reply is None and step.may_be_saved():
+            # `save` tells why a conversation is gone.
+            with suppress(Refused):
+                if step.is_saved_in(window := await self._read()):
+                    return await self._with(window)
+        await step.save()
+        return await self._with(await self._read())
 
     async def retry(self, error: Exception) -> ModelRequest[Any] | None:
         """A shorter request, if the provider has found this one too long."""
-        return await self._with_window() if await self._step.chat._report_overflow(self._receipt, error) else None
+        is_too_long = await self._step.chat._report_overflow(self._receipt, error)
+        return await self._with(await self._read()) if is_too_long else None
 
     async def end(self, response: ModelResponse[Any]) -> MarkedResponse:
         # A stopped run must write no checkpoint: that would hide those of the runs since the stop.
         await self._step.check()
+        if added := self._sent[self._sent_count :]:
+            # LangChain takes what middleware appends to the request's own list into the graph's state.
+            self._request.messages.extend(added)
+            self._mark |= await self._step.extend(added)
+            self._mark["window"] = self._mark["window"] | CHANGED
         result = list(response.result)
         if result:
             metadata = {**result[0].response_metadata, MARK: self._mark}
@@ -294,31 +311,23 @@ class Call:
         update = {"fastpaca_stored": self._mark, "fastpaca_running": True}
         return MarkedResponse(dataclasses.replace(response, result=result), Command(update=update))
 
-    def _added(self) -> tuple[list[Any], list[Any]]:
-        """The messages that earlier middleware has put before and after the graph's own, for this request only."""
-        state, messages = self._request.state["messages"], self._request.messages
-        own = {message.id or id(message) for message in state}
-        positions = [at for at, message in enumerate(messages) if (message.id or id(message)) in own]
-        if not positions:
-            return [], []
-        # An unknown message in place of the last one is a changed copy of it, which the log has as it was.
-        is_whole = (messages[positions[-1]].id or id(messages[positions[-1]])) == (state[-1].id or id(state[-1]))
-        before, after = messages[: positions[0]], messages[positions[-1] + 1 :] if is_whole else []
-        return [m for m in before if not is_instruction(m)], [m for m in after if not is_instruction(m)]
+    async def _read(self) -> Json:
+        return await shared.read_window(self._step.chat, self._described, shape_of(self._system))
 
-    async def _with_window(self) -> ModelRequest[Any]:
+    async def _with(self, window: Json) -> ModelRequest[Any]:
         step = self._step
-        window = await shared.read_window(step.chat, self._described, shape_of(self._system))
         shared.check_budget(step.chat, window.get("over_budget"))
         await step.check_turn(window["messages"])
         stored = [step.edits.get(message.id, message) for message in from_events(window["messages"])]
-        messages: list[Any] = paired([m for m in stored if not isinstance(m, SystemMessage)], step.messages)
+        messages = [message for message in stored if not isinstance(message, SystemMessage)]
         system = joined(self._system + [message for message in stored if isinstance(message, SystemMessage)])
-        before, after = self._added()
-        receipt = receipt_of(window) | (CHANGED if step.edits or before or after else {})
+        requested = as_requested(messages, self._request.messages, step)
+        receipt = receipt_of(window) | (CHANGED if step.edits or requested is not messages else {})
         self._receipt = window.get("receipt")
         self._mark = step.mark(window["messages"]) | {"model": self._described["model"], "window": receipt}
-        request = self._request.override(system_message=system, messages=[*before, *messages, *after])
+        self._sent = paired(requested, step.messages)
+        self._sent_count = len(self._sent)
+        request = self._request.override(system_message=system, messages=self._sent)
         return with_cache(request, self._store.cache_ttl) if self._store.context_tokens else request
 
 

@@ -33,8 +33,10 @@ from . import _adapters as shared
 from . import _agents_items as convert
 from . import _recall
 from ._agents_input import Input, View
-from ._agents_run import AgentRun, OnResult, RunInput, is_inside_a_tool, saving
+from ._agents_run import AgentRun, OnResult, RunInput, is_final, is_inside_a_tool, saving
 from ._blocking import Fastpaca, Reply
+from ._budget import split
+from ._cache import clone
 from ._client import AsyncFastpaca
 from ._conversation import Summarise
 from ._http import Refused
@@ -52,13 +54,15 @@ Wrapper = RunContextWrapper[Any] | None
 
 
 class RunOptions(TypedDict, total=False):
-    """The options of the SDK's `Runner`, and `metadata`, which is merged into the conversation's."""
+    """The options of the SDK's `Runner`, and `conversation_metadata`, which is merged into the conversation's."""
 
     context: Any
     max_turns: int | None
     hooks: RunHooks[Any] | None
     run_config: RunConfig | Json | None
     error_handlers: RunErrorHandlers[Any] | None
+    conversation_metadata: Mapping[str, Any] | None
+    # Its older name.
     metadata: Mapping[str, Any] | None
 
 
@@ -157,8 +161,14 @@ class FastpacaSession(SessionABC):
         """For calling `Runner` yourself: a `RunConfig` with these fields that keeps a long run within the budget."""
         return RunConfig(**options | Input(self, options).callbacks())
 
-    async def history(self) -> list[TResponseInputItem]:
+    recall_tool = staticmethod(recall_tool)
+
+    async def messages(self) -> list[TResponseInputItem]:
         """The whole transcript, without summaries and whatever the budget."""
+        return await self.history()
+
+    async def history(self) -> list[TResponseInputItem]:
+        """The older name of `messages`."""
         return await self.get_items(sys.maxsize)
 
     async def get_items(self, limit: int | None = None, *, wrapper: Wrapper = None) -> list[TResponseInputItem]:
@@ -167,10 +177,11 @@ class FastpacaSession(SessionABC):
             limit = self.session_settings.limit
         view = View()
         items = await self._store.run(self._read(limit, view))
-        view.fingerprints, view.saved_count = list(map(convert.fingerprint, items)), len(self._saved)
+        view.items, view.saved_count = items, len(self._saved)
+        view.fingerprints = view.fingerprints or list(map(convert.fingerprint, items))
         self._stored.update(view.fingerprints)
         self._view = view
-        return cast(list[TResponseInputItem], items)
+        return cast(list[TResponseInputItem], clone(items))
 
     async def add_items(self, items: list[TResponseInputItem], *, wrapper: Wrapper = None) -> None:
         """Appends the items. In a reply, its end stores the model's last message."""
@@ -195,7 +206,11 @@ class FastpacaSession(SessionABC):
         waiting = run.reply._final if run.reply and not run.reply._has_ended else []
         is_last = bool(items) and items[-1].get("role") == "assistant" and items[-1].get("type") == "message"
         is_last = is_last and not any(convert.call_id(item) or item.get("role") == "user" for item in items)
-        if (waiting or items) and not (is_last and run.end_with(waiting + items)):
+        if is_last and run.end_with(waiting + items):
+            return
+        if is_last and is_final.get() and (version := await run.unlock_with(items)):
+            self._store.client._cache.get(self.session_id).finished_at = version
+        elif waiting or items:
             await run.append(waiting + list(map(convert.to_event, items)))
 
     async def _flush(self) -> None:
@@ -206,23 +221,28 @@ class FastpacaSession(SessionABC):
         await self._flush()
         if limit is not None and limit >= 0:
             return (await convert.to_items(self._chat, await convert.newest(self._chat, limit)))[-limit:]
+        finished_at = self._store.client._cache.get(self.session_id).finished_at
         # `over_budget` is no error here: it is about the previous run, and this one brings a new user message.
         try:
             if self._has_filter and self._store.context_tokens:
-                # This starts no summary, because only the filter knows the room to plan it for.
-                window = await self._store.client.window(self.session_id, **self._chat._call)
+                # Only the filter knows the call, and so the room to plan a summary for. The last one is close.
+                call = split((shared.last_call(self._chat) or [{}])[0] | self._chat._limits)[0]
+                window = await shared.read_changes(self._chat, call, {}, may_summarise=False)
             else:
-                window = await self._chat.window()
+                window = await shared.read_changes(self._chat, {}, {})
         except Refused as rejection:
             if rejection.code != "not_found":
                 raise
             return []
         # The server cannot tell which encrypted items belong together, so they are in no window.
         is_current = window["messages"] and window["messages"][-1]["seq"] == window["version"]
+        is_current = is_current or finished_at == window["version"]
         if not is_current and any(map(convert.is_opaque, await convert.newest(self._chat, 1))):
             return await self._read(sys.maxsize, view)
         found = await convert.window_items(self._chat, window)
-        view.identities = {e["seq"]: convert.identity(item) for e, item in found if e and "to_seq" not in e}
+        view.fingerprints = convert.fingerprints(found)
+        named = zip(found, view.fingerprints, strict=True)
+        view.identities = {e["seq"]: convert.identity(item, n) for (e, item), n in named if e and "to_seq" not in e}
         view.markers = [item for event, item in found if event and shared.is_marker(event)]
         return [item for _, item in found]
 

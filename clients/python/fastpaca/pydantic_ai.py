@@ -53,8 +53,8 @@ from . import _adapters as shared
 from ._http import log
 from ._links import linked_file
 from ._pydantic_call import describe, enable_cache
-from ._pydantic_loads import earlier_loads, loaded
-from ._pydantic_messages import storable, to_messages
+from ._pydantic_loads import loaded
+from ._pydantic_messages import copies, storable, to_messages
 from ._pydantic_run import Recorder
 from ._pydantic_turn import since, ui_id
 from ._run import Run
@@ -284,7 +284,7 @@ class RunHistory(AbstractCapability[Any]):
         # A browser's history has no loads, and is replaced by the turn's.
         is_from_log = not has_history or any(map(ui_id, given))
         if is_from_log and (turn.history or node.user_prompt is not None):
-            loads = await self._do(earlier_loads(self._history._store.conversation(self._id)))
+            loads = await self._do(self._recorder.earlier_loads())
             ctx.messages[:0] = [m.ModelRequest(loads)] if loads else []
         if ctx.messages and not has_history and ctx.agent is not None:
             # Pydantic AI adds system prompts only to an empty history.
@@ -309,7 +309,7 @@ class RunHistory(AbstractCapability[Any]):
         await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
         request_context.messages = request = self._recorder.request(ctx.messages)
         self._outgoing = request[-1], storable(request[-1:])
-        self._expected = [copy.copy(part) for part in storable(request)]
+        self._expected = copies(storable(request))
         try:
             return await handler(request_context)
         finally:
@@ -328,10 +328,11 @@ class RunHistory(AbstractCapability[Any]):
             is_as_seen = not self._has_overflowed and await self._after_hooks(ctx, request_context, *self._outgoing)
             self._recorder.is_rewritten = storable(request_context.messages) != self._expected
             if not self._recorder.is_rewritten:
-                request_context.messages = self._recorder.request(request_context.messages)
+                if not (is_as_seen and self._recorder.is_request_current):
+                    request_context.messages = self._recorder.request(request_context.messages)
             else:
                 window = self._recorder.request(ctx.messages)
-                expected = [copy.copy(part) for part in storable(window)]
+                expected = copies(storable(window))
                 if not is_as_seen and ctx.root_capability is not None:
                     # What the hooks have made of the earlier window would ignore the budget, or a retried turn.
                     request_context.messages, processed = window, list(ctx.messages)

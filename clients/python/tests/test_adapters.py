@@ -203,19 +203,18 @@ def test_the_model_sees_a_gap_and_recalls_what_has_left_the_window(create, chat,
 
 
 @pytest.mark.parametrize("role", ["user", "tool"])
-@pytest.mark.parametrize("framework", [LangChain, PydanticAI])
+@pytest.mark.parametrize("framework", [LangChain, OpenAIAgents, PydanticAI])
 def test_the_model_is_not_called_without_a_message_that_was_lost(fastpaca, framework, role, monkeypatch):
-    agent, write = framework(fastpaca), fastpaca._inner._write
+    agent, exchange = framework(fastpaca, context_tokens=10_000), fastpaca._http.exchange
     agent.ask("Hello.")
 
-    def losing(id, action, body):
-        field = "messages" if action == "sync" else "events"
-        body[field] = [
-            {"role": "system", "content": "Lost."} if event["role"] == role else event for event in body[field]
-        ]
-        return write(id, action, body)
+    def losing(method, path, body, *more, **options):
+        for field in {"messages", "events"} & set(body if isinstance(body, dict) else ()):
+            lost = {"role": "system", "content": "Lost."}
+            body[field] = [lost if event.get("role", "tool") == role else event for event in body[field]]
+        return exchange(method, path, body, *more, **options)
 
-    monkeypatch.setattr(fastpaca._inner, "_write", losing)
+    monkeypatch.setattr(fastpaca._http, "exchange", losing)
     with pytest.raises(RuntimeError, match="the model would not get"):
         agent.ask("Read it.", pages=1)
     assert len(agent.inputs) == (1 if role == "user" else 2)

@@ -123,7 +123,7 @@ def chat(fastpaca):
 
 
 async def log(session):
-    return brief(await session.history())
+    return brief(await session.messages())
 
 
 @pytest.mark.parametrize("client", ["fastpaca", "async_fastpaca"])
@@ -131,7 +131,7 @@ async def test_a_reply_has_the_text_and_stores_each_message_once(request, client
     session, results = FastpacaSession("chat", request.getfixturevalue(client)), []
     shop = Shop("One moment.|pay()", "Paid.")
     shop.may_pay.clear()
-    reply = await session.reply(shop.agent, "Pay.", on_result=results.append, metadata={"user": "noor"})
+    reply = await session.reply(shop.agent, "Pay.", on_result=results.append, conversation_metadata={"user": "noor"})
     assert chat.messages()[0]["role"] == "user" and chat.get()["metadata"] == {"user": "noor"}
     await shop.paying.wait()
     assert await log(session) == ["Pay.", "One moment.", "pay()"]

@@ -391,7 +391,7 @@ def test_a_resumed_run_replaces_its_stopped_text(fastpaca, chat):
 @with_and_without_checkpointer
 def test_a_tool_that_outlasts_a_stop_is_stored_and_reaches_the_model(fastpaca, chat, saver):
     shop = Shop(fastpaca, checkpointer=saver()).will(calls("pay"), "Done.", "a2")
-    shop.during["pay"] = lambda: Context().run(shop.reply, "q2", if_replying="stop").wait()
+    shop.during["pay"] = lambda: Context().run(shop.reply, "q2", reply_options={"if_replying": "stop"}).wait()
     assert shop.reply("q1").wait()["status"] == "stopped"
     until(lambda: "paid 1" in whole_log(chat))
     shop.ask("q3")
@@ -565,3 +565,46 @@ def test_what_earlier_middleware_adds_to_a_request_reaches_the_model_and_is_not_
     for text in ("q1", "q2"):
         shop.ask(text)
     assert shop.seen() == ["Example.", "q1", "Done.", "q2", "Hint."] and len(shop.stored()) == 4
+
+
+def test_what_earlier_middleware_changes_or_leaves_out_is_so_for_the_model_only(fastpaca):
+    @wrap_model_call
+    def change(request, handler):
+        *old, new = request.messages
+        shouted = new.model_copy(update={"content": new.text.upper()})
+        return handler(request.override(messages=[*old[2:], HumanMessage("Hint."), shouted]))
+
+    shop = Shop(fastpaca)
+    shop.agent = create_agent(shop.model, middleware=[change, shop.history], checkpointer=InMemorySaver())
+    for text in ("q1", "q2", "q3"):
+        shop.ask(text)
+    assert shop.seen() == ["q2", "Done.", "Hint.", "Q3"] and shop.stored()[::2] == ["q1", "q2", "q3"]
+
+
+@pytest.mark.parametrize("checkpointer", [None, InMemorySaver()])
+def test_what_later_middleware_appends_in_place_joins_the_state_and_the_log(fastpaca, checkpointer):
+    @wrap_model_call
+    def remind(request, handler):
+        request.messages.append(HumanMessage("Hint."))
+        return handler(request)
+
+    shop = Shop(fastpaca)
+    shop.agent = create_agent(shop.model, middleware=[shop.history, remind], checkpointer=checkpointer)
+    for text in ("q1", "q2"):
+        state = shop.ask(text)
+    assert shop.stored() == [*shop.seen(), "Done."] == ["q1", "Hint.", "Done.", "q2", "Hint.", "Done."]
+    assert [message.text for message in state[-3:]] == ["q2", "Hint.", "Done."]
+
+
+def test_the_model_learns_of_its_invalid_call_and_the_result_is_stored_once(fastpaca):
+    broken = [AIMessage("", invalid_tool_calls=[{"id": "c", "name": "look", "args": "{", "error": None}])]
+
+    @wrap_model_call
+    def stutter(request, handler):
+        return broken.pop() if broken else handler(request)
+
+    shop = Shop(fastpaca)
+    shop.agent = create_agent(shop.model, middleware=[shop.history, stutter], checkpointer=InMemorySaver())
+    for text in ("q1", "q2", "q3"):
+        shop.ask(text)
+    assert str(shop.seen()).count("malformed") == str(shop.stored()).count("malformed") == 1

@@ -116,7 +116,7 @@ def test_either_client_works_with_any_event_loop(fastpaca, monkeypatch):
 
 
 def test_a_stream_leaves_a_hung_node_and_repeats_no_chunk(fp, proxy, fastpaca_server, monkeypatch):
-    monkeypatch.setattr("fastpaca._http.FAILOVER_SECONDS", 0.5)
+    monkeypatch.setattr("fastpaca._http.FAILOVER_SECONDS", 1)
     version = fp.conversation("chat").append(user("How many?"))["version"]
     chat, is_back = fastpaca_server.conversation("chat"), threading.Event()
 
@@ -125,13 +125,15 @@ def test_a_stream_leaves_a_hung_node_and_repeats_no_chunk(fp, proxy, fastpaca_se
         is_back.wait(30)
         yield "have seven."
 
-    reply, chunks = chat.reply(stream), []
+    reply, chunks, streams = chat.reply(stream), [], []
+    proxy.fault = streams.append
     getattr(fp, "inner", fp).url = [proxy.url, fastpaca_server.url]
     for frame in fp.conversation("chat").follow(version, replies=True):
         chunks += frame.get("chunks", [])
         if chunks:
-            proxy.fault = lambda request: is_back.wait(30) and 0
+            proxy.fault = lambda request: streams.append(request) or (is_back.wait(30) and 0)
         if chunks and fp.url == fastpaca_server.url and frame["type"] == "replies":
+            assert len(streams) == 1 or is_back.is_set(), "the hung node has got a second chance"
             is_back.set()
         if frame["type"] == "event":
             break

@@ -94,7 +94,7 @@ impl Delta {
     fn old_positions(&self, new: &RollingDigests) -> Vec<Option<usize>> {
         let mut positions = vec![None; new.count()];
         let mut blocks: Vec<_> = blocks(self.count).into_iter().zip(&self.digests).collect();
-        // Largest first. A range is then free if its ends are, and a repeated message displaces no large block.
+        // Largest first: a range is then free if its ends are, and a repeated message displaces nothing.
         blocks.sort_by_key(|(block, _)| std::cmp::Reverse(block.len()));
         for (block, digest) in blocks {
             let mut ranges = (block.len()..=new.count()).map(|end| end - block.len()..end);

@@ -1,0 +1,136 @@
+"""Keeps the last window of each conversation, so that an adapter downloads and converts only what has changed.
+
+Every read still goes to the server, which says which of the kept messages are in the window. So nothing here can be
+stale, and an entry may go at any time.
+"""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import functools
+import threading
+import time
+from collections import OrderedDict
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from decimal import Decimal
+from typing import Any, TypeVar, cast
+
+from ._formats import encode
+from ._types import Json, ModelCall
+
+T = TypeVar("T")
+# What a window was read for: the application's limits, the framework's call, and its `preamble_id`.
+ReadFor = tuple[ModelCall, ModelCall, str | None]
+
+CACHE_BYTES = 128 << 20
+IDLE_SECONDS = 600
+# The memory of Python's objects for a message and its conversion, or for an entry, beyond their text.
+OVERHEAD_BYTES = 5_000
+IMMUTABLE = {str, int, float, bool, type(None), bytes, datetime, timedelta, Decimal}
+
+
+class Message(dict[str, Any]):
+    """A message that several reads share. Nobody may change it, or anything that is `derived` from it."""
+
+    __slots__ = ("derived", "size")
+
+    def __init__(self, message: Json) -> None:
+        super().__init__(message)
+        self.derived: dict[Hashable, Any] = {}
+        self.size = OVERHEAD_BYTES + len(encode(message))
+
+
+def derived(message: Json, make: Callable[..., T], *arguments: Hashable) -> T:
+    """`make(message, *arguments)`, which runs only once for a message of the cache."""
+    if type(message) is not Message:
+        return make(message, *arguments)
+    key = (make, *arguments)
+    if key not in message.derived:
+        message.derived[key] = make(message, *arguments)
+    result: T = message.derived[key]
+    return result
+
+
+def clone(value: T) -> T:
+    """Like `deepcopy`, and several times as fast. A framework and its hooks may change the messages that they get."""
+    given: Any = value
+    new: Any
+    if (kind := type(given)) is list:
+        new = [item if type(item) in IMMUTABLE else clone(item) for item in given]
+        return cast(T, new)
+    if kind is dict:
+        new = fields = given.copy()
+    elif is_plain_dataclass(cast(Hashable, kind)):
+        new = object.__new__(kind)
+        (fields := new.__dict__).update(given.__dict__)
+    elif hasattr(kind, "__pydantic_fields_set__") and not given.__pydantic_extra__:
+        new = given.__copy__()
+        fields = new.__dict__
+    else:
+        return copy.deepcopy(value)
+    for name, item in fields.items():
+        if type(item) not in IMMUTABLE:
+            fields[name] = clone(item)
+    return cast(T, new)
+
+
+@functools.lru_cache
+def is_plain_dataclass(kind: type) -> bool:
+    return dataclasses.is_dataclass(kind) and not any(vars(each).get("__slots__") for each in kind.__mro__)
+
+
+@dataclass
+class Entry:
+    """What this process has last seen of a conversation."""
+
+    delta: str = "start"
+    messages: list[Json] = dataclasses.field(default_factory=list)
+    read_for: ReadFor | None = None
+    # The version at which a run has left the conversation with a finished turn.
+    finished_at: int | None = None
+    size: int = 0
+    used_at: float = 0
+
+    def completed(self, window: Json) -> list[Json]:
+        """The messages of a window that was read with this entry's `delta`."""
+        messages: list[Json] = []
+        for sent in window["messages"]:
+            messages += self.messages[sent[0] : sent[0] + sent[1]] if isinstance(sent, list) else [Message(sent)]
+        return messages
+
+
+class Cache:
+    """Threads may share it. The entries that were used longest ago go first."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self.bytes_max, self.bytes = bytes_max, 0
+        self._entries: OrderedDict[str, Entry] = OrderedDict()
+        self._lock = threading.Lock()
+
+    def get(self, id: str) -> Entry:
+        entry = self._entries.get(id)
+        return entry if entry and entry.used_at > time.monotonic() - IDLE_SECONDS else Entry()
+
+    def put(self, id: str, entry: Entry) -> None:
+        entry.size = OVERHEAD_BYTES + len(encode(entry.read_for)) + sum(getattr(m, "size", 0) for m in entry.messages)
+        entry.used_at = time.monotonic()
+        with self._lock:
+            self._remove(id)
+            if entry.size <= self.bytes_max:
+                self._entries[id], self.bytes = entry, self.bytes + entry.size
+            while self._entries:
+                oldest = next(iter(self._entries))
+                if self.bytes <= self.bytes_max and self._entries[oldest].used_at > entry.used_at - IDLE_SECONDS:
+                    break
+                self._remove(oldest)
+
+    def forget(self, id: str) -> None:
+        with self._lock:
+            self._remove(id)
+
+    def _remove(self, id: str) -> None:
+        if entry := self._entries.pop(id, None):
+            self.bytes -= entry.size
