@@ -236,6 +236,7 @@ mod tests {
                     id: ConversationId::parse(&format!("c{n:04}")).unwrap(),
                     upto_seq: events,
                     changes: None,
+                    system_seq: None,
                 },
                 events,
             });

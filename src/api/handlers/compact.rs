@@ -124,17 +124,20 @@ impl Compaction {
         Ok(Some(scope.app.shards.propose_if(id, guard, Action::Relate(removal)).await?))
     }
 
-    /// If the range begins with the first message of the log, and that is a system message, the range begins
-    /// after it instead, so that the system message stays in force. Exceptions: it is to be replaced, or it
-    /// is all there is to compact.
+    /// If the range begins with the first message of the transcript, and that is a system message, the range
+    /// begins after it instead, so that the system message stays in force. Exceptions: it is to be replaced,
+    /// or it is all there is to compact.
     async fn propose(&self, scope: &Scope, id: &ConversationId) -> Result<Outcome, ApiError> {
         let CompactRange { from, to } = self.range;
-        let may_keep_system =
-            matches!(from, None | Some(1)) && to != Some(1) && !self.options.replaces_system;
-        if may_keep_system && begins_with_system(scope, id).await? {
-            match self.propose_checked(scope, id, CompactRange { from: Some(2), to }).await? {
+        if !self.options.replaces_system
+            && let Some(system) = leading_system(scope, id).await?
+            && from.is_none_or(|from| (1..=system).contains(&from))
+            && to.is_none_or(|to| to > system)
+        {
+            match self.propose_checked(scope, id, CompactRange { from: Some(system + 1), to }).await? {
                 // An older summary covers the system message too. The new summary replaces that one.
-                Outcome::Rejected(Rejection::InvalidRange { covering: Some((1, _)), .. }) => {}
+                Outcome::Rejected(Rejection::InvalidRange { covering: Some((first, _)), .. })
+                    if first <= system => {}
                 outcome => return Ok(outcome),
             }
         }
@@ -200,15 +203,17 @@ impl Compaction {
     }
 }
 
-/// Whether the log begins with a system message and has more events. Its first event never changes.
-async fn begins_with_system(scope: &Scope, id: &ConversationId) -> Result<bool, ApiError> {
-    let page = match scope.app.shards.events(id, EventsQuery::only(1), ReadOptions::default()).await {
-        // The first event was trimmed. A system message at the beginning of a log never is.
-        Err(ReadError::ArchiveUnavailable(_)) => return Ok(false),
+/// The seq of the system message that begins the transcript, if more events follow it.
+async fn leading_system(scope: &Scope, id: &ConversationId) -> Result<Option<u64>, ApiError> {
+    let query = EventsQuery { to_seq: None, skip_rewound: true, ..EventsQuery::only(1) };
+    let page = match scope.app.shards.events(id, query, ReadOptions::default()).await {
+        // The first event was trimmed. A leading system message never is.
+        Err(ReadError::ArchiveUnavailable(_)) => None,
         page => page?,
     };
-    let Some(page) = page else { return Ok(false) };
-    let first = page.events.first().and_then(|event| std::str::from_utf8(&event.body).ok());
-    let role = first.and_then(|message| string(get_field(message, "role")?));
-    Ok(page.last_seq > 1 && role.is_some_and(|role| RoleKind::of(&role) == RoleKind::System))
+    let Some(first) = page.filter(|page| page.has_more).and_then(|mut page| page.events.pop()) else {
+        return Ok(None);
+    };
+    let role = str::from_utf8(&first.body).ok().and_then(|message| string(get_field(message, "role")?));
+    Ok(role.is_some_and(|role| RoleKind::of(&role) == RoleKind::System).then_some(first.seq))
 }

@@ -32,6 +32,7 @@ impl GroupCommand {
     pub fn required_protocol(&self) -> u16 {
         match self {
             GroupCommand::Command(command, _) => command.required_protocol(),
+            GroupCommand::Trims(trims) if trims.names_system_messages() => 13,
             _ => OLDEST_PROTOCOL,
         }
     }
@@ -53,7 +54,9 @@ impl GroupCommand {
     pub fn decode(bytes: Bytes, base: FrameLocation) -> Result<GroupCommand, CodecError> {
         match bytes.first() {
             Some(&watermarks::FORMAT) => Watermarks::decode(bytes).map(GroupCommand::Watermarks),
-            Some(&(trims::FORMAT | trims::FORMAT_PLANNED)) => Trims::decode(bytes).map(GroupCommand::Trims),
+            Some(&(trims::FORMAT | trims::FORMAT_PLANNED | trims::FORMAT_WITH_SYSTEM)) => {
+                Trims::decode(bytes).map(GroupCommand::Trims)
+            }
             Some(&(overdue::FORMAT | overdue::FORMAT_ERASING)) => {
                 OverdueConversations::decode(bytes).map(GroupCommand::Overdue)
             }

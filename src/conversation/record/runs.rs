@@ -122,10 +122,10 @@ impl EventRun {
     }
 
     /// The run without the positions of its messages in the journal. Everything that planning needs stays,
-    /// and so do pinned messages and those of the `task`.
-    pub(crate) fn trimmed(mut self, task: &[u64]) -> EventRun {
+    /// and so do pinned messages and those at the `kept` seqs.
+    pub(crate) fn trimmed(mut self, kept: &[u64]) -> EventRun {
         for (seq, meta) in (self.first_seq..).zip(&mut self.metas) {
-            if !meta.hints.is_pinned && !task.contains(&seq) {
+            if !meta.hints.is_pinned && !kept.contains(&seq) {
                 meta.location.forget_position();
             }
         }

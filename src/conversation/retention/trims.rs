@@ -17,6 +17,7 @@
 //! - The newest `keep` messages stay.
 //! - Messages that the window shows stay.
 //! - A system message that begins the log stays, and so do pinned messages and those of summaries.
+//! - A later system message that begins the transcript stays if the entry names it.
 //!
 //! The proposing node looks up which messages the window shows. The result stays valid while only messages
 //! are appended. So the entry carries the number of other changes at that time, and apply trims nothing if
@@ -28,7 +29,7 @@ use bytes::Bytes;
 use crate::codec::{CodecError, Reader, Writer};
 use crate::record::history::Log;
 use crate::record::runs::{EVENT_RUN, EventRun, History, HistoryError};
-use crate::window::{first_shown, pinned_task};
+use crate::window::{first_shown, leading_system_seq, pinned_task};
 use crate::{Conversation, ConversationId};
 
 /// Most conversations in one entry.
@@ -41,6 +42,8 @@ const MAX_RUNS: u64 = 64;
 pub(crate) const FORMAT: u8 = 0x82;
 /// First byte of encoded trims with a number of changes.
 pub(crate) const FORMAT_PLANNED: u8 = 0x83;
+/// First byte of encoded trims that also name system messages. It came with peer protocol 13.
+pub(crate) const FORMAT_WITH_SYSTEM: u8 = 0x87;
 
 /// Asks to trim one conversation.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -51,6 +54,8 @@ pub struct Trim {
     /// Number of versions that were not messages when the window was looked up. `None`: apply plans the
     /// window itself.
     pub changes: Option<u64>,
+    /// The system message that begins the transcript, if its seq is not 1. Requires `changes`.
+    pub system_seq: Option<u64>,
 }
 
 /// Asks to trim several conversations of one group. They are sorted by id, and each occurs once.
@@ -83,23 +88,38 @@ impl Trims {
         &self.trims
     }
 
+    pub(crate) fn names_system_messages(&self) -> bool {
+        self.trims.iter().any(|trim| trim.system_seq.is_some())
+    }
+
     pub fn encode(&self) -> Bytes {
         let ids: usize = self.trims.iter().map(|trim| trim.id.as_str().len() + 8).sum();
         let is_planned = self.trims.iter().all(|trim| trim.changes.is_some());
-        let mut out = Writer::new(if is_planned { FORMAT_PLANNED } else { FORMAT }, 12 + ids);
+        let format = match (is_planned, self.names_system_messages()) {
+            (false, _) => FORMAT,
+            (true, false) => FORMAT_PLANNED,
+            (true, true) => FORMAT_WITH_SYSTEM,
+        };
+        let mut out = Writer::new(format, 12 + ids);
         out.varint(self.keep);
         out.count(self.trims.len());
         for trim in &self.trims {
             out.bytes(trim.id.as_str().as_bytes());
             out.varint(trim.upto_seq);
             trim.changes.iter().for_each(|changes| out.varint(*changes));
+            if format == FORMAT_WITH_SYSTEM {
+                out.varint(trim.system_seq.unwrap_or(0));
+            }
         }
         out.finish()
     }
 
     pub fn decode(bytes: Bytes) -> Result<Trims, CodecError> {
-        let is_planned = bytes.first() == Some(&FORMAT_PLANNED);
-        let mut input = Reader::new(bytes, if is_planned { FORMAT_PLANNED } else { FORMAT })?;
+        let format = match bytes.first() {
+            Some(&format @ (FORMAT_PLANNED | FORMAT_WITH_SYSTEM)) => format,
+            _ => FORMAT,
+        };
+        let mut input = Reader::new(bytes, format)?;
         let keep = input.varint()?;
         let count = input.count()?;
         if count > MAX_TRIMS {
@@ -112,8 +132,9 @@ impl Trims {
                 return Err(CodecError::Invalid("order of trims"));
             }
             let upto_seq = input.varint()?;
-            let changes = if is_planned { Some(input.varint()?) } else { None };
-            trims.push(Trim { id, upto_seq, changes });
+            let changes = if format == FORMAT { None } else { Some(input.varint()?) };
+            let system_seq = if format == FORMAT_WITH_SYSTEM { input.varint()? } else { 0 };
+            trims.push(Trim { id, upto_seq, changes, system_seq: (system_seq > 0).then_some(system_seq) });
         }
         input.expect_end()?;
         Ok(Trims { keep, trims })
@@ -134,7 +155,9 @@ impl Conversation {
         }
         let upto_seq = upto_seq.min(whole_runs(first_shown(self, id, history, false)? - 1));
         let changes = Some(self.changes_so_far());
-        Ok((upto_seq > self.trimmed_seq).then(|| Trim { id: id.clone(), upto_seq, changes }))
+        let trimmed = self.trimmed_seq.max(1) + 1..=upto_seq;
+        let system_seq = leading_system_seq(self, id, history)?.filter(|seq| trimmed.contains(seq));
+        Ok((upto_seq > self.trimmed_seq).then(|| Trim { id: id.clone(), upto_seq, changes, system_seq }))
     }
 
     /// How far one entry may trim if the window shows nothing. Returns the frontier if it cannot move.
@@ -171,7 +194,7 @@ impl Conversation {
         keep: u64,
         trim: &Trim,
     ) -> Result<Vec<EventRun>, HistoryError> {
-        let Trim { id, upto_seq, changes } = trim;
+        let Trim { id, upto_seq, changes, system_seq } = trim;
         let mut upto = whole_runs(*upto_seq).min(self.archived_seq(id, history, keep)?);
         if upto > self.trimmed_seq {
             match changes {
@@ -180,10 +203,11 @@ impl Conversation {
                 Some(_) => {}
             }
         }
-        let task = if upto > self.trimmed_seq { pinned_task(self, id, history)? } else { Vec::new() };
+        let mut kept = if upto > self.trimmed_seq { pinned_task(self, id, history)? } else { Vec::new() };
+        kept.extend(system_seq);
         let mut runs = Vec::new();
         for first_seq in (self.trimmed_seq + 1..=upto).step_by(EVENT_RUN as usize) {
-            let run = EventRun::clone(&*history.event_run(id, first_seq)?).trimmed(&task);
+            let run = EventRun::clone(&*history.event_run(id, first_seq)?).trimmed(&kept);
             runs.push(match (first_seq, &self.leading_system) {
                 (1, Some(leading)) => run.beginning_with(leading),
                 _ => run,
@@ -208,7 +232,7 @@ mod tests {
     use crate::testing::{Harness, append, put, text};
     use crate::{
         Action, CompactRange, EventRange, FrameLocation, GroupCommand, NewMessage, Policy, Put, RoleKind,
-        plan_events,
+        WindowQuery, plan_events, plan_window,
     };
 
     /// A conversation of `events` texts, all of them archived.
@@ -233,13 +257,22 @@ mod tests {
 
     #[test]
     fn golden_bytes() {
-        let trims = |changes| {
-            let trim = |id, upto_seq| Trim { id: ConversationId::parse(id).unwrap(), upto_seq, changes };
-            Trims::new(1_000, vec![trim("b", 300), trim("a", 128)]).encode()
+        let with_system = |changes, of_b| {
+            let trim = |id, upto_seq, system_seq| Trim {
+                id: ConversationId::parse(id).unwrap(),
+                upto_seq,
+                changes,
+                system_seq,
+            };
+            Trims::new(1_000, vec![trim("b", 300, of_b), trim("a", 128, None)]).encode()
         };
+        let (trims, named) = (|changes| with_system(changes, None), with_system(Some(7), Some(5)));
+        assert_eq!(&named[..], b"\x87\xe8\x07\x02\x01a\x80\x01\x07\x00\x01b\xac\x02\x07\x05");
+        let decoded = GroupCommand::decode(named.clone(), FrameLocation::default()).unwrap();
+        assert_eq!(decoded.required_protocol(), 13);
         assert_eq!(&trims(None)[..], b"\x82\xe8\x07\x02\x01a\x80\x01\x01b\xac\x02");
         assert_eq!(&trims(Some(7))[..], b"\x83\xe8\x07\x02\x01a\x80\x01\x07\x01b\xac\x02\x07");
-        for encoded in [trims(None), trims(Some(7))] {
+        for encoded in [trims(None), trims(Some(7)), named] {
             for len in 0..encoded.len() {
                 assert!(
                     GroupCommand::decode(encoded.slice(..len), FrameLocation::default()).is_err(),
@@ -290,6 +323,19 @@ mod tests {
             assert_eq!(real.trim(keep, upto), 0);
             assert_eq!(real.current().trimmed_seq(), 256);
         }
+    }
+
+    #[test]
+    fn a_system_message_that_begins_the_transcript_after_a_rewind_stays() {
+        let mut real = long(200, NARROW);
+        real.apply(Action::RewindOnce { to_seq: 0, idempotency: None });
+        let system = NewMessage { role: RoleKind::System, ..text(1) };
+        real.apply(append(std::iter::once(system).chain((1..400).map(|_| text(1))).collect()));
+        archive(&mut real, u64::MAX);
+        assert_eq!(real.trim(0, u64::MAX), 512);
+        let window = plan_window(real.current(), &real.id, &real.store, &WindowQuery::default(), 99).unwrap();
+        assert_eq!(window.messages[0].seq, 201);
+        assert!(window.messages.iter().all(|message| message.location.is_local()));
     }
 
     #[test]

@@ -755,7 +755,7 @@ fn survive(bytes: &Bytes) {
     let _ = changes_after(&conversation, &id(), &history, 0, 500, u64::MAX);
     let _ = (conversation.describe(), conversation.heap_bytes(), conversation.encode());
     for changes in [None, Some(conversation.changes_so_far())] {
-        let trim = Trim { id: id(), upto_seq: u64::MAX, changes };
+        let trim = Trim { id: id(), upto_seq: u64::MAX, changes, system_seq: None };
         let _ = conversation.clone().trim(1, &history, 0, &trim);
     }
     let mut changed = conversation;

@@ -175,8 +175,9 @@ impl Harness {
     pub(super) fn trim(&mut self, keep: u64, upto_seq: u64) -> u64 {
         let changes = self.current().changes_so_far();
         let planned = self.current().trimmable(&self.id, &self.store, keep).unwrap();
-        let upto_seq = planned.map_or(0, |trim| trim.upto_seq).min(upto_seq);
-        self.apply_trim(keep, Trim { id: self.id.clone(), upto_seq, changes: Some(changes) })
+        let (most, system_seq) = planned.map_or((0, None), |trim| (trim.upto_seq, trim.system_seq));
+        let (id, upto_seq) = (self.id.clone(), most.min(upto_seq));
+        self.apply_trim(keep, Trim { id, upto_seq, changes: Some(changes), system_seq })
     }
 
     /// Encodes, decodes and applies a trim. Returns the number of trimmed messages.

@@ -77,25 +77,31 @@ impl Model {
             for_request,
         };
         let covered = |seq: u64| summaries.iter().any(|(from, to, _)| (*from..=*to).contains(&seq));
-        let system = log.messages.first().filter(|first| first.role == RoleKind::System && !covered(1));
+        let first_seq = (1..).find(|seq| !log.is_rewound(*seq)).unwrap();
+        let first = log.messages.get(first_seq as usize - 1);
+        let system = first.filter(|first| first.role == RoleKind::System && !covered(first_seq));
         let alone = |first: &&NewMessage| first.parts.iter().all(|part| part.tool == ToolRef::None);
-        let system = system.filter(|_| log.who(1).is_some()).filter(alone);
-        let mut pieces = log.pieces(&covered, system.is_some());
+        let system = system.filter(|_| log.who(first_seq).is_some()).filter(alone);
+        let mut pieces = log.pieces(&covered, first_seq + u64::from(system.is_some()));
         // A message without anything for a model does not separate the last piece from a summary after it.
         let counts = |seq: &u64| !log.is_rewound(*seq) && (covered(*seq) || log.who(*seq).is_some());
         let newest = (1..=log.messages.len() as u64).rev().find(counts);
         log.edit(&mut pieces, newest.is_some_and(covered));
         let says_something = |message: &NewMessage| !message.parts.iter().all(|part| is_silent(&part.kind));
         let blocks = self.blocks(version, &says_something);
-        let leads = summaries.first().is_some_and(|(from, _, replacement)| {
-            *from == 1 && replacement.first().is_some_and(|message| message.role == RoleKind::System)
+        let leads = summaries.iter().any(|(from, _, replacement)| {
+            *from == first_seq && replacement.first().is_some_and(|message| message.role == RoleKind::System)
         });
-        let system = system.map(|message| u64::from(message.token_count));
+        let system = system.map(|message| (first_seq, u64::from(message.token_count)));
         let budget =
             budget.unwrap_or(settings.token_budget).min(self.overflow_at(version).unwrap_or(u64::MAX));
         let mut choice = Choice::new(&settings.policy, budget);
         if settings.policy.behaviour().shortens_results {
-            shorten(&mut pieces, budget.saturating_sub(system.unwrap_or(0)), choice.max_tokens);
+            shorten(
+                &mut pieces,
+                budget.saturating_sub(system.map_or(0, |(_, tokens)| tokens)),
+                choice.max_tokens,
+            );
         } else {
             pieces.iter_mut().for_each(|piece| piece.tokens_alone = size(&[piece]).0);
         }
@@ -193,10 +199,10 @@ impl Log<'_> {
         before.take_while(|said| said.who == Who::Assistant).any(|said| said.seq == call)
     }
 
-    fn pieces(&self, covered: &dyn Fn(u64) -> bool, has_system: bool) -> Vec<Piece> {
+    fn pieces(&self, covered: &dyn Fn(u64) -> bool, first_seq: u64) -> Vec<Piece> {
         let mut pieces: Vec<Piece> = Vec::new();
         let mut stretches: Vec<Vec<Said>> = vec![Vec::new()];
-        let seqs = 1 + u64::from(has_system)..=self.messages.len() as u64;
+        let seqs = first_seq..=self.messages.len() as u64;
         for seq in seqs.filter(|seq| !self.is_rewound(*seq)) {
             if covered(seq) {
                 stretches.push(Vec::new());
@@ -458,7 +464,7 @@ impl Choice {
 
     fn run(
         &mut self,
-        system: Option<u64>,
+        system: Option<(u64, u64)>,
         pieces: &[Piece],
         blocks: &[Vec<Shown>],
         leads: bool,
@@ -478,11 +484,11 @@ impl Choice {
             Some(_) => self.forced = true,
             None => {}
         }
-        if let Some(tokens) = system {
+        if let Some((seq, tokens)) = system {
             if self.used + tokens <= self.budget {
                 self.used += tokens;
                 self.count += 1;
-                self.live.push(1);
+                self.live.push(seq);
             } else {
                 self.forced = true;
             }
@@ -579,14 +585,14 @@ impl Choice {
 
     fn shown(
         &self,
-        system: Option<u64>,
+        system: Option<(u64, u64)>,
         log: &Log<'_>,
         pieces: Vec<Piece>,
         blocks: Vec<Vec<Shown>>,
     ) -> Vec<Shown> {
-        let first = system.filter(|_| self.live.contains(&1)).map(|tokens| {
-            let parts = vec![PartEdit::Keep; log.parts(1).len()];
-            Shown { seq: 1, to_seq: None, parts, tokens }
+        let first = system.filter(|(seq, _)| self.live.contains(seq)).map(|(seq, tokens)| {
+            let parts = vec![PartEdit::Keep; log.parts(seq).len()];
+            Shown { seq, to_seq: None, parts, tokens }
         });
         let said = pieces.into_iter().flat_map(|piece| piece.said);
         let said = said.filter(|said| self.live.contains(&said.seq) && !said.gone);

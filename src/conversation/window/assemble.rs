@@ -9,7 +9,6 @@ use super::summaries::PlannedSummary;
 use super::turns::{Line, Turns};
 use super::view::View;
 use super::{Edit, LeftOut, PlannedMessage, Reason, Segment, Shortened, WindowPlan};
-use crate::messages::message::MessageMeta;
 use crate::record::runs::HistoryError;
 
 /// The parts that a window is put together from.
@@ -19,7 +18,7 @@ pub(super) struct WindowParts<'p> {
     pub(super) editor: Editor<'p>,
     pub(super) summaries: Vec<PlannedSummary>,
     pub(super) selection: Selection,
-    pub(super) system: Option<&'p MessageMeta>,
+    pub(super) system: Option<&'p PlannedMessage>,
     pub(super) shortened: Vec<Shortened>,
     /// They stand for what a cut has left out. Sorted by seq.
     pub(super) markers: Vec<PlannedMessage>,
@@ -27,16 +26,9 @@ pub(super) struct WindowParts<'p> {
 }
 
 impl WindowParts<'_> {
-    /// The system message that begins the log, if it fits.
-    pub(super) fn system(&self) -> Option<PlannedMessage> {
-        self.system.filter(|_| self.selection.system == Choice::In).map(|meta| PlannedMessage {
-            seq: 1,
-            to_seq: None,
-            location: meta.location,
-            token_count: meta.token_count,
-            inserted_at_ms: meta.inserted_at_ms,
-            edit: Edit::Whole,
-        })
+    /// The system message that begins the transcript, if it fits.
+    pub(super) fn system(&self) -> Option<&PlannedMessage> {
+        self.system.filter(|_| self.selection.system == Choice::In)
     }
 }
 
@@ -55,10 +47,10 @@ pub(super) fn assemble(parts: WindowParts<'_>, explain: bool) -> Result<WindowPl
     let mut out = Assembly::new(parts.selection.taken.messages + parts.markers.len() as u64, explain);
     if let Some(system) = parts.system() {
         out.show_live(system.seq);
-        out.messages.push(system);
-    } else if let Choice::Out(reason) = parts.selection.system {
+        out.messages.push(system.clone());
+    } else if let (Some(system), Choice::Out(reason)) = (parts.system, parts.selection.system) {
         out.interrupted = true;
-        out.leave_out(1, 1, reason);
+        out.leave_out(system.seq, system.seq, reason);
     }
     let WindowParts { view, mut turns, mut editor, summaries, selection, system, shortened, markers, .. } =
         parts;
@@ -108,7 +100,8 @@ pub(super) fn assemble(parts: WindowParts<'_>, explain: bool) -> Result<WindowPl
     let mut left_out = out.left_out.unwrap_or_default();
     if explain {
         let reason_at = |position: usize| reason_of(choices[position]).unwrap_or(beyond_cut);
-        left_out.extend(unread(view, &turns, beyond_cut, &reason_at, system.is_some()));
+        let first = system.map_or(1, |system| system.seq + 1);
+        left_out.extend(unread(view, &turns, beyond_cut, &reason_at, first));
         left_out = left_out.into_iter().flat_map(|range| without(range, &between.alone)).collect();
         left_out.extend(rewound(view));
         let seqs = cleared.chunk_by(|one, next| one.seq == next.seq).map(|results| results[0].seq);
@@ -249,15 +242,14 @@ impl Assembly {
 
 /// Live messages that were not read, or that have nothing for a model. Messages that were skipped on the way
 /// to a user message are left out for the same reason as the next newer line. `reason_at` tells that reason
-/// by the line's position.
+/// by the line's position. `first` is the first seq after the system message.
 fn unread(
     view: &View<'_>,
     turns: &Turns<'_>,
     beyond_cut: Reason,
     reason_at: &dyn Fn(usize) -> Reason,
-    has_system: bool,
+    first: u64,
 ) -> Vec<LeftOut> {
-    let first = 1 + u64::from(has_system);
     let mut found = Vec::new();
     let mut add = |from_seq: u64, to_seq: u64, reason| {
         let mut end = if to_seq < from_seq { 0 } else { view.live_at_or_below(to_seq) };

@@ -158,10 +158,8 @@ impl Shortened {
 
 impl WindowPlan {
     /// See [`first_shown`]. If there is no such message, the seq after the last one.
-    fn first_shown(&self, conversation: &Conversation) -> u64 {
-        let kept_apart = |seq: u64| {
-            seq == 1 && conversation.leading_system.is_some() || self.pinned.binary_search(&seq).is_ok()
-        };
+    fn first_shown(&self, conversation: &Conversation, system_seq: Option<u64>) -> u64 {
+        let kept_apart = |seq: u64| Some(seq) == system_seq || self.pinned.binary_search(&seq).is_ok();
         let own = self.messages.iter().filter(|message| message.to_seq.is_none() && !kept_apart(message.seq));
         own.map(|message| message.seq).min().unwrap_or(conversation.last_seq + 1)
     }
@@ -387,8 +385,8 @@ fn cut_seq(segments: &[Segment], last_seq: u64) -> u64 {
     }
 }
 
-/// Seq of the oldest message that the current window shows itself, not by a summary. The leading system
-/// message and pinned messages do not count. `by_first_rules`: in the window as the first release planned it.
+/// Seq of the oldest message that the current window shows itself, not by a summary. Pinned messages and the
+/// leading system message do not count. `by_first_rules`: in the window as the first release planned it.
 pub(super) fn first_shown(
     conversation: &Conversation,
     id: &ConversationId,
@@ -396,19 +394,30 @@ pub(super) fn first_shown(
     by_first_rules: bool,
 ) -> Result<u64, HistoryError> {
     let (query, messages_max) = (WindowQuery::default(), u64::MAX);
-    let plan = if by_first_rules {
-        View::at(None, conversation, id, history)
-            .and_then(|view| first_rules::plan(&view, conversation, id, history, &query, messages_max))
+    let (plan, system_seq) = if by_first_rules {
+        let view = View::current(conversation);
+        let plan = first_rules::plan(&view, conversation, id, history, &query, messages_max);
+        (plan, conversation.leading_system.as_ref().map(|_| 1))
     } else {
-        plan_window(conversation, id, history, &query, messages_max)
+        let plan = plan_window(conversation, id, history, &query, messages_max);
+        (plan, leading_system_seq(conversation, id, history)?)
     };
     match plan {
-        Ok(plan) => Ok(plan.first_shown(conversation)),
+        Ok(plan) => Ok(plan.first_shown(conversation, system_seq)),
         Err(PlanError::History(error)) => Err(error),
         Err(PlanError::VersionInFuture { .. } | PlanError::TooManyMessages { .. }) => {
             unreachable!("the window as it is now, whatever its size")
         }
     }
+}
+
+/// Seq of the system message that begins the transcript, unless a summary replaces it.
+pub(super) fn leading_system_seq(
+    conversation: &Conversation,
+    id: &ConversationId,
+    history: &dyn History,
+) -> Result<Option<u64>, HistoryError> {
+    Ok(View::current(conversation).leading_system(conversation, id, history)?.map(|(seq, _)| seq))
 }
 
 /// Tokens of the window as of a version, and whether it needs compaction. The same as in [`plan_window`], but

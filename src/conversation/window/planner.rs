@@ -35,15 +35,16 @@ use super::summaries::{PlannedSummary, plan_summaries};
 use super::turns::{BATCH, Turns};
 use super::view::{Overflow, View};
 use super::{
-    ChangedBy, Cut, PlanError, Reason, Shortened, WindowPlan, WindowQuery, compaction, cut_seq, first_rules,
+    ChangedBy, Cut, Edit, PlanError, PlannedMessage, Reason, Shortened, WindowPlan, WindowQuery, compaction,
+    cut_seq, first_rules,
 };
 use crate::messages::hints::Receipt;
-use crate::messages::message::{MessageMeta, StoredPart, ToolLink};
+use crate::messages::message::{MessageMeta, ToolLink};
 use crate::messages::side::Side;
 use crate::policy::{Behaviour, Cuts};
 use crate::record::history::Events;
 use crate::record::log::version_of_event;
-use crate::record::runs::History;
+use crate::record::runs::{History, HistoryError};
 use crate::{Conversation, ConversationId};
 
 /// Most messages for which memory is reserved in advance.
@@ -61,8 +62,8 @@ pub(super) struct Planner<'p> {
     caps: Caps,
     behaviour: Behaviour,
     rules: Rules<'p>,
-    /// The system message that begins the log, unless a summary replaces it.
-    system: Option<&'p MessageMeta>,
+    /// The system message that begins the transcript, unless a summary replaces it.
+    system: Option<PlannedMessage>,
     pinned: Pinned,
     opening: Opening,
 }
@@ -109,7 +110,7 @@ impl<'p> Planner<'p> {
             limit: bounds.limit,
             messages_max,
         };
-        let (rules, system) = (Rules::of(policy), leading_system(view, conversation));
+        let (rules, system) = (Rules::of(policy), leading_system(view, conversation, id, history)?);
         let (pinned, opening) = Default::default();
         let mut planner = Planner {
             view,
@@ -179,7 +180,8 @@ impl<'p> Planner<'p> {
     }
 
     fn plan_within(&self, caps: Caps) -> Result<Planned<'_>, PlanError> {
-        let Planner { view, query, system, behaviour, .. } = *self;
+        let Planner { view, query, behaviour, .. } = *self;
+        let system = self.system.as_ref();
         let summaries = plan_summaries(view, |meta| meta.side().is_some())?;
         let room = Room {
             tokens: if behaviour.shortens_results { caps.budget } else { u64::MAX },
@@ -209,7 +211,7 @@ impl<'p> Planner<'p> {
             room,
             smaller_rooms: &auto.smaller_rooms,
             summaries: &summaries,
-            system: system.map(|meta| meta.token_count),
+            system,
             stable_cut,
             behaviour,
             rules: &self.rules,
@@ -256,7 +258,7 @@ impl<'p> Planner<'p> {
 
     /// Tokens of the system message and the pinned messages.
     pub(super) fn pinned_tokens(&self) -> u64 {
-        self.system.map_or(0, |meta| u64::from(meta.token_count)) + self.pinned.tokens
+        self.system.as_ref().map_or(0, |system| u64::from(system.token_count)) + self.pinned.tokens
     }
 
     fn markers_max(&self, summaries: &[PlannedSummary]) -> usize {
@@ -277,7 +279,7 @@ impl<'p> Planner<'p> {
 
     /// The first seq after the system message.
     fn first_seq(&self) -> u64 {
-        1 + u64::from(self.system.is_some())
+        self.system.as_ref().map_or(1, |system| system.seq + 1)
     }
 
     fn turns(&self, cleared_before: u64, expected: usize) -> Turns<'_> {
@@ -303,7 +305,7 @@ impl<'p> Planner<'p> {
         let bounds = StableBounds {
             room: Size {
                 tokens: caps.tokens().saturating_sub(taken),
-                messages: caps.limit.saturating_sub(first_seq - 1),
+                messages: caps.limit.saturating_sub(self.system.is_some().into()),
             },
             step: Size { tokens: step(caps.tokens()), messages: step(caps.limit) },
             tokens_reason: self.tokens_reason(),
@@ -382,12 +384,19 @@ impl<'p> Planner<'p> {
     }
 }
 
-fn leading_system<'c>(view: &View<'_>, conversation: &'c Conversation) -> Option<&'c MessageMeta> {
-    let meta = conversation.leading_system.as_deref()?;
-    let stands = view.last_seq > 0 && view.covering(1).is_none();
-    let uses_tools = |part: &StoredPart| part.tool != ToolLink::None;
-    let stands_alone = !meta.parts.listed().unwrap_or_default().iter().any(uses_tools);
-    (stands && stands_alone && meta.side() == Some(Side::System)).then_some(meta)
+/// The leading system message, if a window can show it alone.
+fn leading_system(
+    view: &View<'_>,
+    conversation: &Conversation,
+    id: &ConversationId,
+    history: &dyn History,
+) -> Result<Option<PlannedMessage>, HistoryError> {
+    let Some((seq, meta)) = view.leading_system(conversation, id, history)? else { return Ok(None) };
+    let uses_tools = meta.parts.listed().unwrap_or_default().iter().any(|part| part.tool != ToolLink::None);
+    let MessageMeta { location, token_count, inserted_at_ms, .. } = *meta;
+    let message =
+        PlannedMessage { seq, to_seq: None, location, token_count, inserted_at_ms, edit: Edit::Whole };
+    Ok((!uses_tools && meta.side() == Some(Side::System)).then_some(message))
 }
 
 impl WindowParts<'_> {
@@ -398,12 +407,11 @@ impl WindowParts<'_> {
     }
 
     fn used_tokens(&self) -> u64 {
-        let system = self.system.filter(|_| self.selection.system == Choice::In);
         let summaries = self.summaries.iter().zip(&self.selection.summaries);
         let summaries = summaries.filter(|(_, choice)| **choice == Choice::In);
         let lines = self.turns.lines.iter().zip(&self.selection.lines);
         let lines = lines.filter(|(line, choice)| **choice == Choice::In && !self.editor.is_emptied(line));
-        system.map_or(0, |meta| u64::from(meta.token_count))
+        self.system().map_or(0, |system| u64::from(system.token_count))
             + self.turns.discounts.pinned.tokens
             + self.marked_tokens()
             + summaries.map(|(summary, _)| summary.tokens).sum::<u64>()

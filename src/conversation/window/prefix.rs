@@ -228,7 +228,7 @@ impl WindowParts<'_> {
             let position = self.turns.lines.binary_search_by(|line| pinned.seq.cmp(&line.seq));
             !position.is_ok_and(|at| self.selection.has(at) && !self.editor.is_emptied(&self.turns.lines[at]))
         };
-        let mut extras = Vec::from_iter(self.system().as_ref().map(one));
+        let mut extras = Vec::from_iter(self.system().map(one));
         for (summary, _) in
             self.summaries.iter().zip(&self.selection.summaries).filter(|(_, of)| **of == Choice::In)
         {

@@ -2,11 +2,11 @@
 //!
 //! It takes, in this order, whatever fits:
 //!
-//! 1. pinned messages, the newest user message, and the system message that begins the log. Only the budget
+//! 1. pinned messages, the newest user message, and the leading system message. Only the budget
 //!    can keep them out, not the policy.
 //! 2. the newest round: the reply, or what the model has to continue. Again, only the budget can keep it
 //!    out.
-//! 3. the summaries, newest first. One that begins the log with a system message comes before the others.
+//! 3. the summaries, newest first. One that begins the transcript with a system message comes first.
 //! 4. the finished rounds of the newest turn, then older turns, each as a whole. Both from the newest back.
 //!    The first one that does not fit ends the window.
 //!
@@ -29,7 +29,7 @@ use super::selection::{Caps, Choice, Fit, SKIPPED_MAX, Selection, Size};
 use super::stable_prefix::StableCut;
 use super::summaries::PlannedSummary;
 use super::turns::{Line, Round, Turns};
-use super::{ChangedBy, OverBudget, PlanError, Reason};
+use super::{ChangedBy, OverBudget, PlanError, PlannedMessage, Reason};
 use crate::messages::side::Side;
 use crate::policy::Behaviour;
 use crate::record::runs::HistoryError;
@@ -44,8 +44,8 @@ pub(super) struct Selector<'s, 'a> {
     /// See [`AutoCut::smaller_rooms`](super::auto::AutoCut::smaller_rooms).
     pub(super) smaller_rooms: &'s [(u64, u64)],
     pub(super) summaries: &'s [PlannedSummary],
-    /// Tokens of the system message that begins the log.
-    pub(super) system: Option<u32>,
+    /// The system message that begins the transcript.
+    pub(super) system: Option<&'s PlannedMessage>,
     /// Where the window is cut, if it keeps its beginning (`cut_to`, `auto`).
     pub(super) stable_cut: Option<StableCut>,
     pub(super) behaviour: Behaviour,
@@ -260,7 +260,7 @@ impl Selector<'_, '_> {
     }
 
     fn choose_system(&mut self) {
-        let Some(token_count) = self.system else { return };
+        let Some(&PlannedMessage { seq, token_count, .. }) = self.system else { return };
         let size = Size { tokens: token_count.into(), messages: 1 };
         let selection = &mut self.selection;
         if selection.taken.tokens + size.tokens <= selection.caps.budget {
@@ -273,7 +273,7 @@ impl Selector<'_, '_> {
         selection.system = Choice::Out(reason);
         selection.leave(reason);
         let budget_tokens = selection.caps.budget;
-        let over = OverBudget { seq: 1, token_count, budget_tokens };
+        let over = OverBudget { seq, token_count, budget_tokens };
         selection.over_budget = selection.over_budget.or(Some(over));
         selection.dropped_by = ChangedBy::Newest;
     }

@@ -11,7 +11,7 @@ pub(super) struct PlannedSummary {
     pub(super) to_seq: u64,
     pub(super) messages: Vec<PlannedMessage>,
     pub(super) tokens: u64,
-    /// Whether the summary begins the log and its first message is a system message.
+    /// Whether the summary begins the transcript and its first message is a system message.
     pub(super) leads: bool,
 }
 
@@ -53,7 +53,7 @@ fn plan_summary(
         to_seq: summary.to_seq,
         tokens: messages.iter().map(|message| u64::from(message.token_count)).sum(),
         messages,
-        leads: summary.from_seq == 1 && begins_with_system,
+        leads: summary.from_seq == view.first_seq() && begins_with_system,
     })
 }
 

@@ -4,8 +4,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::PlanError;
+use crate::messages::message::{MessageMeta, RoleKind};
 use crate::policy::Settings;
-use crate::record::history::Log;
+use crate::record::history::{Events, Log};
 use crate::record::in_force::InForce;
 use crate::record::runs::{ChangeKind, History, HistoryError, Summary};
 use crate::{Conversation, ConversationId};
@@ -148,6 +149,31 @@ impl<'a> View<'a> {
             }
         }
         Ok(None)
+    }
+
+    /// The first seq after the rewound and removed events with which the log begins.
+    pub(super) fn first_seq(&self) -> u64 {
+        let gaps = self.summaries.iter().take_while(|range| range.is_rewound());
+        gaps.fold(1, |seq, gap| if gap.from_seq == seq { gap.to_seq + 1 } else { seq })
+    }
+
+    /// The system message that begins the transcript, with its seq, unless a summary replaces it.
+    pub(super) fn leading_system<'c>(
+        &self,
+        conversation: &'c Conversation,
+        id: &ConversationId,
+        history: &dyn History,
+    ) -> Result<Option<(u64, Cow<'c, MessageMeta>)>, HistoryError> {
+        let seq = self.first_seq();
+        if seq > self.last_seq || self.covering(seq).is_some() {
+            return Ok(None);
+        }
+        let first = match seq {
+            // The record has this one, so that most windows read no old run.
+            1 => conversation.leading_system.as_deref().map(Cow::Borrowed),
+            _ => Some(Cow::Owned(Events::new(conversation, id, history).get(seq)?.clone())),
+        };
+        Ok(first.filter(|meta| meta.role == RoleKind::System).map(|meta| (seq, meta)))
     }
 
     /// The summary whose range contains `seq`.

@@ -80,7 +80,7 @@ pub(crate) fn watermark(conversations: impl Iterator<Item = (usize, u64)>) -> By
 
 /// The command that trims as much of a conversation as possible.
 pub(crate) fn trim(n: usize) -> Bytes {
-    Trims::new(3, vec![Trim { id: id(n), upto_seq: 1_000, changes: None }]).encode()
+    Trims::new(3, vec![Trim { id: id(n), upto_seq: 1_000, changes: None, system_seq: None }]).encode()
 }
 
 /// Everything that a client could see of a conversation, as text, and how far it is archived and trimmed.

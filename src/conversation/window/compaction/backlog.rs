@@ -102,8 +102,8 @@ impl Backlog {
         let planner = compactor.planner;
         let (view, limits) = (planner.view, compactor.limits);
         let mut events = Events::new(planner.conversation, planner.id, planner.history);
-        let has_system = planner.conversation.leading_system.is_some() && view.covering(1).is_none();
-        let first_seq = 1 + u64::from(has_system);
+        let system = view.leading_system(planner.conversation, planner.id, planner.history)?;
+        let first_seq = system.map_or(1, |(seq, _)| seq + 1);
         let (entries, sources, totals) = Default::default();
         let mut backlog =
             Backlog { first_seq, end: End::Log, entries, sources, totals, turn: 0, may_wait: false };

@@ -75,7 +75,8 @@ pub fn check_summary(
         return Ok((brings_back && !draft.is_guarded).then_some(Harm::Cleared));
     }
     // A range that begins with the leading system message is moved to begin after it.
-    if from_seq.max(2) != old.from_seq.max(2) {
+    let second = view.first_seq() + 1;
+    if from_seq.max(second) != old.from_seq.max(second) {
         return Ok(None);
     }
     let segment = Segment::Summary { from_seq: old.from_seq, to_seq: old.to_seq };
