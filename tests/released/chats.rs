@@ -1,4 +1,4 @@
-//! Conversations with replies, replaced messages and redactions, for `keep.rs`.
+//! Conversations with replies, replaced messages, copies and redactions, for `keep.rs`.
 //!
 //! Some of these requests collide, and a version may reject them or get them wrong. Either way, later
 //! versions must apply its log to the same result. So only a failure of the server fails here.
@@ -112,6 +112,29 @@ pub(crate) async fn finished(client: &Client, prefix: &str) -> Vec<String> {
     chat.reply("r", "secret", Value::Null).await;
     chat.save("assistant", "another secret", replace()).await;
     chat.redact(MESSAGE).await;
+
+    let chat = new("copied").await;
+    for text in ["first", "edited"] {
+        let messages =
+            [ui(text, "user", text), ui(MESSAGE, "assistant", "secret"), ui("next", "user", "next")];
+        chat.post("sync", json!({"format": "ai-sdk", "rewind": true, "messages": messages})).await;
+    }
+    chat.post("switch", json!({"to_seq": 2})).await;
+    chat.send(Method::PATCH, "events/3/metadata", json!({"rating": 1})).await;
+    chat.post("compact", json!({"from_seq": 1, "to_seq": 1, "replacement": []})).await;
+    chat.redact(MESSAGE).await;
+
+    let chat = new("overflowed").await;
+    let call = json!({"model": "claude-opus-5-5"});
+    let receipt = chat.post("window?format=anthropic", call.clone()).await["receipt"].take();
+    let content =
+        json!([{"type": "thinking", "thinking": "", "signature": "s"}, {"type": "text", "text": "Yes."}]);
+    let reply =
+        json!({"role": "assistant", "content": content, "metadata": {"window": {"receipt": receipt}}});
+    chat.post("events", json!({"event": reply})).await;
+    chat.say("user", "another question").await;
+    let receipt = chat.post("window?format=anthropic", call).await["receipt"].take();
+    chat.post("overflow", json!({"receipt": receipt})).await;
 
     // The rest collide.
     let chat = new("edit-after-a-redacted-save").await;
