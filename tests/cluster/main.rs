@@ -9,6 +9,7 @@
 
 mod bootstrap;
 mod checker;
+mod copies;
 mod disaster;
 mod erased;
 mod expiry;

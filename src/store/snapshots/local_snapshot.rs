@@ -9,6 +9,7 @@
 //! The index is verified first: records that it lost must not disappear from the journal, too.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
 
@@ -36,7 +37,8 @@ impl GroupStore {
     /// not; each conversation's changed index tells. Does IO.
     pub(crate) fn write_local_snapshot(&self, floor: u32, write: Write<'_>) -> Result<(), StoreError> {
         self.verify()?;
-        let mut local_snapshot = LocalSnapshotWriter { store: self, floor, write, moved: Moves::new() };
+        let mut local_snapshot =
+            LocalSnapshotWriter { store: self, floor, write, moved: Moves::new(), by_content: None };
         let mut told = ToldErasures::begin(self, 0, &mut |block| local_snapshot.write(&block))?;
         for id in self.all_ids(None) {
             local_snapshot.conversation(&id?)?;
@@ -52,13 +54,15 @@ struct LocalSnapshotWriter<'a> {
     write: Write<'a>,
     /// What was moved of the current conversation. Copies in later runs share the bodies of their originals.
     moved: Moves,
+    /// The first old location of each length and checksum, if the conversation has copies.
+    by_content: Option<HashMap<(u32, u32), Location>>,
 }
 
 impl LocalSnapshotWriter<'_> {
     /// If the conversation is erased before all of it is written, its record is left out. An import then
     /// removes what was written.
     fn conversation(&mut self, id: &ConversationId) -> Result<(), StoreError> {
-        self.moved = Moves::new();
+        (self.moved, self.by_content) = (Moves::new(), None);
         self.relocate_record(id)?;
         let Some(Contents { mut state, keys, event_ids }) = self.store.contents(id)? else { return Ok(()) };
         let generation = state.first_version();
@@ -66,7 +70,7 @@ impl LocalSnapshotWriter<'_> {
             let run = self.relocated_run::<EventRun>(id, generation, first_seq)?;
             let Some(run) = run else { return Ok(()) };
             self.write(&Block::EventRun { id: id.clone(), run })?;
-            if !state.has_relations() {
+            if self.by_content.is_none() {
                 self.moved.clear();
             }
         }
@@ -120,6 +124,9 @@ impl LocalSnapshotWriter<'_> {
     fn relocate_record(&mut self, id: &ConversationId) -> Result<(), StoreError> {
         for _ in 0..ATTEMPTS_MAX {
             let Some(mut state) = self.store.read_also_hidden(id, |c, _| c.clone())? else { return Ok(()) };
+            if state.has_relations() {
+                self.by_content.get_or_insert_default();
+            }
             if !self.copy_bodies(&mut |visit| state.visit_locations(visit))? {
                 return Ok(());
             }
@@ -167,6 +174,7 @@ impl LocalSnapshotWriter<'_> {
         low.retain(|location| !self.moved.contains_key(&(location.segment, location.offset)));
         low.sort_unstable_by_key(|location| (location.segment, location.offset));
         low.dedup();
+        let duplicates = self.take_duplicates(&mut low)?;
         for moved in by_block(&low, BODIES_BLOCK_BYTES) {
             let block = Block::Bodies(self.store.bodies_uncached(moved)?).encode();
             let (_, offsets) =
@@ -178,7 +186,35 @@ impl LocalSnapshotWriter<'_> {
                 self.moved.insert((old.segment, old.offset), new);
             }
         }
+        for (duplicate, first) in duplicates {
+            let new = self.moved[&(first.segment, first.offset)];
+            self.moved.insert((duplicate.segment, duplicate.offset), new);
+        }
         Ok(has_any)
+    }
+
+    /// Takes the bodies that equal an earlier one out of `bodies`, and returns each with that one. A restore
+    /// brings a body for each copy, and so did the forks and wipes of earlier releases.
+    fn take_duplicates(
+        &mut self,
+        bodies: &mut Vec<Location>,
+    ) -> Result<Vec<(Location, Location)>, StoreError> {
+        let Some(by_content) = &mut self.by_content else { return Ok(Vec::new()) };
+        let mut duplicates = Vec::new();
+        for body in std::mem::take(bodies) {
+            match by_content.entry((body.len, body.crc)) {
+                Entry::Vacant(entry) => _ = entry.insert(body),
+                Entry::Occupied(first) => {
+                    let pair = self.store.bodies_uncached(&[*first.get(), body])?;
+                    if pair[0] == pair[1] {
+                        duplicates.push((body, *first.get()));
+                        continue;
+                    }
+                }
+            }
+            bodies.push(body);
+        }
+        Ok(duplicates)
     }
 
     fn check_above_floor(&self, visit: VisitLocations<'_>) -> Result<(), StoreError> {
