@@ -306,7 +306,7 @@ export interface Synced {
   rewound?: { from_seq: number; to_seq: number };
   /** The event of the last message that was sent. */
   seq?: number;
-  /** The positions in the list of messages that stay out, because they were redacted, rewound or erased. */
+  /** The positions in the list of messages that stay out, such as redacted, rewound or erased ones. */
   skipped: number[];
   /** How many messages others have appended that the list lacks. */
   unseen: number;

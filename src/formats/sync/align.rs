@@ -37,7 +37,7 @@ pub(super) struct Pair {
 #[derive(Default)]
 pub(super) struct Aligned {
     pub(super) pairs: Vec<Pair>,
-    /// Messages that were in step although the base lacks them: they were rewound or erased before.
+    /// Messages that the base lacks, although they were in step or precede one that it has.
     pub(super) skipped: Vec<usize>,
     /// The events of the base after the last pair.
     pub(super) base_left: Vec<usize>,
@@ -157,10 +157,25 @@ impl<'a> Lists<'a> {
         }
         let before = self.required(&base[..offset]);
         let mut ends = (first..position).rev().zip(before.iter().rev());
-        let is_trimmed = position - first < before.len() && ends.all(|(sent, at)| self.matches(sent, *at));
-        // Otherwise the history has changed a message before that ID.
-        let begins_elsewhere = from_start.pairs.is_empty() && position - first != before.len();
-        if is_trimmed || begins_elsewhere { self.pass_common(position, &base[offset..]) } else { from_start }
+        if position - first < before.len() && ends.all(|(sent, at)| self.matches(sent, *at)) {
+            return self.pass_common(position, &base[offset..]);
+        }
+        let is_edit = !from_start.pairs.is_empty() || position - first == before.len();
+        if is_edit || self.has_other_branch(first..position) {
+            return from_start;
+        }
+        // The history begins with messages of its own, such as a framework's summary. Users must still see
+        // what that stands for, so they stay out.
+        let mut aligned = self.pass_common(position, &base[offset..]);
+        aligned.skipped.extend(first..position);
+        aligned
+    }
+
+    /// Whether one of these messages has the ID of an event on another branch.
+    fn has_other_branch(&self, positions: Range<usize>) -> bool {
+        let ids: BTreeSet<u64> = positions.filter_map(|position| self.sent(position).id).collect();
+        let mut others = (0..self.events.len()).filter(|at| self.events[*at].follows.is_some());
+        !ids.is_empty() && others.any(|at| self.stored(at).id.is_some_and(|id| ids.contains(&id)))
     }
 
     /// The first message whose ID is in `base`, and the offset of that event.
@@ -228,11 +243,30 @@ impl<'a> Lists<'a> {
     }
 
     /// Whether the history has dropped the redacted event with which `base` begins: the message at its place
-    /// is a later event, and what follows that message is not what follows the redacted one.
+    /// is a later event or another version, and what follows that message is not what follows the redacted
+    /// one.
     fn has_dropped(&self, position: usize, base: &[usize]) -> bool {
-        let Some(next) = base.iter().position(|at| !self.stored(*at).is_optional()) else { return false };
-        let goes_on = (position + 1..self.sent.len()).take(next).any(|later| self.matches(later, base[next]));
-        !goes_on && base[next..].iter().any(|at| !self.is_redacted(*at) && self.matches(position, *at))
+        let next = base.iter().position(|at| !self.stored(*at).is_optional()).unwrap_or(base.len());
+        let follows = |later: usize| base.get(next).is_some_and(|at| self.matches(later, *at));
+        let goes_on = (position + 1..self.sent.len()).take(next).any(follows);
+        let mut others = base[next..].iter().copied().chain(self.versions_of(base[0]));
+        !goes_on && others.any(|at| !self.is_redacted(at) && self.matches(position, at))
+    }
+
+    /// A message that was taken for a redacted event, but may as well replace the `dropped` event after that.
+    pub(super) fn redacted_or_edit(&self, aligned: &Aligned, dropped: usize) -> Option<usize> {
+        let may_replace = |position: &usize| self.sent(*position).speaker == self.stored(dropped).speaker;
+        aligned.rest().next().filter(|next| !may_replace(next))?;
+        let is_guess =
+            |pair: &&Pair| self.is_redacted(pair.event) && !self.has_same_id(pair.sent, pair.event);
+        aligned.pairs.iter().rev().take_while(is_guess).map(|pair| pair.sent).find(may_replace)
+    }
+
+    /// The events of other branches that follow the same message as this event of the base.
+    fn versions_of(&self, at: usize) -> impl Iterator<Item = usize> {
+        let mut earlier = self.events[..at].iter().filter(|event| event.age == Age::Base);
+        let parent = earlier.next_back().map_or(Some(0), |event| event.original);
+        (0..self.events.len()).filter(move |other| parent.is_some() && self.events[*other].follows == parent)
     }
 
     /// Pairs the results with which `base` begins, if the history has the same ones in another order.

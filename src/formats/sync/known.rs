@@ -66,6 +66,9 @@ pub(super) fn find(
             let from = |at: usize| by_digest.range((digest, at)..=(digest, usize::MAX)).map(|(_, at)| *at);
             from(last.unwrap_or(0)).take(LACKED_MAX).chain(from(0).take(LACKED_MAX)).find(is_it)
         };
+        // Another branch may go on from a dropped event that the history is allowed to lack.
+        let lacked = next.clone().take(LACKED_MAX).take_while(|at| lists.stored(*at).is_optional());
+        parents.extend(lacked.filter_map(|at| lists.events[at].original));
         let alone = |at: usize| vec![at];
         let path = in_order().map(alone);
         let path =

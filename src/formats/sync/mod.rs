@@ -57,7 +57,7 @@ pub struct Plan<'a> {
     pub rewound: Option<(u64, u64)>,
     pub new: Vec<NewEvent<'a>>,
     /// The positions of the messages that stay out of the transcript, because the server has rewound,
-    /// redacted or erased them.
+    /// redacted or erased them, or because they precede the first ID that it knows.
     pub skipped: Vec<usize>,
     /// Set if the newest user message is among those. A model would then answer an older one.
     pub lost_turn: Option<MovedOn>,
@@ -95,9 +95,13 @@ pub enum MovedOn {
     #[error("The list has another result or approval for a call of message {seq} than the log: reload it")]
     CallDiffers { seq: u64 },
     #[error(
-        "The list's messages[{position}] counts as a message that was redacted, rewound or erased, so the model would not get the newest turn. If it is new, append it, and sync again. Otherwise take it out of the list"
+        "The list's messages[{position}] counts as a message that was redacted, rewound or erased, or precedes the first ID that the log knows, so the model would not get the newest turn. If it is new, append it, and sync again. Otherwise take it out of the list"
     )]
     Skipped { position: usize },
+    #[error(
+        "The list's messages[{position}] has no ID, and may be a redacted message or an edit of message {seq}. If it is the redacted one, take it out of the list. Otherwise edit that message, and sync again"
+    )]
+    RedactedOrEdit { position: usize, seq: u64 },
 }
 
 impl MovedOn {
@@ -107,6 +111,7 @@ impl MovedOn {
             MovedOn::Differs { seq }
             | MovedOn::AppendedSince { seq }
             | MovedOn::CallIsClosed { seq }
+            | MovedOn::RedactedOrEdit { seq, .. }
             | MovedOn::CallDiffers { seq } => Some(seq),
             MovedOn::Skipped { .. } => None,
         }
@@ -178,6 +183,9 @@ pub fn plan<'a>(history: History<'a>, events: &'a [Compared<&'a str>]) -> Result
         }
         if !history.may_rewind {
             return Err(MovedOn::Differs { seq: events[at].seq });
+        }
+        if let Some(position) = lists.redacted_or_edit(&planner.aligned, at) {
+            return Err(MovedOn::RedactedOrEdit { position, seq: events[at].seq });
         }
     }
     let mut after_later = Vec::new();

@@ -141,6 +141,8 @@ fn histories_are_merged_with_the_log() {
         ("q1 a1#1 q2 a2#2", "q2 a2#2 q3", "", "q3"),
         ("q a1#1 q a2#2", "q a2#2 q3", "", "q3"),
         ("q1 a1#1 q2 a2#2", "qsummary a2#2 q3", "", "q3"),
+        ("q1#1 a1#2 q2#3 a2#4", "q9#9 a2#4", "rewind", "skipped 0"),
+        ("q1#1/0 a1#2/1 q9#9 q2#3", "q1#1 a1#2 q2#3", "rewind", "-3 =q1 =a1 =q2"),
         ("q1 a1#1 q2 a2#2", "q9 a1#1", "rewind", "-1 q9 =a1"),
         ("q1 a1 q2 a2#2", "q1 a2#2", "", "differs 2"),
         ("q1 a1 q2 a2", "q2 a2 q3", "", "differs 1"),
@@ -154,6 +156,10 @@ fn histories_are_merged_with_the_log() {
         ("q1 a1 q2/x a2/x q3", "q1 a1 q3 a3", "", "a3"),
         ("q1#1/x a1#2", "q1#1 a1#2 q2#3", "", "q2"),
         ("q1#1/x", "q2#2", "", "q2"),
+        ("q1/x q2 a2 q3", "q9 a2 q3", "rewind", "0 or edit of 2"),
+        ("q1/x a1/x q2", "q1 a1 q9", "rewind", "-3 q9"),
+        ("q1/x a9/1 q9/2 q2", "a9 q9", "rewind", "-1 =a9 =q9"),
+        ("q1 a9/1 q9/2 a1/x q2", "q1 a9 q9", "rewind", "-4 =a9 =q9"),
         ("q1 a1 q2/x a2", "q9 a1 q2 a2 q3", "rewind", "-1 q9 =a1 =? =a2 q3"),
         ("q1 a1 q2/x a2", "q9 a9 q2 a8 q3", "rewind", "-1 q9 a9 =? a8 q3"),
         ("q0 a0 q1 a1 q2/x a2", "q1 a1 q2 a2 q3", "rewind", "-1 =q1 =a1 =? =a2 q3"),
@@ -220,6 +226,7 @@ fn histories_are_merged_with_the_log() {
             Err(MovedOn::Differs { seq }) => format!("differs {seq}"),
             Err(MovedOn::AppendedSince { seq }) => format!("since {seq}"),
             Err(MovedOn::Skipped { position }) => format!("skipped {position}"),
+            Err(MovedOn::RedactedOrEdit { position, seq }) => format!("{position} or edit of {seq}"),
             Err(other) => other.to_string(),
         };
         assert_eq!(found, expected, "log {log:?}, history {sent:?}, {options:?}");
