@@ -43,7 +43,7 @@ CACHED_BYTES = 64 << 20
 CACHED_THREADS = 1_024
 
 
-class FastpacaSaver(BaseCheckpointSaver[int]):
+class FastpacaSaver(BaseCheckpointSaver[Any]):
     """Stores each thread's checkpoints in the conversation `prefix + thread_id`, which is created with `settings`.
 
     Given a `FastpacaMiddleware` instead of a client, it has that one's client, prefix and settings. Its messages then
@@ -170,6 +170,12 @@ class FastpacaSaver(BaseCheckpointSaver[int]):
 
     async def aget_transcript(self, *, config: RunnableConfig, ref: _TranscriptRef) -> _Transcript:
         return await self._store.run(self._thread(place_of(config)[0]).transcript(self.serde, ref))
+
+    def get_next_version(self, current: Any, channel: None) -> Any:
+        """Checkpoints that were moved here from LangGraph's own savers have texts as versions."""
+        if isinstance(current, str):
+            return f"{int(current.partition('.')[0]) + 1:032}.0"
+        return (current or 0) + 1
 
     def _check_middleware(self, prefix: str) -> None:
         """The saver writes first. It would create the conversation without the middleware's settings."""
