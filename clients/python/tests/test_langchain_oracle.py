@@ -10,6 +10,7 @@ from contextlib import ExitStack
 
 import pytest
 from fastpaca import Fastpaca
+from fastpaca.langgraph import FastpacaSaver
 from langchain.agents.middleware import (
     HumanInTheLoopMiddleware,
     ModelCallLimitMiddleware,
@@ -39,6 +40,7 @@ class Scenario:
     def __init__(self, seed, connect, **shop):
         self.random, self.connect, self.keeper = random.Random(seed), connect, KEEPERS[seed % len(KEEPERS)]
         self.can_resume = self.keeper in ("checkpointer", "parent graph")
+        self.has_our_saver = bool(connect) and self.can_resume and seed % 4 != 0
         self.driver = self.random.choice(["stream", "astream", "reply"])
         guards = [
             PIIMiddleware("email", apply_to_tool_results=True, apply_to_output=self.random.random() < 0.5),
@@ -72,6 +74,9 @@ class Scenario:
     def restart(self):
         self.shop.start(self.connect and self.connect())
         self.agent = self.shop.agent
+        if self.has_our_saver:
+            self.saver = FastpacaSaver(self.shop.history)
+            self.agent.checkpointer = self.saver if self.keeper == "checkpointer" else None
         if self.keeper == "parent graph":
             graph = StateGraph(MessagesState).add_node("agent", self.agent).add_edge(START, "agent")
             self.agent = graph.compile(self.saver)

@@ -18,7 +18,7 @@ from fastpaca.langgraph import FastpacaSaver
 from langchain.agents import create_agent
 from langchain.agents.middleware import HumanInTheLoopMiddleware
 from langchain_core.messages import AIMessage, AIMessageChunk, HumanMessage, RemoveMessage, convert_to_messages
-from langchain_shop import Scripted, Shop, brief, calls
+from langchain_shop import OutageError, Scripted, Shop, brief, calls, fail
 from langgraph.channels.delta import DeltaChannel
 from langgraph.channels.transcript import TranscriptChannel
 from langgraph.checkpoint.conformance import checkpointer_test, validate
@@ -141,6 +141,16 @@ def test_random_runs_on_several_workers_equal_those_with_langgraphs_saver(fastpa
     assert workers[1].invoke(question, config)["messages"] == oracle.invoke(question, config)["messages"]
 
 
+def test_a_thread_that_was_moved_here_from_another_saver_resumes(fastpaca):
+    builder, config = workflow("list"), {"configurable": {"thread_id": "chat"}}
+    theirs, ours = builder.compile(InMemorySaver()), builder.compile(FastpacaSaver(fastpaca))
+    theirs.invoke({"messages": [HumanMessage("Hello", id="1")]}, config)
+    for saved in theirs.checkpointer.list(config):
+        parent = saved.parent_config or {"configurable": saved.config["configurable"] | {"checkpoint_id": None}}
+        ours.checkpointer.put(parent, saved.checkpoint, saved.metadata, {})
+    assert ours.invoke(Command(resume="yes"), config) == theirs.invoke(Command(resume="yes"), config)
+
+
 def test_a_state_larger_than_a_request_is_stored_once_and_pruning_removes_old_ones(fastpaca):
     State = TypedDict("State", {"file": bytes, "count": int})  # noqa: UP013
     builder = StateGraph(State).add_sequence([(name, lambda state: {"count": 1}) for name in "abc"])
@@ -227,6 +237,16 @@ def test_a_run_in_progress_brings_back_neither_a_redacted_message_nor_an_erased_
     with pytest.raises(Refused, match="erased"):
         graph.invoke({"name": SECRET}, {"configurable": {"thread_id": "graph"}}, durability="sync")
     assert stored(fastpaca, "graph") == b""
+
+
+def test_a_redacted_call_does_not_run_when_its_checkpoint_is_resumed(fastpaca):
+    shop = Agent(fastpaca)
+    shop.during["pay"] = fail
+    with pytest.raises(OutageError):
+        shop.will(calls("pay")).ask("Pay.")
+    fastpaca.conversation("chat").redact(2)
+    shop.agent.invoke(None, shop.config)
+    assert shop.ran == ["pay"]
 
 
 def test_a_wipe_leaves_nothing_of_redacted_pruned_erased_or_expired_checkpoints(tmp_path):
