@@ -397,8 +397,8 @@ def with_mark(message: BaseMessage, mark: Any) -> BaseMessage:
 
 
 def placeholder(node: Node) -> BaseMessage:
-    _, type, id, call = node.detail
+    _, kind, id, call = node.detail
     if call is not None:
         return ToolMessage(ERASED, id=id, tool_call_id=call)
     kinds: dict[str, type[BaseMessage]] = {"human": HumanMessage, "system": SystemMessage}
-    return kinds.get(type, AIMessage)(ERASED, id=id)
+    return kinds.get(kind, AIMessage)(ERASED, id=id)

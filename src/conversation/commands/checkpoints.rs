@@ -198,7 +198,7 @@ mod tests {
         for step in 0..2_000_u64 {
             let random = xxhash_rust::xxh3::xxh3_64(&step.to_le_bytes()).to_le_bytes().map(u64::from);
             let (cursor, mirror) = &mut clients[random[0] as usize % 2];
-            let mut has_more = random[1] % 2 == 0;
+            let mut has_more = random[1].is_multiple_of(2);
             while has_more {
                 let query = CheckpointsQuery { cursor: *cursor, keys: BTreeSet::new() };
                 let page = real.current().plan_checkpoints(&query, false, 100);
@@ -207,7 +207,8 @@ mod tests {
                 (*cursor, has_more) = (page.cursor, page.has_more);
                 assert!(has_more || *mirror == model, "step {step}");
             }
-            let remove = if random[2] % 4 == 0 { mirror[..mirror.len().min(9)].to_vec() } else { Vec::new() };
+            let remove =
+                if random[2].is_multiple_of(4) { mirror[..mirror.len().min(9)].to_vec() } else { Vec::new() };
             let add: Vec<u64> = random[4..4 + random[3] as usize % 4].iter().map(|key| key % 12).collect();
             if let Outcome::Rejected(rejection) = real.apply(write(*cursor, &remove, add.clone())) {
                 assert_eq!(rejection, Rejection::StaleCheckpoints);

@@ -85,7 +85,7 @@ fn entry(fields: Object<EntryFields<'_>>) -> Result<CheckpointEntry, ApiError> {
 /// Accepts only the spelling that responses have.
 fn key(text: &str) -> Option<u64> {
     let is_exact = text.len() == 16 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-    u64::from_str_radix(text, 16).ok().filter(|_| is_exact)
+    if is_exact { u64::from_str_radix(text, 16).ok() } else { None }
 }
 
 fn cursor(text: &str) -> Option<CheckpointCursor> {
