@@ -1,7 +1,9 @@
-//! Prepares the command that makes another branch the transcript.
+//! Prepares the commands that append copies: a switch, and the write that repeats those of another log.
 
-use super::{EventsQuery, ReadError, ReadOptions, Selection, Shards};
-use crate::conversation::{ConversationId, FromBodies, Switch, ToolRef, inspect_part};
+use super::{EventPage, EventsQuery, ReadError, ReadOptions, Selection, Shards};
+use crate::conversation::{
+    ConversationId, CopiedRange, Copies, FromBodies, Relation, Switch, ToolRef, inspect_part,
+};
 use crate::formats::stored::Stored;
 
 /// How much of the branch's end is read for the IDs of its tool calls. A result still finds an older call
@@ -13,14 +15,45 @@ const TRIMMED_EVENTS: usize = 1_000;
 impl Shards {
     /// `None` if the conversation does not exist.
     pub async fn plan_switch(&self, id: &ConversationId, to_seq: u64) -> Result<Option<Switch>, ReadError> {
+        let branch = EventsQuery { selection: Some(Selection::Branch(to_seq)), ..EventsQuery::default() };
+        let Some(page) = self.newest_copied(id, branch).await? else { return Ok(None) };
+        let knows_saves = self.knows_copies()?;
+        Ok(Some(Switch { to_seq, from_bodies: from_bodies(page, knows_saves), knows_saves }))
+    }
+
+    /// The copies that a relation is about, and the last seq and the version of the log that they follow.
+    /// `None` if the conversation does not exist.
+    pub async fn plan_copies(
+        &self,
+        id: &ConversationId,
+        relation: Relation,
+    ) -> Result<Option<(Copies, u64, u64)>, ReadError> {
+        let (from_seq, to_seq) = (relation.of_seq, relation.last_named());
+        let range = EventsQuery {
+            from_seq: Some(from_seq.cast_signed()),
+            to_seq: Some(to_seq),
+            ..EventsQuery::default()
+        };
+        let Some(page) = self.newest_copied(id, range).await? else { return Ok(None) };
+        let (last_seq, version) = (page.last_seq, page.version);
+        let ranges = vec![CopiedRange { after_messages: 0, from_seq, to_seq }];
+        let copies = Copies { ranges, from_bodies: from_bodies(page, true), declared: Some(relation.kind) };
+        Ok(Some((copies, last_seq, version)))
+    }
+
+    /// Reads the newest of the events that are to be copied.
+    async fn newest_copied(
+        &self,
+        id: &ConversationId,
+        copied: EventsQuery,
+    ) -> Result<Option<EventPage>, ReadError> {
         let newest = |limit| {
             let query = EventsQuery {
-                selection: Some(Selection::Branch(to_seq)),
                 with_versions: true,
                 descending: true,
                 limit,
                 limit_bytes: FromBodies::BYTES_MAX.min(self.command_bytes_max() / 4) as u64,
-                ..EventsQuery::default()
+                ..copied.clone()
             };
             self.events(id, query, ReadOptions::default())
         };
@@ -28,19 +61,23 @@ impl Shards {
         if page.has_more && page.events.iter().any(|event| event.is_trimmed && event.rewound) {
             page = newest(TRIMMED_EVENTS).await?.unwrap_or(page);
         }
-        let (knows_saves, mut from_bodies) = (self.knows_copies()?, FromBodies::default());
-        for event in page.events {
-            let original = event.copy_of.unwrap_or(event.seq);
-            let stored = std::str::from_utf8(&event.body).ok().and_then(Stored::read);
-            let parts = stored.into_iter().flat_map(|stored| stored.parts);
-            from_bodies.add_calls(
-                original,
-                parts.map(|part| inspect_part(part).map_or(ToolRef::None, |facts| facts.tool)),
-            );
-            if knows_saves && event.is_trimmed && event.rewound {
-                from_bodies.add_trimmed(original, event.body, page.version);
-            }
-        }
-        Ok(Some(Switch { to_seq, from_bodies, knows_saves }))
+        Ok(Some(page))
     }
+}
+
+fn from_bodies(page: EventPage, with_trimmed: bool) -> FromBodies {
+    let mut from_bodies = FromBodies::default();
+    for event in page.events {
+        let original = event.copy_of.unwrap_or(event.seq);
+        let stored = std::str::from_utf8(&event.body).ok().and_then(Stored::read);
+        let parts = stored.into_iter().flat_map(|stored| stored.parts);
+        from_bodies.add_calls(
+            original,
+            parts.map(|part| inspect_part(part).map_or(ToolRef::None, |facts| facts.tool)),
+        );
+        if with_trimmed && event.is_trimmed && event.rewound {
+            from_bodies.add_trimmed(original, event.body, page.version);
+        }
+    }
+    from_bodies
 }

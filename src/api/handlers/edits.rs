@@ -15,8 +15,9 @@ use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query};
+use crate::api::wire::shape::must_be;
 use crate::api::wire::{request, response};
-use crate::conversation::{Action, LogEdit, Outcome, StreamedVersion};
+use crate::conversation::{Action, LogEdit, Outcome, StreamedVersion, Write};
 use crate::shards::{Edits, ReadOptions, SummaryMessage};
 
 /// What a copy of the log must repeat to give the same window.
@@ -112,7 +113,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .fails(&[400, 404])
 }
 
-/// Repeats an edit that no other request makes without also appending.
+/// Repeats a relation of another log, and with `append` the copies that it is about.
 pub(crate) async fn relate(
     State(scope): State<Scope>,
     Id(id): Id,
@@ -120,8 +121,21 @@ pub(crate) async fn relate(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let (relation, if_version) = request::relation(&body.bytes)?;
-    match conditions.propose(&scope, &id, if_version, Action::Relate(relation)).await? {
+    let (relation, appends, if_version) = request::relation(&body.bytes)?;
+    let (mut action, mut if_version) = (Action::Relate(relation), conditions.if_version(if_version)?);
+    if appends {
+        let planned = scope.app.shards.plan_copies(&id, relation).await?;
+        let (copies, last_seq, current) = planned.ok_or(ApiError::NotFound)?;
+        let expected = *if_version.get_or_insert(current);
+        if expected != current {
+            return Err(ApiError::Conflict { expected, current });
+        }
+        if relation.from_seq != last_seq + 1 {
+            return Err(must_be("from_seq", "the next seq to append"));
+        }
+        action = Action::Write(Box::new(Write { copies, ..Write::default() }));
+    }
+    match conditions.propose(&scope, &id, if_version, action).await? {
         Outcome::Written(written) => {
             Ok(response::json(StatusCode::OK, &Related { version: written.version }))
         }
@@ -136,6 +150,7 @@ pub(crate) fn relate_doc(dialect: Dialect) -> Operation {
         .guarded()
         .takes(body::<schema::Relation>(), true)
         .responds(200, "Recorded, now or before.", body::<Related>())
+        .may_be_trimmed()
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 

@@ -80,6 +80,8 @@ pub(crate) struct Relation {
     from_seq: u64,
     to_seq: u64,
     of_seq: u64,
+    /// For `copy` and `moved`: append the copies, too. `from_seq` must be the next seq.
+    append: Option<bool>,
     if_version: Option<u64>,
 }
 

@@ -30,6 +30,8 @@ pub struct Copies {
     /// In the order in which they are appended.
     pub ranges: Vec<CopiedRange>,
     pub from_bodies: FromBodies,
+    /// `Copy` or `Moved`, if they repeat what another log has recorded. Otherwise the tree decides.
+    pub declared: Option<RelationKind>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -194,8 +196,8 @@ impl ChangeTo<'_> {
         last_kept: u64,
         plan: &mut Plan,
     ) -> Result<(), Stopped> {
-        let Copies { ranges, from_bodies } = &write.copies;
-        let mut copier = Copier::new(self, from_bodies, true)?;
+        let Copies { ranges, from_bodies, declared } = &write.copies;
+        let mut copier = Copier::new(self, from_bodies, *declared != Some(RelationKind::Copy))?;
         let (relations, transcript) = (copier.relations, self.log().transcript()?);
         let tree = self.conversation.tree(&self.entry.command.id, self.entry.outside)?;
 
@@ -230,7 +232,10 @@ impl ChangeTo<'_> {
             }
             position = range.after_messages;
             let relate = |seq: u64| {
-                parent = parent.and_then(|parent| tree.node_below(parent, seq));
+                parent = match declared {
+                    Some(kind) => (*kind == RelationKind::Copy).then(|| relations.node(seq)),
+                    None => parent.and_then(|parent| tree.node_below(parent, seq)),
+                };
                 parent
                     .map_or((RelationKind::Moved, relations.original(seq)), |node| (RelationKind::Copy, node))
             };
@@ -299,12 +304,16 @@ impl Copies {
             out.varint(range.to_seq);
         });
         self.from_bodies.write_to(out, true);
+        if let Some(kind) = self.declared {
+            out.u8(kind as u8);
+        }
     }
 
     /// `messages` is the number of the write's messages.
     pub(crate) fn read_from(
         input: &mut Reader,
         messages: usize,
+        is_declared: bool,
         base: FrameLocation,
         locations: &mut Vec<Location>,
     ) -> Result<Copies, CodecError> {
@@ -324,7 +333,13 @@ impl Copies {
         {
             return Err(CodecError::Invalid("copies"));
         }
-        Ok(Copies { ranges, from_bodies: FromBodies::read_from(input, true, base, locations)? })
+        let from_bodies = FromBodies::read_from(input, true, base, locations)?;
+        let declared = is_declared.then(|| {
+            let ordinal = input.u8()?;
+            let mut kinds = [RelationKind::Copy, RelationKind::Moved].into_iter();
+            kinds.find(|kind| *kind as u8 == ordinal).ok_or(CodecError::Invalid("relation of copies"))
+        });
+        Ok(Copies { ranges, from_bodies, declared: declared.transpose()? })
     }
 }
 

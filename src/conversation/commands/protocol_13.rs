@@ -7,6 +7,7 @@ impl Action {
         match self {
             Action::WriteCheckpoints(_) => true,
             Action::Restore(restore) if restore.checkpoints.is_some() => true,
+            Action::Write(write) if write.copies.declared.is_some() => true,
             // Forks copy only what their cluster has accepted before.
             _ => false,
         }

@@ -173,8 +173,17 @@ const REWINDS: u64 = 1 << 5;
 const REPLACES: u64 = 1 << 6;
 const KEEPS_IDS: u64 = 1 << 7;
 const HAS_COPIES: u64 = 1 << 8;
-const KNOWN: u64 =
-    HAS_COPIES | HAS_EVENT_IDS | HAS_KEY | CREATES | HAS_METADATA | CLOSES | REWINDS | REPLACES | KEEPS_IDS;
+const DECLARES_COPIES: u64 = 1 << 13;
+const KNOWN: u64 = DECLARES_COPIES
+    | HAS_COPIES
+    | HAS_EVENT_IDS
+    | HAS_KEY
+    | CREATES
+    | HAS_METADATA
+    | CLOSES
+    | REWINDS
+    | REPLACES
+    | KEEPS_IDS;
 
 impl Write {
     pub fn may_rewind(&self) -> bool {
@@ -199,6 +208,7 @@ impl Write {
             | of(self.rewind_to.is_some(), REWINDS)
             | of(self.replace, REPLACES)
             | of(self.keep_ids, KEEPS_IDS)
+            | of(self.copies.declared.is_some(), DECLARES_COPIES)
             | of(!self.copies.is_empty(), HAS_COPIES)
     }
 
@@ -256,7 +266,7 @@ impl Write {
             replace: has(REPLACES),
             keep_ids: has(KEEPS_IDS),
             copies: if has(HAS_COPIES) {
-                Copies::read_from(input, count, base, locations)?
+                Copies::read_from(input, count, has(DECLARES_COPIES), base, locations)?
             } else {
                 Copies::default()
             },

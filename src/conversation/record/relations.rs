@@ -79,12 +79,12 @@ impl Relation {
             }
     }
 
-    pub(crate) fn is_copy(&self) -> bool {
+    pub fn is_copy(&self) -> bool {
         matches!(self.kind, RelationKind::Copy | RelationKind::Moved)
     }
 
     /// The event that the last copy is of.
-    pub(crate) fn last_named(&self) -> u64 {
+    pub fn last_named(&self) -> u64 {
         self.of_seq + (self.to_seq - self.from_seq)
     }
 

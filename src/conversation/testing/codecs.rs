@@ -310,7 +310,7 @@ fn commands_with_copies() -> Vec<(&'static str, Command)> {
     let trimmed = [(2, tool_message().body)].into();
     let from_bodies = FromBodies { call_ids: [((2, 1), 7)].into(), trimmed, read_version: 305 };
     let ranges = vec![CopiedRange { after_messages: 1, from_seq: 2, to_seq: 300 }];
-    let copies = Copies { ranges, from_bodies: from_bodies.clone() };
+    let copies = Copies { ranges, from_bodies: from_bodies.clone(), declared: None };
     let moved = Relation { kind: RelationKind::Moved, from_seq: 3, to_seq: 3, of_seq: 1 };
     let versions = vec![RestoredVersion::Change(ChangeKind::Related(moved))];
     vec![
@@ -334,6 +334,17 @@ fn commands_with_copies_need_protocol_12() {
     }
 }
 
+fn write_with_declared_copies() -> (&'static str, Command) {
+    let mut copies = Copies { declared: Some(RelationKind::Moved), ..Copies::default() };
+    copies.push(0, 300);
+    ("write_with_declared_copies", command(Action::Write(Box::new(Write { copies, ..Write::default() }))))
+}
+
+#[test]
+fn declared_copies_need_protocol_13() {
+    assert_eq!(write_with_declared_copies().1.required_protocol(), 13);
+}
+
 fn all_commands() -> Vec<(&'static str, Command)> {
     commands()
         .into_iter()
@@ -344,6 +355,7 @@ fn all_commands() -> Vec<(&'static str, Command)> {
         .chain(commands_of_trees())
         .chain(commands_of_requests())
         .chain(commands_of_checkpoints())
+        .chain([write_with_declared_copies()])
         .chain(commands_with_copies())
         .collect()
 }

@@ -137,6 +137,18 @@ fn copies_along_a_branch_make_no_versions() {
 }
 
 #[test]
+fn declared_copies_have_the_relation_that_they_declare() {
+    for (kind, page) in [(RelationKind::Copy, "q1 a2"), (RelationKind::Moved, "q1 a2(a1,a2)")] {
+        let mut chat = Chat::new("q1 a1 a2");
+        let mut copies = Copies { declared: Some(kind), ..Copies::default() };
+        copies.push(0, 3);
+        chat.real.apply(Action::Write(Box::new(Write { rewind_to: Some(1), copies, ..Write::default() })));
+        assert_eq!(chat.relations().at(4), Some(&Relation { kind, from_seq: 4, to_seq: 4, of_seq: 3 }));
+        assert_eq!((chat.page().as_str(), chat.meta(4)), (page, chat.meta(3)));
+    }
+}
+
+#[test]
 fn a_result_keeps_its_call_or_finds_the_one_that_replaces_it() {
     let mut chat = Chat::new("q1 c0 r0 c0. r0.");
     chat.write(2, "q2 3 4 a1 5");

@@ -64,7 +64,7 @@ const WEIGHTS: &[(Step, usize)] = &[
     (Step::SideBySide, 2),
     (Step::Switch, 12),
     (Step::Edit, 6),
-    (Step::Relate, 2),
+    (Step::Relate, 4),
     (Step::PatchEvent, 5),
     (Step::Overflow, 3),
 ];
@@ -224,9 +224,11 @@ impl<'a> Family<'a> {
                 )
             }
             Step::Relate => {
-                let (from_seq, kind) = (self.seq(last_seq), self.rng.pick(&["copy", "moved", "alternative"]));
+                let (append, kind) =
+                    (self.rng.below(2) == 0, self.rng.pick(&["copy", "moved", "alternative"]));
+                let from_seq = if append { last_seq + 1 } else { self.seq(last_seq) };
                 let body = json!({"type": kind, "from_seq": from_seq, "to_seq": from_seq + self.rng.below(2) as u64,
-                                  "of_seq": self.seq(from_seq)});
+                                  "of_seq": self.seq(from_seq), "append": append});
                 (Method::POST, format!("{id}/edits"), body)
             }
             Step::PatchEvent => {

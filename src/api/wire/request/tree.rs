@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{ALONE, if_replying, optional_number, parse_fields};
+use super::{ALONE, flag, if_replying, optional_number, parse_fields};
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{must_be, string};
 use crate::conversation::{IfReplying, Relation, RelationKind};
@@ -33,8 +33,8 @@ impl Switch {
     }
 }
 
-/// `POST .../edits`: a relation, and `if_version`.
-pub(crate) fn relation(bytes: &[u8]) -> Result<(Relation, Option<u64>), ApiError> {
+/// `POST .../edits`: a relation, `append` and `if_version`.
+pub(crate) fn relation(bytes: &[u8]) -> Result<(Relation, bool, Option<u64>), ApiError> {
     #[derive(Deserialize)]
     struct Fields<'a> {
         #[serde(borrow)]
@@ -42,6 +42,7 @@ pub(crate) fn relation(bytes: &[u8]) -> Result<(Relation, Option<u64>), ApiError
         from_seq: Option<&'a RawValue>,
         to_seq: Option<&'a RawValue>,
         of_seq: Option<&'a RawValue>,
+        append: Option<&'a RawValue>,
         if_version: Option<&'a RawValue>,
     }
     let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE)?;
@@ -56,7 +57,11 @@ pub(crate) fn relation(bytes: &[u8]) -> Result<(Relation, Option<u64>), ApiError
     if !relation.is_valid() {
         return Err(must_be("from_seq to to_seq", "a range after the events that of_seq begins"));
     }
-    Ok((relation, optional_number(fields.if_version, "if_version")?))
+    let appends = flag(fields.append, "append")?;
+    if appends && !relation.is_copy() {
+        return Err(must_be("type", "copy or moved to append"));
+    }
+    Ok((relation, appends, optional_number(fields.if_version, "if_version")?))
 }
 
 fn seq(raw: Option<&RawValue>, field: &'static str) -> Result<u64, ApiError> {
