@@ -17,7 +17,7 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// Most bytes of a copied input that are kept in memory.
 const MEMORY_BYTES_MAX: usize = 8 << 20;
 /// Number of bytes that are read to recognise the kind of a file.
-const BEGINNING_BYTES: u64 = 64 << 10;
+pub(super) const BEGINNING_BYTES: u64 = 64 << 10;
 
 /// Text that is read line by line.
 pub(super) struct Input {
@@ -38,7 +38,7 @@ pub(super) struct InputPosition {
     lines: u64,
 }
 
-trait Source: Read + Seek {}
+pub(super) trait Source: Read + Seek {}
 
 impl<T: Read + Seek> Source for T {}
 
@@ -125,6 +125,11 @@ impl Input {
         self.at.offset - self.begin.offset
     }
 
+    /// For input that is not read by lines: its bytes, and the position at which they begin.
+    pub(super) fn into_source(self) -> (Box<dyn Source>, u64) {
+        (self.source.into_inner(), self.begin.offset)
+    }
+
     /// Returns the beginning of the text, enough to recognise the kind of the file. Reading has to be
     /// restarted afterwards with [`Input::go_to`].
     pub(super) fn beginning(&mut self) -> Result<String, String> {
@@ -181,7 +186,7 @@ fn repeatable(mut file: File) -> io::Result<Box<dyn Source>> {
     Ok(Box::new(aside))
 }
 
-fn name(path: Option<&Path>) -> String {
+pub(super) fn name(path: Option<&Path>) -> String {
     let named = path.filter(|path| *path != Path::new("-"));
     named.map_or_else(|| "standard input".to_owned(), |path| path.display().to_string())
 }

@@ -191,6 +191,11 @@ impl Slot<'_> {
     }
 }
 
+/// The media type of a file: what its first bytes show, or else the `declared` one, or else by its name.
+pub fn media_type_of<'a>(base64: &str, declared: Option<&'a str>, name: &str) -> Option<&'a str> {
+    type_of_content(base64).or(declared).or_else(|| type_of_extension(name.rsplit_once('.')?.1))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

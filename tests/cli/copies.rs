@@ -12,7 +12,7 @@ use support::{cycles, small_node, test_dir};
 use crate::run::{asking, fed, json_of, succeeds};
 
 const CHATS: u64 = 16;
-const STEPS: usize = 30;
+const STEPS: usize = 36;
 
 fn named(id: usize, text: usize) -> Value {
     json!({"id": format!("m{id}"), "role": "user", "parts": [{"type": "text", "text": format!("save {text}")}]})
@@ -39,7 +39,7 @@ async fn chat(client: &Client, mut id: String, mut rng: Rng) {
         let last_seq = client.get(&path).await.json["last_seq"].as_u64().unwrap() as usize;
         let (seq, near) = (1 + rng.below(last_seq), last_seq.saturating_sub(rng.below(4)).max(1));
         let summary = json!([{"role": "user", "content": format!("summary {step}")}]);
-        let (method, route, body) = match rng.below(20) {
+        let (method, route, body) = match rng.below(28) {
             _ if step == STEPS / 2 && rng.below(2) == 0 => {
                 let fork = json!({"fork_of": {"id": id, "at_seq": near}});
                 id += "-fork";
@@ -66,6 +66,27 @@ async fn chat(client: &Client, mut id: String, mut rng: Rng) {
                 (Method::POST, "/compact".into(), json!({"from_seq": seq, "to_seq": seq, "replacement": []}))
             }
             18 => (Method::DELETE, format!("/events/{seq}"), json!({})),
+            19..24 => (Method::POST, "/switch".into(), json!({"to_seq": seq})),
+            24 => {
+                // The last two messages become replies that were written side by side.
+                let reply = json!({"type": "alternative", "from_seq": last_seq, "to_seq": last_seq, "of_seq": last_seq - 1});
+                (Method::POST, "/edits".into(), reply)
+            }
+            25..27 => {
+                // A sync that changes one message, and moves those after it.
+                let mut list = client.get(&format!("{path}/transcript?format=openai-chat")).await.json;
+                let Some(messages) = list["request"]["messages"].as_array_mut().filter(|it| !it.is_empty())
+                else {
+                    continue;
+                };
+                let at = rng.below(messages.len());
+                messages[at]["content"] = json!(format!("edit {step}"));
+                (
+                    Method::POST,
+                    "/sync".into(),
+                    json!({"format": "openai-chat", "rewind": true, "messages": messages}),
+                )
+            }
             _ => (Method::PUT, String::new(), json!({"token_budget": 200 + rng.below(300)})),
         };
         client
@@ -84,8 +105,10 @@ async fn behaviour(client: &Client) -> BTreeMap<String, Value> {
             let read = format!("{path}/window?format={format}");
             seen.insert(read.clone(), client.get(&read).await.json["request"].take());
         }
-        let page = client.get(&format!("{path}/events?limit=1000")).await.expect(200).json;
-        let shown = |event: &Value| json!([event["parts"], event["taken_back"], event["erased"]]);
+        let page = client.get(&format!("{path}/events?limit=1000&versions=true")).await.expect(200).json;
+        let shown = |event: &Value| {
+            json!(["parts", "taken_back", "erased", "versions", "copy_of"].map(|name| &event[name]))
+        };
         seen.insert(format!("{path}/events"), page["events"].as_array().unwrap().iter().map(shown).collect());
         let again = json!({"events": [named(0, 1), named(3, 1)], "format": "ai-sdk", "replace": true});
         seen.insert(
@@ -135,6 +158,45 @@ async fn an_import_keeps_the_token_counts_of_parts() {
     }
 }
 
+/// A copy's result stays with its call although the ID recurs, and its body is not stored again.
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_are_imported_as_copies() {
+    const WORD: &str = "quince";
+    let dirs = [(); 2].map(|()| test_dir());
+    let nodes = [0, 1].map(|at| small_node(&dirs[at]));
+    let [from, to] = [0, 1].map(|at| nodes[at].start().unwrap());
+    let (original, copy) = (Client::of(&from), Client::of(&to));
+    let function = json!({"name": "find", "arguments": "{}"});
+    let call = json!({"role": "assistant", "tool_calls": [{"id": "call_0", "type": "function", "function": function}]});
+    let result = |text: &str| json!({"role": "tool", "tool_call_id": "call_0", "content": text});
+    let user = |text: &str| json!({"role": "user", "content": text});
+    for (route, body) in [
+        (
+            "events",
+            json!({"create": {}, "events": [user("Where?"), call, result(WORD), call, result("second")]}),
+        ),
+        ("events", json!({"rewind_to": 2, "event": user("Never mind.")})),
+        ("switch", json!({"to_seq": 3})),
+        ("switch", json!({"to_seq": 6})),
+        ("switch", json!({"to_seq": 3})),
+    ] {
+        assert!(original.post(&format!("/v1/conversations/a/{route}"), &body).await.status < 300);
+    }
+    let export = succeeds(&mut asking(&from, &["export", "a"]));
+    assert_eq!(export.matches(WORD).count(), 3);
+    fed(asking(&to, &["import"]), &export);
+    let segments = std::fs::read_dir(nodes[1].data_dir().join("journal")).unwrap();
+    let journal =
+        Vec::from_iter(segments.flat_map(|segment| std::fs::read(segment.unwrap().path()).unwrap()));
+    assert_eq!(memchr::memmem::find_iter(&journal, WORD).count(), 1);
+    assert_eq!(behaviour(&copy).await, behaviour(&original).await);
+
+    // A line that was changed in the file is no longer a copy of the earlier one's body.
+    let (before, after) = export.rsplit_once(WORD).unwrap();
+    fed(asking(&to, &["import", "--prefix", "changed-"]), format!("{before}medlar{after}"));
+    assert!(succeeds(&mut asking(&to, &["export", "changed-a"])).contains("medlar"));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_largest_messages_and_summaries_are_imported() {
     const LIMIT: usize = 256 << 10;
@@ -180,6 +242,7 @@ async fn an_imported_conversation_behaves_like_the_original() {
     join_all((0..CHATS * cycles(1)).map(|n| chat(&client, format!("chat-{n}"), Rng::new(seed).split(n))))
         .await;
     let export = succeeds(&mut asking(&from, &["export", "--all"]));
+    assert!(["copy", "moved"].iter().all(|kind| export.contains(&format!(r#""type":"{kind}""#))));
     fed(asking(&to, &["import"]), &export);
     let imported = succeeds(&mut asking(&to, &["export", "--all"]));
     fed(asking(&to, &["import"]), &export);

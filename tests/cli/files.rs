@@ -284,8 +284,6 @@ fn files_of_other_tools_are_rejected_by_their_name() {
         (format!("[{message}]"), "a list of messages"),
         (format!("{{\"messages\":[{message}]}}\n"), "fine-tuning"),
         (r#"{"conversations":[{"from":"human","value":"hi"}]}"#.to_owned(), "ShareGPT"),
-        (chatgpt.to_owned(), "ChatGPT"),
-        (claude.to_owned(), "Claude"),
     ] {
         for (command, taken) in
             [(&["import"][..], "`fastpaca export`"), (&APPEND, "every line must be an event")]
@@ -293,6 +291,9 @@ fn files_of_other_tools_are_rejected_by_their_name() {
             let said = desk.rejects(command, &file);
             assert!(said.contains("line 1: ") && said.contains(what) && said.contains(taken), "{said}");
         }
+    }
+    for (file, what) in [(chatgpt, "ChatGPT"), (claude, "Claude")] {
+        assert!(desk.rejects(&APPEND, file).contains(what), "{what}");
     }
     assert_eq!(succeeds(&mut desk.run(&["list"])), "");
 }
@@ -465,37 +466,41 @@ fn the_documented_ways_into_an_import_work() {
     if Command::new("jq").arg("--version").output().is_err() {
         return skip("there is no jq");
     }
-    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/cli.md")).unwrap();
-    let (_, ways) = page.split_once("### From other products\n").unwrap();
-    let (ways, _) = ways.split_once("\n## ").unwrap();
+    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/guides/import.md")).unwrap();
+    let (_, ways) = page.split_once("## Other files\n").unwrap();
     let ways: Vec<String> = ways
         .split("\n\n")
-        .filter(|block| block.starts_with("    jq -c") && !block.contains(" | fastpaca "))
+        .filter(|block| block.starts_with("    jq -") && !block.contains(" | fastpaca "))
         .map(str::to_owned)
         .collect();
-    let turn = |id: &str, parent: Option<&str>, role: &str, text: &str| json!({"parent": parent, "message": {"id": id, "create_time": 1.5, "author": {"role": role}, "content": {"parts": [text]}}});
-    let tree = json!({
-        "root": {"parent": null, "message": null},
-        "q": turn("q", Some("root"), "user", "quince?"),
-        "old": turn("old", Some("q"), "assistant", "no"),
-        "new": turn("new", Some("q"), "assistant", "yes"),
-    });
+    let at = "2031-02-03T04:05:06.789Z";
+    let said = |role: &str, text: &str| json!({"role": role, "content": [{"type": "text", "text": text}]});
+    let [question, answer] = [said("user", "quince?"), said("assistant", "yes")];
+    let session = |lines: &[Value]| lines.iter().map(|line| format!("{line}\n")).collect::<String>();
     let files = [
-        ("conversations.json", json!([{"id": "a", "title": "A", "current_node": "new", "mapping": tree}])),
         (
-            "conversations.json",
-            json!([{"uuid": "b", "name": "B", "chat_messages": [
-            {"sender": "human", "text": "quince?", "created_at": "2031-02-03T04:05:06.789012Z"},
-            {"sender": "assistant", "text": "yes", "created_at": "2031-02-03T04:05:07.789012Z"}]}]),
+            "session.jsonl",
+            session(&[
+                json!({"type": "summary"}),
+                json!({"timestamp": at, "message": question}),
+                json!({"timestamp": at, "message": question, "isSidechain": true}),
+                json!({"timestamp": at, "message": answer}),
+            ]),
+        ),
+        (
+            "rollout.jsonl",
+            session(&[
+                json!({"timestamp": at, "type": "session_meta", "payload": {"id": "s"}}),
+                json!({"timestamp": at, "type": "response_item", "payload": question}),
+                json!({"timestamp": at, "type": "response_item", "payload": answer}),
+            ]),
         ),
         (
             "2031-02-03.json",
-            json!([{"user": "U1", "ts": "1", "text": "quince?"}, {"user": "U2", "ts": "2", "text": "yes"}]),
+            json!([{"user": "U1", "ts": "1", "text": "quince?"}, {"user": "U2", "ts": "2", "text": "yes"}])
+                .to_string(),
         ),
-        (
-            "chat.jsonl",
-            json!({"messages": [{"role": "user", "content": "quince?"}, {"role": "assistant", "content": "yes"}]}),
-        ),
+        ("chat.jsonl", json!({"messages": [question, answer]}).to_string()),
     ];
     assert_eq!(ways.len(), files.len());
     let desk = Desk::new();

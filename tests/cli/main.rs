@@ -7,6 +7,7 @@ mod commands;
 mod copies;
 mod files;
 mod health;
+mod products;
 mod reply;
 mod rescue;
 mod run;

@@ -17,8 +17,8 @@ use crate::cli::show;
 
 /// Most events of a batch, and most bytes of them. Every server accepts that much. A longer line is sent
 /// alone.
-const EVENTS_MAX: usize = 500;
-const BYTES_MAX: usize = 200 << 10;
+pub(super) const EVENTS_MAX: usize = 500;
+pub(super) const BYTES_MAX: usize = 200 << 10;
 /// A version that no conversation reaches. With it as `if_version`, the server repeats its response to a
 /// request that it knows, and rejects any other without a change.
 const NO_VERSION: u64 = (1 << 53) - 1;

@@ -12,15 +12,33 @@ const MESSAGES: &str = "a list of messages";
 
 /// Top-level fields that identify the files of other tools, with a description. The first match in this
 /// order wins.
-const KNOWN: [(&str, &str); 8] = [
+const KNOWN: [(&str, &str); 14] = [
     ("mapping", "an export of ChatGPT"),
     ("chat_messages", "an export of Claude"),
+    ("conversationId", "an export of LibreChat"),
+    ("chat", "an export of Open WebUI"),
+    ("history", "an export of Chatbot UI"),
     ("messages", "a list of conversations, as for fine-tuning"),
     ("conversations", "a list of conversations, as ShareGPT has them"),
     ("conversation", EXPORT),
     ("role", MESSAGES),
     ("ts", "an export of Slack"),
     ("parts", MESSAGES),
+    ("sessionId", "a session of Claude Code"),
+    ("leafUuid", "a session of Claude Code"),
+    ("payload", "a session of Codex"),
+];
+
+/// How other files begin, in lower case, with a description.
+const BEGINNINGS: [(&str, &str); 8] = [
+    ("\u{1f}\u{fffd}", "compressed with gzip: unpack it first"),
+    ("<!doctype html", "a web page: take the JSON file of the export"),
+    ("<html", "a web page: take the JSON file of the export"),
+    ("# conversation\n- conversationid", "Markdown of LibreChat: export the chat as JSON"),
+    ("conversation\n####", "plain text of LibreChat: export the chat as JSON"),
+    ("sender,text,", "CSV of LibreChat: export the chat as JSON"),
+    ("```", "Markdown: remove the lines with ```"),
+    ("sqlite format", "a database: export the chats as JSON"),
 ];
 
 /// Checks that a line is an event that the server accepts. The error is a text that follows the line's
@@ -56,7 +74,9 @@ pub(crate) fn json(line: &str) -> Result<&str, String> {
 
 /// Describes the file that begins like this, as a text that follows an error; empty if it is not recognised.
 pub(crate) fn seems(beginning: &str) -> String {
-    let Some(what) = known(beginning) else { return String::new() };
+    let lower = beginning.trim_start().to_ascii_lowercase();
+    let other = || BEGINNINGS.iter().find(|(start, _)| lower.starts_with(start)).map(|(_, what)| *what);
+    let Some(what) = known(beginning).or_else(other) else { return String::new() };
     let way = way_to_load(beginning).map(|way| format!(": use `{way}`")).unwrap_or_default();
     format!("; this seems to be {what}{way}")
 }

@@ -4,12 +4,15 @@ use bytes::Bytes;
 use http::Method;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::Value;
 use serde_json::value::RawValue;
 
+use super::Naming;
 use crate::cli::client::{Client, ClientError, path_of};
 use crate::cli::conversations::edits::{Edit, Edits, Kind, Range};
 use crate::cli::responses::{Conversation, parse};
 use crate::formats::date::date;
+use crate::formats::json::fields_of;
 
 /// A line that begins a conversation. It has no other field: an event may also have a field `conversation`,
 /// but always has others.
@@ -48,6 +51,8 @@ pub(super) struct ConversationFields<'a> {
     edits: Option<Vec<Edit>>,
     #[serde(default)]
     has_ids: bool,
+    /// The ID of the transcript's last message, if lines name their parents.
+    pub(super) leaf: Option<String>,
     /// Only read to reject them.
     #[serde(alias = "events")]
     messages: Option<Vec<IgnoredAny>>,
@@ -84,23 +89,44 @@ impl<'a> ConversationFields<'a> {
         self.status.is_some_and(|status| status.get() == "\"tombstoned\"")
     }
 
+    pub(super) fn has_edits(&self) -> bool {
+        !self.rewound.is_empty() || self.edits.iter().flatten().next().is_some()
+    }
+
     /// What is to be repeated between the events. Older exports have only `taken_back`.
     pub(super) fn take_edits(&mut self) -> Edits {
         let ranges = || self.rewound.iter().copied().map(Edit::from).collect();
         Edits { has_ids: self.has_ids, edits: self.edits.take().unwrap_or_else(ranges) }
     }
 
+    /// Its metadata, with the user that the options name and one more key. `None` if there is none at all.
+    pub(super) fn metadata(&self, naming: &Naming, more: Option<(&str, String)>) -> Option<String> {
+        let user = naming.user.as_deref().map(|user| ("user", Value::from(user).to_string()));
+        let (added, given) = (Vec::from_iter(user.into_iter().chain(more)), self.metadata.map(RawValue::get));
+        // The server rejects what is no object.
+        if added.is_empty() || given.is_some_and(|given| !given.starts_with('{')) {
+            return given.map(str::to_owned);
+        }
+        let kept = fields_of(given.unwrap_or_default())
+            .filter(|field| added.iter().all(|(name, _)| field.name != *name));
+        let added = added.iter().map(|(name, value)| format!(r#""{name}":{value}"#));
+        Some(format!(
+            "{{{}}}",
+            Vec::from_iter(kept.map(|field| field.text.to_owned()).chain(added)).join(",")
+        ))
+    }
+
     /// The body of the request that applies these settings.
-    pub(super) fn body(&self) -> String {
+    pub(super) fn body(&self, metadata: Option<String>) -> String {
         let fields = [
             ("token_budget", self.token_budget),
             ("trigger_ratio", self.trigger_ratio),
             ("policy", self.policy),
-            ("metadata", self.metadata),
         ];
         let given = fields.into_iter().filter_map(|(name, value)| Some(format!("\"{name}\":{}", value?)));
         let created_at = written(self.created_at).map(|at| format!(r#""created_at":{at}"#));
-        format!("{{{}}}", given.chain(created_at).collect::<Vec<_>>().join(","))
+        let metadata = metadata.map(|metadata| format!(r#""metadata":{metadata}"#));
+        format!("{{{}}}", given.chain(metadata).chain(created_at).collect::<Vec<_>>().join(","))
     }
 
     /// Whether the server has this conversation, and something other than events has changed it since. An old

@@ -3,7 +3,7 @@
 use crate::conversation::ToolRef;
 use crate::formats::date::date;
 use crate::formats::intake::{Digests, Message, Part};
-use crate::formats::json::get_field;
+use crate::formats::json::{get_field, items, string};
 
 /// Adds the time at which an event was stored as its own date, unless it has one.
 pub(super) fn dated(event: String) -> String {
@@ -12,6 +12,18 @@ pub(super) fn dated(event: String) -> String {
         (Some(at), None, Some(fields)) => format!(r#"{fields},"created_at":{at}}}"#),
         _ => event,
     }
+}
+
+/// The ID of a message. The log has that of a Responses item in its only part.
+pub(super) fn id_of(event: &str) -> Option<String> {
+    let is_item = || get_field(event, "sent_as") == Some(r#""item""#);
+    let in_item = || get_field(items(get_field(event, "parts").filter(|_| is_item())?).next()?, "id");
+    string(get_field(event, "id").or_else(in_item)?).filter(|id| !id.is_empty()).map(String::from)
+}
+
+/// Equal for an event and its copies.
+pub(super) fn digest(event: &str) -> Option<[u8; 16]> {
+    Some(Digests::of(&[Message::read(event.trim_ascii(), None).ok()?.undated()]).whole)
 }
 
 /// Whether an event has the result of a tool call.

@@ -2,22 +2,36 @@
 //!
 //! The events get seqs of the new log. The time at which an event was stored before becomes its own date,
 //! `created_at`. If a conversation has an expiry, it is set after its last event.
+//!
+//! The exports of other [`products`], and lines that name their [`parents`], are trees instead of logs.
+//! [`load`] stores those.
 
 mod beginning;
+mod copies;
 mod event;
+mod load;
+mod parents;
+mod products;
 mod repeat;
+mod tree;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use http::Method;
 use indicatif::ProgressBar;
 use serde_json::json;
 use tokio::time::sleep;
 
 use self::beginning::{Beginning, ConversationFields, written};
+use self::copies::CopiedLines;
 use self::event::{dated, is_logged_as, is_result};
+use self::load::{Load, Stopped};
+use self::parents::Child;
+use self::products::{Archive, LeftOut};
 use self::repeat::Target;
 use super::batches::{Appended, Batches, Generation, Run};
 use super::edits::{Edit, Edits, Kind};
@@ -25,10 +39,10 @@ use super::events::{NDJSON, RANGE_PATIENCE};
 use super::export::FailedAt;
 use super::recognise;
 use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs, path_of};
-use crate::cli::input::{Input, Line};
+use crate::cli::input::{self, Input, InputPosition, Line};
 use crate::cli::responses::{Conversation, parse};
-use crate::cli::show::on_one_line;
-use crate::cli::{Failed, progress, remark};
+use crate::cli::show::{self, on_one_line};
+use crate::cli::{EXIT_INCOMPLETE, Failed, progress, remark};
 use crate::config::Config;
 use crate::conversation::ConversationId;
 
@@ -36,57 +50,159 @@ use crate::conversation::ConversationId;
 pub(crate) struct ImportArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// What `fastpaca export` wrote [default: standard input].
+    /// What `fastpaca export` wrote, or an export of ChatGPT, Claude, LibreChat or Open WebUI: its JSON, zip
+    /// or folder [default: standard input].
     file: Option<PathBuf>,
+    #[command(flatten)]
+    naming: Naming,
     /// Print a summary in JSON.
     #[arg(long)]
     json: bool,
 }
 
+/// Whose the conversations are here.
+#[derive(Debug, Args)]
+struct Naming {
+    /// Put this before the ID of each conversation.
+    #[arg(long)]
+    prefix: Option<String>,
+    /// Set `user` in the metadata of each conversation.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    user: Option<String>,
+}
+
+impl Naming {
+    fn id(&self, in_file: &str) -> String {
+        format!("{}{in_file}", self.prefix.as_deref().unwrap_or_default())
+    }
+}
+
+/// What an import has done so far.
+#[derive(Default)]
+struct Summary {
+    conversations: u64,
+    sum: Appended,
+    left_out: LeftOut,
+    /// How many chats could not be read or stored.
+    failed: u64,
+}
+
+impl Summary {
+    fn add(&mut self, done: Appended) {
+        self.conversations += 1;
+        self.sum.events += done.events;
+        self.sum.known += done.known;
+    }
+
+    fn fail(&mut self, chat: &str, why: &str) {
+        self.failed += 1;
+        remark(&on_one_line(&format!("{chat} is not imported: {why}")));
+    }
+
+    fn so_far(&self, error: String) -> String {
+        match self.conversations {
+            0 => error,
+            count => format!("{error}. The {count} conversations before it are imported"),
+        }
+    }
+}
+
 pub(crate) async fn run(args: &ImportArgs, config: &Config) -> Result<String, Failed> {
-    let client = args.node.client(config)?;
-    let mut input = Input::open(args.file.as_deref())?;
-    let doubtful = match check(&mut input) {
-        Ok(doubtful) => doubtful,
-        Err(error) => return Err(explained(error, &mut input).into()),
+    let (client, naming, path) = (args.node.client(config)?, &args.naming, args.file.as_deref());
+    let summary = if let Some(folder) = path.filter(|path| path.is_dir()) {
+        products::import(&client, Archive::folder(folder)?, naming).await?
+    } else {
+        let (name, mut input) = (input::name(path), Input::open(path)?);
+        match input.beginning()? {
+            zip if zip.starts_with("PK\u{3}\u{4}") || zip.starts_with("PK\u{5}\u{6}") => {
+                products::import(&client, Archive::zip(name, input)?, naming).await?
+            }
+            text if products::is_export(&text) => {
+                products::import(&client, Archive::single(name, input), naming).await?
+            }
+            _ => import_lines(&client, &mut input, naming).await?,
+        }
     };
+    let Summary { conversations, sum: Appended { events, known }, left_out: LeftOut(left_out), failed } =
+        summary;
+    for (kind, count) in &left_out {
+        remark(&format!("left out {kind}: {count}"));
+    }
+    let said = if args.json {
+        let mut counts = json!({"conversations": conversations, "events": events, "deduped": known});
+        if failed > 0 || !left_out.is_empty() {
+            (counts["failed"], counts["left_out"]) = (json!(failed), json!(left_out));
+        }
+        format!("{counts}\n")
+    } else {
+        format!(
+            "imported {conversations} conversations with {events} events, of which {known} were there already\n"
+        )
+    };
+    if failed > 0 {
+        show::put(said.as_bytes())?;
+        let why = format!("the import is incomplete: {failed} chats are missing or unfinished");
+        return Err(Failed { why, code: EXIT_INCOMPLETE });
+    }
+    Ok(said)
+}
+
+/// Imports a file in the form that `fastpaca export` writes.
+async fn import_lines(client: &Client, input: &mut Input, naming: &Naming) -> Result<Summary, String> {
+    let Checked { doubtful, trees } = check(input, naming).map_err(|error| explained(error, input))?;
     for Doubtful { id, fault } in doubtful {
         match client.patiently(Method::GET, &path_of(&id), Bytes::new()).await {
             Err(ClientError::Rejected { status: 404, .. }) => {
-                return Err(format!("{fault}. Nothing was imported").into());
+                return Err(format!("{fault}. Nothing was imported"));
             }
             response => drop(response.map_err(|error| error.about(&id))?),
         }
     }
     let bar = progress::bytes("importing", input.bytes());
     input.go_to_begin()?;
-    let (mut conversations, mut sum) = (0, Appended::default());
+    let mut summary = Summary::default();
     while let Some(line) = input.next()? {
-        let described = Beginning::read(&line.text)
-            .ok_or_else(|| "the input has changed while it was read".to_owned())?;
-        let at = |error| format!("line {}: {error}", line.number);
-        let so_far = |error| match conversations {
-            0 => error,
-            _ => format!("{error}. The {conversations} conversations before it are imported"),
+        let done = if trees.contains_key(&line.number) {
+            import_tree(client, &line, input, naming).await
+        } else {
+            match Begun::from(client, fields_in(&line)?, naming).await {
+                Ok(begun) => begun.import(input, &bar).await,
+                Err(error) => Err(format!("line {}: {error}", line.number)),
+            }
         };
-        let one = Begun::from(&client, described).await.map_err(at).map_err(so_far)?;
-        let done = one.import(&mut input, &bar).await.map_err(so_far)?;
-        conversations += 1;
-        sum.events += done.events;
-        sum.known += done.known;
+        summary.add(done.map_err(|error| summary.so_far(error))?);
+        bar.set_position(input.read_bytes());
     }
     bar.finish_and_clear();
-    if conversations == 0 {
+    if summary.conversations == 0 {
         remark("warning: the input is empty");
     }
-    let Appended { events, known } = sum;
-    Ok(if args.json {
-        format!("{}\n", json!({"conversations": conversations, "events": events, "deduped": known}))
-    } else {
-        format!(
-            "imported {conversations} conversations with {events} events, of which {known} were there already\n"
-        )
-    })
+    Ok(summary)
+}
+
+async fn import_tree(
+    client: &Client,
+    first: &Line,
+    input: &mut Input,
+    naming: &Naming,
+) -> Result<Appended, String> {
+    let fields = fields_in(first)?;
+    let (id, tree) = (naming.id(&fields.id()?), parents::read(first, &fields, input)?);
+    let done =
+        Load::new(client, &id, &tree, None).run(&fields, naming, |placed| placed.message.clone()).await;
+    done.map_err(|(Stopped::Unfit(why) | Stopped::Failed(why))| format!("{}: {why}", on_one_line(&id)))
+}
+
+/// Reads a line that was found to begin a conversation.
+fn fields_in(line: &Line) -> Result<ConversationFields<'_>, String> {
+    ConversationFields::read(Beginning::read(&line.text).ok_or("the input has changed while it was read")?)
+}
+
+#[derive(Default)]
+struct Checked {
+    doubtful: Vec<Doubtful>,
+    /// The conversations whose lines name their parents: the number of the first line, and where it begins.
+    trees: BTreeMap<u64, InputPosition>,
 }
 
 /// An id that the server rejects, unless the conversation exists there.
@@ -96,25 +212,37 @@ struct Doubtful {
 }
 
 /// Checks every line before anything is sent.
-fn check(input: &mut Input) -> Result<Vec<Doubtful>, String> {
-    let (mut is_begun, mut doubtful) = (false, Vec::new());
+fn check(input: &mut Input, naming: &Naming) -> Result<Checked, String> {
+    input.go_to_begin()?;
+    let (mut checked, mut begun, mut before) = (Checked::default(), None, input.position());
     while let Some(line) = input.next()? {
         let at = |error| format!("line {}: {error}", line.number);
         if let Some(described) = Beginning::read(&line.text) {
-            let id = ConversationFields::read(described).and_then(|settings| settings.id()).map_err(at)?;
+            let fields = ConversationFields::read(described).map_err(at)?;
+            let id = naming.id(&fields.id().map_err(at)?);
             let parsed = ConversationId::parse(&id).map_err(|error| at(error.to_string()))?;
             if let Some(fault) = parsed.new_id_fault() {
-                doubtful.push(Doubtful { id, fault: at(format!("a conversation id {fault}")) });
+                checked.doubtful.push(Doubtful { id, fault: at(format!("a conversation id {fault}")) });
             }
-            is_begun = true;
-        } else if is_begun {
-            recognise::check_event(&line.text).map_err(at)?;
-        } else {
+            begun = Some((line.number, before));
+            checked.trees.extend(begun.filter(|_| fields.leaf.is_some()));
+        } else if begun.is_none() {
             recognise::json(&line.text).map_err(at)?;
             return Err(at("no conversation was begun".to_owned()));
+        } else if Child::read(&line.text).is_some() {
+            checked.trees.extend(begun);
+        } else {
+            recognise::check_event(&line.text).map_err(at)?;
+        }
+        before = input.position();
+    }
+    for position in checked.trees.values() {
+        input.go_to(*position)?;
+        if let Some(first) = input.next()? {
+            parents::read(&first, &fields_in(&first)?, input)?;
         }
     }
-    Ok(doubtful)
+    Ok(checked)
 }
 
 /// Explains why nothing was imported. If the file is not an export, names the kind of file that it seems to
@@ -124,10 +252,14 @@ fn explained(error: String, input: &mut Input) -> String {
     if Beginning::read(recognise::first_line(&beginning)).is_some() {
         return format!("{error}. Nothing was imported");
     }
-    let seems = recognise::seems(&beginning);
+    if beginning.split_whitespace().collect::<String>() == "[]" {
+        return "the file is an empty list: the export has no chats".to_owned();
+    }
     format!(
-        "{error}{seems}. Nothing was imported: it takes what `fastpaca export` writes; docs/cli.md says how to bring other files \
-         into that form"
+        "{error}{}. Nothing was imported: it takes what `fastpaca export` writes, and the exports of {}; \
+         docs/guides/import.md says how to convert other files",
+        recognise::seems(&beginning),
+        products::NAMES
     )
 }
 
@@ -149,12 +281,16 @@ struct Begun<'a> {
 
 impl<'a> Begun<'a> {
     /// Creates the conversation, or applies the settings to an existing one.
-    async fn from(client: &'a Client, described: &str) -> Result<Begun<'a>, String> {
-        let mut settings = ConversationFields::read(described)?;
-        let (id, is_deleted) = (settings.id()?, settings.is_deleted());
+    async fn from(
+        client: &'a Client,
+        mut settings: ConversationFields<'_>,
+        naming: &Naming,
+    ) -> Result<Begun<'a>, String> {
+        let (id, is_deleted) = (naming.id(&settings.id()?), settings.is_deleted());
         let path = path_of(&id);
         let is_newer_here = settings.is_outdated(client, &id).await.map_err(|error| error.about(&id))?;
-        let response = match client.patiently(Method::PUT, &path, settings.body().into()).await {
+        let body = settings.body(settings.metadata(naming, None));
+        let response = match client.patiently(Method::PUT, &path, body.into()).await {
             // An earlier attempt has already deleted it at the end. If events are missing, appending them is
             // rejected as well.
             Err(ClientError::Rejected { status: 409, .. }) if is_deleted => {
@@ -216,13 +352,13 @@ impl<'a> Begun<'a> {
         let mut run = Run::first(self.client, &self.id).only_in(self.generation.clone());
         run.done = Appended { events: known, known };
         (run.keeps_ids, run.is_copy) = (self.edits.has_ids, true);
-        let mut batches = Batches::after(known);
+        let (mut batches, mut copied) = (Batches::after(known), CopiedLines::of(edits));
         for _ in 0..known {
-            next_event(input)?;
+            next_event(input)?.inspect(|event| copied.pass(&event.text));
         }
-        let mut edits = edits.iter().peekable();
-        for last_seq in known.. {
-            let next = next_event(input)?;
+        let (mut edits, mut last_seq) = (edits.iter().peekable(), known);
+        loop {
+            let (before, next) = (input.position(), next_event(input)?);
             while let Some(edit) = edits.next_if(|edit| edit.after_seq <= last_seq) {
                 if let Some(rest) = batches.end() {
                     run.send(&rest).await?;
@@ -232,6 +368,31 @@ impl<'a> Begun<'a> {
                 run.saw_version(target.version);
             }
             let Some(Line { number, text }) = next else { break };
+            if let Some((copy, earlier)) = copied.upcoming()
+                && edits.peek().is_none_or(|edit| edit.after_seq >= copy.to_seq)
+            {
+                if let Some(rest) = batches.end() {
+                    run.send(&rest).await?;
+                }
+                for relation in earlier {
+                    target.repeat(relation, false).await.map_err(unfinished)?;
+                    run.saw_version(target.version);
+                }
+                let after = input.position();
+                input.go_to(before)?;
+                if copied.match_originals(copy, input)?
+                    && target.append_copies(copy).await.map_err(unfinished)?
+                {
+                    copied.pass_copies();
+                    run.saw_version(target.version);
+                    run.done.events += copy.to_seq - last_seq;
+                    (last_seq, batches) = (copy.to_seq, Batches::after(copy.to_seq));
+                    continue;
+                }
+                input.go_to(after)?;
+            }
+            copied.pass(&text);
+            last_seq += 1;
             target.version += 1;
             let event = Line { number, text: dated(text) };
             if let Some(full) = batches.add(&event) {

@@ -12,6 +12,9 @@ use crate::cli::conversations::edits::{Edit, Edits, Kind};
 use crate::cli::responses::parse;
 use crate::conversation::RewoundSet;
 
+/// In the message of the error that a command gets while older nodes are members.
+const OLDER_NODE: &str = " speaks protocol ";
+
 /// The conversation in which edits are repeated.
 pub(super) struct Target<'a> {
     client: &'a Client,
@@ -71,10 +74,7 @@ impl<'a> Target<'a> {
             }
             // A repetition changes nothing.
             Kind::Copy | Kind::Moved | Kind::Alternative | Kind::Removed if is_at_end => {
-                let (kind, of_seq) = (serde_json::json!(edit.kind), edit.of_seq);
-                let fields =
-                    format!(r#""type":{kind},"from_seq":{from_seq},"to_seq":{to_seq},"of_seq":{of_seq}"#);
-                self.post(Method::POST, "/edits", &fields).await?;
+                self.post(Method::POST, "/edits", &relation(edit)).await?;
             }
             // Keys that were patched here may be newer.
             Kind::Metadata if is_at_end && !self.patched.contains(&from_seq) => {
@@ -109,6 +109,25 @@ impl<'a> Target<'a> {
             self.rewound.insert((from_seq, to_seq));
         }
         Ok(())
+    }
+
+    /// Has the server append the copies that an edit is about. `false` if it cannot, as older nodes cannot.
+    pub(super) async fn append_copies(&mut self, edit: &Edit) -> Result<bool, ClientError> {
+        let body =
+            Bytes::from(format!(r#"{{{},"append":true,"if_version":{}}}"#, relation(edit), self.version));
+        let path = format!("{}/edits", self.path);
+        let response = match self.client.exchange(Method::POST, &path, body.clone()).await {
+            Err(ClientError::Rejected { said, .. }) if said.contains(OLDER_NODE) => return Ok(false),
+            Err(error) if self.client.may_pass(&error) => {
+                self.client.patiently(Method::POST, &path, body).await
+            }
+            response => response,
+        };
+        match response {
+            Err(ClientError::Rejected { status: 400, .. }) => return Ok(false),
+            response => self.version = parse::<Changed>(&response?, &path)?.version,
+        }
+        Ok(true)
     }
 
     async fn compact(&mut self, edit: &Edit) -> Result<(), ClientError> {
@@ -149,13 +168,19 @@ impl<'a> Target<'a> {
     }
 
     async fn send(&mut self, method: Method, path: &str, body: Bytes) -> Result<(), ClientError> {
-        #[derive(Deserialize)]
-        struct Changed {
-            version: u64,
-        }
         let path = format!("{}{path}", self.path);
         let Changed { version } = parse(&self.client.patiently(method, &path, body).await?, &path)?;
         self.version = version;
         Ok(())
     }
+}
+
+#[derive(Deserialize)]
+struct Changed {
+    version: u64,
+}
+
+/// The fields of a request that repeats a relation.
+fn relation(Edit { kind, from_seq, to_seq, of_seq, .. }: &Edit) -> String {
+    format!(r#""type":{},"from_seq":{from_seq},"to_seq":{to_seq},"of_seq":{of_seq}"#, serde_json::json!(kind))
 }

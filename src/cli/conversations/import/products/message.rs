@@ -1,0 +1,264 @@
+//! A message of any product, and the event that it becomes: a `UIMessage` of the AI SDK.
+//!
+//! That format holds a whole reply in one message, with its reasoning, tool calls and sources, as chat
+//! products do. The server translates it for every provider.
+
+use std::collections::HashSet;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use super::LeftOut;
+use super::archive::Archive;
+use super::json::Json;
+use crate::formats::files::media_type_of;
+
+/// Most bytes of the attachments of one message. In base64 they fit a server's default limit, with text.
+const ATTACHED_BYTES_MAX: u64 = 5 << 20;
+/// Most sources of one message. A server takes 1,024 parts.
+const SOURCES_MAX: usize = 256;
+const TOOL: &str = "dynamic-tool";
+const UNTYPED: &str = "application/octet-stream";
+
+pub(super) const UNKNOWN_PARTS: &str = "parts of an unknown type";
+pub(super) const ERRORS: &str = "error notices";
+pub(super) const SYSTEM_PROMPTS: &str = "system prompts";
+
+pub(super) struct Message {
+    role: &'static str,
+    parts: Vec<Part>,
+    pub(super) at: Option<Timestamp>,
+    model: Option<String>,
+}
+
+#[derive(Clone)]
+pub(super) enum Part {
+    Text(String),
+    Reasoning(String),
+    /// `input` is valid JSON. `output` is `None` if the call has got no result.
+    Tool {
+        name: String,
+        input: String,
+        output: Option<String>,
+    },
+    Source {
+        url: String,
+        title: Option<String>,
+    },
+    File(Attachment),
+}
+
+#[derive(Clone)]
+pub(super) struct Attachment {
+    pub(super) name: Option<String>,
+    pub(super) media_type: Option<String>,
+    pub(super) content: Content,
+}
+
+#[derive(Clone)]
+pub(super) enum Content {
+    /// The text that the product has extracted for its model.
+    Text(String),
+    DataUrl(String),
+    /// The ID with which its name begins, if the export has the file.
+    Stored(String),
+    Missing,
+}
+
+impl Content {
+    /// The first of these that a product has recorded.
+    pub(super) fn of(url: Json<'_>, text: Json<'_>, id: Json<'_>) -> Content {
+        let inline = url.text().filter(|url| url.starts_with("data:")).map(Content::DataUrl);
+        let extracted = || text.text().map(Content::Text);
+        inline.or_else(extracted).or_else(|| id.text().map(Content::Stored)).unwrap_or(Content::Missing)
+    }
+}
+
+impl Part {
+    /// `None` if the text is blank.
+    pub(super) fn of(text: &str, part: fn(String) -> Part) -> Option<Part> {
+        (!text.trim().is_empty()).then(|| part(text.to_owned()))
+    }
+
+    /// `input` may be an object, or a string that holds one.
+    pub(super) fn tool(name: Option<String>, input: Json<'_>, output: Option<String>) -> Part {
+        let input = match input.text() {
+            Some(text) => match serde_json::from_str(&text) {
+                Ok(Value::Object(_)) => text,
+                _ => json!({"input": text}).to_string(),
+            },
+            None if input.is_object() => input.0.to_owned(),
+            None => "{}".to_owned(),
+        };
+        Part::Tool { name: name.unwrap_or_else(|| "tool".to_owned()), input, output }
+    }
+
+    pub(super) fn source(url: Json<'_>, title: Json<'_>) -> Option<Part> {
+        let url = url.text().filter(|url| url.starts_with("https://") || url.starts_with("http://"))?;
+        Some(Part::Source { url, title: title.text() })
+    }
+}
+
+/// The result of a tool as text. It may be a string, a list of texts, or any other value.
+pub(super) fn output_of(output: Json<'_>) -> String {
+    let texts: Option<Vec<String>> = output.items().map(|item| item.get("text").text()).collect();
+    match texts {
+        Some(texts) if output.is_array() => texts.join("\n\n"),
+        _ if output.0.starts_with('"') || output.is_missing() => output.text().unwrap_or_default(),
+        _ => output.0.to_owned(),
+    }
+}
+
+impl Message {
+    /// `None` if it has no parts.
+    pub(super) fn new(
+        is_user: bool,
+        parts: Vec<Part>,
+        at: Option<Timestamp>,
+        model: Json<'_>,
+    ) -> Option<Message> {
+        let (role, model) = if is_user { ("user", None) } else { ("assistant", model.text()) };
+        (!parts.is_empty()).then_some(Message { role, parts, at, model })
+    }
+
+    /// Notes which files of the export are its attachments.
+    pub(super) fn claim_files(&self, archive: &mut Archive) {
+        for part in &self.parts {
+            if let Part::File(Attachment { content: Content::Stored(id), .. }) = part {
+                archive.find(id);
+            }
+        }
+    }
+
+    /// Reads its attachments only now, since those of a whole chat may not fit in memory.
+    pub(super) fn event(&self, id: &str, archive: &mut Archive, left_out: &mut LeftOut) -> String {
+        let (mut parts, mut sources) = (Vec::new(), HashSet::new());
+        let (mut room, mut follows_tool) = (ATTACHED_BYTES_MAX, false);
+        for (number, part) in self.parts.iter().enumerate() {
+            // Otherwise the model would read the text as written before the tool's result.
+            if std::mem::replace(&mut follows_tool, matches!(part, Part::Tool { .. })) && !follows_tool {
+                parts.push(r#"{"type":"step-start"}"#.to_owned());
+            }
+            let json = match part {
+                Part::Text(text) => json!({"type": "text", "text": text}),
+                Part::Reasoning(text) => json!({"type": "reasoning", "text": text}),
+                Part::Tool { name, input, output } => {
+                    let mut call = match output {
+                        Some(output) => json!({"type": TOOL, "state": "output-available", "output": output}),
+                        None => json!({"type": TOOL, "state": "output-error", "errorText": "Interrupted"}),
+                    };
+                    call["toolName"] = name.as_str().into();
+                    // Products repeat the IDs of calls, or record none.
+                    call["toolCallId"] = format!("{id}-{number}").into();
+                    parts.push(with_field(&call, "input", input));
+                    continue;
+                }
+                Part::Source { url, .. } if !sources.insert(url) => continue,
+                Part::Source { .. } if sources.len() > SOURCES_MAX => {
+                    left_out.add("sources beyond the first 256 of a message");
+                    continue;
+                }
+                Part::Source { url, title } => with_some(
+                    json!({"type": "source-url", "sourceId": url, "url": url}),
+                    "title",
+                    title.clone(),
+                ),
+                Part::File(attachment) => attachment.part(archive, &mut room).unwrap_or_else(|why| {
+                    left_out.add(why);
+                    json!({"type": "text", "text": attachment.placeholder()})
+                }),
+            };
+            parts.push(json.to_string());
+        }
+        let event = with_some(
+            json!({"id": id, "role": self.role}),
+            "created_at",
+            self.at.map(|at| format!("{at:.3}")),
+        );
+        let event = with_some(event, "metadata", self.model.as_ref().map(|model| json!({"model": model})));
+        with_field(&event, "parts", &format!("[{}]", parts.join(",")))
+    }
+}
+
+impl Attachment {
+    /// Takes its size out of `room`. The error is the kind of attachments that are left out so.
+    fn part(&self, archive: &mut Archive, room: &mut u64) -> Result<Value, &'static str> {
+        const MISSING: &str = "attachments that the export lacks";
+        let mut take = |bytes: u64| {
+            *room = room.checked_sub(bytes).ok_or("attachments beyond 5 MiB in one message")?;
+            Ok::<(), &'static str>(())
+        };
+        let (media_type, url) = match &self.content {
+            Content::Missing => return Err(MISSING),
+            Content::Text(text) => {
+                take(text.len() as u64)?;
+                ("text/plain", format!("data:text/plain;base64,{}", STANDARD.encode(text)))
+            }
+            Content::DataUrl(url) => {
+                take(url.len() as u64 / 4 * 3)?;
+                let in_url = url["data:".len()..].split([';', ',']).next().filter(|it| !it.is_empty());
+                (in_url.unwrap_or(UNTYPED), url.clone())
+            }
+            Content::Stored(id) => {
+                let file = archive.find(id).ok_or(MISSING)?;
+                take(file.size)?;
+                let base64 =
+                    STANDARD.encode(archive.read(&file).map_err(|_| "attachments that cannot be read")?);
+                let declared = self
+                    .media_type
+                    .as_deref()
+                    .filter(|declared| declared.contains('/') && !declared.ends_with('*'));
+                let media_type = media_type_of(&base64, declared, self.name.as_deref().unwrap_or(&file.name))
+                    .unwrap_or(UNTYPED);
+                (media_type, format!("data:{media_type};base64,{base64}"))
+            }
+        };
+        Ok(with_some(
+            json!({"type": "file", "mediaType": media_type, "url": url}),
+            "filename",
+            self.name.clone(),
+        ))
+    }
+
+    /// Reads like the placeholders in requests.
+    fn placeholder(&self) -> String {
+        let kind =
+            if self.media_type.as_ref().is_some_and(|it| it.starts_with("image")) { "image" } else { "file" };
+        self.name.as_ref().map_or_else(|| format!("[{kind}]"), |name| format!("[{kind}: {name}]"))
+    }
+}
+
+fn with_some(mut object: Value, name: &str, value: Option<impl Into<Value>>) -> Value {
+    if let Some(value) = value {
+        object[name] = value.into();
+    }
+    object
+}
+
+/// Adds a field that is JSON already, so that its numbers stay as they are.
+fn with_field(object: &Value, name: &str, json: &str) -> String {
+    let object = object.to_string();
+    format!(r#"{},"{name}":{json}}}"#, &object[..object.len() - 1])
+}
+
+/// Removes the markers that ChatGPT and LibreChat show as citations. They are made of private-use characters:
+/// U+E200 and U+E201 enclose one, U+E202 begins each of its arguments, and others enclose the cited text.
+pub(super) fn without_markers(text: &str) -> String {
+    let (mut kept, mut rest) = (String::with_capacity(text.len()), text);
+    while let Some((at, mark)) = rest.char_indices().find(|(_, it)| ('\u{e200}'..='\u{e206}').contains(it)) {
+        kept += &rest[..at];
+        rest = &rest[at + mark.len_utf8()..];
+        if mark == '\u{e200}' {
+            let end = rest.find(['\u{e201}', '\n']).unwrap_or(rest.len());
+            // An entity is shown as its name: `entity`, U+E202, `["city","Rome"]`.
+            let entity = rest[..end].strip_prefix("entity\u{e202}");
+            kept.extend(entity.and_then(|list| Json(list).items().nth(1)?.text()));
+            rest = &rest[end..];
+        } else if mark == '\u{e202}' && rest.starts_with("turn") {
+            rest = rest.trim_start_matches(|it: char| it.is_ascii_alphanumeric());
+        }
+    }
+    kept + rest
+}

@@ -1,0 +1,176 @@
+//! Reads a chat of Open WebUI's export.
+//!
+//! A reply has its reasoning and tool calls as items in `output`, or in older versions only as `<details>`
+//! elements in its `content`.
+
+use serde_json::Value;
+
+use super::json::Json;
+use super::message::{Attachment, Content, ERRORS, Message, Part, SYSTEM_PROMPTS, UNKNOWN_PARTS, output_of};
+use super::{Chat, LeftOut, Node};
+
+pub(super) fn read(record: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, String> {
+    // The oldest exports have no record around the chat.
+    let chat = Some(record.get("chat")).filter(|chat| chat.is_object()).unwrap_or(record);
+    if chat.get("params.system").text().or_else(|| chat.get("system").text()).is_some() {
+        left_out.add(SYSTEM_PROMPTS);
+    }
+    let (id, history, mut nodes) =
+        (record.get("id").text(), chat.get("history"), Vec::<Node<Message>>::new());
+    for (id, message) in history.get("messages").fields() {
+        nodes.push(Node {
+            id: id.into_owned(),
+            parent: message.get("parentId").text(),
+            message: read_message(message, left_out),
+        });
+    }
+    // Programs that use its API may write only the list of the open branch.
+    if nodes.is_empty() {
+        for (number, message) in chat.get("messages").items().enumerate() {
+            let own_id = message.get("id").text().or_else(|| Some(format!("{}-{number}", id.as_ref()?)));
+            let parent = nodes.last().map(|previous| previous.id.clone());
+            nodes.push(Node {
+                id: own_id.ok_or("it has no `id`")?,
+                parent,
+                message: read_message(message, left_out),
+            });
+        }
+    }
+    Ok(Chat {
+        id,
+        title: record.get("title").text().or_else(|| chat.get("title").text()),
+        owner: record.get("user_id").text(),
+        created_at: record.get("created_at").date().or_else(|| chat.get("timestamp").date()),
+        updated_at: record.get("updated_at").date(),
+        nodes,
+        leaf: history.get("currentId").text(),
+    })
+}
+
+fn read_message(message: Json<'_>, left_out: &mut LeftOut) -> Option<Message> {
+    let (role, content) = (message.get("role").word(), message.get("content"));
+    if !matches!(role, "user" | "assistant") {
+        left_out.add(if role == "system" { SYSTEM_PROMPTS } else { "messages with an unknown role" });
+        return None;
+    }
+    let mut parts = Vec::from_iter(message.get("files").items().map(file));
+    let (content, output) = (output_of(content), message.get("output"));
+    if role == "user" {
+        parts.extend(Part::of(&content, Part::Text));
+    } else if is_current(output, &content) {
+        read_output(output, &mut parts, left_out);
+    } else {
+        read_content(&content, &mut parts);
+    }
+    if message.get("error").is_object() || message.get("error").is_true() {
+        left_out.add(ERRORS);
+    }
+    let sources = message.get("sources").items().chain(message.get("citations").items());
+    let pages = sources.flat_map(|source| source.get("metadata").items());
+    parts.extend(pages.filter_map(|page| Part::source(page.get("source"), page.get("title"))));
+    Message::new(role == "user", parts, message.get("timestamp").date(), message.get("model"))
+}
+
+fn file(file: Json<'_>) -> Part {
+    let content = Content::of(file.get("url"), file.get("file.data.content"), file.get("id"));
+    let media_type =
+        ["content_type", "file.meta.content_type", "type"].iter().find_map(|path| file.get(path).text());
+    Part::File(Attachment { name: file.get("name").text(), media_type, content })
+}
+
+/// Whether `output` is what the owner saw. An edit of a reply may have changed only its `content`.
+fn is_current(output: Json<'_>, content: &str) -> bool {
+    let mut written = Vec::new();
+    read_content(content, &mut written);
+    let words = |text: &str| text.split_whitespace().collect::<String>();
+    let written: String = written
+        .iter()
+        .filter_map(|part| if let Part::Text(text) = part { Some(words(text)) } else { None })
+        .collect();
+    let messages = output.items().filter(|item| item.get("type").word() == "message");
+    let generated: String = messages.map(|item| words(&output_of(item.get("content")))).collect();
+    output.items().next().is_some() && (written.is_empty() || written == generated)
+}
+
+fn read_output(output: Json<'_>, parts: &mut Vec<Part>, left_out: &mut LeftOut) {
+    let is_result = |item: &Json<'_>| item.get("type").word() == "function_call_output";
+    let mut results =
+        Vec::from_iter(output.items().filter(is_result).map(|item| (item.get("call_id").0, item)));
+    for item in output.items().filter(|item| !is_result(item)) {
+        match item.get("type").word() {
+            "message" => parts.extend(Part::of(&output_of(item.get("content")), Part::Text)),
+            "reasoning" => {
+                let mut texts = ["content", "summary"].iter().map(|name| output_of(item.get(name)));
+                parts.extend(texts.find_map(|it| Part::of(&it, Part::Reasoning)));
+            }
+            "function_call" => {
+                let result = results
+                    .iter()
+                    .position(|(id, _)| *id == item.get("call_id").0)
+                    .map(|at| results.remove(at).1);
+                let output = result.map(|result| output_of(result.get("output")));
+                parts.push(Part::tool(item.get("name").text(), item.get("arguments"), output));
+                parts.extend(result.unwrap_or_default().get("files").items().map(file));
+            }
+            "open_webui:code_interpreter" => {
+                parts.push(Part::tool(
+                    Some("code_interpreter".to_owned()),
+                    item.get("code"),
+                    Some(output_of(item.get("output"))),
+                ));
+            }
+            _ => left_out.add(UNKNOWN_PARTS),
+        }
+    }
+}
+
+/// Splits a reply at the elements that Open WebUI has put into it. Other `<details>` are the model's text.
+fn read_content(content: &str, parts: &mut Vec<Part>) {
+    let mut text_start = 0;
+    for (start, _) in content.match_indices(r#"<details type=""#) {
+        if start >= text_start
+            && let Some((part, rest)) = element(&content[start..])
+        {
+            parts.extend(Part::of(content[text_start..start].trim(), Part::Text));
+            parts.extend(part);
+            text_start = content.len() - rest.len();
+        }
+    }
+    let rest = &content[text_start..];
+    parts.extend(Part::of(if text_start == 0 { rest } else { rest.trim() }, Part::Text));
+}
+
+/// Reads the element with which `html` begins, and returns what follows it.
+fn element(html: &str) -> Option<(Option<Part>, &str)> {
+    let attribute = |tag: &str, name: &str| {
+        Some(unescaped(tag.split_once(&format!(r#" {name}=""#))?.1.split_once('"')?.0))
+    };
+    let (tag, rest) = html.split_once('>')?;
+    let kind = attribute(tag, "type")
+        .filter(|kind| matches!(&**kind, "reasoning" | "tool_calls" | "code_interpreter"))?;
+    let (body, rest) = rest.split_once("</details>").unwrap_or((rest, ""));
+    let body = unescaped(body.split_once("</summary>").map_or(body, |(_, body)| body).trim());
+    // These attributes hold JSON, mostly a string.
+    let result = |name| attribute(tag, name).map(|json| Json(&json).text().unwrap_or(json));
+    let part = match &*kind {
+        "reasoning" => {
+            let lines =
+                body.lines().map(|line| line.strip_prefix("> ").or(line.strip_prefix('>')).unwrap_or(line));
+            Part::of(&Vec::from_iter(lines).join("\n"), Part::Reasoning)
+        }
+        "tool_calls" => {
+            let input = Value::from(result("arguments")).to_string();
+            let output =
+                result("result").or_else(|| (!body.is_empty()).then(|| Json(&body).text().unwrap_or(body)));
+            Some(Part::tool(attribute(tag, "name"), Json(&input), output))
+        }
+        _ => Some(Part::tool(Some(kind), Json(&Value::from(body).to_string()), result("output"))),
+    };
+    Some((part, rest))
+}
+
+/// Undoes Python's `html.escape`.
+fn unescaped(html: &str) -> String {
+    let escapes = [("&quot;", "\""), ("&#x27;", "'"), ("&lt;", "<"), ("&gt;", ">"), ("&amp;", "&")];
+    escapes.iter().fold(html.to_owned(), |text, (escape, letter)| text.replace(escape, letter))
+}

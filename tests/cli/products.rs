@@ -1,0 +1,449 @@
+//! Exports of other products, and lines that name their parents, arrive as the trees that they are. The files
+//! here are made up, in the products' shapes.
+
+use std::fs;
+use std::io::{Cursor, Write};
+use std::path::PathBuf;
+use std::process::Output;
+
+use serde_json::{Value, json};
+use support::client::Client;
+use support::process::Process;
+use support::rng::Rng;
+use support::{small_node, test_dir};
+use zip::write::SimpleFileOptions;
+
+use crate::run::{asking, fails, json_of, succeeds, text};
+
+const PNG: &[u8] = b"\x89PNG\r\n\x1a\n";
+const PNG_URL: &str = "data:image/png;base64,iVBORw0KGgo=";
+
+struct Desk {
+    server: Process,
+    client: Client,
+    dir: tempfile::TempDir,
+}
+
+impl Desk {
+    fn new() -> Desk {
+        let dir = test_dir();
+        let server = small_node(&dir).start().unwrap();
+        Desk { client: Client::of(&server), server, dir }
+    }
+
+    fn file(&self, bytes: impl AsRef<[u8]>) -> PathBuf {
+        let path = self.dir.path().join("file");
+        fs::write(&path, bytes).unwrap();
+        path
+    }
+
+    fn attempt(&self, bytes: impl AsRef<[u8]>, options: &[&str]) -> Output {
+        asking(&self.server, &["import", "--json"]).args(options).arg(self.file(bytes)).output().unwrap()
+    }
+
+    /// Returns the summary.
+    #[track_caller]
+    fn import(&self, bytes: impl AsRef<[u8]>) -> Value {
+        let output = self.attempt(bytes, &[]);
+        assert!(output.status.success(), "{}", text(&output.stderr));
+        json_of(&text(&output.stdout))
+    }
+
+    #[track_caller]
+    fn rejects(&self, bytes: impl AsRef<[u8]>) -> String {
+        fails(asking(&self.server, &["import"]).arg(self.file(bytes)), 1)
+    }
+
+    async fn get(&self, path: &str) -> Value {
+        self.client.get(&format!("/v1/conversations/{path}")).await.expect(200).json
+    }
+
+    async fn post(&self, path: &str, body: Value) {
+        let response = self.client.post(&format!("/v1/conversations/{path}"), &body).await;
+        assert!(response.status < 300, "{}", response.json);
+    }
+
+    async fn transcript(&self, id: &str) -> Vec<Value> {
+        let page = self.get(&format!("{id}/events?include_taken_back=false&versions=true&limit=1000")).await;
+        page["events"].as_array().unwrap().clone()
+    }
+
+    /// The IDs of the transcript. A message with versions is followed by all of them.
+    async fn page(&self, id: &str) -> String {
+        let log = self.get(&format!("{id}/events?limit=1000")).await;
+        let id_at = |seq: &Value| log["events"][seq.as_u64().unwrap() as usize - 1]["id"].as_str().unwrap();
+        let shown = |event: &Value| match event["versions"].as_array() {
+            Some(all) => {
+                format!("{}({})", id_at(&event["seq"]), Vec::from_iter(all.iter().map(id_at)).join(","))
+            }
+            None => id_at(&event["seq"]).to_owned(),
+        };
+        Vec::from_iter(self.transcript(id).await.iter().map(shown)).join(" ")
+    }
+
+    /// The parts of each message of the transcript, in short.
+    async fn parts(&self, id: &str) -> Vec<String> {
+        let part = |part: &Value| {
+            let plain = |name: &str| part[name].as_str().unwrap_or_default();
+            match plain("type") {
+                "text" => plain("text").to_owned(),
+                "reasoning" => format!("({})", plain("text")),
+                "dynamic-tool" => format!("{}{} = {}", plain("toolName"), part["input"], plain("output")),
+                "file" => format!("{} {}", plain("filename"), plain("url")),
+                "source-url" => format!("<{}>", plain("url")),
+                other => other.to_owned(),
+            }
+        };
+        let message =
+            |event: &Value| Vec::from_iter(event["parts"].as_array().unwrap().iter().map(part)).join(" | ");
+        self.transcript(id).await.iter().map(message).collect()
+    }
+}
+
+fn zipped(files: &[(&str, &[u8])]) -> Vec<u8> {
+    let mut zip = zip::ZipWriter::new(Cursor::new(Vec::new()));
+    for (name, bytes) in files {
+        zip.start_file(*name, SimpleFileOptions::default()).unwrap();
+        zip.write_all(bytes).unwrap();
+    }
+    zip.finish().unwrap().into_inner()
+}
+
+/// A chat of ChatGPT. Each node has its ID, parent and role, and the fields that differ from a text's.
+fn chatgpt(id: &str, leaf: &str, nodes: &[(&str, &str, &str, Value)]) -> Value {
+    let mut mapping = json!({"root": {"message": null, "parent": null}});
+    // Newer exports sort them by ID, and list no children.
+    for (number, (id, parent, role, fields)) in nodes.iter().enumerate().rev() {
+        let content = json!({"content_type": "text", "parts": [id]});
+        let mut message =
+            json!({"author": {"role": role}, "create_time": 1e9 + number as f64, "content": content});
+        message.as_object_mut().unwrap().extend(fields.as_object().cloned().unwrap_or_default());
+        mapping[id] = json!({"parent": parent, "message": message});
+    }
+    let updated = 1e9 + nodes.len() as f64;
+    json!({"id": id, "title": "Bees", "create_time": 1e9, "update_time": updated, "current_node": leaf, "mapping": mapping})
+}
+
+fn saying(parts: Value) -> Value {
+    json!({"content": {"content_type": "multimodal_text", "parts": parts}})
+}
+
+#[tokio::test]
+async fn a_zip_of_chatgpt_reads_as_its_owner_saw_it() {
+    let image = |id: &str| json!({"content_type": "image_asset_pointer", "asset_pointer": format!("sediment://{id}")});
+    let mut question = saying(json!([image("file_1"), image("file_2"), "Whose hive\u{e200}?"]));
+    question["metadata"] =
+        json!({"attachments": [{"id": "file_1", "name": "hive.png"}, {"id": "file_big", "name": "big.pdf"}]});
+    let marker = "\u{e200}cite\u{e202}turn0search1\u{e201}";
+    let mut reply = saying(json!([format!(
+        "\u{e200}entity\u{e202}[\"city\",\"Rome\"]\u{e201}'s.【3†source】【ok】{marker}"
+    )]));
+    let reference = json!({"matched_text": marker, "alt": " ([Bees](https://bees.test))", "items": [{"url": "https://bees.test"}]});
+    reply["metadata"] = json!({"content_references": [reference], "model_slug": "o3"});
+    let nodes = [
+        ("context", "root", "user", json!({"content": {"content_type": "user_editable_context"}})),
+        ("q1", "context", "user", question),
+        (
+            "t",
+            "q1",
+            "assistant",
+            json!({"content": {"content_type": "thoughts", "thoughts": [{"content": "Count."}]}}),
+        ),
+        ("memory", "t", "assistant", json!({"recipient": "bio"})),
+        ("saved", "memory", "tool", Value::Null),
+        (
+            "code",
+            "saved",
+            "assistant",
+            json!({"recipient": "python", "content": {"content_type": "code", "text": "1+1"}}),
+        ),
+        ("ran", "code", "tool", json!({"content": {"content_type": "execution_output", "text": "2"}})),
+        ("a1", "ran", "assistant", reply),
+        ("a2", "q1", "assistant", Value::Null),
+        ("q2", "a1", "user", saying(json!([{"content_type": "audio_transcription", "text": "Draw it."}]))),
+        ("drawn", "q2", "tool", saying(json!([image("file_3")]))),
+        ("a3", "drawn", "assistant", Value::Null),
+    ];
+    let first = json!([chatgpt("bees", "a3", &nodes)]).to_string();
+    let second =
+        json!([chatgpt("empty", "root", &[]), chatgpt("more", "q", &[("q", "root", "user", Value::Null)])])
+            .to_string();
+    let library = json!([{"file_id": "file_4", "file_name": "r.png", "library_artifact_type": "report", "origination_message_id": "a3"}]);
+    let (library, big) = (library.to_string(), vec![0; (5 << 20) + 1]);
+    let files: [(&str, &[u8]); 9] = [
+        ("conversations-000.json", first.as_bytes()),
+        ("conversations-001.json", second.as_bytes()),
+        ("library_files.json", library.as_bytes()),
+        ("user.json", b"{}"),
+        ("file_1-hive.png", PNG),
+        ("file_20.dat", PNG),
+        ("file_3.dat", PNG),
+        ("file_4.dat", PNG),
+        ("file_big.dat", &big),
+    ];
+    let desk = Desk::new();
+    let left_out = json!({
+        "attachments beyond 5 MiB in one message": 1,
+        "attachments that the export lacks": 1,
+        "chats without messages": 1,
+        "files that are neither chats nor attachments": 2,
+        "hidden messages, such as custom instructions, memories and searches": 3,
+    });
+    let summary = json!({"conversations": 2, "events": 7, "deduped": 0, "failed": 0, "left_out": left_out});
+    assert_eq!(desk.import(zipped(&files)), summary);
+    assert_eq!(desk.page("bees").await, "q1 a1(a1,a2) q2 drawn a3");
+    let parts = [
+        format!("hive.png {PNG_URL} | [file: big.pdf] | [image] | Whose hive\u{e200}?"),
+        r#"(Count.) | python{"input":"1+1"} = 2 | step-start | Rome's.【ok】 ([Bees](https://bees.test)) | <https://bees.test>"#.into(),
+        "Draw it.".into(),
+        format!(" {PNG_URL}"),
+        format!("a3 | r.png {PNG_URL}"),
+    ];
+    assert_eq!(desk.parts("bees").await, parts);
+    let (described, reply) = (desk.get("bees").await, desk.transcript("bees").await.remove(1));
+    assert_eq!(described["metadata"], json!({"imported_from": "ChatGPT", "title": "Bees"}));
+    let dates = [&described["created_at"], &reply["created_at"], &described["updated_at"]];
+    assert_eq!(dates, ["2001-09-09T01:46:40.000Z", "2001-09-09T01:46:47.000Z", "2001-09-09T01:46:52.000Z"]);
+    assert_eq!(reply["metadata"], json!({"model": "o3"}));
+
+    let folder = desk.dir.path().join("unpacked");
+    fs::create_dir_all(folder.join("export")).unwrap();
+    files.iter().for_each(|(name, bytes)| fs::write(folder.join("export").join(name), bytes).unwrap());
+    succeeds(asking(&desk.server, &["import", "--prefix", "u7-", "--user", "7"]).arg(folder));
+    assert_eq!(desk.parts("u7-bees").await, parts);
+    assert_eq!(desk.get("u7-bees").await["metadata"]["user"], "7");
+}
+
+#[tokio::test]
+async fn a_chat_of_claude_has_its_newest_branch_and_can_be_continued() {
+    let message = |id: &str, parent: &str, second: u8, content: Value| {
+        let sender = if id.starts_with('q') { "human" } else { "assistant" };
+        let created_at = format!("2025-03-01T09:00:0{second}.123456Z");
+        json!({"uuid": id, "parent_message_uuid": parent, "sender": sender, "created_at": created_at, "text": id, "content": content})
+    };
+    let blocks = json!([
+        {"type": "thinking", "thinking": "Look."},
+        {"type": "tool_use", "name": "search", "input": {"for": "rain"}},
+        {"type": "tool_result", "content": [{"type": "text", "text": "Dry"}]},
+        {"type": "text", "text": "<antThinking>Be brief.</antThinking>No rain."},
+        {"type": "hologram"},
+    ]);
+    let mut messages = [
+        message("q1", "00000000", 1, json!([])),
+        message("a1", "q1", 2, blocks),
+        message("q3", "a1", 5, json!([{"type": "text", "text": "Sure?"}])),
+        message("q2", "00000000", 3, json!([])),
+    ];
+    messages[0]["attachments"] = json!([{"file_name": "a.txt", "extracted_content": "Hi"}]);
+    messages[0]["files"] = json!([{"file_name": "a.txt"}, {"file_name": "b.png"}]);
+    let desk = Desk::new();
+    let file = json!([{"uuid": "c", "name": "Rain *", "chat_messages": messages}])
+        .to_string()
+        .replace('*', r"\ud83d");
+    let left_out = json!({"attachments that the export lacks": 1, "halves of characters": 1, "parts of an unknown type": 1});
+    assert_eq!(desk.import(file)["left_out"], left_out);
+    assert_eq!(desk.page("c").await, "q1(q1,q2) a1 q3");
+    assert_eq!(desk.parts("c").await[0], "a.txt data:text/plain;base64,SGk= | [file: b.png] | q1");
+    assert_eq!(desk.get("c").await["metadata"]["title"], "Rain \u{fffd}");
+    let request = desk.get("c/window?format=openai-chat").await["request"]["messages"].take();
+    let roles = Vec::from_iter(request.as_array().unwrap().iter().map(|message| message["role"].clone()));
+    assert_eq!(roles, ["user", "assistant", "tool", "assistant", "user"]);
+    assert_eq!([&request[2]["content"], &request[3]["content"]], ["Dry", "No rain."]);
+}
+
+#[tokio::test]
+async fn a_chat_of_librechat_is_read_flat_and_nested_at_any_depth() {
+    let message = |id: &str, parent: &str| json!({"messageId": id, "parentMessageId": parent, "isCreatedByUser": id.starts_with('q'), "text": id});
+    let mut messages = [message("q1", "0"), message("a1", "q1"), message("a2", "q1"), message("a3", "q1")];
+    let call = json!({"type": "tool_call", "name": "sum", "args": "{\"a\":1}", "output": "1"});
+    messages[2]["content"] = json!([
+        {"type": "think", "think": "Add."}, null, {"type": "tool_call", "tool_call": call},
+        {"type": "text", "text": {"value": "One.\\ue202turn0search0"}},
+    ]);
+    messages[3]["error"] = json!(true);
+    let desk = Desk::new();
+    let summary = desk.import(json!({"conversationId": "flat", "messages": messages}).to_string());
+    assert_eq!(summary["left_out"], json!({"error notices": 1}));
+    assert_eq!(desk.page("flat").await, "q1 a2(a1,a2)");
+    assert_eq!(desk.parts("flat").await[1], r#"(Add.) | sum{"a":1} = 1 | step-start | One."#);
+
+    let mut nested = format!("{},{}", message("a1", "q600"), message("a2", "q600"));
+    for number in (1..=600).rev() {
+        let fields = message(&format!("q{number}"), &format!("q{}", number - 1)).to_string();
+        nested = format!(r#"{{"children":[{nested}],{}"#, &fields[1..]);
+    }
+    desk.import(format!(r#"{{"conversationId":"deep","messagesTree":[{nested}]}}"#));
+    let path = Vec::from_iter((1..=600).map(|number| format!("q{number}"))).join(" ");
+    assert_eq!(desk.page("deep").await, format!("{path} a2(a1,a2)"));
+}
+
+#[tokio::test]
+async fn a_chat_of_open_webui_has_parts_instead_of_markup() {
+    let marked_up = "<details type=\"reasoning\" done=\"true\">\n<summary>Thought</summary>\n&gt; 1 &lt; 2\n</details>\n\
+        <details type=\"tool_calls\" name=\"sum\" arguments=\"&quot;{\\&quot;a\\&quot;: 1}&quot;\" result=\"&quot;1&quot;\">\n\
+        <summary>Tool Executed</summary>\n</details>\nOne. <details type=\"hint\">Mine</details>";
+    let said =
+        |kind: &str, text: &str| json!({"type": kind, "content": [{"type": "output_text", "text": text}]});
+    let output = json!([said("reasoning", "Hm."), said("message", "Two.")]);
+    let files = json!([{"type": "image", "url": PNG_URL}, {"type": "file", "name": "a.pdf", "file": {"data": {"content": "Hi"}}}]);
+    let messages = json!({
+        "q1": {"parentId": null, "role": "user", "content": "Sum?", "files": files},
+        "a0": {"parentId": "q1", "role": "assistant", "content": "Edited.", "output": output, "timestamp": "1700000009"},
+        "a1": {"parentId": "q1", "role": "assistant", "content": marked_up, "timestamp": 1_700_000_001},
+        "q2": {"parentId": "a1", "role": "user", "content": "More?"},
+        "a2": {"parentId": "q2", "role": "assistant", "content": "Two.", "output": output},
+    });
+    let chat = |leaf: &str| json!({"title": "Sums", "history": {"messages": messages, "currentId": leaf}});
+    let desk = Desk::new();
+    // The second has the oldest form, and no ID.
+    desk.import(json!([{"id": "w", "user_id": "u", "chat": chat("a2")}, chat("a0")]).to_string());
+    assert_eq!(desk.page("w").await, "q1 a1(a1,a0) q2 a2");
+    let parts = [
+        &format!(" {PNG_URL} | a.pdf data:text/plain;base64,SGk= | Sum?"),
+        r#"(1 < 2) | sum{"a":1} = 1 | step-start | One. <details type="hint">Mine</details>"#,
+        "More?",
+        "(Hm.) | Two.",
+    ];
+    assert_eq!(desk.parts("w").await, parts);
+    assert_eq!(desk.get("w").await["metadata"]["imported_user"], "u");
+    assert_eq!(desk.parts("q1").await[1], "Edited.");
+}
+
+/// Later exports of one chat have more of a random tree, and each is imported.
+#[tokio::test]
+async fn a_repeated_import_adds_what_is_new_on_any_branch() {
+    let desk = Desk::new();
+    for seed in 0..4 {
+        let (mut rng, id) = (Rng::new(seed), format!("chat-{seed}"));
+        let parents = Vec::from_iter((0..24).map(|at: usize| at.checked_sub(1 + rng.below(3))));
+        let names = Vec::from_iter((0..24).map(|at| format!("m{at}")));
+        for count in [8, 16, 24] {
+            let node = |at: usize| {
+                (&*names[at], parents[at].map_or("root", |parent| &names[parent]), "user", Value::Null)
+            };
+            let leaf = rng.below(count);
+            let file = chatgpt(&id, &names[leaf], &Vec::from_iter((0..count).map(node))).to_string();
+            assert_eq!(
+                desk.import(&file),
+                json!({"conversations": 1, "events": count, "deduped": count - 8})
+            );
+
+            let shown =
+                |at: usize| match Vec::from_iter((0..count).filter(|other| parents[*other] == parents[at])) {
+                    all if all.len() > 1 => {
+                        format!("m{at}({})", Vec::from_iter(all.iter().map(|at| &*names[*at])).join(","))
+                    }
+                    _ => format!("m{at}"),
+                };
+            let mut path = Vec::from_iter(std::iter::successors(Some(leaf), |at| parents[*at]).map(shown));
+            path.reverse();
+            assert_eq!(desk.page(&id).await, path.join(" "), "seed {seed}, {count} messages");
+            let described = desk.get(&id).await;
+            assert_eq!(desk.import(&file)["deduped"], count);
+            assert_eq!(desk.get(&id).await, described);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_import_undoes_nothing_and_finishes_an_interrupted_one() {
+    let desk = Desk::new();
+    let reply = |id| (id, "q", "assistant", Value::Null);
+    let nodes = [("q", "root", "user", Value::Null), reply("a1"), reply("a2"), reply("a3")];
+    let file = |count: usize| chatgpt("c", "a1", &nodes[..count]).to_string();
+    desk.import(file(3));
+    desk.post("c/switch", json!({"to_seq": 3})).await;
+    succeeds(&mut asking(&desk.server, &["erase", "c", "--event", "2"]));
+    desk.import(file(3));
+    assert_eq!(desk.page("c").await, "q a2(a1,a2)");
+    desk.post("c/events", json!({"event": {"id": "own", "role": "user", "content": "Go on."}})).await;
+    assert_eq!(desk.import(file(4))["deduped"], 3);
+    assert_eq!(desk.page("c").await, "q a2(a1,a2,a3) own");
+    assert_eq!(desk.get("c/events/2").await["erased"], true);
+
+    // The server rejects the last version, after the others are stored.
+    let mut nodes = nodes.clone();
+    nodes[3].3 = saying(json!(vec!["part"; 1_025]));
+    let good = chatgpt("good", "q", &nodes[..1]);
+    let output = desk.attempt(json!([chatgpt("d", "a1", &nodes), {"title": "Odd"}, good]).to_string(), &[]);
+    let said = text(&output.stderr);
+    assert!(said.contains(r#"the chat "Bees" is not imported"#) && said.contains(r#""Odd""#), "{said}");
+    assert_eq!((output.status.code(), desk.page("good").await), (Some(3), "q".to_owned()));
+    desk.import(chatgpt("d", "a1", &nodes[..3]).to_string());
+    assert_eq!(desk.page("d").await, "q a1(a1,a2)");
+    assert_eq!(desk.get("d").await["metadata"], json!({"imported_from": "ChatGPT", "title": "Bees"}));
+}
+
+#[tokio::test]
+async fn an_import_does_not_write_into_the_conversations_of_others() {
+    let desk = Desk::new();
+    let file = |id| chatgpt(id, "q", &[("q", "root", "user", Value::Null)]).to_string();
+    assert!(desk.attempt(file("a"), &["--user", "7"]).status.success());
+    succeeds(&mut asking(&desk.server, &["append", "b", "mine", "--create"]));
+    for (id, why) in [("a", "another user"), ("b", "other messages")] {
+        let before = desk.get(id).await;
+        let output = desk.attempt(file(id), &["--user", "8"]);
+        assert!(output.status.code() == Some(3) && text(&output.stderr).contains(why), "{output:?}");
+        assert_eq!(desk.get(id).await, before);
+    }
+}
+
+#[tokio::test]
+async fn lines_name_their_parents() {
+    let event = |id: &str| json!({"id": id, "role": "user", "content": id, "parent": "its own field"});
+    let child = |id: &str, parent: Value| json!({"parent": parent, "event": event(id)});
+    let file = |first: Value, lines: &[Value]| {
+        lines.iter().fold(json!({"conversation": first}).to_string(), |file, line| format!("{file}\n{line}"))
+    };
+    let item = json!({"id": "call", "type": "function_call", "call_id": "c", "name": "f", "arguments": "{}"});
+    let lines = [event("q1"), event("a1"), child("q2", Value::Null), item, child("a2", json!("q1"))];
+    let desk = Desk::new();
+    desk.import(format!(
+        "{}\n{}",
+        file(json!({"id": "a"}), &lines),
+        file(json!({"id": "b", "leaf": "a1"}), &lines)
+    ));
+    assert_eq!([desk.page("a").await, desk.page("b").await], ["q1(q1,q2) a2(a1,a2)", "q1(q1,q2) a1(a1,a2)"]);
+    for _ in 0..2 {
+        assert_eq!(desk.import(file(json!({"id": "a"}), &lines))["deduped"], 5);
+        succeeds(&mut asking(&desk.server, &["erase", "a", "--event", "5"]));
+    }
+
+    for (lines, why) in [
+        (vec![child("a", json!("b"))], r#"line 2: no event of this conversation has the id "b""#),
+        (vec![child("a", json!(7))], "line 2: `parent` must be"),
+        (vec![child("a", json!("b")), event("b")], "circle"),
+        (vec![child("a", Value::Null), event("a")], r#"two messages have the id "a""#),
+        (
+            vec![json!({"role": "user", "content": "a"}), child("b", Value::Null)],
+            "line 2: if lines name their parents",
+        ),
+    ] {
+        let said = desk.rejects(file(json!({"id": "c"}), &lines));
+        assert!(said.contains(why) && said.contains("Nothing was imported"), "{said}");
+    }
+}
+
+#[test]
+fn a_file_that_cannot_be_read_gets_its_cause() {
+    let desk = Desk::new();
+    let chats =
+        json!([chatgpt("a", "q", &[("q", "root", "user", Value::Null)]), chatgpt("b", "q", &[])]).to_string();
+    let zip = zipped(&[("conversations.json", chats.as_bytes())]);
+    for (file, cause) in [
+        (
+            chats.as_bytes()[..chats.len() - 9].to_vec(),
+            "cut off in the chat that begins on line 1. The 1 conversations",
+        ),
+        (zip[..zip.len() / 2].to_vec(), "the zip is damaged or incomplete"),
+        (zipped(&[("projects.json", b"[]")]), "none of its 1 files (projects.json) has chats"),
+        (zipped(&[("part-1.zip", &zip)]), "other zips, such as part-1.zip"),
+        (zipped(&[("conversations.json", &vec![b' '; 17 << 20])]), "more than 200 times its size"),
+        (b"<!DOCTYPE html>\n<html>".to_vec(), "a web page"),
+        (b"\x1f\x8b\x08".to_vec(), "gzip"),
+        (b"[ ]\n".to_vec(), "no chats"),
+    ] {
+        let said = desk.rejects(file);
+        assert!(said.contains(cause), "{said}");
+    }
+}
