@@ -4,8 +4,8 @@
 //     PATH=$(.ci/node); tsc --project clients/typescript; node benches/ai-sdk.mjs target/release/fastpaca [MESSAGES...]
 //
 // In both, the page sends only its new message, the model gets the whole chat, and the turn is synced to disk. The file
-// gets its cheapest setup: no `validateUIMessages`, and nothing is stored until the reply has ended. The model responds
-// instantly. A slow one adds a request for each 200 ms of text.
+// is written only when the reply has ended. The SDK's guide validates what it loads from there, so the cheaper setup without
+// that is measured too. The model responds instantly. A slow one adds a request for each 200 ms of text.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -18,6 +18,8 @@ import { embedded } from "../clients/typescript/dist/embedded.js";
 import { Fastpaca } from "../clients/typescript/dist/index.js";
 import * as ai from "../clients/typescript/node_modules/ai/dist/index.js";
 
+/** Node compiles in other threads for the first hundred turns or so, which a running server has behind it. */
+const WARM_UP_ROUNDS = 10;
 const ROUNDS = 5;
 const TURNS = 10;
 const KEY = "the-key-of-the-benchmark";
@@ -44,8 +46,9 @@ const model = {
 const streamed = (call, options) => ai.toUIMessageStream({ stream: ai.streamText({ model, stopWhen: ai.isStepCount(2), ...call }).stream, ...options });
 const respond = (stream) => ai.createUIMessageStreamResponse({ stream }).text();
 
-async function withFile(file) {
-  const messages = [...JSON.parse(await readFile(file, "utf8")), message("user", TEXT)];
+async function withFile(file, validates) {
+  const loaded = [...JSON.parse(await readFile(file, "utf8")), message("user", TEXT)];
+  const messages = validates ? await ai.validateUIMessages({ messages: loaded, tools }) : loaded;
   const onEnd = (ended) => writeFile(file, JSON.stringify(ended.messages), { flush: true });
   const call = { instructions, tools, messages: await ai.convertToModelMessages(messages) };
   await respond(streamed(call, { originalMessages: messages, generateMessageId: ai.generateId, onEnd }));
@@ -76,16 +79,16 @@ async function counters() {
   return { client: (user + system) / 1_000, server: 10 * (Number(ticks[0]) + Number(ticks[1])), ...sent };
 }
 
-for (const size of sizes.length > 0 ? sizes.map(Number) : [100, 1_000]) {
+for (const size of sizes.length > 0 ? sizes.map(Number) : [1_000]) {
   const history = Array.from({ length: size }, (_, at) => message(at % 2 ? "assistant" : "user", `${at} ${TEXT}`));
   const stores = {
-    "JSON file": (id) => withFile(join(dir, id)),
+    "JSON file": (id) => withFile(join(dir, id), true),
+    "JSON file, not validated": (id) => withFile(join(dir, id), false),
     "Fastpaca, same process": (id) => withFastpaca(fp, id),
     "Fastpaca, another process": (id) => withFastpaca(new Fastpaca(fp.url, KEY), id),
   };
   const totals = {};
-  // Round 0 warms up the compiler.
-  for (let round = 0; round <= ROUNDS; round++) {
+  for (let round = -WARM_UP_ROUNDS; round < ROUNDS; round++) {
     for (const [name, run] of Object.entries(stores)) {
       const id = crypto.randomUUID();
       await writeFile(join(dir, id), JSON.stringify(history));
@@ -96,10 +99,10 @@ for (const size of sizes.length > 0 ? sizes.map(Number) : [100, 1_000]) {
       const after = await counters();
       assert.equal(prompted, size + 4 * (TURNS + 1));
       const total = (totals[name] ??= { client: 0, server: 0, requests: 0, bytes: 0 });
-      if (round > 0) for (const field in total) total[field] += (after[field] - before[field]) / (ROUNDS * TURNS);
+      if (round >= 0) for (const field in total) total[field] += (after[field] - before[field]) / (ROUNDS * TURNS);
     }
   }
-  const cpu = (name) => totals[name].client + (name === "JSON file" ? 0 : totals[name].server);
+  const cpu = (name) => totals[name].client + (name.startsWith("JSON file") ? 0 : totals[name].server);
   const rounded = (value) => Number(value.toFixed(2));
   console.log(`${size} messages`);
   console.table(Object.fromEntries(Object.entries(totals).map(([name, { client, requests, bytes }]) => [name, {

@@ -245,6 +245,7 @@ export class Reply<T> implements AsyncIterable<T> {
       if (this.unsent.length === 0 && this.modelEnd !== undefined) return this.modelEnd;
       const batch = this.nextBatch(chunksMax);
       const isAll = batch.length === this.unsent.length;
+      if (isAll) this.dueAt = Infinity;
       try {
         await this.post("chunks", { from: this.next }, `{"chunks":[${batch.join()}]}`);
       } catch (error) {
@@ -256,7 +257,6 @@ export class Reply<T> implements AsyncIterable<T> {
       this.unsent.splice(0, batch.length);
       this.next += batch.length;
       this.stored += batch.length;
-      if (this.unsent.length === 0) this.dueAt = Infinity;
       this.notify();
       if (isAll) await this.collect();
     }

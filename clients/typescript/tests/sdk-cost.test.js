@@ -80,8 +80,9 @@ test("a client remembers at most 1,000 conversations and 32 MiB, for ten minutes
 
 test("text is written in batches, and the first word does not wait for one", async (t) => {
   let writes = 0;
-  const { url } = await proxy(t, ({ url }) => void (writes += url.includes("/chunks?")));
   const pauses = Array.from({ length: 30 }, () => new Pause());
+  // The second word arrives while the first is being written.
+  const { url } = await proxy(t, ({ url }) => void (url.includes("/chunks?") && pauses[writes++].release()));
   const script = [says(...pauses.flatMap((pause) => ["word ", pause]))];
   const app = new App(script, { client: () => new Fastpaca(url, KEY), options: { batch_ms: 300_000, idle_seconds: 600 } });
   const page = await app.page();

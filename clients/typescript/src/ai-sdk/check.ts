@@ -1,6 +1,6 @@
 // The check before each model call: the request has what this turn has stored, unless the server says that it cut it.
 
-import type { ModelMessage } from "ai";
+import type { ModelMessage, StepResult, ToolSet } from "ai";
 
 import { encode } from "../json.js";
 import type { NextRequest } from "../types.js";
@@ -21,9 +21,9 @@ export async function checkWindow(window: NextRequest, { version, seq, message }
 }
 
 /** The results of a run's finished steps, which no window has yet. */
-export function checkSteps(messages: ModelMessage[], steps: { toolResults: { toolCallId: string }[] }[]): void {
+export function checkSteps(messages: ModelMessage[], steps: Pick<StepResult<ToolSet>, "content">[]): void {
   const sent = new Set(resultIds(messages));
-  const missing = steps.flatMap(({ toolResults }) => toolResults).find(({ toolCallId }) => !sent.has(toolCallId));
+  const missing = steps.flatMap(({ content }) => content).filter((part) => part.type === "tool-result").find(({ toolCallId }) => !sent.has(toolCallId));
   if (missing) throw lost(`the result of the call ${missing.toolCallId}`);
 }
 
