@@ -39,7 +39,7 @@ from ._agents_call import model_name, run_settings
 from ._agents_input import AWAITS_MODEL, Input, resolved
 from ._agents_items import call_id, identity, is_hosted, is_item, is_result, to_item
 from ._budget import is_models
-from ._http import Refused
+from ._http import Refused, Unreachable
 from ._receipts import Receipt, with_receipt
 from ._run import Run
 from ._types import Json
@@ -125,7 +125,7 @@ class AgentRun(RunHooks[Any]):
             yield
         except UserError as error:
             # The SDK wraps what a hook raises.
-            if isinstance(error.__cause__, Refused):
+            if isinstance(error.__cause__, Refused | Unreachable):
                 raise error.__cause__ from None
             raise
         except Exception as error:
@@ -252,7 +252,11 @@ class AgentRun(RunHooks[Any]):
             async with self._saving:
                 missing = [item for item in items if identity(item) not in self._saved]
                 await self._store(missing, awaits_model=self._awaits_model)
-                self._saved.update(map(identity, missing if is_early else []))
+                if is_early:
+                    self._saved.update(map(identity, missing))
+                else:
+                    # An equal message that follows, such as that of an error handler, is another one.
+                    self._saved -= {identity(item) for item in items if item.get("type") == "message"}
 
         await await_session_mutation(save())
 

@@ -201,6 +201,9 @@ class FastpacaSession(SessionABC):
         await self._store.run(self._clear())
 
     async def _add(self, items: list[Json]) -> None:
+        if any(item.get("async") for item in items):
+            message = "A window leaves out an asynchronous call that has no result, and shows a late result as text."
+            self._chat._http.warn_once("async", message)
         # A format would deduplicate by ID, but some model providers give all their items the same one.
         run = saving.get() or Run(self._chat, format=None)
         waiting = run.reply._final if run.reply and not run.reply._has_ended else []

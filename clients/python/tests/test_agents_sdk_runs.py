@@ -446,3 +446,21 @@ async def test_an_agent_that_is_a_tool_reads_its_callers_session_or_keeps_its_ow
     await session.run(Shop("clerk()", "Done.", tools=[tool]).agent, "Stock?")
     assert clerk.last_input == ["Stock?"] * is_shared + ["Hi", "look()", "Page 1:"]
     assert await log(session) == ["Stock?", "clerk()", "Seven.", "Done."] and len(await log(own)) == 4 * (not is_shared)
+
+
+async def test_an_error_handler_may_repeat_the_models_words(session):
+    handlers = {"max_turns": lambda _: "One moment."}
+    same = assistant_message("One moment.").model_copy(update={"id": "__fake_id__"})
+    shop = Shop([same, function_call("look", {}, call_id="c")])
+    await session.run(shop.agent, "Stock?", max_turns=1, error_handlers=handlers)
+    assert await log(session) == ["Stock?", "One moment.", "look()", "Page 1:", "One moment."]
+
+
+async def test_no_tool_starts_and_no_model_is_called_after_a_run_was_stopped(session, chat, monkeypatch):
+    monkeypatch.setattr("fastpaca._reply.HEARTBEAT_SECONDS", 20)
+    for hook, ran in (("on_llm_end", []), ("on_tool_end", ["look"])):
+        hooks, shop = RunHooks(), Shop("look()", "Seven.")
+        setattr(hooks, hook, lambda *_: asyncio.to_thread(chat.stop))
+        with pytest.raises(Refused, match="reply_ended"):
+            await session.run(shop.agent, f"Stop {hook}.", hooks=hooks)
+        assert shop.ran == ran and len(shop.model.calls) == 1
