@@ -127,6 +127,12 @@ async def send(
     await begin_reply(chat)
 
 
+@app.post("/chats/{name}/correction")
+async def correct(chat: Chat, seq: Annotated[int, Body(ge=1)], text: Annotated[str, Body(min_length=1)]) -> None:
+    """Changes the text of a reply, and keeps what followed it."""
+    await chat.edit(await switch(chat, seq), {"role": "assistant", "content": text}, if_replying="stop")
+
+
 @app.post("/chats/{name}/regenerate")
 async def regenerate(
     chat: Chat, prompt: Annotated[int, Body(ge=1)], old: Annotated[int | None, Body(ge=1)] = None

@@ -16,7 +16,7 @@ use super::error::ApiError;
 use super::scope::Scope;
 use super::wire::etag;
 use super::wire::query::Query;
-use super::wire::request::{ForkOf, IF_REPLYING};
+use super::wire::request::IF_REPLYING;
 use crate::conversation::{Action, ConversationId, Guard, IfReplying, Outcome, Rejection, Revisions};
 
 /// The conditions in the headers and the query of a write.
@@ -141,12 +141,13 @@ impl Preconditions {
         scope: &Scope,
         id: &ConversationId,
         if_version: Option<u64>,
-        fork_of: &ForkOf,
+        source: &ConversationId,
+        at_seq: u64,
     ) -> Result<Outcome, ApiError> {
         if let Some(fault) = id.new_id_fault() {
             return Err(ApiError::invalid_id(scope.dialect, fault));
         }
-        Ok(scope.app.shards.fork(id, self.guard(if_version)?, &fork_of.id, fork_of.at_seq).await?)
+        Ok(scope.app.shards.fork(id, self.guard(if_version)?, source, at_seq).await?)
     }
 
     /// The version that `If-Match` requires before an append or a compaction. It is checked again when the

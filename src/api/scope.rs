@@ -47,7 +47,7 @@ impl Scope {
 
     /// What encrypts the cursors of a listing, if they may name ids outside the caller's prefix.
     pub(super) fn cursor_seal(&self, order: ListOrder) -> Option<&CursorSeal> {
-        (order == ListOrder::Updated && self.principal.prefix().is_some()).then_some(&self.app.access.cursors)
+        (order != ListOrder::Id && self.principal.prefix().is_some()).then_some(&self.app.access.cursors)
     }
 
     /// How the caller sees the events of a conversation. `links`: it has asked for links instead of files.

@@ -35,6 +35,7 @@ pub use commands::checkpoints::WriteCheckpoints;
 pub use commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, Put, Rules};
 pub use commands::copies::{CopiedRange, Copies, FromBodies};
 pub use commands::dry_run::DryRun;
+pub use commands::edit::EditEvent;
 pub use commands::group_command::GroupCommand;
 pub use commands::guard::{Guard, Revision, Revisions};
 pub use commands::outcome::{Outcome, Written};

@@ -7,10 +7,11 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use fastpaca_conversation::Receipt;
+use fastpaca_conversation::{Receipt, inspect_part};
 
 use crate::fields::with_field;
 use crate::json::{get_field, string};
+use crate::stored::Stored;
 
 /// The field of a chunk with which a writer records the request of a streamed reply.
 const CHUNK_FIELD: &str = "fastpaca_receipt";
@@ -70,6 +71,18 @@ pub(crate) fn removed_from(metadata: &str) -> Cow<'_, str> {
     let Some(window) = window else { return metadata.into() };
     let window = with_field(&with_field(window, &["receipt"], None), &["reserved_tokens"], None);
     with_field(metadata, &["window"], Some(&*window).filter(|window| *window != "{}")).into()
+}
+
+/// A stored message for another conversation, whose requests differ from those that have led to it. If it
+/// has signed reasoning, it gets a receipt that matches none of them.
+pub fn without_request(body: &str) -> Cow<'_, str> {
+    let is_signed = |part: &&str| inspect_part(part).is_ok_and(|facts| facts.kind.is_signed());
+    let Some(stored) = Stored::read(body).filter(|stored| stored.parts.iter().any(is_signed)) else {
+        return body.into();
+    };
+    let metadata = with_field(stored.metadata, &["window", "receipt"], Some(r#""foreign""#));
+    let message = with_field(body, &["metadata"], Some(&metadata));
+    message[1..message.len() - 1].to_owned().into()
 }
 
 /// The receipt as a JSON string, if that is what this chunk of a reply has.

@@ -43,6 +43,8 @@ pub const KNOWS_RECEIPTS: u16 = 12;
 pub const KNOWS_COPIES: u16 = 12;
 /// From this version on, a node stores and serves the checkpoints of graphs.
 pub const KNOWS_CHECKPOINTS: u16 = 13;
+/// From this version on, a node lists conversations by their creation, and applies edits in place.
+pub const KNOWS_CREATION_ORDER: u16 = 13;
 
 const MAGIC: &[u8; 4] = b"FPCP";
 const FORMAT: u8 = 1;

@@ -1,4 +1,4 @@
-//! Prepares the commands that append copies: a switch, and the write that repeats those of another log.
+//! Prepares the commands that append copies: a switch, an edit, and the write that repeats those of another log.
 
 use super::{EventPage, EventsQuery, ReadError, ReadOptions, Selection, Shards};
 use crate::conversation::{
@@ -41,6 +41,20 @@ impl Shards {
         Ok(Some((copies, last_seq, version)))
     }
 
+    /// The trimmed bodies of the newest messages after an edited one. The edit ends the summaries that have
+    /// kept them out of the window.
+    pub async fn trimmed_after(&self, id: &ConversationId, seq: u64) -> Result<FromBodies, ReadError> {
+        let from_seq = Some(seq.cast_signed() + 1);
+        let later = EventsQuery { from_seq, skip_rewound: true, ..EventsQuery::default() };
+        let mut from_bodies = FromBodies::default();
+        if let Some(page) = self.newest_copied(id, later).await? {
+            for event in page.events.into_iter().filter(|event| event.is_trimmed) {
+                from_bodies.add_trimmed(event.copy_of.unwrap_or(event.seq), event.body, page.version);
+            }
+        }
+        Ok(from_bodies)
+    }
+
     /// Reads the newest of the events that are to be copied.
     async fn newest_copied(
         &self,
@@ -58,7 +72,9 @@ impl Shards {
             self.events(id, query, ReadOptions::default())
         };
         let Some(mut page) = newest(NEWEST_EVENTS).await? else { return Ok(None) };
-        if page.has_more && page.events.iter().any(|event| event.is_trimmed && event.rewound) {
+        if page.has_more
+            && page.events.iter().any(|event| event.is_trimmed && (event.rewound || copied.skip_rewound))
+        {
             page = newest(TRIMMED_EVENTS).await?.unwrap_or(page);
         }
         Ok(Some(page))

@@ -437,3 +437,34 @@ async fn every_write_takes_if_version_in_the_body_and_in_the_query() {
     }
     assert_eq!(client.get(&id).await.expect(200).json["version"], 1);
 }
+
+#[tokio::test]
+async fn the_order_by_creation_ignores_later_changes() {
+    let (client, user) = (Client::shared(CONVERSATIONS), fresh("creator"));
+    for (name, year) in [("a", 2022), ("b", 2020), ("c", 2021), ("d", 2023)] {
+        let settings = json!({"created_at": format!("{year}-01-01T00:00:00Z"), "metadata": {"user": user}});
+        client.put(&format!("{user}-{name}"), settings).await.expect(201);
+    }
+    client.put(&format!("{user}-d"), json!({"created_at": "2019-01-01T00:00:00Z"})).await.expect(200);
+    let list = |query: String| {
+        support::client::Response::of(client.raw(Method::GET, &format!("/v1/conversations?{query}")))
+    };
+    for filter in [format!("metadata.user={user}"), format!("prefix={user}-")] {
+        let (mut names, mut cursor) = (String::new(), String::new());
+        loop {
+            client.say(&format!("{user}-b"), "changed", 1).await;
+            let page = list(format!("order=created&limit=1&{filter}{cursor}")).await.expect(200).json;
+            names.extend(
+                page["conversations"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .filter_map(|it| it["id"].as_str()?.chars().last()),
+            );
+            let Some(next) = page["next_cursor"].as_str() else { break };
+            cursor = format!("&cursor={next}");
+            list(format!("order=updated{cursor}")).await.fails(400, "invalid_request");
+        }
+        assert_eq!(names, "acbd", "{filter}");
+    }
+}

@@ -96,6 +96,10 @@ enum Kind {
 #[derive(Clone)]
 struct Message {
     parent: Option<usize>,
+    /// Itself, unless an edit in place has moved that message here.
+    original: usize,
+    /// The message that it has replaced in place.
+    edit_of: Option<usize>,
     kind: Kind,
     id: String,
     /// Its text, and then each value that was ever patched into its metadata.
@@ -163,7 +167,17 @@ impl Chat {
     /// Adds a message, and returns it as the OpenAI SDK has it.
     fn add(&mut self, parent: Option<usize>, kind: Kind, id: &str, word: &str) -> Value {
         let (words, patched) = (vec![word.into()], Map::new());
-        self.messages.push(Message { parent, kind, id: id.into(), words, patched, is_redacted: false });
+        let (original, edit_of) = (self.messages.len(), None);
+        self.messages.push(Message {
+            parent,
+            original,
+            edit_of,
+            kind,
+            id: id.into(),
+            words,
+            patched,
+            is_redacted: false,
+        });
         self.enter(self.messages.len() - 1);
         let call = json!({"id": id, "type": "function", "function": {"name": "f", "arguments": "{}"}});
         match kind {
@@ -177,6 +191,12 @@ impl Chat {
         }
     }
 
+    /// A message wherever it is in the tree.
+    fn instances(&mut self, message: usize) -> impl Iterator<Item = &mut Message> {
+        let original = self.messages[message].original;
+        self.messages.iter_mut().filter(move |it| it.original == original)
+    }
+
     fn branch(&self, through: usize) -> Vec<usize> {
         let leaf = std::iter::successors(Some(through), |it| self.now.recent.get(&Some(*it)).copied()).last();
         let mut branch = Vec::from_iter(std::iter::successors(leaf, |it| self.messages[*it].parent));
@@ -186,8 +206,11 @@ impl Chat {
 
     /// Whether a later save has replaced this reply.
     fn is_outdated(&self, message: usize) -> bool {
-        let Message { kind, id, .. } = &self.messages[message];
-        *kind == Kind::Reply && self.messages[message + 1..].iter().any(|later| later.id == *id)
+        let (Message { kind, id, parent, .. }, later) =
+            (&self.messages[message], &self.messages[message + 1..]);
+        *kind == Kind::Reply
+            && later.iter().any(|it| (&it.id, &it.parent) == (id, parent))
+            && later.iter().all(|it| it.edit_of != Some(message))
     }
 
     /// The seqs that a user can reach by stepping through versions.
@@ -339,7 +362,7 @@ impl User {
         }
         let mut follower = Follower::open(client, &self.chat.id).await;
         for _ in 0..steps {
-            match self.rng.below(24) {
+            match self.rng.below(27) {
                 _ if self.chat.awaits_choice() => self.choose(client).await,
                 _ if self.chat.now.path.is_empty() => self.say(client, json!({})).await,
                 0..7 => self.say(client, json!({})).await,
@@ -351,6 +374,7 @@ impl User {
                 18 | 19 => self.summarise(client).await,
                 20 => self.fork(client).await,
                 21 | 22 => self.patch(client).await,
+                23..26 => self.edit_in_place(client).await,
                 _ => self.redact(client).await,
             }
             let branch = *self.rng.pick(&self.chat.reachable());
@@ -420,6 +444,42 @@ impl User {
         }
     }
 
+    /// Names the message by its ID, or by any seq that it has had.
+    async fn edit_in_place(&mut self, client: &Client) {
+        let (word, chat) = (self.word(), &mut self.chat);
+        let (path, at) = (chat.now.path.clone(), self.rng.below(chat.now.path.len()));
+        let old = chat.messages[path[at].0].clone();
+        if old.is_redacted {
+            return;
+        }
+        let seqs = (1..=chat.past.len()).filter(|seq| chat.messages[chat.at(*seq)].original == old.original);
+        let names = Vec::from_iter(seqs.map(|seq| seq.to_string()).chain([old.id.clone()]));
+        if old.kind == Kind::Result {
+            chat.cut(at - 1);
+            chat.enter(path[at - 1].0);
+        }
+        chat.cut(at);
+        let mut event = chat.add(old.parent, old.kind, &old.id, &word);
+        let (seq, new) = (chat.past.len(), chat.messages.last_mut().unwrap());
+        new.words.extend(old.patched.values().map(|word| word.as_str().unwrap().to_owned()));
+        (new.edit_of, new.patched) = (Some(path[at].0), old.patched);
+        for (later, _) in &path[at + 1..] {
+            chat.messages.push(Message {
+                parent: chat.last(),
+                edit_of: None,
+                ..chat.messages[*later].clone()
+            });
+            chat.enter(chat.messages.len() - 1);
+        }
+        event.as_object_mut().unwrap().remove("id");
+        let path = format!("/events/{}", self.rng.pick(&names));
+        let body = json!({"event": event, "idempotency_key": self.name()});
+        for changed in [true, false] {
+            let response = self.send(client, Method::PUT, &path, body.clone()).await.json;
+            assert_eq!((number(&response["seq"]), &response["changed"]), (seq, &json!(changed)));
+        }
+    }
+
     async fn fail_to_regenerate(&mut self, client: &Client) {
         let (_, to_seq) = self.cut();
         self.send(client, Method::POST, "/rewind", json!({"to_seq": to_seq})).await;
@@ -451,7 +511,7 @@ impl User {
         };
         let old = chat.messages[chat.now.path[at].0].clone();
         if !chat.was_redacted(&old.id) {
-            chat.messages[chat.now.path[at].0].patched.clear();
+            chat.instances(chat.now.path[at].0).for_each(|it| it.patched.clear());
             chat.cut(at);
             self.append(client, Kind::Reply, &old.id, json!({"replace": true})).await;
             let new = self.chat.messages.last_mut().unwrap();
@@ -521,17 +581,19 @@ impl User {
     async fn patch(&mut self, client: &Client) {
         let (seq, word) = (1 + self.rng.below(self.chat.past.len()), self.word());
         let (at, key) = (self.chat.at(seq), *self.rng.pick(&["rating", "note"]));
-        let message = &mut self.chat.messages[at];
-        if message.is_redacted {
+        if self.chat.messages[at].is_redacted {
             return;
         }
-        if self.rng.below(4) == 0 {
-            message.patched.remove(key);
-        } else {
-            message.patched.insert(key.into(), json!(word));
-            message.words.push(word);
+        let removes = self.rng.below(4) == 0;
+        for message in self.chat.instances(at) {
+            if removes {
+                message.patched.remove(key);
+            } else {
+                message.patched.insert(key.into(), json!(word));
+                message.words.push(word.clone());
+            }
         }
-        let body = json!({key: message.patched.get(key)});
+        let body = json!({key: self.chat.messages[at].patched.get(key)});
         self.send(client, Method::PATCH, &format!("/events/{seq}/metadata"), body).await;
     }
 
@@ -541,8 +603,9 @@ impl User {
         let seq = 1 + self.rng.below(chat.past.len());
         let (at, id) = (chat.at(seq), chat.messages[self.rng.pick(&chat.now.path).0].id.clone());
         let name = if self.rng.below(3) == 0 { id } else { seq.to_string() };
-        for (number, message) in chat.messages.iter_mut().enumerate() {
-            if message.id == name || number == at && name == seq.to_string() {
+        let original = chat.messages[at].original;
+        for message in &mut chat.messages {
+            if message.id == name || message.original == original && name == seq.to_string() {
                 (message.is_redacted, message.patched) = (true, Map::new());
             }
         }

@@ -202,6 +202,28 @@ async fn usage_is_accepted_while_pins_and_auto_wait_for_all_nodes() {
     assert_eq!(new_requests().await.map(|response| response.status), [200, 201, 200]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn edits_and_the_order_by_creation_wait_for_all_nodes() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let mut cluster = prepared();
+    let older = (PROTOCOLS.0, fastpaca::peer::KNOWS_CREATION_ORDER - 1);
+    speak(&mut cluster, 2, older);
+    cluster.start_all();
+    cluster.wait_ready();
+    cluster.wait_view("known", |view| protocol_of(view, "node-3") == Some(older)).await;
+    let (client, path) = (cluster.client(0), "/v1/conversations/chat");
+    client.create("chat").await;
+    client.append("chat", "Helo.").await.expect(201);
+    let removal = json!({"from_seq": 1, "to_seq": 1, "replacement": [], "whole_rounds": true});
+    for rejected in [
+        client.put(&format!("{path}/events/1"), &json!({"event": message("Hello.")})).await,
+        client.post(&format!("{path}/compact"), &removal).await,
+        client.get("/v1/conversations?order=created").await,
+    ] {
+        assert!(rejected.status == 503 && rejected.json.to_string().contains("node-3"), "{rejected:?}");
+    }
+}
+
 /// Clients of the other nodes do not notice it. The way back stays open, since they ask for nothing that the
 /// last release lacks.
 #[tokio::test(flavor = "multi_thread")]

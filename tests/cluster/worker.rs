@@ -2,6 +2,8 @@
 //! outcome is unknown, it repeats it at another node with the same idempotency key. It remembers the newest
 //! version that it was told.
 
+mod editor;
+
 use crate::history::{History, Operation, Outcome, Request, Time};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -108,6 +110,7 @@ pub(crate) struct Worker {
     clients: HashMap<(SocketAddr, Duration), Client>,
     /// When a node last got a request to fork the conversation of this client, and did not carry it out.
     fork_failed: Option<Instant>,
+    edited: Option<editor::Edited>,
 }
 
 /// An acknowledged append, with the position in its response.
@@ -137,6 +140,7 @@ impl Worker {
             acknowledged: VecDeque::new(),
             clients: HashMap::new(),
             fork_failed: None,
+            edited: None,
         }
     }
 
@@ -147,7 +151,8 @@ impl Worker {
             let conversation = self.rng.below(self.run.ids.len());
             match self.rng.below(100) {
                 0..1 => self.checkpoint(conversation).await,
-                1..42 => self.append(conversation, 1).await,
+                1..39 => self.append(conversation, 1).await,
+                39..42 => _ = self.edit().await,
                 42..43 => self.overflow(conversation).await,
                 43..52 => {
                     let count = 2 + self.rng.below(BATCH_MAX - 1);

@@ -68,7 +68,8 @@ class Chat:
     def run(self, calls: int, changes: bool) -> None:
         """Goes on for that many model calls. Each kind of action and change is used before any is repeated."""
         end = len(self.calls) + calls
-        actions = self.shuffled(lambda: [self.ask] * 12 + [self.regenerate] * 2 + [self.switch, self.fork])
+        edits = [self.edit] if changes else []
+        actions = self.shuffled(lambda: [self.ask] * 12 + [self.regenerate] * 2 + [self.switch, self.fork, *edits])
         setups = self.shuffled(self.changes)
         self.ask()
         for step, action in enumerate(actions):
@@ -124,6 +125,18 @@ class Chat:
     def switch(self) -> None:
         if self.branches:
             self.fp.conversation(self.id).switch(self.random.choice(self.branches[-2:]))
+            self.is_billed = False
+
+    def edit(self) -> None:
+        """Corrects the text of a recent message in place."""
+        events = self.transcript()
+        texts = [(event, part) for event in events[-12:] for part in event["parts"] if "text" in part["type"]]
+        if texts:
+            event, part = self.random.choice(texts)
+            part["text"] += " Corrected."
+            message = {name: value for name, value in event.items() if name not in ("metadata", "token_count")}
+            self.branches.append(events[-1]["seq"])
+            self.counts["edits"] += self.fp.conversation(self.id).edit(event["seq"], message)["changed"]
             self.is_billed = False
 
     def fork(self) -> None:

@@ -25,6 +25,7 @@ from ._types import (
     AppendOptions,
     Base,
     ConversationOptions,
+    EditOptions,
     EventsQuery,
     FollowQuery,
     Format,
@@ -39,6 +40,7 @@ from ._types import (
     RewindOptions,
     SearchQuery,
     Settings,
+    SharedOptions,
     SharedVersion,
     SwitchOptions,
     Synced,
@@ -457,6 +459,26 @@ class AsyncConversation(Generic[Request]):
         self._base = None
         self._requests.close()
         return await self._http.json("POST", path(self.id, "switch"), present(to_seq=to_seq, **options))
+
+    async def edit(self, /, event: int | str, message: Any, **options: Unpack[EditOptions]) -> Json:
+        """Replaces one message, given its seq or its ID. The later ones stay, under new seqs."""
+        self._base = None
+        self._requests.close()
+        defaults = present(format=self.format, estimator=self._estimator, idempotency_key=str(uuid.uuid4()))
+        return await self._http.json(
+            "PUT", path(self.id, "events", event), defaults | present(event=message, **options)
+        )
+
+    async def remove(self, /, event: int | str, *, if_version: int | None = None) -> Json:
+        """Takes one message out of the transcript, given its seq or its ID. A call and its results go together."""
+        seq = event if isinstance(event, int) else (await self._http.json("GET", path(self.id, "events", event)))["seq"]
+        self._base = None
+        body = present(from_seq=seq, to_seq=seq, replacement=[], whole_rounds=True, if_version=if_version)
+        return await self._http.json("POST", path(self.id, "compact"), body)
+
+    async def continue_shared(self, /, source: str, **claims: Unpack[SharedOptions]) -> Json:
+        """Creates this conversation from the messages of `source` that a share token with these claims shows."""
+        return await self._http.json("PUT", path(self.id), {**self._settings, "fork_of": {"id": source, **claims}})
 
     async def fork(self, id: str, at_seq: int | None = None) -> AsyncConversation[Request]:
         """Creates the conversation `id` from the first `at_seq` events of this one, or from all."""

@@ -106,6 +106,12 @@ class SwitchOptions(TypedDict, total=False):
     if_replying: Literal["reject", "stop"] | None
 
 
+class EditOptions(SwitchOptions, total=False):
+    format: Format | None
+    estimator: str | None
+    idempotency_key: str | None
+
+
 class ReplyOptions(TypedDict, total=False):
     metadata: Mapping[str, Any] | None
     estimator: str | None
@@ -173,7 +179,7 @@ class FollowQuery(TypedDict, total=False):
 
 
 class ListQuery(Freshness, total=False):
-    order: Literal["id", "updated"]
+    order: Literal["id", "updated", "created"]
     prefix: str | None
     status: Literal["active", "tombstoned"] | None
     limit: int | None
@@ -198,6 +204,10 @@ class TokenOptions(TypedDict, total=False):
 class SharedVersion(TypedDict):
     at_version: int
     fingerprint: str
+
+
+class SharedOptions(SharedVersion, total=False):
+    see: Literal["text", "messages", "all"]
 
 
 class FoundConversations(TypedDict):

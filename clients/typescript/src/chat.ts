@@ -16,9 +16,9 @@ import { ChatSynced, ChatSyncOptions, SyncBase } from "./sync.js";
 import type { TokenOptions } from "./token.js";
 import { Transcript, watch, WatchOptions } from "./transcript.js";
 import type {
-  Appended, AppendOptions, Conversation, EventPage, EventsOptions, FollowOptions, Format, FormattedEvent, Frame, LogEvent,
-  Metadata, Outcome, Part, Patched, RequestOptions, RewindOptions, Rewound, Room, Settings, ShowOptions, Switched, SwitchOptions,
-  SyncOptions, Window, WindowOptions,
+  Appended, AppendOptions, Conversation, Edited, EditOptions, EventPage, EventsOptions, FollowOptions, Format, FormattedEvent,
+  Frame, LogEvent, Metadata, Outcome, Part, Patched, RequestOptions, RewindOptions, Rewound, Room, Settings,
+  SharedOptions, ShowOptions, Switched, SwitchOptions, SyncOptions, Window, WindowOptions,
 } from "./types.js";
 
 /** How often `stop` looks for a reply that has not begun yet. */
@@ -275,6 +275,24 @@ export class Chat {
     this.base.forget();
     this.receipts.moveOn();
     return this.client.switch(this.id, toSeq, options);
+  }
+
+  /** Replaces one message, named by its seq or its ID. The later ones stay, under new seqs. */
+  edit(event: number | string, message: object, options?: EditOptions): Promise<Edited> {
+    this.base.forget();
+    this.receipts.moveOn();
+    return this.client.edit(this.id, event, message, { format: this.format, estimator: this.estimator, ...options });
+  }
+
+  /** Takes one message out of the transcript, named by its seq or its ID. A call and its results go together. */
+  remove(event: number | string, options?: { if_version?: number }): Promise<{ version: number }> {
+    this.base.forget();
+    return this.client.remove(this.id, event, options);
+  }
+
+  /** Creates this conversation from the messages of `source` that a share token with these claims shows. */
+  continueShared(source: string, claims: SharedOptions): Promise<Conversation> {
+    return this.client.put(this.id, { ...this.create, fork_of: { ...claims, id: source } });
   }
 
   /** Copies the first `atSeq` events, or all, to a new conversation. */

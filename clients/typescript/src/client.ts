@@ -10,8 +10,8 @@ import { readFor } from "./room.js";
 import { STALE_MAX } from "./summaries.js";
 import { Scope, sign, TOKEN_OPTIONS, TokenOptions } from "./token.js";
 import type {
-  Appended, AppendOptions, Conversation, ConversationPage, EventPage, EventsOptions, FollowOptions, Format, Frame,
-  ListedConversation, ListOptions, LogEvent, Metadata, NewEvent, NextRequest, Patched, PutOptions, RequestOptions,
+  Appended, AppendOptions, Conversation, ConversationPage, Edited, EditOptions, EventPage, EventsOptions, FollowOptions,
+  Format, Frame, ListedConversation, ListOptions, LogEvent, Metadata, NewEvent, NextRequest, Patched, PutOptions, RequestOptions,
   RewindOptions, Rewound, Switched, SwitchOptions, Synced, SyncOptions, Window, WindowOptions,
 } from "./types.js";
 
@@ -203,6 +203,18 @@ export class Fastpaca {
   /** Makes the branch through an event the transcript. */
   async switch(conversation: string, toSeq: number, options: SwitchOptions = {}): Promise<Switched> {
     return this.http.json("POST", path(conversation, "/switch"), { ...options, to_seq: toSeq });
+  }
+
+  /** Replaces one message, named by its seq or its ID. The later ones stay, under new seqs. */
+  async edit(conversation: string, event: number | string, message: object, options: EditOptions = {}): Promise<Edited> {
+    const { idempotency_key = randomId(), ...rest } = options;
+    return this.http.json("PUT", path(conversation, `/events/${segment(String(event))}`), { ...rest, event: message, idempotency_key });
+  }
+
+  /** Takes one message out of the transcript, named by its seq or its ID. A call and its results go together. */
+  async remove(conversation: string, event: number | string, options: { if_version?: number } = {}): Promise<{ version: number }> {
+    const { seq } = typeof event === "number" ? { seq: event } : await this.http.json<LogEvent>("GET", path(conversation, `/events/${segment(event)}`));
+    return this.http.json("POST", path(conversation, "/compact"), { ...options, from_seq: seq, to_seq: seq, replacement: [], whole_rounds: true });
   }
 
   /** Creates the conversation `id` from the first `atSeq` events of another, or from all. */

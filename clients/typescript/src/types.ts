@@ -121,8 +121,11 @@ export interface Settings {
   expires_at?: string | null;
 }
 
+/** The claims of a share token. */
+export interface SharedOptions { at_version: number; fingerprint: string; see?: "text" | "messages" | "all" }
+
 export interface PutOptions extends Settings {
-  fork_of?: { id: string; at_seq: number };
+  fork_of?: { id: string } & ({ at_seq: number } | SharedOptions);
   if_version?: number;
   /** The dates of an imported conversation. */
   created_at?: string;
@@ -152,7 +155,7 @@ export interface ListedConversation extends Conversation {
 export type MetadataFilter = Record<string, string | number | boolean | (string | number | boolean)[]>;
 
 export interface ListOptions extends SearchOptions {
-  order?: "id" | "updated";
+  order?: "id" | "updated" | "created";
   prefix?: string;
   status?: string;
   metadata?: MetadataFilter;
@@ -345,6 +348,11 @@ export interface Switched {
   /** `false` if the branch was the transcript already. */
   changed: boolean;
 }
+
+export interface EditOptions extends RewindOptions { format?: Format; estimator?: string }
+
+/** `seq` is that of the new message. `changed` is `false` if it had this content already. */
+export interface Edited { version: number; seq: number; changed: boolean }
 
 /** A message's metadata after a patch. */
 export interface Patched { version: number; seq: number; metadata: Metadata }

@@ -16,7 +16,7 @@ let transcript = EMPTY;
 let watching = new AbortController();
 /** The seq that the arrows have stepped to, if any. */
 let branch;
-/** The photo in the composer, and the seq of the message that it replaces. */
+/** The photo in the composer, and the seq of the question that it replaces or of the reply that it corrects. */
 let draft = {};
 
 /** The address is `#NAME`, or `#NAME/SEQ` for a message that a search has found. */
@@ -81,6 +81,7 @@ function show(next) {
         return { label, pressed, act: () => post("rating", { seq, rating: pressed ? null : rating }) };
       });
     if (role !== "user" && isIdle) actions.push({ label: "Regenerate", act: () => regenerate(events[at - 1].seq, seq) });
+    if (role !== "user" && isIdle) actions.push({ label: "Correct", act: () => compose({ text: shown.text, corrects: seq }) });
     return message(seq, { ...shown, actions: [...actions, ...arrows(event)] });
   });
   nodes.push(...replies.map(({ id, text }) => message(id, { role: "assistant", text, isOpen: true })));
@@ -119,10 +120,11 @@ async function showLabels() {
   $("link").href = `share.html#${share}`;
 }
 
-function compose({ text = "", photo, replaces } = {}) {
-  draft = { photo, replaces };
+function compose({ text = "", photo, replaces, corrects } = {}) {
+  draft = { photo, replaces, corrects };
   $("text").value = text;
-  $("editing").hidden = !replaces;
+  $("editing").hidden = !replaces && !corrects;
+  $("attach").disabled = Boolean(corrects);
   $("preview").hidden = !photo;
   if (photo) $("preview").firstChild.src = photo;
   $("text").focus();
@@ -138,6 +140,7 @@ $("composer").onsubmit = async (event) => {
   $("send").disabled = true;
   compose();
   try {
+    if (sent.corrects) return await post("correction", { seq: sent.corrects, text }).then(() => branch && void watch());
     await keepBranch();
     await post("messages", { ...sent, title }, target);
     if (!from && !name()) location.hash = target;

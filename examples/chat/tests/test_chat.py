@@ -87,6 +87,24 @@ def test_versions_ratings_and_an_edit_with_a_photo(page, model):
     expect(page.get_by_alt_text("A photo")).to_have_js_property("naturalWidth", 1024)
 
 
+def test_a_correction_keeps_what_followed(page, model):
+    send(page, "Capital of Australia?")
+    model.next_call().end("Sydney")
+    shows(page, "Capital of Australia?", "Sydney")
+    send(page, "Thanks")
+    model.next_call().end("Welcome")
+    shows(page, "Capital of Australia?", "Sydney", "Thanks", "Welcome")
+    page.get_by_role("button", name="Correct").first.click()
+    send(page, "Canberra")
+    shows(page, "Capital of Australia?", "Canberra", "Thanks", "Welcome")
+    send(page, "Bye")
+    call = model.next_call()
+    assert "Canberra" in json.dumps(call.messages) and "Sydney" not in json.dumps(call.messages)
+    call.end("Bye!")
+    click(page, "Previous version")
+    shows(page, "Capital of Australia?", "Sydney", "Thanks", "Welcome")
+
+
 def test_a_regenerate_without_text_is_undone_unless_the_user_continues(page, model):
     send(page, "Hello")
     model.next_call().end("Hi")

@@ -129,6 +129,11 @@ impl Compaction {
     /// or it is all there is to compact.
     async fn propose(&self, scope: &Scope, id: &ConversationId) -> Result<Outcome, ApiError> {
         let CompactRange { from, to } = self.range;
+        if let (true, Some(from_seq), Some(to_seq)) = (self.options.has_whole_rounds, from, to) {
+            let guard = Guard { version: self.if_version, ..Guard::default() };
+            let removal = Action::RemoveRounds { from_seq, to_seq };
+            return Ok(scope.app.shards.propose_if(id, guard, removal).await?);
+        }
         if !self.options.replaces_system
             && let Some(system) = leading_system(scope, id).await?
             && from.is_none_or(|from| (1..=system).contains(&from))

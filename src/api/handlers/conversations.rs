@@ -6,6 +6,7 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::shared_copy;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody, Params, VersionInBody};
@@ -14,7 +15,8 @@ use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
-use crate::api::wire::{request, response};
+use crate::api::wire::request::{self, ForkOf};
+use crate::api::wire::response;
 use crate::conversation::{Action, ConversationId, Outcome, Revision};
 use crate::shards::{ReadOptions, erasure_number};
 
@@ -33,13 +35,19 @@ pub(crate) async fn put(
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
     let request::Settings { put, fork_of, if_version } = request::Settings::parse(&body.bytes)?;
-    if let Some(fork_of) = fork_of {
-        scope.principal.check_id(fork_of.id.as_str())?;
-        // Boxed, since hardly any request is one.
-        let forked = Box::pin(conditions.fork(&scope, &id, if_version, &fork_of)).await?;
-        return settled(&scope, &id, forked);
-    }
-    settled(&scope, &id, conditions.propose_or_create(&scope, &id, if_version, Action::Put(put)).await?)
+    // Copies are boxed, since hardly any request is one.
+    let outcome = match fork_of {
+        None => conditions.propose_or_create(&scope, &id, if_version, Action::Put(put)).await?,
+        Some(ForkOf::Log { id: source, at_seq }) => {
+            scope.principal.check_id(source.as_str())?;
+            Box::pin(conditions.fork(&scope, &id, if_version, &source, at_seq)).await?
+        }
+        Some(ForkOf::Shared(shared)) => {
+            scope.principal.check_id(shared.id.as_str())?;
+            Box::pin(shared_copy::create(&scope, &id, conditions, if_version, &shared, put)).await?
+        }
+    };
+    settled(&scope, &id, outcome)
 }
 
 pub(crate) fn put_doc(dialect: Dialect) -> Operation {

@@ -39,8 +39,8 @@ struct Related {
 
 #[derive(Default, Serialize, ToSchema)]
 struct Edit {
-    /// `rewind`, `compaction`, `redaction`, `settings`, `copy`, `moved`, `alternative`, `removed` or
-    /// `metadata`.
+    /// `rewind`, `compaction`, `redaction`, `settings`, `copy`, `moved`, `edited`, `alternative`, `removed`
+    /// or `metadata`.
     r#type: &'static str,
     /// The last message of the log at that time.
     after_seq: u64,
@@ -48,8 +48,8 @@ struct Edit {
     from_seq: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     to_seq: Option<u64>,
-    /// The first event that was copied, or the first message of the reply that an alternative was written
-    /// beside.
+    /// The first event that was copied or edited, or the first message of the reply that an alternative was
+    /// written beside.
     #[serde(skip_serializing_if = "Option::is_none")]
     of_seq: Option<u64>,
     /// The keys that were merged into the metadata of the message.

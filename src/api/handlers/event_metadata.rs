@@ -17,12 +17,10 @@ use crate::api::scope::Scope;
 use crate::api::wire::viewed::Viewer;
 use crate::api::wire::{request, response};
 use crate::conversation::{Action, MAX_PATCHES_BYTES, Outcome, PatchEvent, Rejection, Written};
+use crate::formats::edit::RESERVED_KEYS;
 use crate::formats::hints::is_pinned;
 use crate::formats::json::{fields_of, get_field};
 use crate::shards::ReadOptions;
-
-/// Keys that the server and the adapters read.
-const RESERVED: [&str; 5] = ["reply", "interrupted", "langchain", "openai_agents", "pydantic_ai"];
 
 /// The metadata of a message after a patch.
 #[derive(Serialize, ToSchema)]
@@ -44,7 +42,7 @@ pub(crate) async fn patch(
 ) -> Result<Response, ApiError> {
     let (patch, if_version) = request::metadata_patch(&body.bytes)?;
     let keys = || fields_of(std::str::from_utf8(&patch).unwrap_or_default());
-    if let Some(reserved) = keys().find(|key| RESERVED.contains(&&*key.name)) {
+    if let Some(reserved) = keys().find(|key| RESERVED_KEYS.contains(&&*key.name)) {
         let message = format!("metadata.{} belongs to the server or an adapter", reserved.name);
         return Err(ApiError::InvalidRequest(message));
     }

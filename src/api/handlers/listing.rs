@@ -93,8 +93,9 @@ pub(crate) fn list_doc(dialect: Dialect) -> Operation {
     describe(&format!("list_{plural}"), &format!("List {plural} by id, or the newest first"))
         .query(
             "order",
-            Kind::OneOf(&["id", "updated"]),
-            "`id`: in the order of ids (the default). `updated`: the newest change first (the default with `q`).",
+            Kind::OneOf(&["id", "updated", "created"]),
+            "`id`: in the order of ids (the default). `updated`: the newest change first (the default with `q`). \
+             `created`: the most recently created first.",
         )
         .query("prefix", Kind::Text, "Only conversations whose id begins with this.")
         .query("status", Kind::OneOf(&["active", "tombstoned"]), "Only conversations with this status.")
@@ -128,7 +129,7 @@ fn parse(
 ) -> Result<(ListQuery, Option<Resume>), ApiError> {
     let consistency = ReadOptions::from_query(params)?.consistency;
     let statuses = [Status::Active, Status::Tombstoned].map(|status| (status.as_str(), status));
-    let orders = [("id", ListOrder::Id), ("updated", ListOrder::Updated)];
+    let orders = [("id", ListOrder::Id), ("updated", ListOrder::Updated), ("created", ListOrder::Created)];
     let order =
         params.choice("order", &orders)?.or(is_search.then_some(ListOrder::Updated)).unwrap_or_default();
     let parse_cursor = |text: &str| {

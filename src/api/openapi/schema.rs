@@ -72,10 +72,10 @@ pub(crate) struct Switch {
     if_replying: Option<IfReplying>,
 }
 
-/// An edit of the type `copy`, `moved`, `alternative` or `removed`, as another log lists it.
+/// An edit of the type `copy`, `moved`, `edited`, `alternative` or `removed`, as another log lists it.
 #[derive(ToSchema)]
 pub(crate) struct Relation {
-    #[schema(pattern = "^(copy|moved|alternative|removed)$")]
+    #[schema(pattern = "^(copy|moved|edited|alternative|removed)$")]
     r#type: String,
     from_seq: u64,
     to_seq: u64,
@@ -124,12 +124,19 @@ pub(crate) struct Settings {
     fork_of: Option<ForkOf>,
 }
 
-/// The conversation to copy. Its settings and metadata are copied, too.
+/// The conversation to copy, with either `at_seq` or `at_version`.
 #[derive(ToSchema)]
 pub(crate) struct ForkOf {
     id: String,
-    /// The last event that is copied.
-    at_seq: u64,
+    /// Copies the log up to this event, with the settings and the metadata.
+    at_seq: Option<u64>,
+    /// Copies only the messages that a share token for this version shows.
+    at_version: Option<u64>,
+    /// As the token's claim.
+    fingerprint: Option<String>,
+    /// As the token's claim. `text` by default.
+    #[schema(pattern = "^(text|messages|all)$")]
+    see: Option<String>,
 }
 
 /// How windows are built.
@@ -259,6 +266,26 @@ macro_rules! append {
 
 append!(AppendEvents { event | events });
 append!(AppendMessages { message | messages });
+
+macro_rules! edit {
+    ($name:ident { $one:ident }) => {
+        /// The new content of a message. It keeps its ID, and its date and metadata unless it brings its own.
+        #[derive(ToSchema)]
+        pub(crate) struct $name {
+            $one: NewMessage,
+            format: Option<Format>,
+            /// Counts the tokens of the message instead of the node's estimator.
+            estimator: Option<String>,
+            #[schema(min_length = 1, max_length = 128)]
+            idempotency_key: Option<String>,
+            if_version: Option<u64>,
+            if_replying: Option<IfReplying>,
+        }
+    };
+}
+
+edit!(EditEvent { event });
+edit!(EditMessage { message });
 
 /// The history that the caller holds. The transcript is made to end with it.
 #[derive(ToSchema)]
@@ -577,6 +604,8 @@ pub(crate) struct Compact {
     read_version: Option<u64>,
     /// Stores the summary even if it seems to do harm.
     force: Option<bool>,
+    /// With an empty `replacement`: widens the range until it separates no tool call from its results.
+    whole_rounds: Option<bool>,
     /// Counts the tokens of these messages instead of the node's estimator.
     #[schema(example = "anthropic:claude-sonnet-4-5")]
     estimator: Option<String>,

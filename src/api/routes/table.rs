@@ -11,9 +11,9 @@ use crate::api::access::Right::{
     Stop, View, Write,
 };
 use crate::api::handlers::{
-    append, checkpoints, cluster, compact, compaction, conversations, edits, erasures, event, event_metadata,
-    events, files, fingerprint, health, internal, listing, overflow, recall, rewind, root, switch, sync,
-    transcript, window,
+    append, checkpoints, cluster, compact, compaction, conversations, edit, edits, erasures, event,
+    event_metadata, events, files, fingerprint, health, internal, listing, overflow, recall, rewind, root,
+    switch, sync, transcript, window,
 };
 use crate::api::replies::{read, replay, write};
 use crate::api::{console, stream};
@@ -72,6 +72,7 @@ pub(super) fn api() -> Vec<Route> {
         route(POST, "/v1/conversations/{id}/edits", Write, Work, edits::relate).doc(edits::relate_doc),
         route(GET, "/v1/conversations/{id}/stream", Follow, Lasting, stream::open).doc(stream::open_doc),
         route(GET, "/v1/conversations/{id}/events/{seq}", Snapshot, Work, event::read).doc(event::read_doc),
+        route(PUT, "/v1/conversations/{id}/events/{seq}", Write, Work, edit::edit).doc(edit::edit_doc),
         route(DELETE, "/v1/conversations/{id}/events/{seq}", Write, Work, event::redact).doc(event::redact_doc),
         route(PATCH, "/v1/conversations/{id}/events/{seq}/metadata", Write, Work, event_metadata::patch)
             .doc(event_metadata::patch_doc),

@@ -4,7 +4,8 @@
 //! `*` and two hexadecimal digits. Version 0.1.0 rejects a `*` instead of continuing somewhere else.
 //!
 //! In update order a cursor is `TIME.ID`. The time is padded with zeros, which tells the two kinds apart and
-//! which older nodes still parse. In the rare id that starts the same way, the dot is escaped.
+//! which older nodes still parse. In the rare id that starts the same way, the dot is escaped. In
+//! creation order, the id has a prefix that no encoded id has.
 //!
 //! The cursor of a search has three numbers before that, which say where it stopped inside the next
 //! conversation.
@@ -18,6 +19,7 @@ use crate::shards::{ListOrder, ListPosition, Resume};
 
 /// Begins an encoded byte.
 const ESCAPE: char = '*';
+const BY_CREATION: &str = "*~";
 
 const ENCODED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b':').remove(b'~').remove(b'@').remove(b'-');
@@ -32,7 +34,8 @@ pub(crate) fn after(order: ListOrder, position: &ListPosition) -> String {
     let id = encoded(position.id().as_str());
     match order {
         ListOrder::Id => id,
-        ListOrder::Updated => format!("{:0TIME_DIGITS$}.{id}", position.updated_at_ms()),
+        ListOrder::Updated => format!("{:0TIME_DIGITS$}.{id}", position.time_ms()),
+        ListOrder::Created => format!("{:0TIME_DIGITS$}.{BY_CREATION}{id}", position.time_ms()),
     }
 }
 
@@ -48,6 +51,7 @@ pub(crate) fn parse(order: ListOrder, cursor: &str) -> Option<ListPosition> {
         (ListOrder::Id, Some(_)) => return None,
         (ListOrder::Id, None) => ("0", cursor),
         (ListOrder::Updated, padded) => padded.or_else(|| split_time(cursor, UNPADDED_TIME_DIGITS))?,
+        (ListOrder::Created, padded) => (padded?.0, padded?.1.strip_prefix(BY_CREATION)?),
     };
     Some(ListPosition::new(time.parse().ok()?, ConversationId::parse(&decoded(id)?).ok()?))
 }

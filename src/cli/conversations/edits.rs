@@ -44,6 +44,7 @@ pub(super) enum Kind {
     Settings,
     Copy,
     Moved,
+    Edited,
     Alternative,
     Removed,
     Metadata,

@@ -17,6 +17,9 @@ pub(crate) struct ListArgs {
     /// Most recently changed first [default: by ID].
     #[arg(long)]
     newest: bool,
+    /// Most recently created first.
+    #[arg(long, conflicts_with = "newest")]
+    created: bool,
     /// Only IDs with this prefix.
     #[arg(long)]
     prefix: Option<String>,
@@ -52,6 +55,8 @@ pub(crate) async fn run(args: &ListArgs, config: &Config) -> Result<String, Fail
     let mut listing = Listing::of(&client).at_most(left).with_metadata(&args.metadata);
     if args.newest {
         listing = listing.with("order", "updated");
+    } else if args.created {
+        listing = listing.with("order", "created");
     }
     for (key, value) in &args.not_metadata {
         listing = listing.with(&format!("not.metadata.{key}"), value);

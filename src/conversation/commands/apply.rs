@@ -136,7 +136,11 @@ impl Applying<'_> {
         // looks up its key first, and checks the guard itself.
         if !matches!(
             action,
-            Action::Write(_) | Action::RewindOnce { .. } | Action::BeginReply(_) | Action::Switch(_)
+            Action::Write(_)
+                | Action::RewindOnce { .. }
+                | Action::BeginReply(_)
+                | Action::Switch(_)
+                | Action::Edit(_)
         ) {
             guard.check(conversation.as_deref())?;
         }
@@ -208,6 +212,10 @@ impl Applying<'_> {
                     guard.check(None)?;
                 }
                 self.change_existing(conversation)?.switch(switch)
+            }
+            Action::Edit(edit) => self.change_existing(conversation)?.edit(edit),
+            Action::RemoveRounds { from_seq, to_seq } => {
+                self.change_existing(conversation)?.remove_rounds(*from_seq, *to_seq)
             }
             Action::Relate(relation) => self.change_existing(conversation)?.relate(*relation),
             Action::PatchEvent(change) => self.change_existing(conversation)?.patch_event(change),

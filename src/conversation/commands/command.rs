@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use super::checkpoints::WriteCheckpoints;
+use super::edit::EditEvent;
 use super::guard::Guard;
 use super::patch_event::PatchEvent;
 use super::replies::{BeginReply, ChangeReply};
@@ -60,7 +61,7 @@ impl Command {
                     || !write.copies.is_empty()
                     || is_conditional_stop
             }
-            Action::BeginReply(_) => true,
+            Action::BeginReply(_) | Action::Edit(_) => true,
             _ => is_conditional_stop,
         }
     }
@@ -141,6 +142,13 @@ pub enum Action {
     ChangeReply(Box<ChangeReply>),
     /// Makes the branch through an event the transcript.
     Switch(Switch),
+    /// Replaces a message of the transcript, and keeps the later ones.
+    Edit(Box<EditEvent>),
+    /// An empty compaction of these events, and of the calls and results that belong to them.
+    RemoveRounds {
+        from_seq: u64,
+        to_seq: u64,
+    },
     /// Says how events relate to earlier ones, as a switch or a reply did in the log that is being copied.
     Relate(Relation),
     PatchEvent(PatchEvent),

@@ -1,5 +1,5 @@
 //! Appends events again. The middle of a transcript changes in one way only: a rewind, and then any mix of
-//! new messages and copies. A switch and a sync are both planned so.
+//! new messages and copies. A switch, an edit and a sync are all planned so.
 //!
 //! A copy is the same message. It has the body, ID, time, pin and pairing of the event that it is made from,
 //! and a [relation](crate::record::relations) lets redactions and patched metadata reach it. It points at
@@ -53,14 +53,14 @@ pub struct FromBodies {
     pub read_version: u64,
 }
 
-/// A copy, ready to be appended.
+/// A copy, or the message of an edit, ready to be appended.
 pub(crate) struct PlannedCopy {
-    /// Its body is empty.
+    /// The body of a copy is empty.
     pub(crate) message: NewMessage,
     /// `None` if a result has lost its call, and is paired as a new one would be.
-    links: Option<Vec<ToolLink>>,
-    location: Location,
-    inserted_at_ms: u64,
+    pub(super) links: Option<Vec<ToolLink>>,
+    pub(super) location: Location,
+    pub(super) inserted_at_ms: u64,
 }
 
 /// Plans the copies of one command.
@@ -73,6 +73,8 @@ pub(crate) struct Copier<'a> {
     brought: BTreeMap<u64, Location>,
     /// Whether a result whose call is left behind looks for a new one.
     pairs_anew: bool,
+    /// An event that the command has edited, and the new position of each of its calls.
+    pub(super) edited: Option<(u64, BTreeMap<u32, u32>)>,
 }
 
 impl Copies {
@@ -143,6 +145,7 @@ impl<'a> Copier<'a> {
             call_ids: &from_bodies.call_ids,
             brought: brought.collect(),
             pairs_anew,
+            edited: None,
         })
     }
 
@@ -162,11 +165,17 @@ impl<'a> Copier<'a> {
         for seq in seqs {
             let (meta, original, new_seq) =
                 (self.events.get(seq)?, self.relations.original(seq), plan.next_seq());
-            let back = |back: u32| {
-                let back = new_seq.checked_sub(place(seq.checked_sub(back.into())?)?)?;
-                (back <= PAIR_REACH).then_some(back as u32)
+            let relink = |CallRef { back, part }| {
+                let call = seq.checked_sub(back.into())?;
+                let back = new_seq.checked_sub(place(call)?)?;
+                let part = match &self.edited {
+                    Some((edited, parts)) if *edited == call => *parts.get(&part)?,
+                    _ => part,
+                };
+                (back <= PAIR_REACH).then_some(CallRef { back: back as u32, part })
             };
-            let (message, links) = copy_of(meta, |part| self.call_ids.get(&(original, part)).copied(), back);
+            let (message, links) =
+                copy_of(meta, |part| self.call_ids.get(&(original, part)).copied(), relink);
             let was_paired = meta
                 .parts
                 .listed()
@@ -259,12 +268,12 @@ impl ChangeTo<'_> {
     }
 }
 
-/// A message as it is appended again, without its body, and the links of its parts. `back` converts the
-/// distance from a result to its call.
+/// A message as it is appended again, without its body, and the links of its parts. `relink` finds the
+/// call of a result again.
 fn copy_of(
     meta: &MessageMeta,
     call_id: impl Fn(u32) -> Option<u64>,
-    back: impl Fn(u32) -> Option<u32>,
+    relink: impl Fn(CallRef) -> Option<CallRef>,
 ) -> (NewMessage, Vec<ToolLink>) {
     let text =
         (PartMeta { kind: PartKind::TEXT, tokens: 0, marker_tokens: 0, tool: ToolRef::None }, ToolLink::None);
@@ -274,10 +283,9 @@ fn copy_of(
                 (ToolRef::Exchange(call_id(position)), part.tool)
             }
             ToolLink::Call => (ToolRef::Call(call_id(position)), part.tool),
-            ToolLink::Result(Some(call)) => (
-                ToolRef::Result(call_id(position)),
-                ToolLink::Result(back(call.back).map(|back| CallRef { back, ..call })),
-            ),
+            ToolLink::Result(Some(call)) => {
+                (ToolRef::Result(call_id(position)), ToolLink::Result(relink(call)))
+            }
             ToolLink::Result(None) => (ToolRef::Result(call_id(position)), part.tool),
             ToolLink::None => (ToolRef::None, part.tool),
         };

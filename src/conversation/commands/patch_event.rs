@@ -39,10 +39,7 @@ impl ChangeTo<'_> {
         };
         let others = patches.0.iter().filter(|(seq, _)| **seq != original).map(|(_, other)| other);
         if Patches::bytes(others.chain([&patch])) > MAX_PATCHES_BYTES {
-            let message = format!(
-                "the patched metadata of a conversation's messages must not exceed {MAX_PATCHES_BYTES} bytes"
-            );
-            return Err(Rejection::InvalidMetadata { message }.into());
+            return Err(Patches::too_large().into());
         }
 
         let Patches(patches) = &mut self.conversation.annotations.get_or_insert_default().patches;

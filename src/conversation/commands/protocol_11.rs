@@ -55,6 +55,7 @@ impl Action {
             Action::Append { messages, .. } => messages,
             Action::Compact { replacement, .. } | Action::Summarise { replacement, .. } => replacement,
             Action::Write(write) => &mut write.messages,
+            Action::Edit(edit) => return change(&mut edit.message),
             Action::ChangeReply(change) => match &mut change.step {
                 ReplyStep::End(EndReply { events: Some(events), .. }) | ReplyStep::Finish { events, .. } => {
                     &mut events.messages
@@ -73,6 +74,7 @@ impl Action {
             | Action::Compact { replacement: messages, .. }
             | Action::Summarise { replacement: messages, .. } => messages.iter().any(has_them),
             Action::Write(write) => write.messages.iter().any(has_them),
+            Action::Edit(edit) => has_them(&edit.message),
             Action::ChangeReply(change) => change.events().is_some_and(|of| of.messages.iter().any(has_them)),
             Action::Restore(restore) => restore.messages().any(has_them),
             // Forks copy only what their cluster has accepted before.

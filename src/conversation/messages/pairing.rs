@@ -204,6 +204,11 @@ impl RecentCalls {
         }
     }
 
+    /// The seq, the part and the digest of each call that has an ID.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = (u64, u32, u64)> {
+        self.calls.iter().filter_map(|call| Some((call.seq, call.part, call.digest?)))
+    }
+
     pub(crate) fn heap_bytes(&self) -> usize {
         self.calls.capacity() * size_of::<RecentCall>()
     }
@@ -253,6 +258,16 @@ impl RecentCalls {
             calls.push(RecentCall { seq, part, exchange: of, digest, resolved: flags & 1 != 0 });
         }
         Ok(RecentCalls { calls, exchange })
+    }
+}
+
+impl MessageMeta {
+    /// The seqs of the messages whose calls this one resolves, if it is at `seq`.
+    pub(crate) fn calls_of_results(&self, seq: u64) -> impl Iterator<Item = u64> {
+        self.parts.listed().unwrap_or_default().iter().filter_map(move |part| match part.tool {
+            ToolLink::Result(call) => seq.checked_sub(call?.back.into()),
+            ToolLink::Call | ToolLink::None => None,
+        })
     }
 }
 

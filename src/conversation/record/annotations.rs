@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 
 use super::cached::Cached;
+use super::rejection::Rejection;
 use super::relations::{Relation, Relations};
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer};
@@ -52,6 +53,13 @@ impl Patches {
     /// What counts against [`MAX_PATCHES_BYTES`].
     pub(crate) fn bytes<'p>(patches: impl Iterator<Item = &'p Bytes>) -> usize {
         patches.map(|patch| patch.len() + PATCH_OVERHEAD_BYTES).sum()
+    }
+
+    pub(crate) fn too_large() -> Rejection {
+        let message = format!(
+            "the patched metadata of a conversation's messages must not exceed {MAX_PATCHES_BYTES} bytes"
+        );
+        Rejection::InvalidMetadata { message }
     }
 
     /// One JSON object with the seqs as keys. `None` if there are no patches.

@@ -1,5 +1,5 @@
 //! What the order of the log cannot show: that events are copies of earlier ones, that a reply was written
-//! side by side with the one before it, or that a rewound version was removed.
+//! side by side with the one before it, that a message edits another, or that a rewound version was removed.
 //!
 //! An event that is not a copy is an *original*. An original and its copies are the *instances* of one
 //! message. A message has a *node* in the [tree](super::tree) for each chat that has led to it:
@@ -43,10 +43,13 @@ pub enum RelationKind {
     Moved = 2,
     /// They are rewound, and now belong to no branch. `of_seq` is `from_seq`.
     Removed = 3,
+    /// It is one message, which has replaced the node `of_seq` in place. Both are versions, although they
+    /// have the same ID.
+    Edited = 4,
 }
 
 impl RelationKind {
-    const ALL: [RelationKind; 4] = [Self::Copy, Self::Alternative, Self::Moved, Self::Removed];
+    const ALL: [RelationKind; 5] = [Self::Copy, Self::Alternative, Self::Moved, Self::Removed, Self::Edited];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -54,6 +57,7 @@ impl RelationKind {
             RelationKind::Alternative => "alternative",
             RelationKind::Moved => "moved",
             RelationKind::Removed => "removed",
+            RelationKind::Edited => "edited",
         }
     }
 
@@ -76,11 +80,16 @@ impl Relation {
                 RelationKind::Copy | RelationKind::Moved => self.last_named() < from_seq,
                 RelationKind::Alternative => of_seq < from_seq,
                 RelationKind::Removed => of_seq == from_seq,
+                RelationKind::Edited => of_seq < from_seq && from_seq == to_seq,
             }
     }
 
     pub fn is_copy(&self) -> bool {
         matches!(self.kind, RelationKind::Copy | RelationKind::Moved)
+    }
+
+    pub(crate) fn is_alternative(&self) -> bool {
+        self.kind == RelationKind::Alternative
     }
 
     /// The event that the last copy is of.
@@ -156,6 +165,23 @@ impl Relations {
     /// The original of an event, which may be the event itself.
     pub fn original(&self, seq: u64) -> u64 {
         self.source(RelationKind::Moved, self.node(seq))
+    }
+
+    /// Whether an event's message has replaced another in place.
+    pub(crate) fn is_edit(&self, seq: u64) -> bool {
+        self.at(self.original(seq)).is_some_and(|relation| relation.kind == RelationKind::Edited)
+    }
+
+    /// The messages that have replaced an event's message in place, oldest first.
+    pub(crate) fn edits_of(&self, seq: u64) -> impl DoubleEndedIterator<Item = u64> {
+        let original = self.original(seq);
+        let edits = self.since(original).iter().filter(|relation| relation.kind == RelationKind::Edited);
+        edits.filter(move |edit| self.original(edit.of_seq) == original).map(|edit| edit.from_seq)
+    }
+
+    /// Whether an edit or a sync has changed an event's message, or what precedes it, since it was written.
+    pub(crate) fn is_rewritten(&self, seq: u64) -> bool {
+        self.node(seq) != self.original(seq) || self.is_edit(seq)
     }
 
     /// All nodes of an event's message, oldest first.

@@ -25,6 +25,7 @@ use super::relations::{Relation, RelationKind, Relations};
 use super::rewound::RewoundSet;
 use super::runs::{ChangeKind, EVENT_RUN, HistoryError, run_of};
 use super::transcript::{ChangedRange, Transcript};
+use crate::messages::message::StoredPart;
 use crate::{Conversation, ConversationId, RoleKind};
 
 /// Consecutive events whose nodes are consecutive, too.
@@ -243,7 +244,8 @@ impl Tree<'_> {
         Ok(saves.into_iter().find_map(|(child, newest)| (child == node && newest != node).then_some(newest)))
     }
 
-    /// The children of a node, each with the newest of them that has the same ID.
+    /// The children of a node, each with the newest of them that has the same ID. No save replaces one that
+    /// was edited in place, unless that waits for a tool call which may have gone further since.
     fn saves_after(&self, parent: u64) -> Result<Vec<(u64, u64)>, HistoryError> {
         let mut children = self.listed_children().get(&parent).cloned().unwrap_or_default();
         if self.is_node(parent + 1) && self.parent(parent + 1) == parent {
@@ -256,10 +258,18 @@ impl Tree<'_> {
                 run = run_of(seq);
                 ids = self.ids.event_ids(self.log.id, run..run + EVENT_RUN)?.into_iter().collect();
             }
-            saves.push((seq, ids.get(&seq).map_or(seq, |own| *newest.entry(own.id).or_insert(seq))));
+            let save = ids.get(&seq).map_or(seq, |own| *newest.entry(own.id).or_insert(seq));
+            saves.push((seq, if save != seq && self.stays_as_edited(seq)? { seq } else { save }));
         }
         saves.reverse();
         Ok(saves)
+    }
+
+    fn stays_as_edited(&self, node: u64) -> Result<bool, HistoryError> {
+        let is_its_edit = |later: &Relation| (later.kind, later.of_seq) == (RelationKind::Edited, node);
+        let waits = |part: &StoredPart| part.kind.decides_a_call();
+        Ok(self.relations.since(node).iter().any(is_its_edit)
+            && !self.log.events().get(node)?.parts.listed().unwrap_or_default().iter().any(waits))
     }
 
     fn listed_children(&self) -> &BTreeMap<u64, BTreeSet<u64>> {
@@ -304,15 +314,15 @@ impl Tree<'_> {
 
     /// The relation of a reply that begins here, and was written side by side with an earlier one.
     fn alternative_at(&self, seq: u64) -> Option<&Relation> {
-        self.relations.at(seq).filter(|relation| !relation.is_copy() && relation.from_seq == seq)
+        self.relations.at(seq).filter(|relation| relation.is_alternative() && relation.from_seq == seq)
     }
 
     /// The ranges of the replies that were written side by side with the one that has this node.
     fn other_replies(&self, node: u64) -> impl Iterator<Item = (u64, u64)> {
         let next = self.relations.since(node).first();
-        let first = next.filter(|next| !next.is_copy() && next.of_seq <= node).map(|next| next.of_seq);
+        let first = next.filter(|next| next.is_alternative() && next.of_seq <= node).map(|next| next.of_seq);
         let later = first.into_iter().flat_map(|first| {
-            let is_of_it = move |later: &&Relation| !later.is_copy() && later.of_seq == first;
+            let is_of_it = move |later: &&Relation| later.is_alternative() && later.of_seq == first;
             self.relations
                 .since(first)
                 .iter()

@@ -345,6 +345,28 @@ fn declared_copies_need_protocol_13() {
     assert_eq!(write_with_declared_copies().1.required_protocol(), 13);
 }
 
+fn commands_that_edit() -> Vec<(&'static str, Command)> {
+    let from_bodies =
+        FromBodies { trimmed: [(4, tool_message().body)].into(), read_version: 305, ..FromBodies::default() };
+    let idempotency = Some(Idempotency { key: [1; 16], body: [2; 16] });
+    let edit = EditEvent { at_version: 300, idempotency, from_bodies, ..super::edit_of(3, tool_message()) };
+    let edited = Relation { kind: RelationKind::Edited, from_seq: 3, to_seq: 3, of_seq: 1 };
+    let versions = vec![RestoredVersion::Change(ChangeKind::Related(edited))];
+    vec![
+        ("edit", command(Action::Edit(Box::new(edit)))),
+        ("remove_rounds", command(Action::RemoveRounds { from_seq: 2, to_seq: 300 })),
+        ("relate_edited", command(Action::Relate(edited))),
+        ("restore_edited", command(Action::Restore(Restore { versions, ..restored() }))),
+    ]
+}
+
+#[test]
+fn commands_that_edit_need_protocol_13() {
+    for (name, command) in commands_that_edit() {
+        assert_eq!(command.required_protocol(), 13, "{name}");
+    }
+}
+
 fn all_commands() -> Vec<(&'static str, Command)> {
     commands()
         .into_iter()
@@ -357,6 +379,7 @@ fn all_commands() -> Vec<(&'static str, Command)> {
         .chain(commands_of_checkpoints())
         .chain([write_with_declared_copies()])
         .chain(commands_with_copies())
+        .chain(commands_that_edit())
         .collect()
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::super::*;
-use super::{Harness, put};
+use super::{Harness, append, edit_of, put};
 
 /// `q…` is a user's message, `c…` a call and `r…` its result. Any other is a reply. The rest of a name is the
 /// ID of its call, and the name without dots that of the message.
@@ -49,6 +49,15 @@ impl Chat {
         }
         self.real.now_ms += 1;
         self.real.apply(Action::Write(Box::new(write)))
+    }
+
+    fn edit(&mut self, seq: u64, name: &str) -> Outcome {
+        self.edit_to(seq, name, message(name))
+    }
+
+    fn edit_to(&mut self, seq: u64, name: &str, message: NewMessage) -> Outcome {
+        self.names.push((crc32c::crc32c(&message.body), name.to_owned()));
+        self.real.apply(Action::Edit(Box::new(edit_of(seq, message))))
     }
 
     fn switch(&mut self, to_seq: u64) -> Outcome {
@@ -125,6 +134,64 @@ fn an_edit_keeps_the_messages_after_it() {
 
     chat.real.apply(Action::Redact { seq: 9, stand_in: message("a"), at_version: None });
     assert!((1..=14).all(|seq| chat.name(seq) != "a1"));
+}
+
+#[test]
+fn an_edit_in_place_is_applied_once_and_both_texts_are_versions() {
+    let mut chat = Chat::new("q1 a1 q2 a2");
+    let seq_of = |outcome| match outcome {
+        Outcome::Written(Written { seqs, deduped, .. }) => (seqs[0], deduped),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!([(); 2].map(|()| seq_of(chat.edit(2, "a1."))), [(5, false), (5, true)]);
+    assert_eq!(seq_of(chat.edit(5, "a1.")), (5, true));
+    assert!(is_rejected(&chat.edit(2, "a1..")), "another edit came first");
+    assert_eq!(seq_of(chat.edit(3, "q2.")), (8, false), "a page may still have the old seq of a copy");
+    assert_eq!(chat.page(), "q1 a1.(a1,a1.) q2.(q2,q2.) a2");
+    chat.switch(2);
+    assert_eq!(seq_of(chat.edit(2, "a1.")), (5, true), "a late retry");
+    assert_eq!(chat.page(), "q1 a1(a1,a1.) q2 a2");
+
+    chat.real.apply(Action::Redact { seq: 5, stand_in: message("a"), at_version: None });
+    assert!(is_rejected(&chat.edit(2, "a1.")), "redacted text never returns");
+}
+
+#[test]
+fn an_edit_keeps_every_result_with_its_call_at_any_distance() {
+    let mut chat = Chat::new("q1 c0 c1 r0 r1");
+    chat.real.apply(append(vec![message("a"); PAIR_REACH as usize]));
+    chat.write(chat.real.current().last_seq() as i64, "c7 c8");
+    let end = chat.real.current().last_seq();
+    chat.edit(5, "r1.");
+    assert_eq!([end + 3, end + 4].map(|seq| chat.call_of(seq)), [Some(end + 1), Some(end + 2)]);
+
+    let (mut longer, end) = (message("c0."), chat.real.current().last_seq());
+    longer.parts.insert(0, message("a").parts.remove(0));
+    chat.edit_to(2, "c0.", longer);
+    let link = chat.meta(end + 3).parts.listed().unwrap()[0].tool;
+    assert_eq!(link, ToolLink::Result(Some(CallRef { back: 2, part: 1 })));
+
+    let end = chat.real.current().last_seq();
+    chat.write(end as i64, "r8");
+    assert_eq!(chat.call_of(end + 1), Some(end), "an open call keeps its ID");
+    for (seq, name) in [(3, "a9"), (4, "a9"), (1, "c9"), (3, "r1")] {
+        assert!(is_rejected(&chat.edit(seq, name)), "{name} instead of {seq}");
+    }
+}
+
+#[test]
+fn a_removal_takes_whole_rounds_but_no_words_of_the_user() {
+    for (names, seq, left) in [
+        ("q1 c0 r0 c1 r1 a1", 2, "q1 c1 r1 a1"),
+        ("q1 c0 r0 c1 r1 a1", 5, "q1 c0 r0 a1"),
+        ("q1 c0 c1 r0 r1 a1", 3, "q1 a1"),
+        ("q1 c0 q2 r0", 3, "q1 c0 r0"),
+        ("q1 c0 q2 r0", 2, "q1 c0 q2 r0"),
+    ] {
+        let mut chat = Chat::new(names);
+        let outcome = chat.real.apply(Action::RemoveRounds { from_seq: seq, to_seq: seq });
+        assert_eq!((&*chat.page(), is_rejected(&outcome)), (left, left == names), "{seq} of {names}");
+    }
 }
 
 #[test]

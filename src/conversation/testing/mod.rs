@@ -261,6 +261,9 @@ pub(super) fn bodies_of(command: &Command) -> Vec<&Bytes> {
             write.messages.iter().map(body).chain(write.copies.from_bodies.trimmed.values()).collect()
         }
         Action::Switch(switch) => switch.from_bodies.trimmed.values().collect(),
+        Action::Edit(edit) => {
+            [&edit.message.body].into_iter().chain(edit.from_bodies.trimmed.values()).collect()
+        }
         Action::Redact { stand_in, .. } => vec![&stand_in.body],
         Action::Fork(fork) => fork.bodies.iter().collect(),
         Action::Fill(Fill { part: FillPart::Bodies { bodies, .. }, .. }) => bodies.iter().collect(),
@@ -301,4 +304,10 @@ pub(super) fn append(messages: Vec<NewMessage>) -> Action {
 
 pub(super) fn put() -> Action {
     Action::Put(Put::default())
+}
+
+/// An edit without a key.
+pub(super) fn edit_of(seq: u64, message: NewMessage) -> EditEvent {
+    let (content, from_bodies) = (crc32c::crc32c(&message.body).into(), FromBodies::default());
+    EditEvent { seq, at_version: 0, message, content, idempotency: None, from_bodies }
 }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::super::*;
 use super::stable_prefix::{begun, spoken};
-use super::{Harness, append, text};
+use super::{Harness, append, edit_of, text};
 use crate::shared_testing::Rng;
 
 const POLICIES: [&str; 4] =
@@ -124,6 +124,11 @@ impl Chat {
             2 => {
                 let stand_in = self.unique(spoken(RoleKind::User, REDACTED_PART, ToolRef::None, 0));
                 self.real.apply(Action::Redact { seq, stand_in, at_version: None });
+            }
+            // Rejected if it is a tool result.
+            3 | 4 if self.real.log().events().get(seq).is_ok_and(|meta| meta.role == RoleKind::User) => {
+                let message = self.unique(spoken(RoleKind::User, "text", ToolRef::None, 40));
+                self.real.apply(Action::Edit(Box::new(edit_of(seq, message))));
             }
             _ => {}
         }

@@ -371,6 +371,7 @@ impl<'p> Planner<'p> {
             // Instructions have a breakpoint now, so the packages do not join them with the summaries.
             let has_other_system = self.query.preamble.is_some() && !parts.summaries.is_empty();
             let changes = Changes {
+                relations: self.conversation.relations(self.id, self.history)?,
                 of_bodies: self.changed_by,
                 of_selection,
                 after_seq: changed.last_seq,

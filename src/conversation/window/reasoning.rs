@@ -7,6 +7,8 @@
 //!   the request that produced it.
 //! - A reply without one is assumed to have been written at the version of the message that it answers. It
 //!   is intact unless the window's beginning has changed since, or a later receipt shows a change.
+//!   Nor is it intact if an edit or a sync has moved it behind other messages.
+//! - A reply that was edited is never intact: its reasoning may be bound to its own earlier parts.
 //! - A reply of a release without receipts is not intact either if the window has anything that was different
 //!   then: a cut of `auto`, its summaries after instructions, or the recall tool.
 //!
@@ -27,6 +29,7 @@ use super::assemble::WindowParts;
 use super::prefix::{Before, Digest};
 use crate::messages::hints::Receipt;
 use crate::messages::side::Side;
+use crate::record::relations::Relations;
 use crate::record::runs::HistoryError;
 
 /// What the model that reads a window does with signed reasoning whose prefix has changed.
@@ -39,7 +42,8 @@ pub enum ReasoningRule {
 }
 
 /// The changes that a receipt cannot show, or that must be inferred for a reply without one.
-pub(super) struct Changes {
+pub(super) struct Changes<'a> {
+    pub(super) relations: &'a Relations,
     /// The caller changes bodies after planning.
     pub(super) of_bodies: ChangedBy,
     /// The last cut or edit.
@@ -57,7 +61,7 @@ impl WindowParts<'_> {
     pub(super) fn unbind(
         &mut self,
         preamble: Digest,
-        changes: &Changes,
+        changes: &Changes<'_>,
         rule: Option<ReasoningRule>,
     ) -> Result<(Digest, u64), HistoryError> {
         let mut replies = Vec::new();
@@ -71,7 +75,8 @@ impl WindowParts<'_> {
             let prefix = receipt.filter(|receipt| *receipt != Receipt::UNKNOWN).map(|receipt| receipt.prefix);
             if signed.next_if_eq(&before.position).is_some() {
                 let has_same_prefix = match prefix {
-                    Some(prefix) => prefix == before.digest.finish(),
+                    Some(prefix) => prefix == before.digest.finish() && !changes.relations.is_edit(seq),
+                    None if changes.relations.is_rewritten(seq) => false,
                     None if receipt.is_none() && changes.since_receipts => false,
                     None => !is_disproved && !self.seems_changed(before.position, changes),
                 };
@@ -98,7 +103,7 @@ impl WindowParts<'_> {
     }
 
     /// Whether something has changed since the message that the reply at this position answers.
-    fn seems_changed(&self, position: usize, changes: &Changes) -> bool {
+    fn seems_changed(&self, position: usize, changes: &Changes<'_>) -> bool {
         let reply = self.turns.lines[position];
         let mut older = self.turns.lines[position..].iter().take_while(|line| line.stretch == reply.stretch);
         let answered = older.find(|line| line.side != Side::Assistant).map_or(reply.seq - 1, |line| line.seq);

@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 
 use super::newest;
 use crate::conversation::{ConversationId, Description, field_texts};
+use crate::peer::KNOWS_CREATION_ORDER;
 use crate::shards::blocking::run_blocking;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::Deadline;
@@ -45,6 +46,9 @@ impl Shards {
     pub async fn list(&self, query: ListQuery) -> Result<ListPage, ReadError> {
         if !query.not_metadata.is_empty() {
             self.check_knows_trees()?;
+        }
+        if query.order == ListOrder::Created {
+            self.check_known(KNOWS_CREATION_ORDER)?;
         }
         Ok(merge(self.shares((0..GROUPS).collect(), &query).await?, &query))
     }
@@ -166,7 +170,7 @@ impl Attached {
         let (local, query) = (self.local.clone(), query.clone());
         let share = move || match query.order {
             ListOrder::Id => share_by_id(&*local, &groups, &query),
-            ListOrder::Updated => newest::share(&*local, &groups, &query),
+            ListOrder::Updated | ListOrder::Created => newest::share(&*local, &groups, &query),
         };
         run_blocking(share).await
     }

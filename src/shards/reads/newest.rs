@@ -8,7 +8,7 @@ use super::list::{SCANNED_MAX, SHARE_BYTES_MAX, has_prefix, matches};
 use crate::shards::routing::local::{Local, LocalReplica};
 use crate::shards::routing::placement::{GROUPS, group_of};
 use crate::shards::types::lists::ListShare;
-use crate::shards::{ListPosition, ListQuery, ReadError, Unavailable};
+use crate::shards::{ListOrder, ListPosition, ListQuery, ReadError, Unavailable};
 use crate::store::{Label, Lists, StoreError};
 
 /// How many times to read a page, because a conversation on it changed meanwhile. The last attempt leaves
@@ -31,7 +31,10 @@ fn attempt(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<(List
     let Some(any) = groups.first() else { return Ok((share, true)) };
     let any = replica(local, *any)?;
     let lists = any.store().lists();
-    let labels = labels(lists, query);
+    let mut labels = labels(lists, query);
+    if query.order == ListOrder::Created {
+        labels.iter_mut().for_each(|label| *label = label.by_creation());
+    }
     let is_listed = table(groups);
     let (mut last, mut bytes, mut looked, mut is_settled) = (query.cursor.clone(), 0, 0, true);
     // One more than the page takes shows whether there is a next page.

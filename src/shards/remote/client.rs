@@ -120,6 +120,7 @@ impl<T: RequestTransport> Links for Client<T> {
             let method = match query.order {
                 ListOrder::Id => Method::List,
                 ListOrder::Updated => Method::ListNewest,
+                ListOrder::Created => Method::ListCreated,
             };
             let response: ListResponse = self.ask(to, method, ListCall::new(groups, query), limit).await?;
             response.share(query.order)

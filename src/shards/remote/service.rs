@@ -86,8 +86,12 @@ impl Shards {
                 let _permit = self.0.served.try_acquire_wait().ok_or_else(|| "too many waits".to_owned())?;
                 Ok(message_pack::encode(&attached.serve_wait(&call).await.map_err(|e| e.to_string())?))
             }
-            Method::List | Method::ListNewest => {
-                let order = if method == Method::List { ListOrder::Id } else { ListOrder::Updated };
+            Method::List | Method::ListNewest | Method::ListCreated => {
+                let order = match method {
+                    Method::ListNewest => ListOrder::Updated,
+                    Method::ListCreated => ListOrder::Created,
+                    _ => ListOrder::Id,
+                };
                 let call: ListCall = message_pack::decode(&body).map_err(|e| e.to_string())?;
                 let permit = self.acquire_read_permit().await.map_err(|e| e.to_string())?;
                 let deadline = Deadline::with_retries(self.0.request_timeout, LIST_RETRIES_MAX);

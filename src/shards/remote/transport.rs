@@ -67,4 +67,6 @@ methods! {
     Erasure = 22,
     /// Asks the leader of a group which erasures there were.
     Erasures = 23,
+    /// Asks for a page of the listing of some groups, the most recently created first.
+    ListCreated = 24,
 }

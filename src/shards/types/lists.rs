@@ -12,6 +12,8 @@ pub enum ListOrder {
     /// The newest change first, then by id. A conversation that changes while pages are read moves to the
     /// top.
     Updated,
+    /// The most recently created first, then by id.
+    Created,
 }
 
 impl ListOrder {
@@ -20,6 +22,7 @@ impl ListOrder {
         let time = match self {
             Self::Id => 0,
             Self::Updated => of.updated_at_ms,
+            Self::Created => of.created_at_ms,
         };
         ListPosition::new(time, id.clone())
     }
@@ -28,7 +31,7 @@ impl ListOrder {
     pub fn cursor(self, position: &ListPosition) -> String {
         match self {
             Self::Id => position.id().to_string(),
-            Self::Updated => format!("{}.{}", position.updated_at_ms(), position.id()),
+            Self::Updated | Self::Created => format!("{}.{}", position.time_ms(), position.id()),
         }
     }
 
@@ -36,7 +39,7 @@ impl ListOrder {
     pub fn position_at(self, cursor: &str) -> Option<ListPosition> {
         let (time, id) = match self {
             Self::Id => ("0", cursor),
-            Self::Updated => cursor.split_once('.')?,
+            Self::Updated | Self::Created => cursor.split_once('.')?,
         };
         Some(ListPosition::new(time.parse().ok()?, ConversationId::parse(id).ok()?))
     }

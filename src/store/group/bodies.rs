@@ -78,6 +78,7 @@ impl GroupStore {
                 &mut messages.iter().map(|message| &message.body)
             }
             Action::Write(write) => &mut write.messages.iter().map(|message| &message.body),
+            Action::Edit(edit) => &mut iter::once(&edit.message.body),
             Action::Redact { stand_in, .. }
             | Action::Fill(Fill { part: FillPart::Erased { stand_in, .. }, .. }) => {
                 &mut iter::once(&stand_in.body)

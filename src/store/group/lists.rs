@@ -26,7 +26,7 @@ impl GroupStore {
         let state = self.lock_verified_for([position.id()])?;
         let conversation = self.record_uncached(&state, position.id())?;
         let there = conversation.filter(|conversation| {
-            conversation.updated_at_ms() == position.updated_at_ms() && !conversation.is_hidden()
+            label.time_of(conversation) == position.time_ms() && !conversation.is_hidden()
         });
         let description = there.map(|conversation| conversation.describe_in_list());
         if description.is_none() {
@@ -44,7 +44,7 @@ impl GroupStore {
             Err(error) => return Err(error),
         }
         let conversation = self.record_uncached(&state, position.id())?;
-        if conversation.is_none_or(|conversation| conversation.updated_at_ms() != position.updated_at_ms()) {
+        if conversation.is_none_or(|conversation| label.time_of(&conversation) != position.time_ms()) {
             self.shared.lists.forget(label, position);
         }
         Ok(())
@@ -145,9 +145,13 @@ mod tests {
 
         /// The positions of all conversations that exist, or of those with this user, from the records.
         fn scanned(&self, user: Option<&str>) -> Vec<ListPosition> {
+            self.scanned_by(user, Conversation::updated_at_ms)
+        }
+
+        fn scanned_by(&self, user: Option<&str>, time: fn(&Conversation) -> u64) -> Vec<ListPosition> {
             let mut positions = Vec::new();
             for id in self.store.ids_after("", None, 1_000).unwrap() {
-                let look = |c: &Conversation| (c.updated_at_ms(), c.metadata().clone());
+                let look = |c: &Conversation| (time(c), c.metadata().clone());
                 let (at, metadata) = self.store.read(&id, |c, _| look(c)).unwrap().unwrap();
                 if user.is_none() || field_texts(&metadata, ["user"])[0].first().map(|text| &**text) == user {
                     positions.push(ListPosition::new(at, id));
@@ -200,10 +204,14 @@ mod tests {
                     }
                 }
                 prop_assert_eq!(fixture.listed(Label::ALL, 1 + name), fixture.scanned(None));
+                let by_creation = fixture.scanned_by(None, Conversation::created_at_ms);
+                prop_assert_eq!(fixture.listed(Label::ALL.by_creation(), 1 + name), by_creation);
             }
             for user in ["1", "2"] {
                 let label = fixture.store.lists().label("user", user).unwrap();
                 prop_assert_eq!(fixture.listed(label, 3), fixture.scanned(Some(user)));
+                let by_creation = fixture.scanned_by(Some(user), Conversation::created_at_ms);
+                prop_assert_eq!(fixture.listed(label.by_creation(), 3), by_creation);
             }
         }
     }

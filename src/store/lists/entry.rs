@@ -6,29 +6,29 @@ use std::cmp::Reverse;
 
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::conversation::ConversationId;
+use crate::conversation::{Conversation, ConversationId};
 use crate::store::index::IndexError;
 
 pub(super) type ListEntry = Box<[u8]>;
 
-/// Names one list.
+/// Names one list. Its lowest bit says that it is ordered by creation, and not by the last change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Label(u64);
 
-/// Where a conversation stands in a list: the newest change first, then by id.
+/// Where a conversation stands in a list: the newest first, then by id.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListPosition {
-    updated_at_ms: Reverse<u64>,
+    time_ms: Reverse<u64>,
     id: ConversationId,
 }
 
 impl ListPosition {
-    pub fn new(updated_at_ms: u64, id: ConversationId) -> Self {
-        Self { updated_at_ms: Reverse(updated_at_ms), id }
+    pub fn new(time_ms: u64, id: ConversationId) -> Self {
+        Self { time_ms: Reverse(time_ms), id }
     }
 
-    pub fn updated_at_ms(&self) -> u64 {
-        self.updated_at_ms.0
+    pub fn time_ms(&self) -> u64 {
+        self.time_ms.0
     }
 
     pub fn id(&self) -> &ConversationId {
@@ -40,6 +40,16 @@ impl Label {
     /// The list of all conversations.
     pub(crate) const ALL: Self = Self(0);
 
+    /// The list of the same conversations in the order of their creation.
+    pub(crate) fn by_creation(self) -> Self {
+        Self(self.0 | 1)
+    }
+
+    /// The time by which this list orders a conversation.
+    pub(in crate::store) fn time_of(self, conversation: &Conversation) -> u64 {
+        if self == self.by_creation() { conversation.created_at_ms() } else { conversation.updated_at_ms() }
+    }
+
     /// The list of the conversations with this text under this metadata key. Two values may share a list, so
     /// readers compare the metadata too.
     pub(super) fn of_value(key: &str, text: &str) -> Self {
@@ -47,14 +57,14 @@ impl Label {
         hasher.update(key.as_bytes());
         hasher.update(&[0]);
         hasher.update(text.as_bytes());
-        Self(hasher.digest().max(1))
+        Self(hasher.digest().max(2) & !1)
     }
 
-    pub(super) fn entry(self, updated_at_ms: u64, id: &ConversationId) -> ListEntry {
+    pub(super) fn entry(self, time_ms: u64, id: &ConversationId) -> ListEntry {
         let id = id.as_str().as_bytes();
         let mut entry = Vec::with_capacity(16 + id.len());
         entry.extend_from_slice(&self.0.to_be_bytes());
-        entry.extend_from_slice(&(!updated_at_ms).to_be_bytes());
+        entry.extend_from_slice(&(!time_ms).to_be_bytes());
         entry.extend_from_slice(id);
         entry.into()
     }
@@ -65,8 +75,8 @@ impl Label {
     }
 
     /// Sorts before the entries of the list that are not newer than this.
-    pub(super) fn since(self, updated_at_ms: u64) -> ListEntry {
-        [self.0.to_be_bytes(), (!updated_at_ms).to_be_bytes()].concat().into()
+    pub(super) fn since(self, time_ms: u64) -> ListEntry {
+        [self.0.to_be_bytes(), (!time_ms).to_be_bytes()].concat().into()
     }
 
     pub(super) fn has(self, entry: &[u8]) -> bool {
@@ -95,15 +105,15 @@ mod tests {
 
     use super::*;
 
-    fn position((updated_at_ms, id): (u64, String)) -> ListPosition {
-        ListPosition::new(updated_at_ms, ConversationId::parse(&id).unwrap())
+    fn position((time_ms, id): (u64, String)) -> ListPosition {
+        ListPosition::new(time_ms, ConversationId::parse(&id).unwrap())
     }
 
     proptest! {
         #[test]
         fn entries_sort_as_their_positions(a in (0..4_u64, "[a-c]{1,3}"), b in (0..4_u64, "[a-c]{1,3}")) {
             let (a, b) = (position(a), position(b));
-            let entry = |position: &ListPosition| Label(7).entry(position.updated_at_ms(), position.id());
+            let entry = |position: &ListPosition| Label(7).entry(position.time_ms(), position.id());
             prop_assert_eq!(entry(&a).cmp(&entry(&b)), a.cmp(&b));
             prop_assert_eq!(decode(&entry(&a)).ok(), Some((Label(7), a)));
         }

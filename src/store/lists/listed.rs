@@ -13,6 +13,7 @@ use crate::conversation::{Conversation, ConversationId, field_texts};
 /// Where the lists have a conversation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::store) struct Listed {
+    created_at_ms: u64,
     updated_at_ms: u64,
     /// Its lists other than that of all conversations. `None`: there are none.
     labels: Option<Arc<[Label]>>,
@@ -27,9 +28,19 @@ pub(in crate::store) struct KnownLabels {
 }
 
 impl Listed {
-    pub(super) fn entries(&self, id: &ConversationId) -> impl Iterator<Item = ListEntry> {
-        let labels = self.labels.iter().flat_map(|labels| labels.iter().copied());
-        iter::once(Label::ALL).chain(labels).map(move |label| label.entry(self.updated_at_ms, id))
+    /// Its entries, without those by creation that it also has as `other`. So an append changes none of those.
+    pub(super) fn entries(
+        &self,
+        id: &ConversationId,
+        other: Option<&Listed>,
+    ) -> impl Iterator<Item = ListEntry> {
+        let labels =
+            iter::once(Label::ALL).chain(self.labels.iter().flat_map(|labels| labels.iter().copied()));
+        let stays = other
+            .is_some_and(|other| (other.created_at_ms, &other.labels) == (self.created_at_ms, &self.labels));
+        let by_creation = (!stays).then(|| labels.clone()).into_iter().flatten();
+        let by_creation = by_creation.map(move |label| label.by_creation().entry(self.created_at_ms, id));
+        labels.map(move |label| label.entry(self.updated_at_ms, id)).chain(by_creation)
     }
 }
 
@@ -40,7 +51,11 @@ impl KnownLabels {
         if !lists.keys().is_empty() && metadata.as_ptr() != self.metadata.as_ptr() {
             *self = Self { metadata: metadata.clone(), labels: lists.labels(metadata) };
         }
-        Listed { updated_at_ms: conversation.updated_at_ms(), labels: self.labels.clone() }
+        Listed {
+            created_at_ms: conversation.created_at_ms(),
+            updated_at_ms: conversation.updated_at_ms(),
+            labels: self.labels.clone(),
+        }
     }
 }
 

@@ -1,4 +1,5 @@
 //! Lists of conversations, newest first: one of all, and one for each value of an indexed metadata key.
+//! Each exists twice: by the last change, and by creation.
 //!
 //! The lists are only hints, and the records are authoritative. A position counts only if the conversation
 //! still has that time, see [`super::GroupStore::describe_at`]. A crash can leave stale positions, since the
@@ -138,14 +139,14 @@ impl Lists {
             return;
         }
         let mut state = self.state.lock();
-        from.into_iter().flat_map(|from| from.entries(id)).for_each(|entry| state.remove(entry));
-        to.into_iter().flat_map(|to| to.entries(id)).for_each(|entry| state.add(entry));
+        from.into_iter().flat_map(|from| from.entries(id, to)).for_each(|entry| state.remove(entry));
+        to.into_iter().flat_map(|to| to.entries(id, from)).for_each(|entry| state.add(entry));
     }
 
     /// Removes a position that the conversation does not have. Call it under the lock of the conversation's
     /// group, so that it does not get that position meanwhile.
     pub(in crate::store) fn forget(&self, label: Label, position: &ListPosition) {
-        self.state.lock().remove(label.entry(position.updated_at_ms(), position.id()));
+        self.state.lock().remove(label.entry(position.time_ms(), position.id()));
     }
 
     /// Returns up to `limit` positions of a list, from the first after `after`. Fewer if the list ends.
@@ -155,7 +156,7 @@ impl Lists {
         after: Option<&ListPosition>,
         limit: usize,
     ) -> Result<Vec<ListPosition>, StoreError> {
-        let entry = |position: &ListPosition| label.entry(position.updated_at_ms(), position.id());
+        let entry = |position: &ListPosition| label.entry(position.time_ms(), position.id());
         let mut found = Vec::new();
         let mut next = Some(after.map_or_else(|| label.beginning(), entry));
         while found.len() < limit

@@ -261,7 +261,8 @@ impl State {
         if self.completeness == Completeness::Partial {
             return 0;
         }
-        let mut hasher = Xxh3::new();
+        // Lists that were made without this seed lack the order by creation.
+        let mut hasher = Xxh3::with_seed(1);
         for (group, upto) in &self.groups {
             let Some(Applied { term, leader, index }) = upto else { continue };
             for field in [u64::from(*group), *term, *leader, *index] {

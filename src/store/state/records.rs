@@ -242,6 +242,7 @@ fn asks_for_keys(command: &Command) -> bool {
         Action::Append { idempotency, .. } | Action::RewindOnce { idempotency, .. } => idempotency.is_some(),
         Action::Restore(restore) => restore.keys.is_some(),
         Action::Write(write) => write.idempotency.is_some(),
+        Action::Edit(edit) => edit.idempotency.is_some(),
         _ => false,
     }
 }

@@ -40,6 +40,7 @@ const ROWS: &[(&str, &[&str])] = &[
     ("GET /v1/conversations/{id}/events/{seq}", &[READERS, TOKENS, "share"]),
     ("GET /v1/conversations/{id}/events/{seq}/files/{file}", &[READERS, TOKENS, "share"]),
     ("PATCH /v1/conversations/{id}/events/{seq}/metadata", &[WRITERS]),
+    ("PUT /v1/conversations/{id}/events/{seq}", &[WRITERS]),
     ("DELETE /v1/conversations/{id}/events/{seq}", &[WRITERS]),
     ("GET /v1/conversations/{id}/checkpoints", &[READERS]),
     ("POST /v1/conversations/{id}/checkpoints", &[WRITERS]),

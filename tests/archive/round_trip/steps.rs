@@ -38,6 +38,7 @@ enum Step {
     Switch,
     /// A sync of the first messages, of which one is edited.
     Edit,
+    EditInPlace,
     /// A relation as an import declares it, whether it is true or not.
     Relate,
     PatchEvent,
@@ -64,6 +65,7 @@ const WEIGHTS: &[(Step, usize)] = &[
     (Step::SideBySide, 2),
     (Step::Switch, 12),
     (Step::Edit, 6),
+    (Step::EditInPlace, 8),
     (Step::Relate, 4),
     (Step::PatchEvent, 5),
     (Step::Overflow, 3),
@@ -87,6 +89,8 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
         Action::Expire => Some(Step::Expire),
         Action::BeginReply(_) | Action::ChangeReply(_) => Some(Step::Reply),
         Action::Switch(_) => Some(Step::Switch),
+        Action::Edit(_) => Some(Step::EditInPlace),
+        Action::RemoveRounds { .. } => Some(Step::TakeOut),
         Action::Relate(_) => Some(Step::Relate),
         Action::PatchEvent(_) => Some(Step::PatchEvent),
         Action::Overflow { .. } => Some(Step::Overflow),
@@ -176,7 +180,8 @@ impl<'a> Family<'a> {
             Step::TakeOut => {
                 let from_seq = self.seq(last_seq);
                 let to_seq = from_seq + self.rng.below(3) as u64;
-                let body = json!({"from_seq": from_seq, "to_seq": to_seq, "replacement": []});
+                let body = json!({"from_seq": from_seq, "to_seq": to_seq, "replacement": [],
+                                  "whole_rounds": self.rng.below(2) == 0});
                 (Method::POST, format!("{id}/compact"), body)
             }
             Step::Rewind => {
@@ -223,9 +228,19 @@ impl<'a> Family<'a> {
                     json!({"format": "ai-sdk", "rewind": true, "messages": messages}),
                 )
             }
+            Step::EditInPlace => {
+                let path = format!("{id}/events/{}", self.seq(last_seq));
+                let mut event = send(client, Method::GET, &path, Value::Null).await.json;
+                // A new first part moves the calls.
+                if let Some(parts) = event["parts"].as_array_mut() {
+                    parts.insert(0, json!({"type": "text", "text": "edited"}));
+                }
+                let key = (self.rng.below(2) == 0).then(|| format!("edit-{}", self.rng.below(40)));
+                (Method::PUT, path, json!({"event": event, "idempotency_key": key}))
+            }
             Step::Relate => {
                 let (append, kind) =
-                    (self.rng.below(2) == 0, self.rng.pick(&["copy", "moved", "alternative"]));
+                    (self.rng.below(2) == 0, self.rng.pick(&["copy", "moved", "edited", "alternative"]));
                 let from_seq = if append { last_seq + 1 } else { self.seq(last_seq) };
                 let body = json!({"type": kind, "from_seq": from_seq, "to_seq": from_seq + self.rng.below(2) as u64,
                                   "of_seq": self.seq(from_seq), "append": append});

@@ -29,6 +29,8 @@ pub(crate) struct CompactOptions {
     pub replaces_system: bool,
     /// Whether the summary is stored even if it seems to do harm.
     pub is_forced: bool,
+    /// Whether a removal takes along the calls and results that belong to its range.
+    pub has_whole_rounds: bool,
 }
 
 impl<'a> Compact<'a> {
@@ -52,6 +54,7 @@ impl<'a> Compact<'a> {
             system: Option<&'a RawValue>,
             estimator: Option<&'a RawValue>,
             force: Option<&'a RawValue>,
+            whole_rounds: Option<&'a RawValue>,
         }
         let (fields, _): (Fields<'a>, _) = parse_fields(bytes, IN_LIST)?;
         let system = |raw: &'a RawValue| match &*string(raw)? {
@@ -64,6 +67,7 @@ impl<'a> Compact<'a> {
             replaces_system: optional(fields.system, "system", "\"keep\" or \"replace\"", system)?
                 == Some(true),
             is_forced: flag(fields.force, "force")?,
+            has_whole_rounds: flag(fields.whole_rounds, "whole_rounds")?,
         };
         let range = CompactRange {
             from: optional_number(fields.from_seq, "from_seq")?,
@@ -80,6 +84,12 @@ impl<'a> Compact<'a> {
                 return Err(must_be("replacement", "an array of messages, unless summary is given"));
             }
         };
+        let is_removal = replacement.is_empty() && options.read_version.is_none();
+        if options.has_whole_rounds && !(is_removal && range.from.is_some() && range.to.is_some()) {
+            let message =
+                "whole_rounds needs from_seq, to_seq and an empty replacement, and excludes read_version";
+            return Err(ApiError::InvalidRequest(message.into()));
+        }
         let estimator = named_estimator(fields.estimator)?;
         Ok(Compact { range, replacement, estimator, if_version, options })
     }

@@ -11,6 +11,8 @@
 mod call;
 mod checkpoints;
 mod compact;
+mod edit;
+mod fork;
 mod replies;
 mod sync;
 mod tree;
@@ -28,6 +30,9 @@ use sha2::{Digest, Sha256};
 pub(crate) use self::call::{ModelCall, OverflowReport};
 pub(crate) use self::checkpoints::checkpoints;
 pub(crate) use self::compact::{Compact, CompactOptions};
+pub(crate) use self::edit::Edit;
+use self::fork::ForkFields;
+pub(crate) use self::fork::{ForkOf, SharedVersion};
 use self::replies::if_replying;
 pub(crate) use self::replies::{Begin, End, IF_REPLYING, chunk_too_large, chunks};
 pub(crate) use self::sync::{Batch, SyncRequest, batches, check_history};
@@ -38,8 +43,8 @@ use crate::api::dialect::Dialect;
 use crate::api::error::{ApiError, BODY_SETTING};
 use crate::api::wire::time;
 use crate::conversation::{
-    ConversationId, EventId, Idempotency, IfReplying, MAX_METADATA_BYTES, MAX_PARTS, MAX_POLICY_BYTES,
-    NewExpiry, Policy, Put, valid_trigger_ratio,
+    EventId, Idempotency, IfReplying, MAX_METADATA_BYTES, MAX_PARTS, MAX_POLICY_BYTES, NewExpiry, Policy,
+    Put, valid_trigger_ratio,
 };
 use crate::formats::Format;
 use crate::formats::date::date;
@@ -268,36 +273,9 @@ impl Rewind {
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub put: Put,
-    /// If it is set, `put` is empty.
+    /// With a copy of the log, `put` is empty.
     pub fork_of: Option<ForkOf>,
     pub if_version: Option<u64>,
-}
-
-/// Of what a new conversation is to be a copy.
-#[derive(Debug, PartialEq)]
-pub(crate) struct ForkOf {
-    pub id: ConversationId,
-    /// The last event that is copied.
-    pub at_seq: u64,
-}
-
-#[derive(Deserialize)]
-struct ForkFields<'a> {
-    #[serde(borrow)]
-    id: Option<&'a RawValue>,
-    at_seq: Option<&'a RawValue>,
-}
-
-impl ForkOf {
-    fn read(fields: Object<ForkFields<'_>>) -> Result<ForkOf, ApiError> {
-        let ForkFields { id, at_seq } = fields.expect("fork_of")?;
-        let id = id.and_then(string).and_then(|id| ConversationId::parse(&id).ok());
-        let at_seq = at_seq.and_then(whole_number);
-        Ok(ForkOf {
-            id: id.ok_or_else(|| must_be("fork_of.id", "the id of what is forked"))?,
-            at_seq: at_seq.ok_or_else(|| must_be("fork_of.at_seq", "a whole number"))?,
-        })
-    }
 }
 
 impl Settings {
@@ -344,7 +322,7 @@ impl Settings {
             expiry: expiry(fields.expires_in_seconds, fields.expires_at)?,
         };
         let fork_of = fields.fork_of.map(ForkOf::read).transpose()?;
-        if fork_of.is_some() && put != Put::default() {
+        if matches!(fork_of, Some(ForkOf::Log { .. })) && put != Put::default() {
             let message = "fork_of goes with no other settings: a fork begins with those of its source";
             return Err(ApiError::InvalidRequest(message.into()));
         }

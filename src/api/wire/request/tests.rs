@@ -324,7 +324,7 @@ fn a_retry_is_recognised_by_what_version_0_1_0_stored() {
 #[test]
 fn a_fork_names_its_source_and_nothing_else() {
     let parse = |body: Value| Settings::parse(body.to_string().as_bytes()).map(|settings| settings.fork_of);
-    let fork_of = ForkOf { id: ConversationId::parse("a/b").unwrap(), at_seq: 40 };
+    let fork_of = ForkOf::Log { id: crate::conversation::ConversationId::parse("a/b").unwrap(), at_seq: 40 };
     assert_eq!(parse(json!({"fork_of": {"id": "a/b", "at_seq": 40}, "if_version": 1})), Ok(Some(fork_of)));
     assert_eq!(parse(json!({"fork_of": null, "token_budget": 5})), Ok(None));
     for (body, expected) in [

@@ -49,7 +49,7 @@ pub(crate) fn relation(bytes: &[u8]) -> Result<(Relation, bool, Option<u64>), Ap
     let name = fields.r#type.and_then(string).unwrap_or_default();
     let relation = Relation {
         kind: RelationKind::named(&name)
-            .ok_or_else(|| must_be("type", "copy, moved, alternative or removed"))?,
+            .ok_or_else(|| must_be("type", "copy, moved, edited, alternative or removed"))?,
         from_seq: seq(fields.from_seq, "from_seq")?,
         to_seq: seq(fields.to_seq, "to_seq")?,
         of_seq: seq(fields.of_seq, "of_seq")?,

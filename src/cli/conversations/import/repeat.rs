@@ -73,7 +73,7 @@ impl<'a> Target<'a> {
                 self.send(Method::DELETE, &path, Bytes::new()).await?;
             }
             // A repetition changes nothing.
-            Kind::Copy | Kind::Moved | Kind::Alternative | Kind::Removed if is_at_end => {
+            Kind::Copy | Kind::Moved | Kind::Edited | Kind::Alternative | Kind::Removed if is_at_end => {
                 self.post(Method::POST, "/edits", &relation(edit)).await?;
             }
             // Keys that were patched here may be newer.
@@ -82,7 +82,7 @@ impl<'a> Target<'a> {
                     format!(r#""metadata":{}"#, edit.metadata.as_ref().map_or("{}", |keys| keys.get()));
                 self.post(Method::PATCH, &format!("/events/{from_seq}/metadata"), &fields).await?;
             }
-            Kind::Copy | Kind::Moved | Kind::Alternative | Kind::Removed => {}
+            Kind::Copy | Kind::Moved | Kind::Edited | Kind::Alternative | Kind::Removed => {}
             Kind::Settings | Kind::Redaction | Kind::Metadata => {}
             Kind::Compaction if edit.is_summary() => {
                 let covers = |had: &Edit| {

@@ -14,6 +14,7 @@ use crate::ConversationId;
 use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
 use crate::commands::checkpoints::{WriteCheckpoints, read_entries, write_entries};
 use crate::commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, Put, Rules};
+use crate::commands::edit::EditEvent;
 use crate::commands::guard::Guard;
 use crate::commands::patch_event::PatchEvent;
 use crate::commands::replies::turns::IfReplying;
@@ -76,6 +77,8 @@ const RESTORE_WITH_PATCHES: u8 = 60;
 const FORK_WITH_PINNED: u8 = 61;
 const OVERFLOW: u8 = 62;
 const SWITCH_TO_NEWEST_SAVE: u8 = 63;
+const EDIT: u8 = 64;
+const REMOVE_ROUNDS: u8 = 65;
 const WRITE_CHECKPOINTS: u8 = 80;
 /// The ordinal and the fields of a restored piece, and then its checkpoints.
 const RESTORE_WITH_CHECKPOINTS: u8 = 81;
@@ -117,6 +120,8 @@ impl Action {
             Action::ChangeReply(_) => CHANGE_REPLY,
             Action::Switch(switch) if switch.knows_saves => SWITCH_TO_NEWEST_SAVE,
             Action::Switch(_) => SWITCH,
+            Action::Edit(_) => EDIT,
+            Action::RemoveRounds { .. } => REMOVE_ROUNDS,
             Action::Relate(_) => RELATE,
             Action::PatchEvent(_) => PATCH_EVENT,
             Action::Overflow { .. } => OVERFLOW,
@@ -193,6 +198,11 @@ impl Action {
             Action::BeginReply(begin) => begin.write_to(out),
             Action::ChangeReply(change) => change.write_to(out),
             Action::Switch(switch) => switch.write_to(out),
+            Action::Edit(edit) => edit.write_to(out),
+            Action::RemoveRounds { from_seq, to_seq } => {
+                out.varint(*from_seq);
+                out.varint(*to_seq);
+            }
             Action::Relate(relation) => relation.write_to(out),
             Action::PatchEvent(change) => change.write_to(out),
             Action::Overflow { max_tokens } => out.varint(*max_tokens),
@@ -279,6 +289,8 @@ impl Action {
             SWITCH | SWITCH_TO_NEWEST_SAVE => {
                 Action::Switch(Switch::read_from(input, ordinal != SWITCH, base, locations)?)
             }
+            EDIT => Action::Edit(Box::new(EditEvent::read_from(input, base, locations)?)),
+            REMOVE_ROUNDS => Action::RemoveRounds { from_seq: input.varint()?, to_seq: input.varint()? },
             RELATE => Action::Relate(Relation::read_from(input)?),
             PATCH_EVENT => Action::PatchEvent(PatchEvent::read_from(input)?),
             OVERFLOW => Action::Overflow { max_tokens: input.varint()? },
@@ -389,6 +401,7 @@ impl Command {
             }
             Action::Restore(restore) => restore.messages().map(of).sum(),
             Action::Write(write) => write.messages.iter().map(of).sum(),
+            Action::Edit(edit) => of(&edit.message),
             Action::WriteCheckpoints(change) => change.add.iter().map(|entry| entry.data.len() + 32).sum(),
             Action::Fork(fork) => fork.bodies.iter().map(|body| body.len() + 16).sum(),
             Action::Fill(Fill { part: FillPart::Bodies { bodies, .. }, .. }) => {

@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::head::{PartHead, Role, is_blank, scalar};
-use super::kinds::{UNRESOLVED, is_of_interface};
+use super::kinds::{UNRESOLVED, is_of_interface, is_signed};
 
 /// Most parts that the edge accepts in one message.
 pub const MAX_PARTS: usize = 1_024;
@@ -65,6 +65,22 @@ impl PartKind {
     /// Reads the code of a well-known type back.
     pub(crate) fn from_code(code: u64) -> Option<PartKind> {
         (code < WELL_KNOWN.len() as u64).then_some(PartKind::Known(code as u8))
+    }
+
+    /// Whether it is an approval, a request for one, or a user interface's call that has no result yet.
+    pub fn decides_a_call(&self) -> bool {
+        let approvals = [
+            "tool-approval-request",
+            "tool-approval-response",
+            "mcp_approval_request",
+            "mcp_approval_response",
+        ];
+        approvals.contains(&self.as_str()) || self.as_str().ends_with(UNRESOLVED)
+    }
+
+    /// Whether it is reasoning that the provider binds to everything before it.
+    pub fn is_signed(&self) -> bool {
+        is_signed(self)
     }
 
     /// The `type` as text.

@@ -1,0 +1,104 @@
+//! Replaces one message of the transcript, and keeps the later ones.
+
+use axum::extract::State;
+use axum::response::Response;
+use http::StatusCode;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::event::named;
+use crate::api::body_parser::Counter;
+use crate::api::dialect::Dialect;
+use crate::api::error::ApiError;
+use crate::api::extract::{AcceptsJson, EventName, Id, JsonBody};
+use crate::api::openapi::{Operation, body, describe, schema};
+use crate::api::precondition::Preconditions;
+use crate::api::returned::{self, Purpose};
+use crate::api::scope::Scope;
+use crate::api::wire::request::{Edit, Message};
+use crate::api::wire::response;
+use crate::conversation::{Action, EditEvent, FromBodies, IfReplying, Outcome, Written};
+use crate::formats::edit::{completed, lost};
+use crate::formats::stored::Stored;
+use crate::shards::{ReadOptions, StoredEvent};
+
+/// The state after an edit.
+#[derive(Serialize, ToSchema)]
+struct Edited {
+    version: u64,
+    /// The seq of the new message. The later messages have the seqs after it.
+    seq: u64,
+    /// False if the message had this content already, or the request is a retry.
+    changed: bool,
+}
+
+pub(crate) async fn edit(
+    State(scope): State<Scope>,
+    name: EventName,
+    Id(id): Id,
+    _: AcceptsJson,
+    conditions: Preconditions,
+    JsonBody(body): JsonBody,
+) -> Result<Response, ApiError> {
+    let body = returned::with_files(&scope, body, Purpose::Store).await?;
+    let body = returned::without_patches(&scope, &id, body).await?;
+    let (old, at_version) = named(&scope, &id, name.clone(), ReadOptions::default(), false).await?;
+    let name = match name {
+        EventName::Seq(seq) => seq.to_string(),
+        EventName::Id(id) => id,
+    };
+    let dialect = scope.dialect;
+    let read = move |bytes: &[u8], counter: &Counter<'_>| {
+        counter.may_read(old.body.len())?;
+        let request = Edit::parse(bytes, dialect, &name)?;
+        let json = replacing(&old, &request, dialect)?;
+        let message = request.read(&json, dialect)?;
+        let content = message.event_id.map_or(1, |own| own.content);
+        let message = counter.count(vec![message], request.estimator)?.remove(0);
+        let (idempotency, from_bodies) = (request.idempotency, FromBodies::default());
+        let edit = EditEvent { seq: old.seq, at_version, message, content, idempotency, from_bodies };
+        Ok((edit, request.if_version, request.if_replying))
+    };
+    let (mut edit, if_version, if_replying) = scope.app.body_parser.parse(&body, read).await?;
+    let conditions = conditions.with_if_replying(if_replying)?;
+    if !matches!(conditions.if_replying(), IfReplying::Reject | IfReplying::Stop) {
+        return Err(ApiError::InvalidRequest("if_replying of an edit must be reject or stop".into()));
+    }
+    scope.app.uploads.admit(std::slice::from_ref(&edit.message)).await?;
+    edit.from_bodies = scope.app.shards.trimmed_after(&id, edit.seq).await?;
+    match conditions.propose(&scope, &id, if_version, Action::Edit(Box::new(edit))).await? {
+        Outcome::Written(Written { seqs, version, deduped, .. }) => {
+            let seq = seqs.first().copied().unwrap_or_default();
+            Ok(response::json(StatusCode::OK, &Edited { version, seq, changed: !deduped }))
+        }
+        other => Err(ApiError::unexpected(other)),
+    }
+}
+
+/// The JSON of the message that replaces `old`. Fails if it lacks something that an edit must keep.
+fn replacing(old: &StoredEvent, request: &Edit<'_>, dialect: Dialect) -> Result<String, ApiError> {
+    let unreadable = || ApiError::Internal(format!("event {} cannot be read", old.seq));
+    let old_json = format!("{{{}}}", String::from_utf8_lossy(&old.body));
+    let stored = Stored::read(&old_json).ok_or_else(unreadable)?;
+    let json = completed(request.message, request.format, &stored).into_owned();
+    // Apply rejects the edit of a redacted message, unless it is a retry.
+    if !stored.is_erased {
+        let old = Message::read(&old_json, None).map_err(|_| unreadable())?;
+        if let Some(lost) = lost(&old, &request.read(&json, dialect)?) {
+            return Err(ApiError::InvalidRequest(format!("an edit must keep the message's {lost}")));
+        }
+    }
+    Ok(json)
+}
+
+pub(crate) fn edit_doc(dialect: Dialect) -> Operation {
+    let event = dialect.event();
+    describe(&format!("edit_{event}"), &format!("Replace one {event}, and keep the later ones"))
+        .id()
+        .seq(event)
+        .guarded()
+        .takes(dialect.pick(body::<schema::EditEvent>(), body::<schema::EditMessage>()), true)
+        .responds(200, "The transcript has the new content.", body::<Edited>())
+        .may_be_trimmed()
+        .fails(&[400, 404, 408, 409, 413, 415])
+}

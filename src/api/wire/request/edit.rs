@@ -1,0 +1,64 @@
+//! The body of `PUT .../events/{seq}`.
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::{
+    ALONE, Location, Message, digest, if_replying, key_digest, named_estimator, named_format,
+    optional_number, parse_fields,
+};
+use crate::api::dialect::Dialect;
+use crate::api::error::ApiError;
+use crate::conversation::{Idempotency, IfReplying};
+use crate::formats::Format;
+use crate::tokens::Estimator;
+
+pub(crate) struct Edit<'a> {
+    /// As it was sent. It is read once it has what it keeps of the old message.
+    pub message: &'a str,
+    pub format: Option<Format>,
+    pub estimator: Option<Estimator>,
+    pub idempotency: Option<Idempotency>,
+    pub if_version: Option<u64>,
+    pub if_replying: Option<IfReplying>,
+}
+
+impl<'a> Edit<'a> {
+    /// `name` is the seq or the ID in the path.
+    pub(crate) fn parse(bytes: &'a [u8], dialect: Dialect, name: &str) -> Result<Edit<'a>, ApiError> {
+        #[derive(Deserialize)]
+        struct Fields<'a> {
+            #[serde(borrow)]
+            event: Option<&'a RawValue>,
+            message: Option<&'a RawValue>,
+            format: Option<&'a RawValue>,
+            estimator: Option<&'a RawValue>,
+            idempotency_key: Option<&'a RawValue>,
+            if_version: Option<&'a RawValue>,
+            if_replying: Option<&'a RawValue>,
+        }
+        let (fields, _): (Fields<'a>, _) = parse_fields(bytes, ALONE)?;
+        let required = || ApiError::InvalidRequest(format!("{} is required", dialect.event()));
+        let message = dialect.pick(fields.event, fields.message).ok_or_else(required)?.get();
+        let idempotency = key_digest(fields.idempotency_key)?.map(|key| {
+            let request = format!("edit {name:?} {:x}", xxhash_rust::xxh3::xxh3_128(message.as_bytes()));
+            Idempotency { key, body: digest(request.as_bytes()) }
+        });
+        Ok(Edit {
+            message,
+            format: named_format(fields.format)?,
+            estimator: named_estimator(fields.estimator)?,
+            idempotency,
+            if_version: optional_number(fields.if_version, "if_version")?,
+            if_replying: if_replying(fields.if_replying)?,
+        })
+    }
+
+    /// Reads the completed message, with its ID.
+    pub(crate) fn read<'m>(&self, json: &'m str, dialect: Dialect) -> Result<Message<'m>, ApiError> {
+        let mut message = Message::read(json, self.format)
+            .map_err(|why| ApiError::InvalidRequest(format!("{}{why}", Location::One(dialect.event()))))?;
+        message.find_id();
+        Ok(message)
+    }
+}

@@ -1,0 +1,61 @@
+//! Edits messages in place, in a conversation that only this client writes. So it knows the exact log.
+
+use reqwest::Method;
+use serde_json::{Value, json};
+use support::client::message;
+
+use super::{PAGE, Worker, seq_and_text};
+use crate::history::Request;
+
+/// Messages of the conversation.
+const LENGTH: usize = 5;
+
+pub(super) struct Edited {
+    path: String,
+    transcript: Vec<(u64, String)>,
+}
+
+impl Worker {
+    /// If a request gets no response, the log is unknown, and the next call begins another conversation.
+    pub(super) async fn edit(&mut self) -> Option<()> {
+        let Edited { path, mut transcript } = match self.edited.take() {
+            Some(edited) => edited,
+            None => self.begin_edited().await?,
+        };
+        let (at, text) = (self.rng.below(LENGTH), self.name());
+        let (seq, last_seq) = (transcript[at].0, transcript[LENGTH - 1].0);
+        // A retry is recognised with a key and without one.
+        let body =
+            json!({"event": message(&text), "idempotency_key": (self.rng.below(2) == 0).then_some(&text)});
+        let edited = self.response(Method::PUT, &format!("{path}/{seq}"), Some(&body)).await?;
+        transcript[at].1 = text;
+        transcript[at..].iter_mut().zip(last_seq + 1..).for_each(|(event, seq)| event.0 = seq);
+
+        let page = format!("{path}?include_taken_back=false&limit={PAGE}");
+        let page = self.response(Method::GET, &page, None).await?;
+        let read = Vec::from_iter(page["events"].as_array().into_iter().flatten().map(seq_and_text));
+        if read != transcript || edited["seq"] != last_seq + 1 {
+            self.find(format!(
+                "the edit of {path}/{seq} got {edited}, and left {read:?} instead of {transcript:?}"
+            ));
+        }
+        self.edited = Some(Edited { path, transcript });
+        Some(())
+    }
+
+    async fn begin_edited(&mut self) -> Option<Edited> {
+        let name = self.name();
+        let path = format!("/v1/conversations/{}-edited-{name}/events", self.run.ids[0]);
+        let transcript = Vec::from_iter((1..=LENGTH as u64).map(|seq| (seq, format!("{name}.{seq}"))));
+        let events = Vec::from_iter(transcript.iter().map(|(_, text)| message(text)));
+        let body = json!({"create": {}, "events": events, "idempotency_key": name});
+        self.response(Method::POST, &path, Some(&body)).await?;
+        Some(Edited { path, transcript })
+    }
+
+    /// Repeats a request that stays out of the history.
+    async fn response(&mut self, method: Method, path: &str, body: Option<&Value>) -> Option<Value> {
+        let mut unrecorded = self.begin(0, Request::Read);
+        Some(self.ask(&mut unrecorded, method, path, body).await?.json)
+    }
+}
