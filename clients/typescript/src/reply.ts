@@ -6,8 +6,10 @@ import { retryingOnce } from "./overflow.js";
 import { Reader, readerOf, Stream } from "./streams.js";
 import type { IfReplying, Metadata, Outcome, ReplyFormat } from "./types.js";
 
-/** Keeps a silent reply open. */
-const HEARTBEAT_MS = 1_000;
+/** Keeps a silent reply open. With a short `idle_seconds`, heartbeats come six times in that. */
+const HEARTBEAT_MAX_MS = 5_000;
+/** Between attempts of the long poll, and the time that it gets to complete after the reply. */
+const POLL_MS = 1_000;
 /** The server's default. */
 const IDLE_SECONDS = 30;
 /** After an election or a restart, the server counts a writer's silence anew. */
@@ -84,7 +86,8 @@ export class Reply<T> implements AsyncIterable<T> {
       // Nobody else knows a random ID, so it was our own first response that got lost.
       if (begun.writer === undefined && options.id === undefined) begun = await put({ ...body, take_over: true });
       if (begun.writer === undefined) throw new Refused(409, "exists", `reply ${id} has begun before`);
-      return new Reply(id, http, patience, { ms: Math.min(batch_ms, idleMs / 2), isUrgent }, url, begun.writer, begun.next, source, requests);
+      const batches = { ms: Math.min(batch_ms, idleMs / 2), heartbeatMs: Math.min(HEARTBEAT_MAX_MS, idleMs / 6), isUrgent };
+      return new Reply(id, http, patience, batches, url, begun.writer, begun.next, source, requests);
     } catch (error) {
       if (typeof source !== "function") readerOf(source).close();
       throw error;
@@ -95,7 +98,7 @@ export class Reply<T> implements AsyncIterable<T> {
     readonly id: string,
     private readonly http: Http,
     private readonly patience: Patience,
-    private readonly batches: { ms: number; isUrgent?: (chunk: T) => boolean },
+    private readonly batches: { ms: number; heartbeatMs: number; isUrgent?: (chunk: T) => boolean },
     private readonly url: string,
     private readonly writer: string,
     private next: number,
@@ -108,7 +111,7 @@ export class Reply<T> implements AsyncIterable<T> {
     this.outcome = this.write().finally(() => {
       this.isOver = true;
       // The end also completes the long poll. Aborting that would cost its connection.
-      const timer = setTimeout(() => writing.abort(), HEARTBEAT_MS);
+      const timer = setTimeout(() => writing.abort(), POLL_MS);
       void watched.then(() => clearTimeout(timer));
       if (this.modelEnd === undefined) this.model.abort();
       this.notify();
@@ -152,7 +155,7 @@ export class Reply<T> implements AsyncIterable<T> {
   }
 
   /** Resolves at the next `notify`, or after `ms`. An `AbortSignal` would build an exception for each chunk. */
-  private changed(ms = HEARTBEAT_MS): Promise<void> {
+  private changed(ms = this.batches.heartbeatMs): Promise<void> {
     return new Promise((resolve) => {
       const wake = () => {
         clearTimeout(timer);
@@ -211,7 +214,7 @@ export class Reply<T> implements AsyncIterable<T> {
     while (!this.isOver) {
       const response = this.http.open(`${this.url}?wait=60`, { signal });
       const status = await response.then(async (it) => (await it.json()).status).catch(() => undefined);
-      if (status === undefined) await sleep(HEARTBEAT_MS, signal);
+      if (status === undefined) await sleep(POLL_MS, signal);
       else if (status !== "open") break;
     }
     if (this.modelEnd === undefined) this.model.abort();

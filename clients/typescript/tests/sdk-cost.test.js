@@ -121,11 +121,9 @@ test("200 users chat at once, through a host name", async () => {
   const pauses = Array.from({ length: 200 }, () => new Pause());
   void Promise.all(pauses.map(({ reached }) => reached)).then(() => pauses.forEach(({ release }) => release()));
   await Promise.all(pauses.map(async (pause, at) => {
-    const app = new App([calls("look"), says("For ", pause, `user ${at}`)], { client: () => client, context: 50_000 });
-    const page = await app.page();
-    await page.ask("Hello");
-    await app.assertShows(page);
-    assert.deepEqual([texts(page.messages), app.ran], [["Hello", `For user ${at}`], ["look"]]);
+    const app = new App([calls("look"), says("For ", pause, `user ${at}`)], { client: () => client, context: 50_000, options: { model: "test" } });
+    await (await app.post({ id: app.id, message: message(0, "Hello") })).text();
+    assert.deepEqual([texts(await app.stored()), app.ran], [["Hello", `For user ${at}`], ["look"]]);
   }));
 });
 
