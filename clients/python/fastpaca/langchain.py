@@ -325,9 +325,9 @@ class Call:
         receipt = receipt_of(window) | (CHANGED if step.edits or requested is not messages else {})
         self._receipt = window.get("receipt")
         self._mark = step.mark(window["messages"]) | {"model": self._described["model"], "window": receipt}
-        self._sent = paired(requested, step.messages)
-        self._sent_count = len(self._sent)
-        request = self._request.override(system_message=system, messages=self._sent)
+        sent: list[Any] = paired(requested, step.messages)
+        self._sent, self._sent_count = sent, len(sent)
+        request = self._request.override(system_message=system, messages=sent)
         return with_cache(request, self._store.cache_ttl) if self._store.context_tokens else request
 
 
