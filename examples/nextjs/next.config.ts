@@ -5,6 +5,7 @@ const forTest = { turbopackFileSystemCacheForBuild: false, turbopackMinify: fals
 
 export default {
   agentRules: false,
+  devIndicators: false,
   turbopack: { root: import.meta.dirname },
-  experimental: process.env.QUICK_BUILD ? forTest : {},
+  experimental: { agentUpgrade: false, ...(process.env.QUICK_BUILD && forTest) },
 } satisfies NextConfig;
