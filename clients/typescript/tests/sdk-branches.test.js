@@ -22,8 +22,10 @@ for (const seed of seeds) {
     const pathTo = (id) => (id === null ? [] : [...pathTo(tree.get(id).parentId), tree.get(id).message]);
     const leaves = () => [...tree.keys()].filter((id) => !childrenIn(tree.values()).has(id));
     const upTo = (role) => page.messages.slice(0, page.messages.indexOf(pick(page.messages.filter((message) => message.role === role))));
+    // A continued message becomes the newest of its versions.
+    const approve = () => (tree.delete(page.lastMessage.id), page.decide(true));
     const actions = [
-      () => (page.calls("approval-requested").length > 0 ? page.decide(true) : page.ask("Again")),
+      () => (page.calls("approval-requested").length > 0 ? approve() : page.ask("Again")),
       () => ((page.messages = upTo("user")), page.ask("Again")),
       () => ((page.messages = upTo("assistant")), page.regenerate()),
     ];

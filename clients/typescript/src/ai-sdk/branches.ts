@@ -7,7 +7,7 @@ import { asShown, isShown, readEvents, versionOf } from "./page.js";
 
 /** The shape of assistant-ui's `messageRepository`. */
 export interface Branches<Message> {
-  /** Parents come before their children, and older versions before newer ones. */
+  /** Parents come before their children, and older versions before newer ones. A message is new when it is continued. */
   messages: { parentId: string | null; message: Message }[];
   /** The last message of the branch to show. */
   headId: string | null;
