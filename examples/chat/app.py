@@ -4,6 +4,7 @@ It keeps no state and relays nothing: the page reads chats and replies from Fast
 """
 
 import argparse
+import asyncio
 import hashlib
 import os
 import secrets
@@ -17,7 +18,7 @@ import uvicorn
 from fastapi import Body, Cookie, Depends, FastAPI, HTTPException, Request, Response
 from fastapi.responses import JSONResponse
 from fastapi.staticfiles import StaticFiles
-from fastpaca import AsyncConversation, AsyncFastpaca, AsyncReply, Refused
+from fastpaca import AsyncConversation, AsyncFastpaca, AsyncReply, Refused, Unreachable
 from openai import AsyncOpenAI, OpenAIError
 from pydantic import BaseModel, Field
 
@@ -46,7 +47,9 @@ else:
 
 @asynccontextmanager
 async def lifespan(_: FastAPI) -> AsyncIterator[None]:
+    worker = asyncio.create_task(reply_to_queued())
     yield
+    worker.cancel()
     await fp.close()
 
 
@@ -80,7 +83,7 @@ def open_chat(user: User, name: str) -> AsyncConversation:
 Chat = Annotated[AsyncConversation, Depends(open_chat)]
 
 
-async def begin_reply(chat: AsyncConversation) -> AsyncReply:
+async def begin_reply(chat: AsyncConversation, if_version: int | None = None) -> AsyncReply:
     """Returns once the reply has begun. The package writes it in the background."""
 
     async def call_model() -> Any:
@@ -89,7 +92,19 @@ async def begin_reply(chat: AsyncConversation) -> AsyncReply:
         usage: Any = {"include_usage": True}
         return await model.chat.completions.create(model=options.model, stream=True, stream_options=usage, **request)
 
-    return await chat.reply(call_model)
+    return await chat.reply(call_model, if_version=if_version)
+
+
+async def reply_to_queued() -> None:
+    """Finds the chats whose queued messages have joined, also if the backend that wrote the last reply has died."""
+    while True:
+        # With several backends, all but one get a conflict.
+        with suppress(Refused, Unreachable):
+            async for due in fp.conversations(queue="due"):
+                user, _, name = due["id"].partition("/")
+                if due["metadata"].get("user") == user:
+                    await begin_reply(open_chat(user, name), due["version"])
+        await asyncio.sleep(0.2)
 
 
 @app.post("/session")
@@ -118,13 +133,19 @@ async def send(
         raise HTTPException(400, "The photo must be a data URL or a link to a stored file.")
     content: list[dict[str, Any]] = [{"type": "image_url", "image_url": {"url": photo}}] if photo else []
     content += [{"type": "text", "text": text}] if text else []
-    await chat.append(
+    appended = await chat.append(
         {"role": "user", "content": content},
         rewind_to=replaces and await switch(chat, replaces) - 1,
         metadata={"title": title} if title else None,
-        if_replying="stop",
+        if_replying="stop" if replaces else "queue",
     )
-    await begin_reply(chat)
+    if "queued" not in appended:
+        await begin_reply(chat)
+
+
+@app.post("/chats/{name}/withdraw")
+async def withdraw(chat: Chat, queued: Annotated[int, Body(embed=True, ge=1)]) -> None:
+    await chat.withdraw(queued)
 
 
 @app.post("/chats/{name}/correction")

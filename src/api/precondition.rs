@@ -16,7 +16,7 @@ use super::error::ApiError;
 use super::scope::Scope;
 use super::wire::etag;
 use super::wire::query::Query;
-use super::wire::request::IF_REPLYING;
+use super::wire::request::{IF_REPLYING, QUEUE};
 use crate::conversation::{Action, ConversationId, Guard, IfReplying, Outcome, Rejection, Revisions};
 
 /// The conditions in the headers and the query of a write.
@@ -26,6 +26,8 @@ pub(crate) struct Preconditions {
     if_none_match: Option<Revisions>,
     in_query: Option<u64>,
     if_replying: Option<IfReplying>,
+    /// `if_replying` is `queue`, which only an append accepts.
+    queues: bool,
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Preconditions {
@@ -33,11 +35,13 @@ impl<S: Send + Sync> FromRequestParts<S> for Preconditions {
 
     async fn from_request_parts(head: &mut Head, _: &S) -> Result<Preconditions, ApiError> {
         let query = Query::new(head.uri.query());
+        let queues = query.text("if_replying")? == Some(QUEUE);
         Ok(Preconditions {
             if_match: etag::revisions(&head.headers, header::IF_MATCH),
             if_none_match: etag::revisions(&head.headers, header::IF_NONE_MATCH),
             in_query: query.number("if_version", 0..=u64::MAX)?,
-            if_replying: query.choice("if_replying", &IF_REPLYING)?,
+            if_replying: if queues { None } else { query.choice("if_replying", &IF_REPLYING)? },
+            queues,
         })
     }
 }
@@ -62,6 +66,17 @@ impl Preconditions {
             ));
         }
         Ok(Preconditions { if_replying: in_body.or(self.if_replying), ..self })
+    }
+
+    /// Whether the body or the query says `queue`. The caller then sees to that.
+    pub(crate) fn take_queue(&mut self, in_body: bool) -> Result<bool, ApiError> {
+        let queues = std::mem::take(&mut self.queues) || in_body;
+        if queues && self.if_replying.is_some() {
+            return Err(ApiError::InvalidRequest(
+                "if_replying differs between the body and the query".into(),
+            ));
+        }
+        Ok(queues)
     }
 
     pub(crate) fn if_replying(&self) -> IfReplying {
@@ -92,6 +107,9 @@ impl Preconditions {
 
     /// What must hold for the conversation when the write is applied.
     pub(crate) fn guard(self, in_body: Option<u64>) -> Result<Guard, ApiError> {
+        if self.queues {
+            return Err(ApiError::InvalidRequest("if_replying can be queue only in an append".into()));
+        }
         let (version, if_replying) = (self.if_version(in_body)?, self.if_replying());
         Ok(Guard {
             version,

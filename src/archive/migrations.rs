@@ -42,6 +42,7 @@ const COMPATIBLE: Series = Series {
         (2, "tool_links", include_str!("../../migrations/compatible/0002_tool_links.sql")),
         (3, "taken_back", include_str!("../../migrations/compatible/0003_taken_back.sql")),
         (4, "event_metadata", include_str!("../../migrations/compatible/0004_event_metadata.sql")),
+        (5, "queue", include_str!("../../migrations/compatible/0005_queue.sql")),
     ],
     allows_newer: true,
 };

@@ -32,6 +32,7 @@ mod migrations;
 mod pace;
 mod plan;
 mod postgres;
+mod queue;
 mod read;
 mod reconciler;
 mod restore;

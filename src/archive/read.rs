@@ -10,10 +10,10 @@ use sqlx::postgres::{PgConnection, PgRow};
 use uuid::Uuid;
 
 use super::rows::AFTER_BODY;
-use super::transaction;
+use super::{queue, transaction};
 use crate::conversation::{
-    ChangeKind, ConversationId, EventId, Expiry, IdDigest, Patches, Policy, Relation, RelationKind, Settings,
-    ToolLinks,
+    ChangeKind, ConversationId, EventId, Expiry, IdDigest, Patches, Policy, Queued, Relation, RelationKind,
+    Settings, ToolLinks,
 };
 use crate::shards::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 
@@ -42,6 +42,7 @@ pub(super) struct Archived {
     pub(super) updated_at_ms: u64,
     pub(super) expiry: Option<Expiry>,
     pub(super) patches: Patches,
+    pub(super) queued: Vec<Queued>,
 }
 
 /// A version, with the digest stored in its row.
@@ -121,7 +122,7 @@ pub(super) async fn erasing(
 const CONVERSATIONS: &str = "SELECT id, version, archived_version, metadata_text,
         (extract(epoch FROM created_at) * 1000)::bigint, (extract(epoch FROM updated_at) * 1000)::bigint,
         (extract(epoch FROM (every ->> 'expires_at')::timestamptz) * 1000)::bigint,
-        (every ->> 'expires_after_ms')::bigint, every ->> 'event_metadata'
+        (every ->> 'expires_after_ms')::bigint, every ->> 'event_metadata', every ->> 'queue'
     FROM fastpaca.conversations AS c CROSS JOIN LATERAL to_jsonb(c) AS every
     WHERE cluster_id = $1 AND id > $2 COLLATE \"C\" ORDER BY id LIMIT $3";
 
@@ -144,6 +145,7 @@ fn archived(row: &PgRow) -> Result<Archived, ReadError> {
     let bad = |reason: String| ReadError::Row { id: id.clone(), version, reason };
     let parsed = ConversationId::parse(&id).map_err(|error| bad(error.to_string()))?;
     let patches = Patches::from_json(row.try_get::<Option<&str>, _>(8)?.unwrap_or("{}"));
+    let queued = queue::from_json(row.try_get::<Option<&str>, _>(9)?.unwrap_or("[]"));
     let (due, after): (Option<i64>, Option<i64>) = (row.try_get(6)?, row.try_get(7)?);
     let after_ms = after.map(i64::unsigned_abs);
     Ok(Archived {
@@ -155,6 +157,7 @@ fn archived(row: &PgRow) -> Result<Archived, ReadError> {
         updated_at_ms: row.try_get::<i64, _>(5)?.unsigned_abs(),
         expiry: due.map(|due| Expiry { due_ms: due.unsigned_abs(), after_ms }),
         patches: patches.map_err(|error| bad(format!("event_metadata: {error}")))?,
+        queued: queued.map_err(|error| bad(format!("queue: {error}")))?,
     })
 }
 
@@ -293,6 +296,7 @@ fn change_of(kind: &str, payload: &str) -> Result<ChangeKind<StoredSummary>, Str
         }
         "event_erased" => json(payload).map(|SeqPayload { seq }| ChangeKind::Redacted { seq }),
         "event_metadata" => json(payload).map(|SeqPayload { seq }| ChangeKind::Patched { seq }),
+        "queue" => json(payload).map(ChangeKind::Queue),
         "overflow" => json(payload).map(|OverflowPayload { max_tokens }| ChangeKind::Overflow { max_tokens }),
         name if let Some(kind) = RelationKind::named(name) => {
             let RelatedPayload { from_seq, to_seq, of_seq } = json(payload)?;

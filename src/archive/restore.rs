@@ -179,7 +179,7 @@ struct Position {
 impl Rows<'_> {
     async fn next_page(&mut self) -> Result<Vec<Piece>, RestoreError> {
         use RestoreError::Rejected;
-        let (Archived { id, metadata, updated_at_ms, .. }, at) = (self.archived, &mut self.position);
+        let (Archived { id, metadata, updated_at_ms, queued, .. }, at) = (self.archived, &mut self.position);
         let rows =
             read::versions(self.connection, self.cluster, id, at.next, at.after_seq, VERSIONS_AT_A_TIME);
         let rows = rows.await.map_err(|error| error.to_string())?;
@@ -208,7 +208,11 @@ impl Rows<'_> {
             pieces.add(row.version).map_err(Rejected)?;
         }
         let end = RestoreEnd { metadata: metadata.clone(), updated_at_ms: *updated_at_ms };
-        Ok(pieces.finish(None, at.is_at_end.then_some(end)))
+        let mut pieces = pieces.finish(None, at.is_at_end.then_some(end));
+        if at.is_at_end {
+            Pieces::add_queued(&mut pieces, queued);
+        }
+        Ok(pieces)
     }
 
     /// Reads as far as the lookahead needs, and returns to the position after `first_page`. Only the pages of

@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use serde_json::value::RawValue;
 
 use super::jsonb::{holdable, holdable_text};
+use super::queue;
 use crate::conversation::{ChangeKind, ConversationId, Description, Relation, Settings};
 use crate::formats::date::date;
 use crate::formats::redacted::is_erased;
@@ -110,13 +111,14 @@ pub(super) struct Rows {
     pub(super) patches: PatchRows,
 }
 
-/// The column `event_metadata` of the conversations for which it may have changed.
+/// The columns `event_metadata` and `queue` of the conversations for which they may have changed.
 #[derive(Debug, Default)]
 pub(super) struct PatchRows {
     pub(super) id: Vec<String>,
     /// The version at which it was read.
     pub(super) version: Vec<i64>,
     pub(super) json: Vec<Option<String>>,
+    pub(super) queue: Vec<Option<String>>,
 }
 
 impl Rows {
@@ -165,12 +167,19 @@ impl Rows {
         let may_remove = |version: &StoredVersion| match &version.kind {
             StoredKind::Event { message, .. } => is_erased(&message.body),
             StoredKind::Change(change) => {
-                matches!(change, ChangeKind::Patched { .. } | ChangeKind::Redacted { .. })
+                matches!(
+                    change,
+                    ChangeKind::Patched { .. } | ChangeKind::Redacted { .. } | ChangeKind::Queue(_)
+                )
             }
         };
         if !page.patches.is_empty() || page.versions.iter().any(may_remove) {
+            let version = page.description.version;
+            let unreadable =
+                |error: serde_json::Error| Unreadable { id: id.clone(), version, reason: error.to_string() };
+            self.patches.queue.push(queue::to_json(&page.queued).map_err(unreadable)?);
             self.patches.id.push(id.as_str().to_owned());
-            self.patches.version.push(number(page.description.version));
+            self.patches.version.push(number(version));
             self.patches.json.push(page.patches.to_json());
         }
         Ok(())
@@ -284,6 +293,9 @@ pub(super) fn payload(kind: &ChangeKind<StoredSummary>) -> Result<(&'static str,
         ChangeKind::Redacted { seq } => ("event_erased", format!(r#"{{"seq":{seq}}}"#)),
         ChangeKind::Related(Relation { kind, from_seq, to_seq, of_seq }) => {
             (kind.name(), format!(r#"{{"from_seq":{from_seq},"to_seq":{to_seq},"of_seq":{of_seq}}}"#))
+        }
+        ChangeKind::Queue(change) => {
+            ("queue", serde_json::to_string(change).map_err(|error| error.to_string())?)
         }
         ChangeKind::Patched { seq } => ("event_metadata", format!(r#"{{"seq":{seq}}}"#)),
         ChangeKind::Overflow { max_tokens } => ("overflow", format!(r#"{{"max_tokens":{max_tokens}}}"#)),

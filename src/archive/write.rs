@@ -187,10 +187,10 @@ async fn upsert_conversations(
 }
 
 /// A late batch must not undo what a newer one has written.
-const UPDATE_PATCHES: &str = "UPDATE fastpaca.conversations AS c SET event_metadata = r.json
-    FROM unnest($2::text[], $3::bigint[], $4::text[]) AS r (id, version, json)
+const UPDATE_PATCHES: &str = "UPDATE fastpaca.conversations AS c SET event_metadata = r.json, queue = r.queue
+    FROM unnest($2::text[], $3::bigint[], $4::text[], $5::text[]) AS r (id, version, json, queue)
     WHERE c.cluster_id = $1 AND c.id = r.id AND c.archived_version <= r.version
-        AND c.event_metadata IS DISTINCT FROM r.json";
+        AND (c.event_metadata, c.queue) IS DISTINCT FROM (r.json, r.queue)";
 
 async fn update_patches(
     connection: &mut PgConnection,
@@ -199,7 +199,13 @@ async fn update_patches(
 ) -> Result<(), sqlx::Error> {
     if !rows.id.is_empty() {
         let query = sqlx::query(UPDATE_PATCHES).persistent(false).bind(cluster);
-        query.bind(&rows.id).bind(&rows.version).bind(&rows.json).execute(connection).await?;
+        query
+            .bind(&rows.id)
+            .bind(&rows.version)
+            .bind(&rows.json)
+            .bind(&rows.queue)
+            .execute(connection)
+            .await?;
     }
     Ok(())
 }

@@ -40,6 +40,7 @@ pub use commands::group_command::GroupCommand;
 pub use commands::guard::{Guard, Revision, Revisions};
 pub use commands::outcome::{Outcome, Written};
 pub use commands::patch_event::PatchEvent;
+pub use commands::queue::TakeQueued;
 pub use commands::replies::apply::ChunksWritten;
 pub use commands::replies::turns::IfReplying;
 pub use commands::replies::{BeginReply, ChangeReply, EndReply, ReplyStep};
@@ -82,8 +83,9 @@ pub use record::origin::{ForkSource, Origin, SourceRef, Uncopied};
 pub use record::outline::{Outline, STRETCH_RUNS};
 pub use record::pins::{ForkPin, ForkRef, MAX_PINS};
 pub use record::progress::ArchiveProgress;
+pub use record::queue::{MAX_QUEUED, MAX_QUEUED_BYTES, QueueChange, QueuePage, QueueState, Queued};
 pub use record::recounted::Batch;
-pub use record::rejection::Rejection;
+pub use record::rejection::{QueueRejection, Rejection};
 pub use record::relations::{Relation, RelationKind, Relations};
 pub use record::replies::{
     CHUNK_PAGE_BYTES, RepliesPage, RepliesPlan, RepliesQuery, ReplyNeed, ReplyOptions,

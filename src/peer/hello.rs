@@ -45,6 +45,8 @@ pub const KNOWS_COPIES: u16 = 12;
 pub const KNOWS_CHECKPOINTS: u16 = 13;
 /// From this version on, a node lists conversations by their creation, and applies edits in place.
 pub const KNOWS_CREATION_ORDER: u16 = 13;
+/// From this version on, a node understands queued messages.
+pub const KNOWS_QUEUES: u16 = 13;
 
 const MAGIC: &[u8; 4] = b"FPCP";
 const FORMAT: u8 = 1;

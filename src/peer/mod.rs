@@ -46,8 +46,8 @@ use crate::tls::{Dialler, TlsError};
 
 pub(crate) use beats::Beats;
 pub use hello::{
-    KNOWS_AUTO, KNOWS_CHECKPOINTS, KNOWS_COPIES, KNOWS_CREATION_ORDER, KNOWS_RECEIPTS, KNOWS_REPORTS,
-    KNOWS_SYNC, KNOWS_TREES, PROTOCOLS,
+    KNOWS_AUTO, KNOWS_CHECKPOINTS, KNOWS_COPIES, KNOWS_CREATION_ORDER, KNOWS_QUEUES, KNOWS_RECEIPTS,
+    KNOWS_REPORTS, KNOWS_SYNC, KNOWS_TREES, PROTOCOLS,
 };
 pub use hello::{Reason, Rejection};
 pub use links::{LinkInfo, LinkState};

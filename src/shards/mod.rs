@@ -45,7 +45,7 @@ pub use self::handle::Shards;
 pub use self::history::archive::{ErasuresHere, Lagging, LaggingPage, SettledErasures};
 pub use self::history::digests::ReplicaDigest;
 pub use self::history::page::{HistoryLimits, HistoryPage};
-pub use self::history::restore_pieces::{Piece, Pieces, digest_of_digests};
+pub use self::history::restore_pieces::{Piece, Pieces, digest_of_digests, new_message};
 pub use self::history::version::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 pub use self::protocol::RequireProtocol;
 pub use self::readiness::Readiness;

@@ -47,9 +47,9 @@ impl Shards {
             command.encode()
         };
         match self.replicate(group_of(id), command.clone()).await? {
-            rejected @ Outcome::Rejected(Rejection::Replying { .. } | Rejection::StopFirst { .. }) => {
-                Box::pin(self.take_turn(command, rejected)).await
-            }
+            rejected @ Outcome::Rejected(
+                Rejection::Replying { .. } | Rejection::StopFirst { .. } | Rejection::Queue(_),
+            ) => Box::pin(self.take_turn(command, rejected)).await,
             outcome => Ok(outcome),
         }
     }

@@ -119,6 +119,31 @@ async fn behaviour(client: &Client) -> BTreeMap<String, Value> {
     seen
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn queued_messages_are_imported_once() {
+    let dirs = [(); 2].map(|()| test_dir());
+    let [from, to] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
+    let (original, copy) = (Client::of(&from), Client::of(&to));
+    let call = json!({"role": "assistant", "parts": [{"type": "tool_call", "id": "a", "name": "find"}]});
+    for (id, first) in [("call", call), ("reply", named(0, 0))] {
+        let path = format!("/v1/conversations/{id}");
+        original.post(&format!("{path}/events"), &json!({"event": first, "create": {}})).await.expect(201);
+        original.put(&format!("{path}/replies/r"), &json!({"format": "text"})).await.expect(201);
+        let queued =
+            json!({"events": [named(1, 1), named(2, 2)], "format": "ai-sdk", "if_replying": "queue"});
+        original.post(&format!("{path}/events"), &queued).await.expect(202);
+    }
+    for export in [&["export", "--all"][..], &["export", "call", "reply"]] {
+        fed(asking(&to, &["import"]), succeeds(&mut asking(&from, export)));
+        // The call still holds its messages, but the copy has no open reply.
+        for (read, list) in [("call/queue?", "messages"), ("reply/events?cursor=1&", "events")] {
+            let page = copy.get(&format!("/v1/conversations/{read}format=ai-sdk")).await.expect(200).json;
+            let messages: Vec<_> = page[list].as_array().unwrap().iter().map(|it| &it["message"]).collect();
+            assert_eq!(messages, [&named(1, 1), &named(2, 2)], "{read}");
+        }
+    }
+}
+
 /// The policies that drop parts of messages depend on the count of each part.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_keeps_the_token_counts_of_parts() {

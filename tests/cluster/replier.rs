@@ -1,6 +1,7 @@
 //! A client that streams one reply after another into a conversation of its own, at any node. It writes,
 //! takes over, ends and stops them, while a reader follows each. It checks that the reader saw every chunk
 //! once and in order, and that the log has each reply once, with all text that was acknowledged or read.
+//! It also queues messages and withdraws some. The others must follow the reply, once and in order.
 //! Between replies, it sometimes rates a message and switches between its versions.
 
 use crate::worker::Run;
@@ -73,7 +74,8 @@ impl Replier {
         // The replicas must also agree on the hints that are stored for these.
         let metadata =
             json!({"job": name, "window": {"billed_tokens": 40 + self.seq, "pinned": name.ends_with('3')}});
-        let begin = |take_over| json!({"format": "text", "metadata": metadata, "take_over": take_over});
+        let idle = dies(name).then_some(5);
+        let begin = |take_over| json!({"format": "text", "metadata": metadata, "take_over": take_over, "idle_seconds": idle});
         let mut begun = self.send(Method::PUT, &path, begin(false)).await?;
         let (text, total) = watch::channel(None);
         let stream = format!("{}{path}/stream", self.path);
@@ -112,6 +114,7 @@ impl Replier {
                 acknowledged.extend(numbers.zip(chunks));
             }
         }
+        let queued = self.queue(name).await?;
         let asks = self.end(&path, writer.filter(|_| !may_be_fenced)).await?;
 
         let mut events = self.new_events().await?;
@@ -121,6 +124,8 @@ impl Replier {
                 "the user message is not the last"
             );
         }
+        let joined = events.split_off(events.len().saturating_sub(queued.len()));
+        ensure!(joined.iter().map(text_of).eq(&queued), "queued {queued:?}, but {joined:?} have joined");
         let is_ours = |event: &Value| {
             let (metadata, report) = (&event["metadata"], &event["metadata"]["reply"]);
             let has_reason = metadata["interrupted"] != "failed" || report["error"]["message"] == path;
@@ -136,6 +141,34 @@ impl Replier {
         let read = timeout(GIVE_UP, reader).await.map_err(|_| "the reader does not end")?.unwrap()?;
         ensure!(read.len() <= chunks.len() && read == chunks[..read.len()], "read {read:?} of {said:?}");
         Ok(())
+    }
+
+    /// Returns the texts of the messages that it has not withdrawn. Sometimes it then falls silent, like a
+    /// writer that was killed, until the server has ended the reply.
+    async fn queue(&mut self, name: &str) -> Result<Vec<String>, String> {
+        let mut texts = Vec::new();
+        for n in 0..self.rng.below(4) {
+            let text = format!("{name}.{n}");
+            let body = json!({"event": message(&text), "if_replying": "queue", "idempotency_key": text});
+            let sent = self.send(Method::POST, "/events", body).await?;
+            ensure!(sent.status < 300, "the queued message: {sent:?}");
+            if let Some(number) = sent.json["queued"].as_u64().filter(|_| self.rng.below(4) == 0) {
+                let withdrawn = self.send(Method::DELETE, &format!("/queue/{number}"), Value::Null).await?;
+                if withdrawn.status == 200 {
+                    continue;
+                }
+                ensure!(withdrawn.error() == "joined", "the withdrawal: {withdrawn:?}");
+            }
+            texts.push(text);
+        }
+        let deadline = Instant::now() + GIVE_UP;
+        while dies(name)
+            && self.send(Method::GET, "/queue", Value::Null).await?.json["queue"] == "awaits_reply"
+        {
+            ensure!(Instant::now() < deadline, "{texts:?} are still queued");
+            sleep(RETRY).await;
+        }
+        Ok(texts)
     }
 
     /// Replaces the last event, rates the old one, and switches back to it.
@@ -205,6 +238,11 @@ impl Replier {
             sleep(RETRY).await;
         }
     }
+}
+
+/// Whether the writer of this reply dies while messages are queued.
+fn dies(name: &str) -> bool {
+    name == "r2" || name.ends_with("50")
 }
 
 /// Whether a request came too late. A long fault or a jump of a clock abandons a reply, and may forget it.

@@ -170,6 +170,23 @@ async fn replies_go_on_without_reports_until_all_nodes_know_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_queued_while_an_older_node_is_a_member() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let mut cluster = prepared();
+    let older = (PROTOCOLS.0, fastpaca::peer::KNOWS_QUEUES - 1);
+    speak(&mut cluster, 2, older);
+    cluster.start_all();
+    cluster.wait_ready();
+    cluster.wait_view("known", |view| protocol_of(view, "node-3") == Some(older)).await;
+    let (client, path) = (cluster.client(0), "/v1/conversations/chat");
+    client.create("chat").await;
+    let body = json!({"event": {"role": "user", "content": "Hi."}, "if_replying": "queue"});
+    let rejected = client.post(&format!("{path}/events"), &body).await;
+    assert!(rejected.status == 503 && rejected.json.to_string().contains("node-3"), "{rejected:?}");
+    assert_eq!(client.get(&format!("{path}/queue")).await.expect(200).json["messages"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn usage_is_accepted_while_pins_and_auto_wait_for_all_nodes() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = prepared();

@@ -87,6 +87,38 @@ async fn what_was_replaced_leaves_the_disk_under_load() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn queued_messages_leave_the_disk_if_they_are_withdrawn_or_erased() {
+    let dir = test_dir();
+    let node = wiping_node(&dir);
+    let process = node.start().unwrap();
+    let client = Client::of(&process);
+    for (id, texts) in [("kept", &WORDS[..]), ("erased", &ERASED)] {
+        client.create(id).await;
+        client
+            .put(&format!("/v1/conversations/{id}/replies/r"), &json!({"format": "text"}))
+            .await
+            .expect(201);
+        for text in texts {
+            let body = json!({"event": {"role": "user", "content": text}, "if_replying": "queue"});
+            client.post(&format!("/v1/conversations/{id}/events"), &body).await.expect(202);
+        }
+    }
+    let all = [WORDS[0], WORDS[1], ERASED[0]];
+    for (path, left) in [("kept/queue/1", &all[1..]), ("erased?erase=true", &all[1..2])] {
+        let removed =
+            client.request(Method::DELETE, &format!("/v1/conversations/{path}"), None).await.unwrap();
+        assert!(removed.is_success(), "{removed:?}");
+        let deadline = tokio::time::Instant::now() + WIPES_MAX;
+        while words_in(node.data_dir(), &all).iter().any(|word| !left.contains(word)) {
+            assert!(tokio::time::Instant::now() < deadline, "{path} is not wiped");
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    }
+    client.post("/v1/conversations/kept/replies/r/stop", &json!({})).await.expect(200);
+    assert_eq!(client.get("/v1/conversations/kept/events/1").await.json["parts"][0]["text"], WORDS[1]);
+}
+
 /// Kills and power cuts at the removals, renames and syncs of a wipe. The next start has everything but what
 /// was erased, and wipes again.
 #[tokio::test(flavor = "multi_thread")]

@@ -61,6 +61,11 @@ class Reply:
     wait = blocking(AsyncReply.wait)
     stop = blocking(AsyncReply.stop)
 
+    @property
+    def waiting(self) -> int:
+        """How many messages were queued at the last write or heartbeat."""
+        return self._inner.waiting
+
 
 class Conversation(Generic[Request]):
     """Create one with `Fastpaca.conversation`. It holds no messages, so it is cheap to create for each request."""
@@ -81,6 +86,9 @@ class Conversation(Generic[Request]):
     follow = iterating(AsyncConversation.follow)
     reply = returning(Reply, AsyncConversation.reply)
     stop = blocking(AsyncConversation.stop)
+    queued = blocking(AsyncConversation.queued)
+    withdraw = blocking(AsyncConversation.withdraw)
+    take_queued = blocking(AsyncConversation.take_queued)
     summarise = blocking(AsyncConversation.summarise)
     rewind = blocking(AsyncConversation.rewind)
     switch = blocking(AsyncConversation.switch)

@@ -126,7 +126,8 @@ class AsyncConversation(Generic[Request]):
             events = stamped if isinstance(events, list) else stamped[0]
         options = {"format": self.format, "create": self._settings, "estimator": self._estimator, **options}
         appended = await self._client.append(self.id, events, **options)
-        requests.stored(stamped)
+        if "queued" not in appended:
+            requests.stored(stamped)
         await self._check_settings(appended)
         return appended
 
@@ -409,6 +410,32 @@ class AsyncConversation(Generic[Request]):
             if replies or time.monotonic() >= deadline:
                 return replies
             await self._http.runtime.sleep(STOP_POLL_SECONDS)
+
+    async def queued(self) -> list[Json]:
+        """The messages that wait after an append with `if_replying="queue"`, in the form of events, oldest first."""
+        return cast(list[Json], (await self._http.json("GET", path(self.id, "queue"), format=self.format))["messages"])
+
+    async def withdraw(self, queued: int) -> None:
+        """Removes the queued messages with this number. Raises `joined` if they are in the transcript already."""
+        await self._http.json("DELETE", path(self.id, "queue", queued))
+
+    async def take_queued(self, *, interrupt: bool = False) -> list[int]:
+        """Lets the queued messages join the transcript now, and returns the seqs that await a reply.
+
+        The code that produces a reply calls it between two rounds, once it has appended them: the reply's output so
+        far is discarded. `interrupt=True` gives up the tool calls that await a result.
+        """
+        seqs: list[int] = []
+
+        async def take(**by: Any) -> None:
+            seqs[:] = (await self._http.json("POST", path(self.id, "queue", "take"), interrupt=interrupt, **by))["seqs"]
+
+        reply = _reply.current.get()
+        if reply is None or reply._chat.id != self.id or reply._writer is None:
+            await take()
+        else:
+            await self._http.runtime.wait(reply._step(lambda: reply._between_rounds(take)))
+        return seqs
 
     async def summarise(self, /, **call: Unpack[ModelCall]) -> int:
         """Writes the summaries that are due, and returns their number. Call it if background work is impossible.

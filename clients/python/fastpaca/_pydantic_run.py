@@ -200,7 +200,7 @@ class Recorder:
         is_changed = bool(events) or not self._has_written or (call, preamble) != (self._call, self._preamble_id)
         self._pending, self._call, self._preamble_id = [], call, preamble
         await (self._write(events) if self._has_written else self._begin_turn(events))
-        await self._release()
+        is_changed |= await self._release()
         await self._run.check()
         if is_changed:
             await self._read_window()
@@ -442,13 +442,15 @@ class Recorder:
                 raise moved_on(self._chat)
         self._is_claimed = True
 
-    async def _release(self) -> None:
+    async def _release(self) -> bool:
+        """Returns whether queued messages have joined the transcript."""
         try:
             if self._is_marked:
                 await self._chat.update(metadata={STARTED: None}, touch=False)
         finally:
             self._is_claimed = self._is_marked = False
-            await self._run.unlock()
+            have_joined = await self._run.unlock()
+        return have_joined
 
     async def _read_window(self) -> None:
         try:

@@ -64,7 +64,7 @@ class AsyncReply:
         self._queue: list[Chunk | Step] = []
         self._taken = 0
         self._writer: str | None = None
-        self._next = 0
+        self._next = self._waiting = 0
         self._is_read = self._has_ended = False
         self._outcome: Json = {}
         self._error: BaseException | None = None
@@ -94,6 +94,11 @@ class AsyncReply:
             position += 1
         if self._error is not None:
             raise self._error
+
+    @property
+    def waiting(self) -> int:
+        """How many messages were queued at the last write or heartbeat."""
+        return self._waiting
 
     async def wait(self) -> Outcome:
         """Returns the outcome, with `status` and `messages`. If the provider's stream raised an error, so does this."""
@@ -282,8 +287,8 @@ class AsyncReply:
                 chunks.append(item.json)
                 size += len(item.json)
         body = b'{"chunks":[' + b",".join(chunks) + b"]}"
-        await self._request("POST", "chunks", body, writer=self._writer, **{"from": self._next})
-        self._next += len(chunks)
+        written = await self._request("POST", "chunks", body, writer=self._writer, **{"from": self._next})
+        self._next, self._waiting = self._next + len(chunks), written.get("waiting", 0)
         return count
 
     async def _request(self, method: str, action: str | None, body: Json | bytes | None, **query: Any) -> Json:
@@ -308,6 +313,16 @@ class AsyncReply:
         # The version rules out a new reply: that would begin if this one was forgotten, or its conversation erased.
         begun = await self._request("PUT", None, {"format": self._format, "restart": True, "if_version": 2**53 - 1})
         self._writer, self._next = begun["writer"], begun["next"]
+
+    async def _between_rounds(self, take: Callable[..., Awaitable[None]]) -> None:
+        try:
+            await take(reply=self.id, writer=self._writer)
+        except Refused as rejection:
+            if rejection.code != "unsaved_output":
+                raise
+            await self._restart()
+            await take(reply=self.id, writer=self._writer)
+        self._waiting = 0
 
     async def _store(self, messages: list[Json]) -> None:
         await self._restart()

@@ -128,10 +128,13 @@ class Run:
         self.reply, self._is_lock = await _locks.lock(self.chat, {"if_version": if_version}), True
         self._last_version = if_version
 
-    async def unlock(self) -> None:
-        if self._is_lock and self.reply is not None:
-            reply, self.reply, self._is_lock = self.reply, None, False
-            await _locks.unlock(reply)
+    async def unlock(self) -> bool:
+        """Returns whether that has let queued messages join the transcript."""
+        if not self._is_lock or self.reply is None:
+            return False
+        reply, self.reply, self._is_lock = self.reply, None, False
+        await _locks.unlock(reply)
+        return "due_version" in reply._outcome
 
     async def unlock_with(self, events: Sequence[Json]) -> int | None:
         """Appends the events as it unlocks, and returns the new version. After `None`, do both yourself."""

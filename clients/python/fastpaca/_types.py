@@ -9,6 +9,7 @@ from typing import Any, Literal, TypedDict
 Json = dict[str, Any]
 Format = Literal["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"]
 IfReplying = Literal["reject", "stop", "proceed"]
+QueueState = Literal["awaits_reply", "awaits_results", "due"]
 Media = Literal["inline", "link"]
 CacheTtl = Literal["5m", "1h"]
 
@@ -58,18 +59,15 @@ class PutOptions(Settings, total=False):
     fork_of: Mapping[str, Any]
 
 
-class CommonWriteOptions(TypedDict, total=False):
+class EventOptions(TypedDict, total=False):
     format: Format | None
-    if_replying: IfReplying | None
-
-
-class EventOptions(CommonWriteOptions, total=False):
     create: Settings | None
     metadata: Mapping[str, Any] | None
     estimator: str | None
 
 
 class BatchOptions(EventOptions, total=False):
+    if_replying: IfReplying | Literal["queue"] | None
     rewind_to: int | None
     replace: bool
     keep_ids: bool
@@ -88,6 +86,7 @@ class AppendOptions(BatchOptions, Conditions, total=False):
 
 
 class SyncOptions(EventOptions, Conditions, total=False):
+    if_replying: IfReplying | None
     rewind: bool
     loose: bool
     base_version: int | None
@@ -97,8 +96,9 @@ class SyncOptions(EventOptions, Conditions, total=False):
     partial: bool
 
 
-class RewindOptions(CommonWriteOptions, Conditions, total=False):
-    pass
+class RewindOptions(Conditions, total=False):
+    format: Format | None
+    if_replying: IfReplying | None
 
 
 class SwitchOptions(TypedDict, total=False):
@@ -182,6 +182,7 @@ class ListQuery(Freshness, total=False):
     order: Literal["id", "updated", "created"]
     prefix: str | None
     status: Literal["active", "tombstoned"] | None
+    queue: QueueState | None
     limit: int | None
     cursor: str | None
     metadata: Mapping[str, Any] | None
@@ -229,9 +230,14 @@ class FoundEvents(TypedDict):
 
 
 class Appended(TypedDict, total=False):
-    """One message has `seq` and `token_estimate`. A list has `first_seq`, `last_seq` and `token_estimates`."""
+    """One message has `seq` and `token_estimate`. A list has `first_seq`, `last_seq` and `token_estimates`.
+
+    Queued messages have none of these, but the number `queued`.
+    """
 
     version: int
+    queued: int
+    queue: QueueState
     seq: int
     token_estimate: int
     first_seq: int
@@ -285,6 +291,9 @@ class OutcomeSometimes(TypedDict, total=False):
     sources: list[Json]
     error: Json
     messages: list[Json]
+    queue: QueueState
+    # If queued messages have joined the transcript: the `if_version` of the reply to them.
+    due_version: int
 
 
 class Outcome(OutcomeSometimes):

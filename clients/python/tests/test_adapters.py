@@ -1,5 +1,6 @@
 """What every adapter must do."""
 
+import asyncio
 import json
 import os
 import subprocess
@@ -218,3 +219,33 @@ def test_the_model_is_not_called_without_a_message_that_was_lost(fastpaca, frame
     with pytest.raises(RuntimeError, match="the model would not get"):
         agent.ask("Read it.", pages=1)
     assert len(agent.inputs) == (1 if role == "user" else 2)
+
+
+@pytest.fixture
+def queues_in_tools(chat, monkeypatch):
+    def look_up(page: int, words: int) -> str:
+        """Returns a page."""
+        chat.append(user("And in blue?"), if_replying="queue", idempotency_key="blue")
+        return f"page-{page}"
+
+    monkeypatch.setattr(agents_under_test, "look_up", look_up)
+
+
+def test_a_message_that_is_queued_while_a_tool_runs_joins_after_its_result(create, queues_in_tools):
+    agent = create()
+    agent.ask("First?", pages=2)
+    # The Agents SDK keeps the input of a run to itself.
+    assert isinstance(agent, OpenAIAgents) or agent.inputs[1][-1] == ("user", "And in blue?")
+    agent.ask("Second?")
+    assert texts(agent.inputs[-1], "user") == ["First?", "And in blue?", "Second?"]
+    assert len(texts(agent.inputs[-1], "call")) == 2
+    assert_paired(agent.inputs[-1])
+
+
+def test_a_run_that_holds_the_turn_leaves_queued_messages_due(fastpaca, async_fastpaca, chat, queues_in_tools):
+    agent = OpenAIAgents(async_fastpaca)
+    agent.run = lambda prompt: asyncio.run(agent.session.run(agent.agent, prompt))
+    agent.ask("First?", pages=2)
+    assert [due["id"] for due in fastpaca.conversations(queue="due")] == ["chat"]
+    agent.ask("And in blue?")
+    assert agent.inputs[-1][-2:] == [("assistant", "Done."), ("user", "And in blue?")]

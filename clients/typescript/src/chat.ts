@@ -17,7 +17,8 @@ import type { TokenOptions } from "./token.js";
 import { Transcript, watch, WatchOptions } from "./transcript.js";
 import type {
   Appended, AppendOptions, Conversation, Edited, EditOptions, EventPage, EventsOptions, FollowOptions, Format, FormattedEvent,
-  Frame, LogEvent, Metadata, Outcome, Part, Patched, RequestOptions, RewindOptions, Rewound, Room, Settings,
+  Frame, LogEvent, Metadata, Outcome, Part, Patched, Queued, QueuedMessage, QueueOptions,
+  RequestOptions, RewindOptions, Rewound, Room, Settings,
   SharedOptions, ShowOptions, Switched, SwitchOptions, SyncOptions, Window, WindowOptions,
 } from "./types.js";
 
@@ -65,8 +66,9 @@ export class Chat {
 
   /** Appends messages as your SDK has them, atomically and exactly once. To add options, pass a list. */
   append(messages: object[], options?: AppendOptions): Promise<Appended>;
+  append(messages: object[], options: QueueOptions): Promise<Appended | Queued>;
   append<Messages extends object[]>(...messages: Spread<Messages>): Promise<Appended>;
-  append(...given: (object | undefined)[]): Promise<Appended> {
+  append(...given: (object | undefined)[]): Promise<Appended | Queued> {
     const [messages, options] = Array.isArray(given[0]) ? [given[0], given[1]] : [given];
     const defaults = { format: this.format, create: this.create, estimator: this.estimator };
     const send = (receipt?: string) => this.client.append(this.id, messages.length === 1 ? messages[0] : messages, { ...defaults, receipt, ...options });
@@ -237,6 +239,24 @@ export class Chat {
         .catch((error) => (wait_seconds > 0 && isRefused(error, "not_found") ? { replies: [] } : Promise.reject(error)));
       if (replies.length > 0 || Date.now() >= deadline) return replies;
     }
+  }
+
+  /** The messages that wait after an append with `if_replying: "queue"`, in their stored form, oldest first. */
+  async queued(): Promise<QueuedMessage[]> {
+    return (await this.client.http.json<{ messages: QueuedMessage[] }>("GET", path(this.id, "/queue"))).messages;
+  }
+
+  /** Removes the queued messages with this number. Throws `joined` if they are in the transcript already. */
+  async withdraw(queued: number): Promise<void> {
+    await this.client.http.json("DELETE", path(this.id, `/queue/${segment(String(queued))}`));
+  }
+
+  /**
+   * Lets the queued messages join now, and returns the seqs that await a reply. `interrupt` gives up the tool calls
+   * that await a result. During a reply, use its own `takeQueued`.
+   */
+  async takeQueued(options: { interrupt?: boolean } = {}): Promise<number[]> {
+    return (await this.client.http.json<{ seqs: number[] }>("POST", path(this.id, "/queue/take", options))).seqs;
   }
 
   /** Writes the summaries that are due, after any that are being written, and returns how many. */

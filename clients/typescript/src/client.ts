@@ -11,8 +11,8 @@ import { STALE_MAX } from "./summaries.js";
 import { Scope, sign, TOKEN_OPTIONS, TokenOptions } from "./token.js";
 import type {
   Appended, AppendOptions, Conversation, ConversationPage, Edited, EditOptions, EventPage, EventsOptions, FollowOptions,
-  Format, Frame, ListedConversation, ListOptions, LogEvent, Metadata, NewEvent, NextRequest, Patched, PutOptions, RequestOptions,
-  RewindOptions, Rewound, Switched, SwitchOptions, Synced, SyncOptions, Window, WindowOptions,
+  Format, Frame, ListedConversation, ListOptions, LogEvent, Metadata, NewEvent, NextRequest, Patched, PutOptions,
+  Queued, QueueOptions, RequestOptions, RewindOptions, Rewound, Switched, SwitchOptions, Synced, SyncOptions, Window, WindowOptions,
 } from "./types.js";
 
 const PAGE_MAX = 1_000;
@@ -124,8 +124,10 @@ export class Fastpaca {
   }
 
   /** Appends a message as an SDK has it, or a list of them, exactly once. A string as `options` is the idempotency key. */
-  async append(conversation: string, event: NewEvent | object | object[], options: string | AppendOptions = {}): Promise<Appended> {
-    const { idempotency_key = randomId(), pin, usage, receipt, ...rest }: AppendOptions = typeof options === "string" ? { idempotency_key: options } : options;
+  append(conversation: string, event: NewEvent | object | object[], options?: string | AppendOptions): Promise<Appended>;
+  append(conversation: string, event: NewEvent | object | object[], options: QueueOptions): Promise<Appended | Queued>;
+  async append(conversation: string, event: NewEvent | object | object[], options: string | AppendOptions | QueueOptions = {}): Promise<Appended | Queued> {
+    const { idempotency_key = randomId(), pin, usage, receipt, ...rest }: AppendOptions | QueueOptions = typeof options === "string" ? { idempotency_key: options } : options;
     const events = withMetadata(Array.isArray(event) ? event : [event], { pin, usage, receipt });
     const body = Array.isArray(event) ? { events } : { event: events[0] };
     return this.http.json("POST", path(conversation, "/events"), { ...rest, ...body, idempotency_key });

@@ -63,11 +63,14 @@ export class Reply<T> implements AsyncIterable<T> {
   private stored = 0;
   private readonly model = new AbortController();
   private modelEnd?: { failed: boolean; error?: unknown };
-  private readonly waiting = new Set<() => void>();
+  private readonly sleepers = new Set<() => void>();
   /** @internal */
   readonly outcome: Promise<Outcome>;
   /** When the next write is due, if that is before the end of its batch. */
   private dueAt = Infinity;
+  /** Requests that must not overlap with a write of chunks. */
+  private readonly steps: (() => Promise<void>)[] = [];
+  private queued = 0;
   private isOver = false;
   private isObserved = false;
   /** @internal Resolves when nothing is left to write, and never rejects. */
@@ -87,7 +90,7 @@ export class Reply<T> implements AsyncIterable<T> {
       if (begun.writer === undefined && options.id === undefined) begun = await put({ ...body, take_over: true });
       if (begun.writer === undefined) throw new Refused(409, "exists", `reply ${id} has begun before`);
       const batches = { ms: Math.min(batch_ms, idleMs / 2), heartbeatMs: Math.min(HEARTBEAT_MAX_MS, idleMs / 6), isUrgent };
-      return new Reply(id, http, patience, batches, url, begun.writer, begun.next, source, requests);
+      return new Reply(id, http, patience, batches, conversation, options.format, url, begun.writer, begun.next, source, requests);
     } catch (error) {
       if (typeof source !== "function") readerOf(source).close();
       throw error;
@@ -99,8 +102,10 @@ export class Reply<T> implements AsyncIterable<T> {
     private readonly http: Http,
     private readonly patience: Patience,
     private readonly batches: { ms: number; heartbeatMs: number; isUrgent?: (chunk: T) => boolean },
+    private readonly conversation: string,
+    private readonly format: ReplyFormat | undefined,
     private readonly url: string,
-    private readonly writer: string,
+    private writer: string,
     private next: number,
     source: Source<T>,
     requests: Requests,
@@ -124,6 +129,38 @@ export class Reply<T> implements AsyncIterable<T> {
   /** Aborted when the reply fails, or ends before the model does, as it does after a stop. */
   get signal(): AbortSignal {
     return this.model.signal;
+  }
+
+  /** How many messages were queued at the last write or heartbeat. */
+  get waiting(): number {
+    return this.queued;
+  }
+
+  /**
+   * Lets the queued messages join the transcript, and returns the seqs that await a reply. Call it between two
+   * rounds, once you have appended them: the reply's output so far is discarded.
+   */
+  async takeQueued(): Promise<number[]> {
+    await this.flush();
+    return new Promise((resolve, reject) => {
+      this.steps.push(() => this.takeBetweenRounds().then(resolve, reject));
+      void this.settled.then(() => reject(new Refused(409, "reply_ended", "the reply has ended")));
+      this.notify();
+    });
+  }
+
+  private async takeBetweenRounds(): Promise<number[]> {
+    const { http, id, patience } = this;
+    const take = () => http.json<{ seqs: number[] }>("POST", path(this.conversation, "/queue/take", { reply: id, writer: this.writer }), undefined, { patience });
+    const { seqs } = await take().catch(async (error) => {
+      if (!isRefused(error, "unsaved_output")) throw error;
+      // The version rules out a new reply, which would begin if this one was forgotten.
+      const restart = { format: this.format, restart: true, if_version: Number.MAX_SAFE_INTEGER };
+      ({ writer: this.writer, next: this.next } = await http.json<{ writer: string; next: number }>("PUT", this.url, restart, { patience }));
+      return take();
+    });
+    this.queued = 0;
+    return seqs;
   }
 
   /** Resolves when the reply is in the log. If the model's stream threw, the reply fails and this throws too. */
@@ -151,7 +188,7 @@ export class Reply<T> implements AsyncIterable<T> {
   }
 
   private notify(): void {
-    for (const wake of this.waiting) wake();
+    for (const wake of this.sleepers) wake();
   }
 
   /** Resolves at the next `notify`, or after `ms`. An `AbortSignal` would build an exception for each chunk. */
@@ -159,11 +196,11 @@ export class Reply<T> implements AsyncIterable<T> {
     return new Promise((resolve) => {
       const wake = () => {
         clearTimeout(timer);
-        this.waiting.delete(wake);
+        this.sleepers.delete(wake);
         resolve();
       };
       const timer = setTimeout(wake, ms);
-      this.waiting.add(wake);
+      this.sleepers.add(wake);
     });
   }
 
@@ -244,13 +281,14 @@ export class Reply<T> implements AsyncIterable<T> {
   private async writeChunks(): Promise<{ failed: boolean; error?: unknown }> {
     if (this.batches.isUrgent) await this.collect();
     for (let chunksMax = BATCH_CHUNKS_MAX; ; ) {
-      if (this.unsent.length === 0 && this.modelEnd === undefined) await this.changed();
+      if (this.unsent.length + this.steps.length === 0 && this.modelEnd === undefined) await this.changed();
+      await this.steps.shift()?.();
       if (this.unsent.length === 0 && this.modelEnd !== undefined) return this.modelEnd;
       const batch = this.nextBatch(chunksMax);
       const isAll = batch.length === this.unsent.length;
       if (isAll) this.dueAt = Infinity;
       try {
-        await this.post("chunks", { from: this.next }, `{"chunks":[${batch.join()}]}`);
+        this.queued = (await this.post<{ waiting?: number }>("chunks", { from: this.next }, `{"chunks":[${batch.join()}]}`)).waiting ?? 0;
       } catch (error) {
         if (batch.length <= 1 || !isRefused(error, "invalid_json", "invalid_request", "too_large")) throw error;
         // Smaller batches save the chunks before the one that is rejected.
@@ -269,7 +307,7 @@ export class Reply<T> implements AsyncIterable<T> {
   private async collect(): Promise<void> {
     const end = Date.now() + this.batches.ms;
     const leftMs = () => Math.min(end, this.dueAt) - Date.now();
-    while (leftMs() > 0 && !this.modelEnd && !this.signal.aborted) await this.changed(leftMs());
+    while (leftMs() > 0 && this.steps.length === 0 && !this.modelEnd && !this.signal.aborted) await this.changed(leftMs());
   }
 
   private nextBatch(chunksMax: number): string[] {

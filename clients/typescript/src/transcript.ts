@@ -4,7 +4,7 @@ import type { Fastpaca } from "./client.js";
 import { follow } from "./follow.js";
 import { isFinal, isRefused, path, sleep } from "./http.js";
 import { hasSignedLinks } from "./links.js";
-import type { Frame, LogEvent, Outcome, ShowOptions } from "./types.js";
+import type { Frame, LogEvent, Outcome, QueuedMessage, ShowOptions } from "./types.js";
 
 export interface OpenReply {
   id: string;
@@ -20,6 +20,8 @@ export interface Transcript {
   /** Oldest first, without rewound events unless they belong to the `branch`. */
   events: LogEvent[];
   replies: OpenReply[];
+  /** Present while messages wait for the turn to end. Show them after the replies. */
+  queued?: QueuedMessage[];
   /** How the last reply ended if it left no message, as when the model fails before its first token. */
   outcome?: Outcome;
 }
@@ -70,7 +72,9 @@ async function* fromLog(client: Fastpaca, id: string, { last, signal, ...show }:
   const events: LogEvent[] = [];
   for await (const event of client.events(id, 1, last_seq, query)) events.push(event);
   let transcript: Transcript = { status: status as Transcript["status"], events: events.reverse(), replies: [] };
-  yield transcript;
+  let queued = await queuedAt(client, id, version);
+  const withQueued = (shown: Transcript) => (queued.length > 0 && shown !== ERASED ? { ...shown, queued } : shown);
+  yield withQueued(transcript);
 
   const addVersions = versionReader(client, id);
   const hasExpiredLinks = () => show.media === "link" && hasSignedLinks(transcript.events);
@@ -78,6 +82,13 @@ async function* fromLog(client: Fastpaca, id: string, { last, signal, ...show }:
     if (frame.type === "gap" || frame.type === "reset" || (frame.type === "erased" && frame.seq)) return;
     if (frame.type === "compaction" && frame.removed) return;
     if (show.branch !== undefined && ["event", "rewind", "metadata"].includes(frame.type)) return;
+    if (frame.type === "queue") {
+      if (frame.change === "added") queued = [...queued, ...(await queuedAt(client, id, frame.version)).filter((it) => it.queued === frame.queued)];
+      else queued = queued.filter((it) => frame.change === "withdrawn" && it.queued !== frame.queued);
+      // The events of joined messages come next.
+      if (frame.change !== "joined") yield withQueued({ ...transcript });
+      continue;
+    }
     let next = apply(transcript, frame);
     if (frame.type === "event" && show.versions) next = { ...next, events: await addVersions(next.events) };
     // A reply may also have ended before the stream connected.
@@ -86,9 +97,16 @@ async function* fromLog(client: Fastpaca, id: string, { last, signal, ...show }:
     // The event that replaces a reply's text comes next. Waiting for it avoids a flicker.
     const isBetween = frame.type === "reply_ended" && frame.seqs.length > 0
       && transcript.replies.some((reply) => reply.id === frame.reply && reply.text.trim() !== "");
-    if (next !== transcript && !isBetween) yield next;
+    if (next !== transcript && !isBetween) yield withQueued(next);
     transcript = next;
   }
+}
+
+/** The messages of that version that still wait. An older server has no queue. */
+async function queuedAt(client: Fastpaca, id: string, version: number): Promise<QueuedMessage[]> {
+  const { messages } = await client.http.json<{ messages: QueuedMessage[] }>("GET", path(id, "/queue"))
+    .catch((error) => (isRefused(error, "not_found") ? { messages: [] } : Promise.reject(error)));
+  return messages.filter(({ queued }) => queued <= version);
 }
 
 async function withOutcome(client: Fastpaca, id: string, transcript: Transcript): Promise<Transcript> {

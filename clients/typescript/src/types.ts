@@ -7,6 +7,8 @@ export type Metadata = Record<string, any>;
 export type Query = Record<string, string | number | boolean | undefined>;
 /** What a request does while a reply is open. The default is `reject`. */
 export type IfReplying = "reject" | "stop" | "proceed";
+/** What queued messages wait for. With `due`, they wait only for somebody to begin a reply. */
+export type QueueState = "awaits_reply" | "awaits_results" | "due";
 
 /** A system prompt: a text, your provider's blocks, or system messages. Their cache breakpoints are kept and counted. */
 export type Instructions = string | object | readonly object[];
@@ -147,6 +149,7 @@ export interface Conversation extends Settings {
 export interface ListedConversation extends Conversation {
   /** A reply is open. */
   replying: boolean;
+  queue?: QueueState;
   /** In the results of a search. */
   hit?: Hit;
 }
@@ -158,6 +161,7 @@ export interface ListOptions extends SearchOptions {
   order?: "id" | "updated" | "created";
   prefix?: string;
   status?: string;
+  queue?: QueueState;
   metadata?: MetadataFilter;
   /** As `metadata`. In Python, only this name matches the elements of a list. */
   metadata_contains?: MetadataFilter;
@@ -329,6 +333,21 @@ export interface Appended {
   deduped?: boolean;
 }
 
+/** The messages wait until no reply is open and no tool call awaits its result. */
+export interface QueueOptions extends Omit<AppendOptions, "if_replying" | "rewind_to" | "replace" | "close"> {
+  if_replying: "queue";
+}
+
+export interface Queued {
+  /** The number with which to withdraw the messages. */
+  queued: number;
+  version: number;
+  queue?: QueueState;
+  deduped?: boolean;
+}
+
+export type QueuedMessage = Pick<LogEvent, "role" | "parts" | "metadata" | "token_count" | "inserted_at"> & { queued: number };
+
 export interface RewindOptions {
   /** That of the events in the result. By default, they have their stored form. */
   format?: Format;
@@ -378,6 +397,9 @@ export interface Outcome {
   usage?: { input_tokens?: number; output_tokens?: number; [field: string]: unknown };
   sources?: { url?: string; title?: string; [field: string]: unknown }[];
   error?: { message: string; type?: string; code?: string | number };
+  queue?: QueueState;
+  /** If queued messages have joined the transcript: the `if_version` of the reply to them. */
+  due_version?: number;
 }
 
 export interface FollowOptions extends Pick<ShowOptions, "media"> {
@@ -393,6 +415,7 @@ export type Frame =
   | { type: "compaction"; version: number; range: { from_seq: number; to_seq: number }; removed?: true }
   | { type: "rewind"; version: number; range: { from_seq: number; to_seq: number } }
   | { type: "metadata"; version: number; seq: number; metadata: Metadata }
+  | { type: "queue"; version: number; change: "added" | "withdrawn" | "joined"; queued?: number }
   | { type: "gap"; version: number; expected: number; actual: number }
   | { type: "erased"; version: number; seq?: number }
   | { type: "reset" | "tombstoned" | "ping"; version: number }

@@ -69,7 +69,7 @@ function arrows({ seq, versions }) {
 }
 
 function show(next) {
-  const { events, replies, outcome } = (transcript = next);
+  const { events, replies, queued = [], outcome } = (transcript = next);
   const isIdle = replies.length === 0;
   const nodes = events.map((event, at) => {
     const { seq, role, metadata } = event;
@@ -85,6 +85,10 @@ function show(next) {
     return message(seq, { ...shown, actions: [...actions, ...arrows(event)] });
   });
   nodes.push(...replies.map(({ id, text }) => message(id, { role: "assistant", text, isOpen: true })));
+  nodes.push(...queued.map((waiting) => {
+    const actions = ["Queued", { label: "Withdraw", act: () => post("withdraw", { queued: waiting.queued }) }];
+    return message(`queued-${waiting.queued}`, { ...content(waiting), actions });
+  }));
   const last = events.at(-1);
   if (isIdle && last?.role === "user") {
     const actions = [{ label: "Try again", act: () => regenerate(last.seq) }];

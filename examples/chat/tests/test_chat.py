@@ -105,6 +105,25 @@ def test_a_correction_keeps_what_followed(page, model):
     shows(page, "Capital of Australia?", "Sydney", "Thanks", "Welcome")
 
 
+def test_messages_sent_during_a_reply_wait_for_it(page, model):
+    send(page, "Plan three days")
+    call = model.next_call()
+    call.say("Day one")
+    shows(page, "Plan three days", "Day one", replying=True)
+    for text in ("Make it five", "In Oslo"):
+        send(page, text)
+    shows(page, "Plan three days", "Day one", "Make it five", "In Oslo", replying=True)
+    page.reload()
+    expect(page.get_by_text("Queued")).to_have_count(2)
+    click(page, "Withdraw")
+    shows(page, "Plan three days", "Day one", "Make it five", replying=True)
+    call.end(".")
+    call = model.next_call()
+    assert "Make it five" in json.dumps(call.messages[-1]) and "Oslo" not in json.dumps(call.messages)
+    call.end("Five days")
+    shows(page, "Plan three days", "Day one.", "Make it five", "Five days")
+
+
 def test_a_regenerate_without_text_is_undone_unless_the_user_continues(page, model):
     send(page, "Hello")
     model.next_call().end("Hi")
@@ -118,6 +137,8 @@ def test_a_regenerate_without_text_is_undone_unless_the_user_continues(page, mod
         click(page, "Regenerate")
         model.next_call()
         send(page, "Never mind")
+        expect(page.get_by_text("Queued")).to_be_visible()
+        click(page, "Stop")
     assert regenerated.value.json() is None
     model.next_call().end("Fine")
     shows(page, "Hello", "Never mind", "Fine")
@@ -188,6 +209,8 @@ def test_a_failure_is_shown_and_other_users_see_nothing(page, model, browser, mo
     model.next_call().say("Hi")
     shows(page, "Hello", "Hi", replying=True)
     monkeypatch.setattr(model, "is_failing", True)
+    click(page, "Stop")
+    shows(page, "Hello", "Hi")
     send(page, "Go on")
     shows(page, "Hello", "Hi", "Go on")
     expect(page.get_by_text("rejected the API key")).to_be_visible()

@@ -16,7 +16,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use self::body::Error;
 use super::dialect::Dialect;
 use crate::conversation::{
-    MAX_CHECKPOINT_ENTRIES, MAX_METADATA_BYTES, Outcome, Rejection, ReplyId, ReplyStatus,
+    MAX_CHECKPOINT_ENTRIES, MAX_METADATA_BYTES, Outcome, QueueRejection, Rejection, ReplyId, ReplyStatus,
 };
 use crate::formats::sync;
 use crate::shards::{ControlError, ForkError, ReadError, ReplyError, WriteError};
@@ -109,6 +109,7 @@ pub(crate) enum ApiError {
     /// These replies are open, and the request would begin another turn.
     Replying(Vec<ReplyId>),
     ReplyEnded(ReplyStatus),
+    Queue(QueueRejection),
     /// The reply has another writer.
     TakenOver,
     /// The chunks of a reply are missing from `next` on.
@@ -227,6 +228,16 @@ impl ApiError {
             ApiError::IdempotencyConflict => (StatusCode::CONFLICT, "idempotency_conflict"),
             ApiError::Replying(_) => (StatusCode::CONFLICT, "replying"),
             ApiError::ReplyEnded(_) => (StatusCode::CONFLICT, "reply_ended"),
+            ApiError::Queue(why) => match why {
+                QueueRejection::Full => (StatusCode::CONFLICT, "queue_full"),
+                QueueRejection::IdTaken => (StatusCode::CONFLICT, "event_id_taken"),
+                QueueRejection::Unknown => (StatusCode::NOT_FOUND, "not_found"),
+                QueueRejection::Joined => (StatusCode::CONFLICT, "joined"),
+                QueueRejection::AwaitsResults => (StatusCode::CONFLICT, "awaiting_results"),
+                QueueRejection::WouldRewind => (StatusCode::CONFLICT, "queued"),
+                QueueRejection::UnsavedOutput => (StatusCode::CONFLICT, "unsaved_output"),
+                QueueRejection::TakeFirst { .. } => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+            },
             ApiError::TakenOver => (StatusCode::CONFLICT, "taken_over"),
             ApiError::ChunkGap { .. } => (StatusCode::CONFLICT, "chunk_gap"),
             ApiError::TooLarge { .. }
@@ -352,6 +363,7 @@ impl ApiError {
                 replies.iter().map(ReplyId::as_str).collect::<Vec<_>>().join(", ")
             ),
             ApiError::ReplyEnded(status) => format!("The reply has ended: {}", status.as_str()),
+            ApiError::Queue(why) => why.to_string(),
             ApiError::TakenOver => "The reply has another writer".into(),
             ApiError::ChunkGap { next } => format!("Chunks are missing: the next one is number {next}"),
             ApiError::TooLarge { what, limit_bytes, setting } => {
@@ -486,6 +498,7 @@ impl From<Rejection> for ApiError {
                 ApiError::Replying(replies)
             }
             Rejection::ReplyEnded { status } => ApiError::ReplyEnded(status),
+            Rejection::Queue(why) => ApiError::Queue(why),
             Rejection::TakenOver => ApiError::TakenOver,
             Rejection::ChunkGap { next } => ApiError::ChunkGap { next },
             Rejection::NoSuchReply => ApiError::NoSuchReply,

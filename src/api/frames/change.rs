@@ -53,6 +53,7 @@ impl FramedChange {
                 content(Frame::rewind(version, from_seq, to_seq))
             }
             StreamedVersion::Redacted { version, seq } => content(Frame::redacted_event(version, seq)),
+            StreamedVersion::Queue { version, change } => content(Frame::queue(version, change)),
             StreamedVersion::Patched { version, event } => {
                 let visible =
                     (include_events && viewer.sees_patches()).then(|| viewer.event(&event)).flatten();

@@ -9,7 +9,7 @@ use crate::api::dialect::Dialect;
 use crate::api::transport::response_budget::{SMALL_BYTES_MAX, StreamMemory};
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::viewed::Viewed;
-use crate::conversation::{ReplyId, ReplyInfo};
+use crate::conversation::{QueueChange, ReplyId, ReplyInfo};
 use crate::formats::reply::ReplyFormat;
 use crate::shards::Usage;
 
@@ -64,6 +64,19 @@ impl Frame {
     pub(crate) fn metadata(version: u64, event: &Viewed<'_>) -> Frame {
         Frame::new("metadata", version, 256, |json| {
             json.raw(r#","seq":"#).number(event.seq).raw(r#","metadata":"#).raw_on_one_line(event.metadata());
+        })
+    }
+
+    /// It has no message, since only the current queue is kept. The client reads that.
+    pub(crate) fn queue(version: u64, change: QueueChange) -> Frame {
+        Frame::new("queue", version, 96, |json| {
+            match change {
+                QueueChange::Added => json.raw(r#","change":"added","queued":"#).number(version),
+                QueueChange::Withdrawn { queued } => {
+                    json.raw(r#","change":"withdrawn","queued":"#).number(queued)
+                }
+                QueueChange::Joined => json.raw(r#","change":"joined""#),
+            };
         })
     }
 

@@ -10,6 +10,7 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::queue;
 use crate::api::body_parser::Counter;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
@@ -88,11 +89,12 @@ pub(crate) async fn append(
 ) -> Result<Response, ApiError> {
     let body = returned::with_files(&scope, body, Purpose::Store).await?;
     let mut body = returned::without_patches(&scope, &id, body).await?;
-    let (messages, options) = parse(&scope, &body, one_bytes_max).await?;
+    let (messages, mut options) = parse(&scope, &body, one_bytes_max).await?;
     // The messages are copies. They take over the body's share of the memory limit.
     body.bytes = Bytes::new();
     scope.app.uploads.admit(&messages).await?;
-    let (is_batch, conditions) = (options.is_batch, conditions.with_if_replying(options.if_replying)?);
+    let (is_batch, mut conditions) = (options.is_batch, conditions.with_if_replying(options.if_replying)?);
+    options.queues = conditions.take_queue(options.queues)?;
     let started = Instant::now();
     let has_ids = !options.event_ids.is_empty();
     let appended = match apply(&scope, &id, conditions, messages, options).await? {
@@ -108,7 +110,7 @@ pub(crate) async fn append(
                 ..appended
             }
         }
-        other => return Err(ApiError::unexpected(other)),
+        other => return queue::respond(StatusCode::ACCEPTED, other),
     };
     let deduped = appended.deduped.is_some();
     let metrics = &scope.app.metrics;
@@ -128,6 +130,7 @@ pub(crate) fn append_doc(dialect: Dialect) -> Operation {
         .takes_copies()
         .takes(dialect.pick(body::<schema::AppendEvents>(), body::<schema::AppendMessages>()), true)
         .responds(201, "Appended.", body::<Appended>())
+        .responds(202, "Queued, now or before.", body::<queue::QueueChanged>())
         .responds(
             200,
             "Appended by an earlier request with this key, or with the same ids.",
@@ -157,14 +160,15 @@ async fn apply(
     messages: Vec<NewMessage>,
     options: AppendOptions,
 ) -> Result<Outcome, ApiError> {
-    let AppendOptions { event_ids, idempotency, older_idempotency, if_version, extras, .. } = options;
+    let AppendOptions { event_ids, idempotency, older_idempotency, if_version, queues, extras, .. } = options;
     let if_version = conditions.if_version(if_version)?;
     // Only the general command has room for this condition.
-    let extras = extras.or_else(|| (conditions.if_replying() != IfReplying::Reject).then(Box::default));
+    let extras =
+        extras.or_else(|| (queues || conditions.if_replying() != IfReplying::Reject).then(Box::default));
     if let Some(extras) = extras {
         let Extras { create, metadata, close, rewind_to, replace, keep_ids } = *extras;
         let creates = create.is_some();
-        let write = Write {
+        let mut write = Write {
             messages,
             event_ids,
             idempotency,
@@ -174,8 +178,12 @@ async fn apply(
             rewind_to,
             replace,
             keep_ids,
+            queue: None,
             copies: Copies::default(),
         };
+        if queues {
+            Box::pin(queue::prepare(scope, id, &mut write)).await?;
+        }
         let action = Action::Write(Box::new(write));
         // Boxed, since most appends do without it and should not take memory for it.
         let reply = if creates {

@@ -167,6 +167,7 @@ impl Edit {
             }
             StreamedVersion::Event { .. }
             | StreamedVersion::Tombstoned { .. }
+            | StreamedVersion::Queue { .. }
             | StreamedVersion::Patched { .. } => return None,
         };
         let of_seq =

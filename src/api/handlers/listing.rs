@@ -12,7 +12,7 @@ use crate::api::scope::Scope;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::{cursor, response};
-use crate::conversation::Status;
+use crate::conversation::{QueueState, Status};
 use crate::shards::{ListOrder, ListPage, ListQuery, ReadOptions, Resume, SearchPage, SearchQuery};
 
 /// Conversations per page of a listing: by default, and at most.
@@ -94,11 +94,16 @@ pub(crate) fn list_doc(dialect: Dialect) -> Operation {
         .query(
             "order",
             Kind::OneOf(&["id", "updated", "created"]),
-            "`id`: in the order of ids (the default). `updated`: the newest change first (the default with `q`). \
-             `created`: the most recently created first.",
+            "`id`: in the order of ids (the default). `updated`: the newest change first (the default with `q` or \
+             `queue`). `created`: the most recently created first.",
         )
         .query("prefix", Kind::Text, "Only conversations whose id begins with this.")
         .query("status", Kind::OneOf(&["active", "tombstoned"]), "Only conversations with this status.")
+        .query(
+            "queue",
+            Kind::OneOf(&["awaits_reply", "awaits_results", "due"]),
+            "Only conversations whose queue has this state.",
+        )
         .query(
             "metadata.KEY",
             Kind::Text,
@@ -130,8 +135,10 @@ fn parse(
     let consistency = ReadOptions::from_query(params)?.consistency;
     let statuses = [Status::Active, Status::Tombstoned].map(|status| (status.as_str(), status));
     let orders = [("id", ListOrder::Id), ("updated", ListOrder::Updated), ("created", ListOrder::Created)];
-    let order =
-        params.choice("order", &orders)?.or(is_search.then_some(ListOrder::Updated)).unwrap_or_default();
+    let queue = params.choice("queue", &QueueState::ALL.map(|state| (state.as_str(), state)))?;
+    // Only that order has an index of queues.
+    let implied = (is_search || queue.is_some()).then_some(ListOrder::Updated);
+    let order = params.choice("order", &orders)?.or(implied).unwrap_or_default();
     let parse_cursor = |text: &str| {
         let opened = scope.cursor_seal(order).map_or(Some(text.into()), |seal| seal.open(text));
         let parsed = opened.and_then(|text| match is_search {
@@ -147,6 +154,7 @@ fn parse(
         order,
         prefix: params.text("prefix")?.map(String::from),
         status: params.choice("status", &statuses)?,
+        queue,
         metadata: filters("metadata"),
         not_metadata: filters("not.metadata"),
         limit: params.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT),

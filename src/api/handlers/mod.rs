@@ -20,6 +20,7 @@ pub(super) mod health;
 pub(super) mod internal;
 pub(super) mod listing;
 pub(super) mod overflow;
+pub(super) mod queue;
 pub(super) mod recall;
 pub(super) mod rewind;
 pub(crate) mod root;

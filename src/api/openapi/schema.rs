@@ -34,6 +34,9 @@ pub(crate) struct Conversation {
     /// In listings: whether a reply is open.
     #[schema(nullable = false)]
     replying: Option<bool>,
+    /// In listings: present if the queue needs something.
+    #[schema(nullable = false)]
+    queue: Option<QueueState>,
     /// With `q`.
     #[schema(nullable = false)]
     hit: Option<Hit>,
@@ -259,7 +262,7 @@ macro_rules! append {
             replace: Option<bool>,
             /// For copies of a log: appends every message, and remembers its id even without `format`.
             keep_ids: Option<bool>,
-            if_replying: Option<IfReplying>,
+            if_replying: Option<IfReplyingOrQueue>,
         }
     };
 }
@@ -684,6 +687,51 @@ pub(crate) enum IfReplying {
     Reject,
     Stop,
     Proceed,
+}
+
+/// As `IfReplying`. With `queue`, a user message waits for open replies and for the results of tool calls.
+#[derive(ToSchema)]
+#[schema(rename_all = "lowercase")]
+pub(crate) enum IfReplyingOrQueue {
+    Reject,
+    Stop,
+    Proceed,
+    Queue,
+}
+
+/// Queued messages wait for a reply to end, or for tool results. Or nothing holds them back, and a reply to
+/// them is `due`.
+#[derive(ToSchema)]
+#[schema(rename_all = "snake_case")]
+pub(crate) enum QueueState {
+    AwaitsReply,
+    AwaitsResults,
+    Due,
+}
+
+#[derive(ToSchema)]
+pub(crate) struct Queue {
+    version: u64,
+    #[schema(nullable = false)]
+    queue: Option<QueueState>,
+    messages: Vec<QueuedMessage>,
+}
+
+/// It has the fields of a message of the log, but no seq.
+#[derive(ToSchema)]
+pub(crate) struct QueuedMessage {
+    /// The number by which it is withdrawn. The messages of one append share it.
+    queued: u64,
+    /// Without `format`.
+    #[schema(nullable = false)]
+    role: Option<String>,
+    /// Without `format`.
+    #[schema(nullable = false)]
+    parts: Option<Vec<Part>>,
+    #[schema(nullable = false)]
+    metadata: Option<Map<String, Value>>,
+    #[schema(format = DateTime)]
+    inserted_at: String,
 }
 
 #[derive(ToSchema)]

@@ -21,6 +21,7 @@ use http::request::Parts as Head;
 
 pub(super) use self::assembler::MessageAssembler;
 pub(super) use self::lens::Lens;
+pub(super) use self::writer::Writer;
 use super::error::ApiError;
 use super::scope::Scope;
 use crate::conversation::{ConversationId, ReplyId, ReplyInfo};

@@ -18,7 +18,7 @@ use crate::api::openapi::{Kind, Operation, body, describe};
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
-use crate::conversation::{ConversationId, ReplyInfo, ReplyStatus};
+use crate::conversation::{ConversationId, QueueState, ReplyInfo, ReplyStatus};
 use crate::formats::view::View;
 use crate::shards::{ReadError, ReadOptions, ReplyNews, ReplyReader};
 
@@ -44,6 +44,13 @@ pub(crate) struct ReplyState {
     /// Once it has ended: the version after the append.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
+    /// Once it has ended: what the conversation's queue needs now, if anything.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<crate::api::openapi::schema::QueueState>, nullable = false)]
+    queue: Option<QueueState>,
+    /// If the queue is `due`: begin the next reply with this as `if_version`.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    due_version: Option<u64>,
     /// Why the model's output ended, in the same words for all formats.
     #[serde(skip_serializing_if = "Option::is_none")]
     finish_reason: Option<String>,
@@ -110,11 +117,17 @@ pub(super) async fn respond(
     id: &ConversationId,
     reply: &ReplyInfo,
 ) -> Result<Response, ApiError> {
-    let report = match reply.end {
+    let page = match reply.end {
         Some(_) => scope.app.shards.reply_report(id, reply).await?,
         None => None,
     };
-    Ok(response::json(StatusCode::OK, &ReplyState::new(reply, report.as_deref(), scope.principal.view())))
+    let report = page.as_ref().and_then(|page| page.chunks.last());
+    let mut state = ReplyState::new(reply, report.map(|report| &report[..]), scope.principal.view());
+    if let Some(page) = page {
+        state.queue = page.queue;
+        state.due_version = (page.queue == Some(QueueState::Due)).then_some(page.version);
+    }
+    Ok(response::json(StatusCode::OK, &state))
 }
 
 pub(crate) async fn list(

@@ -52,6 +52,9 @@ pub(crate) struct ReplyBegun {
 pub(crate) struct ChunksWritten {
     /// The number of the next chunk.
     next: u64,
+    /// Present if messages are queued: how many.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiting: Option<u64>,
 }
 
 pub(crate) async fn begin(
@@ -92,7 +95,7 @@ pub(crate) async fn begin(
             let writer = Writer::of(&reply);
             if restart {
                 let signal = [Signal::Restart.to_chunk().into()];
-                reply.next = commit(&scope, &id, &reply.id, writer, reply.next, &signal).await?;
+                reply.next = commit(&scope, &id, &reply.id, writer, reply.next, &signal).await?.next;
             }
             (StatusCode::OK, Some(writer), reply)
         }
@@ -152,8 +155,7 @@ pub(crate) async fn chunks(
     let from = from.or(chunks.is_empty().then_some(0)).ok_or_else(|| {
         ApiError::InvalidRequest("from is required: it is the number of the first of these chunks".into())
     })?;
-    let next = commit(&scope, &id, &reply, writer, from, &chunks).await?;
-    Ok(response::json(StatusCode::OK, &ChunksWritten { next }))
+    Ok(response::json(StatusCode::OK, &commit(&scope, &id, &reply, writer, from, &chunks).await?))
 }
 
 pub(crate) fn chunks_doc(dialect: Dialect) -> Operation {
@@ -173,7 +175,7 @@ pub(crate) fn chunks_doc(dialect: Dialect) -> Operation {
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
-/// Writes a batch, and returns the number of the reply's next chunk.
+/// Writes a batch.
 pub(super) async fn commit(
     scope: &Scope,
     id: &ConversationId,
@@ -181,16 +183,16 @@ pub(super) async fn commit(
     writer: Writer,
     from: u64,
     chunks: &[Bytes],
-) -> Result<u64, ApiError> {
+) -> Result<ChunksWritten, ApiError> {
     let (started, metrics) = (Instant::now(), &scope.app.metrics);
     let sampled = sampled(scope, id, reply, writer, from, chunks).await?;
     let stored = sampled.as_deref().unwrap_or(chunks);
     let with_receipts = with_receipts(scope, stored).await;
     let stored = with_receipts.as_deref().unwrap_or(stored);
-    let next = scope.app.shards.write_chunks(id, reply, writer.number, from, stored).await?;
+    let (next, queued) = scope.app.shards.write_chunks(id, reply, writer.number, from, stored).await?;
     metrics.reply_write_latency_ms.observe(started.elapsed().as_secs_f64() * 1_000.0);
     metrics.reply_chunks_written_total.inc_by(chunks.len() as u64);
-    Ok(next)
+    Ok(ChunksWritten { next, waiting: (queued > 0).then_some(queued.into()) })
 }
 
 /// The batch with its receipts as signals, if it has any. They become empty chunks while some node would pass

@@ -11,7 +11,7 @@ use crate::formats::reply::ReplyFormat;
 /// hand, a batch of chunks is checked without reading the reply first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Writer {
-    pub(super) number: u64,
+    pub(crate) number: u64,
     pub(super) format: ReplyFormat,
 }
 

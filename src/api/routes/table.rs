@@ -12,8 +12,8 @@ use crate::api::access::Right::{
 };
 use crate::api::handlers::{
     append, checkpoints, cluster, compact, compaction, conversations, edit, edits, erasures, event,
-    event_metadata, events, files, fingerprint, health, internal, listing, overflow, recall, rewind, root,
-    switch, sync, transcript, window,
+    event_metadata, events, files, fingerprint, health, internal, listing, overflow, queue, recall, rewind,
+    root, switch, sync, transcript, window,
 };
 use crate::api::replies::{read, replay, write};
 use crate::api::{console, stream};
@@ -82,6 +82,11 @@ pub(super) fn api() -> Vec<Route> {
             .doc(checkpoints::read_doc),
         route(POST, "/v1/conversations/{id}/checkpoints", Write, Work, checkpoints::write)
             .doc(checkpoints::write_doc),
+
+        route(GET, "/v1/conversations/{id}/queue", View, Work, queue::read).doc(queue::read_doc),
+        route(POST, "/v1/conversations/{id}/queue/take", Write, Work, queue::take).doc(queue::take_doc),
+        route(DELETE, "/v1/conversations/{id}/queue/{queued}", Write, Work, queue::withdraw)
+            .doc(queue::withdraw_doc),
 
         route(GET, "/v1/conversations/{id}/replies", View, Work, read::list).doc(read::list_doc),
         route(PUT, "/v1/conversations/{id}/replies/{reply}", Write, Work, write::begin).doc(write::begin_doc),

@@ -53,7 +53,19 @@ impl Json {
     /// One event on one line, with its message in the format of the SDK that sent it. A message of another
     /// shape stays in the server's own format, which `"format":null` says.
     pub(crate) fn event_as(&mut self, event: &Viewed<'_>, format: Format) -> &mut Json {
-        self.raw(r#"{"seq":"#).number(event.seq);
+        self.raw(r#"{"seq":"#).number(event.seq).fields_as(event, format)
+    }
+
+    /// A queued message, in the form of an event. It has its number in place of a seq.
+    pub(crate) fn queued(&mut self, format: Option<Format>, message: &Viewed<'_>) -> &mut Json {
+        self.raw(r#"{"queued":"#).number(message.seq);
+        match format {
+            None => self.raw(",").raw(&message.body).event_stamps(message),
+            Some(format) => self.fields_as(message, format),
+        }
+    }
+
+    fn fields_as(&mut self, event: &Viewed<'_>, format: Format) -> &mut Json {
         let sent = std::str::from_utf8(&event.body).ok().and_then(|body| Original::of(body, format));
         match sent {
             Some(Original { message, metadata, created_at, is_erased }) => {
@@ -276,6 +288,9 @@ pub(crate) fn listing<'a>(
             break;
         }
         json.raw(if count > 0 { "," } else { "" }).conversation(caller, id, description);
+        if let Some(state) = description.queue {
+            json.raw(r#","queue":"#).string(state.as_str());
+        }
         json.raw(r#","replying":"#).bool(description.is_replying);
         match hit {
             Some(Hit::Event { seq, is_rewound, snippet }) => {

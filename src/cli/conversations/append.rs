@@ -53,7 +53,7 @@ pub(crate) struct AppendArgs {
     #[arg(long, value_name = "SEQ", allow_negative_numbers = true, conflicts_with = "ndjson")]
     rewind_to: Option<i64>,
     /// What a user message or a rewind does if a reply is open [default: reject].
-    #[arg(long, value_name = "WHAT", value_parser = ["reject", "stop", "proceed"], conflicts_with = "ndjson")]
+    #[arg(long, value_name = "WHAT", value_parser = ["reject", "stop", "proceed", "queue"], conflicts_with = "ndjson")]
     if_replying: Option<String>,
     /// Create the conversation if it does not exist, as `fastpaca put` does.
     #[arg(long)]
@@ -118,6 +118,9 @@ async fn one(args: &AppendArgs, client: &Client) -> Result<String, String> {
     let response = client.patiently(Method::POST, &path, body.into()).await;
     let response = response.map_err(|error| rejected(&args.id, error))?;
     Ok(show::response(&response, &path, args.json, |response: Value| {
+        if let Some(number) = response["queued"].as_u64() {
+            return format!("queued as {number}\n");
+        }
         let [seq, version, tokens] =
             ["seq", "version", "token_estimate"].map(|field| show::number(&response[field]));
         let known = if response["deduped"] == true { ", which was there already" } else { "" };

@@ -17,6 +17,7 @@ use tempfile::SpooledTempFile;
 
 use super::edits::Edits;
 use super::events::{NDJSON, RANGE_PATIENCE};
+use super::queue::Exported;
 use crate::cli::client::{Client, ClientError, NodeArgs, path_of};
 use crate::cli::listing::{Amount, Listing};
 use crate::cli::missing::Missing;
@@ -25,6 +26,7 @@ use crate::cli::responses::{Conversation, Described, parse};
 use crate::cli::{Failed, progress, show};
 use crate::config::Config;
 use crate::files;
+use crate::formats::json::get_field;
 
 /// A longer conversation waits in a temporary file until it is whole.
 const MEMORY_BYTES_MAX: usize = 64 << 20;
@@ -163,10 +165,13 @@ async fn one(
     write: &mut impl FnMut(&[u8]) -> Result<(), String>,
     bar: &ProgressBar,
 ) -> Result<(), Stopped> {
+    rescue.check_group_of(&described.conversation.id)?;
+    let queue = Exported::of(rescue, described).await?;
+    let described = queue.newer.as_ref().unwrap_or(described);
     let Conversation { id, version, last_seq, .. } = &described.conversation;
-    rescue.check_group_of(id)?;
     let edits = Edits::of(async |path| rescue.get(path).await, id, *version).await?;
-    let begun = beginning(described, &edits).and_then(|line| write(show::line(line.as_bytes()).as_bytes()));
+    let begun = beginning(described, &edits, &queue.field)
+        .and_then(|line| write(show::line(line.as_bytes()).as_bytes()));
     begun.map_err(|error| Stopped::At(FailedAt::Here(error)))?;
     let (mut next, mut to_seq, mut retries) = (1, *last_seq, rescue.retries());
     while next <= *last_seq {
@@ -194,15 +199,16 @@ async fn one(
 }
 
 /// The line that begins a conversation.
-fn beginning(described: &Described, edits: &Edits) -> Result<String, String> {
+fn beginning(described: &Described, edits: &Edits, queued: &str) -> Result<String, String> {
     let more = edits.fields().map_err(|error| error.to_string())?;
     let fields = described.text.get().strip_suffix('}').ok_or("the conversation is no object")?;
-    // Only listings have this field, and it is about the moment.
-    let fields = [r#","replying":false"#, r#","replying":true"#]
-        .iter()
-        .find_map(|it| fields.strip_suffix(it))
-        .unwrap_or(fields);
-    Ok(format!(r#"{{"conversation":{fields}{more}}}}}"#))
+    // Only listings end with these fields, and they are about the moment.
+    let without = |fields, name: &str| {
+        let last = get_field(described.text.get(), name).map(|value| format!(r#","{name}":{value}"#));
+        last.and_then(|last| str::strip_suffix(fields, &last)).unwrap_or(fields)
+    };
+    let fields = ["replying", "queue"].into_iter().fold(fields, without);
+    Ok(format!(r#"{{"conversation":{fields}{more}{queued}}}}}"#))
 }
 
 /// Which side caused a failure.

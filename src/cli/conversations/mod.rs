@@ -13,6 +13,7 @@ pub(crate) mod get;
 pub(crate) mod import;
 pub(crate) mod list;
 pub(crate) mod put;
+mod queue;
 pub(crate) mod recognise;
 pub(crate) mod reply;
 pub(crate) mod rewind;

@@ -13,6 +13,7 @@ use super::command::{Action, Command, Idempotency, Put};
 use super::outcome::Outcome;
 use super::{checkpoints, erase, fork, pins, restore, times, write};
 use crate::Conversation;
+use crate::messages::kinds::is_silent;
 use crate::messages::message::{Location, MessageMeta, NewMessage, Parts, RoleKind};
 use crate::messages::pairing::RecentCalls;
 use crate::policy::Settings;
@@ -105,13 +106,18 @@ impl Stopped {
 
 /// Applies the command at Raft index `index`. `locations` are those of its message bodies, in order.
 pub fn apply(
-    conversation: Option<&mut Conversation>,
+    mut conversation: Option<&mut Conversation>,
     index: u64,
     command: &Command,
     locations: &[Location],
     outside: &dyn ApplyContext,
 ) -> Result<Effects, HistoryError> {
-    Applying { index, command, locations, outside }.apply_to(conversation).or_else(Stopped::effects)
+    let entry = Applying { index, command, locations, outside };
+    let mut effects = entry.apply_to(conversation.as_deref_mut()).or_else(Stopped::effects)?;
+    if let Some(conversation) = conversation.filter(|it| effects.changed && it.queue.is_some()) {
+        entry.change_to(conversation).tend_queue(&mut effects)?;
+    }
+    Ok(effects)
 }
 
 /// The command that is being applied, and what apply reads other than the record.
@@ -219,6 +225,8 @@ impl Applying<'_> {
             }
             Action::Relate(relation) => self.change_existing(conversation)?.relate(*relation),
             Action::PatchEvent(change) => self.change_existing(conversation)?.patch_event(change),
+            Action::TakeQueued(take) => self.change_existing(conversation)?.take_queued(take),
+            Action::Withdraw { number } => self.change_existing(conversation)?.withdraw(*number),
             Action::Overflow { max_tokens } => self.change_existing(conversation)?.overflow(*max_tokens),
         }
     }
@@ -354,6 +362,7 @@ impl ChangeTo<'_> {
         }
         self.may_write(if_version)?;
         self.check_turn_of(messages, None)?;
+        self.check_none_queued(messages.iter(), &[])?;
         let count = messages.len();
         let remembered = self.remember(idempotency.filter(|_| count > 0), count, count, |record| record)?;
         let first_seq = self.conversation.last_seq + 1;
@@ -405,7 +414,10 @@ impl ChangeTo<'_> {
         assert_eq!(messages.len(), locations.len(), "a location for every message");
         let Some(last) = messages.len().checked_sub(1) else { return Vec::new() };
         let conversation = &mut *self.conversation;
-        conversation.replies.follow_append(messages);
+        // Any message but a note continues the conversation.
+        if messages.iter().flat_map(|message| &message.parts).any(|part| !is_silent(&part.kind)) {
+            conversation.go_on();
+        }
         let mut sealed = Vec::new();
         for (message, location) in messages.iter().zip(locations) {
             conversation.last_seq += 1;

@@ -7,6 +7,7 @@ use super::checkpoints::WriteCheckpoints;
 use super::edit::EditEvent;
 use super::guard::Guard;
 use super::patch_event::PatchEvent;
+use super::queue::TakeQueued;
 use super::replies::{BeginReply, ChangeReply};
 use super::switch::Switch;
 use super::write::Write;
@@ -14,6 +15,7 @@ use crate::ConversationId;
 use crate::fork::{Fill, Fork};
 use crate::messages::message::NewMessage;
 use crate::policy::Policy;
+pub use crate::record::idempotency::Idempotency;
 use crate::record::pins::{ForkPin, ForkRef};
 use crate::record::relations::Relation;
 use crate::record::runs::CompactRange;
@@ -57,6 +59,7 @@ impl Command {
         match &self.action {
             Action::Write(write) => {
                 !write.event_ids.is_empty()
+                    || write.queue.is_some()
                     || write.may_rewind()
                     || !write.copies.is_empty()
                     || is_conditional_stop
@@ -152,6 +155,11 @@ pub enum Action {
     /// Says how events relate to earlier ones, as a switch or a reply did in the log that is being copied.
     Relate(Relation),
     PatchEvent(PatchEvent),
+    TakeQueued(TakeQueued),
+    /// Removes the queued messages with this number.
+    Withdraw {
+        number: u64,
+    },
     /// Reports that a provider rejected the next request as too long. See `ChangeKind::Overflow`.
     Overflow {
         max_tokens: u64,
@@ -178,12 +186,4 @@ impl Put {
     pub(crate) fn has_times(&self) -> bool {
         self.created_at_ms.is_some() || self.updated_at_ms.is_some() || self.expiry.is_some()
     }
-}
-
-/// Identifies a request that may be sent again. Both are truncated SHA-256 digests: of the client's key and
-/// of the request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Idempotency {
-    pub key: [u8; 16],
-    pub body: [u8; 16],
 }

@@ -104,6 +104,9 @@ impl ChangeTo<'_> {
             if let Some(annotations) = &mut conversation.annotations {
                 annotations.patches.0.remove(&seq);
             }
+            if conversation.awaited_calls().any(|call| call == seq) {
+                conversation.interrupt_calls(seq);
+            }
             sealed_changes.extend(self.record(ChangeKind::Redacted { seq }));
             let version = self.conversation.version();
             self.conversation.replies.redact(seq, version, entry.command.now_ms);

@@ -21,6 +21,7 @@ mod protocol_11;
 mod protocol_12;
 mod protocol_13;
 mod protocol_7;
+pub(crate) mod queue;
 mod remove;
 pub(crate) mod replies;
 mod restore;

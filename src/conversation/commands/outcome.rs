@@ -3,6 +3,7 @@
 use crate::record::checkpoints::CheckpointCursor;
 use crate::record::description::Description;
 use crate::record::origin::Uncopied;
+use crate::record::queue::QueueState;
 use crate::record::rejection::Rejection;
 use crate::replies::ReplyInfo;
 
@@ -89,8 +90,16 @@ pub enum Outcome {
         reply: Box<ReplyInfo>,
         changed: bool,
     },
-    /// To an entry with chunks. For each write, the number of chunks that its reply has afterwards.
-    Chunks(Vec<Result<u64, Rejection>>),
+    /// To an entry with chunks. For each write, the number of chunks that its reply has afterwards, and the
+    /// number of queued messages.
+    Chunks(Vec<Result<(u64, u32), Rejection>>),
+    /// To a write whose messages wait under this number, and to their withdrawal.
+    Queued {
+        number: u64,
+        version: u64,
+        state: Option<QueueState>,
+        changed: bool,
+    },
     Rejected(Rejection),
 }
 

@@ -161,6 +161,14 @@ impl Plan {
         })
     }
 
+    /// The positions of those in the write.
+    pub(crate) fn new_positions(&self) -> impl Iterator<Item = usize> {
+        self.appended.iter().flat_map(|appended| match appended {
+            Appended::New(range) => range.clone(),
+            Appended::Copy(_) => 0..0,
+        })
+    }
+
     /// The new messages and the copies.
     pub(crate) fn all_appended<'m>(&'m self, all: &'m [NewMessage]) -> impl Iterator<Item = &'m NewMessage> {
         self.appended.iter().flat_map(|appended| match appended {

@@ -14,6 +14,9 @@ impl Action {
             Action::Edit(_) | Action::RemoveRounds { .. } => true,
             Action::Relate(relation) => relation.kind == RelationKind::Edited,
             Action::Restore(restore) if restore.versions.iter().any(is_edit) => true,
+            Action::TakeQueued(_) | Action::Withdraw { .. } => true,
+            Action::Write(write) if write.queue.is_some() => true,
+            Action::Restore(restore) if restore.has_queue() => true,
             // Forks copy only what their cluster has accepted before.
             _ => false,
         }

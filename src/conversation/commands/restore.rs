@@ -46,6 +46,7 @@ pub(super) fn apply(
     effects.outcome = Outcome::Restored { version: restored.version() };
     effects.changed = !restore.versions.is_empty() || restore.keys.is_some() || restore.end.is_some();
     effects.changed |= restore.checkpoints.is_some();
+    effects.changed |= !restore.queued.is_empty();
     match conversation {
         Some(conversation) => *conversation = restored,
         None => effects.created = Some(Box::new(restored)),
@@ -84,6 +85,10 @@ fn restored(
     check_event_ids(&restore.event_ids, before + 1..=conversation.last_seq)?;
     conversation.generation.events_with_id += restore.event_ids.len() as u64;
     effects.event_ids.clone_from(&restore.event_ids);
+    if !restore.queued.is_empty() {
+        conversation.restore_queued(&restore.queued, locations)?;
+        conversation.changed_index = index;
+    }
     if let Some(keys) = &restore.keys {
         check_keys(keys, conversation.last_seq)?;
         effects.idempotency_put = conversation.keys.restore(&keys.keys);
@@ -206,6 +211,7 @@ impl ChangeTo<'_> {
                 self.record(ChangeKind::Settings(settings.clone()))
             }
             ChangeKind::Metadata => self.record(ChangeKind::Metadata),
+            ChangeKind::Queue(change) => self.record(ChangeKind::Queue(*change)),
             ChangeKind::Compaction(RestoredSummary { from_seq, to_seq, inserted_at_ms, replacement }) => {
                 // Only messages have a time.
                 if !replacement.is_empty() {

@@ -20,9 +20,15 @@ impl ChangeTo<'_> {
         &self,
         request: Option<Idempotency>,
     ) -> Result<Option<IdempotencyRecord>, Stopped> {
+        // The same request would have been recognised as a queued one.
+        if request.is_some_and(|request| self.conversation.queued_under(request.key).is_some()) {
+            return Err(Rejection::IdempotencyConflict.into());
+        }
         let Some(request) = request.filter(|_| !self.conversation.keys.is_empty()) else { return Ok(None) };
         let first = self.entry.outside.get(&self.entry.command.id, &request.key)?;
-        if first.is_some_and(|first| ![request.body, IdempotencyRecord::ERASED].contains(&first.body)) {
+        let is_same =
+            |first: IdempotencyRecord| [request.body, IdempotencyRecord::ERASED].contains(&first.body);
+        if first.is_some_and(|first| first.is_withdrawn() || !is_same(first)) {
             return Err(Rejection::IdempotencyConflict.into());
         }
         Ok(first)

@@ -126,6 +126,7 @@ impl ChangeTo<'_> {
     }
 
     fn plan_rewind(&self, mut upto_seq: u64, counted: Counted) -> Result<RewindPlan, Stopped> {
+        self.check_rewinds_none_queued()?;
         // A stopped reply that replaced its message may have extended the rewound range that ended here.
         if self.entry.command.guard.stopped_at.is_some() {
             upto_seq = self.log().transcript()?.skipped.at_or_before(upto_seq);
@@ -145,7 +146,7 @@ impl ChangeTo<'_> {
     pub(crate) fn apply_rewind(&mut self, rewound: RewindPlan) -> Vec<ChangeRun> {
         let RewindPlan { upto_seq, to_seq, summaries, .. } = rewound;
         self.conversation.summaries = summaries;
-        self.conversation.replies.forget_last();
+        self.conversation.go_on();
         self.conversation.calls.rewind_after(upto_seq);
         self.record(ChangeKind::Rewound { from_seq: upto_seq + 1, to_seq })
     }

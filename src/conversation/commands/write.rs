@@ -22,7 +22,7 @@ use crate::record::event_ids::{EventId, read_event_ids, write_event_ids};
 use crate::record::idempotency::IdempotencyRecord;
 use crate::record::metadata::merged;
 use crate::record::rejection::{Rejection, Stopped};
-use crate::record::runs::ChangeKind;
+use crate::record::runs::{ChangeKind, ChangeRun};
 
 /// Everything that one write does.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -41,6 +41,9 @@ pub struct Write {
     pub rewind_to: Option<i64>,
     /// A message with a known id and new content rewinds that event and all after it, and is appended.
     pub replace: bool,
+    /// Queues the messages if a user message among them would have to wait. The number is the newest event
+    /// that the proposer knows to be an interrupted reply, or 0. Such a write neither rewinds nor closes.
+    pub queue: Option<u64>,
     /// Appends every message, also if its id is known. For copies of a log.
     pub keep_ids: bool,
     /// With copies, every message is appended too, and the outcome has the seqs of both.
@@ -96,6 +99,9 @@ impl ChangeTo<'_> {
     /// created the conversation.
     pub(crate) fn write(&mut self, write: &Write, created: bool) -> Result<Effects, Stopped> {
         let entry = self.entry;
+        if let Some(effects) = self.queued_before(write)? {
+            return Ok(effects);
+        }
         if let Some(first) = self.applied_before(write.idempotency)? {
             let seqs = returned_seqs(write, first.first_seq..=first.last_seq(), entry)?;
             let token_counts = self.token_counts(seqs.iter().copied())?;
@@ -122,18 +128,24 @@ impl ChangeTo<'_> {
         if closes || rewinds {
             self.check_no_reply(plan.keeps)?;
         }
+        let number = self.conversation.version() + 1 + u64::from(metadata.is_some());
+        if let Some(queued) = self.plan_queued(write, &plan, number)? {
+            let (changed, sealed_changes) = (metadata.is_some(), self.set_metadata(metadata));
+            let mut effects = self.enqueue(queued);
+            effects.sealed_changes.splice(..0, sealed_changes);
+            return Ok(Effects { changed: changed || effects.changed, ..effects });
+        }
         self.check_turn_of(plan.all_appended(&write.messages), plan.keeps)?;
+        if !rewinds {
+            self.check_none_queued(plan.all_appended(&write.messages), &write.event_ids)?;
+        }
         let versions = appended
             + plan.relation_count()
             + [metadata.is_some(), rewinds, closes].into_iter().filter(|is| *is).count();
         let remembered =
             self.remember(key, appended, versions, |record| IdempotencyRecord { created, ..record })?;
         // Nothing is rejected from here on.
-        let mut sealed_changes = Vec::new();
-        if let Some(metadata) = metadata {
-            self.conversation.metadata = metadata;
-            sealed_changes.extend(self.record(ChangeKind::Metadata));
-        }
+        let mut sealed_changes = self.set_metadata(metadata);
         let mut effects = self.carry_out(plan, &write.messages);
         sealed_changes.append(&mut effects.sealed_changes);
         if closes {
@@ -150,6 +162,12 @@ impl ChangeTo<'_> {
             idempotency_remove: remembered.remove,
             ..effects
         })
+    }
+
+    fn set_metadata(&mut self, metadata: Option<Bytes>) -> Vec<ChangeRun> {
+        let Some(metadata) = metadata else { return Vec::new() };
+        self.conversation.metadata = metadata;
+        self.record(ChangeKind::Metadata)
     }
 
     /// The guard of a write that has `created` the conversation was judged before that.
@@ -173,6 +191,7 @@ const REWINDS: u64 = 1 << 5;
 const REPLACES: u64 = 1 << 6;
 const KEEPS_IDS: u64 = 1 << 7;
 const HAS_COPIES: u64 = 1 << 8;
+const QUEUES: u64 = 1 << 11;
 const DECLARES_COPIES: u64 = 1 << 13;
 const KNOWN: u64 = DECLARES_COPIES
     | HAS_COPIES
@@ -183,7 +202,8 @@ const KNOWN: u64 = DECLARES_COPIES
     | CLOSES
     | REWINDS
     | REPLACES
-    | KEEPS_IDS;
+    | KEEPS_IDS
+    | QUEUES;
 
 impl Write {
     pub fn may_rewind(&self) -> bool {
@@ -207,6 +227,7 @@ impl Write {
             | of(self.close, CLOSES)
             | of(self.rewind_to.is_some(), REWINDS)
             | of(self.replace, REPLACES)
+            | of(self.queue.is_some(), QUEUES)
             | of(self.keep_ids, KEEPS_IDS)
             | of(self.copies.declared.is_some(), DECLARES_COPIES)
             | of(!self.copies.is_empty(), HAS_COPIES)
@@ -231,6 +252,7 @@ impl Write {
         if let Some(metadata) = &self.metadata {
             out.bytes(metadata);
         }
+        self.queue.iter().for_each(|interrupted| out.varint(*interrupted));
         if let Some(to_seq) = self.rewind_to {
             out.varint(rewind::encoded(to_seq));
         }
@@ -261,6 +283,7 @@ impl Write {
             idempotency: if has(HAS_KEY) { Some(read_idempotency(input)?) } else { None },
             create: if has(CREATES) { Some(times::read_from(input)?) } else { None },
             metadata: if has(HAS_METADATA) { Some(input.bytes()?) } else { None },
+            queue: has(QUEUES).then(|| input.varint()).transpose()?,
             close: has(CLOSES),
             rewind_to: if has(REWINDS) { Some(rewind::decoded(input.varint()?)) } else { None },
             replace: has(REPLACES),

@@ -209,6 +209,11 @@ impl RecentCalls {
         self.calls.iter().filter_map(|call| Some((call.seq, call.part, call.digest?)))
     }
 
+    /// The seqs of the unresolved calls of the current exchange, in order.
+    pub(crate) fn awaited(&self) -> impl Iterator<Item = u64> {
+        self.calls.iter().filter(|call| !call.resolved && call.exchange == self.exchange).map(|call| call.seq)
+    }
+
     pub(crate) fn heap_bytes(&self) -> usize {
         self.calls.capacity() * size_of::<RecentCall>()
     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::queue::QueueState;
 use crate::Conversation;
 
 /// Whether a conversation accepts writes.
@@ -49,6 +50,9 @@ pub struct Description {
     /// Whether a reply is open. Only listings set it, because it changes without a version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_replying: bool,
+    /// Only listings set it, for the same reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue: Option<QueueState>,
 }
 
 impl Conversation {
@@ -67,11 +71,12 @@ impl Conversation {
             expires_at_ms: self.generation.expiry.map(|expiry| expiry.due_ms),
             expires_after_ms: self.generation.expiry.and_then(|expiry| expiry.after_ms),
             is_replying: false,
+            queue: None,
         }
     }
 
     /// The description as a row of a listing.
     pub fn describe_in_list(&self) -> Description {
-        Description { is_replying: self.open_replies() > 0, ..self.describe() }
+        Description { is_replying: self.open_replies() > 0, queue: self.queue_state(), ..self.describe() }
     }
 }

@@ -30,6 +30,14 @@ const CREATED: u64 = 1;
 /// The request was a rewind. Its range follows.
 const REWOUND: u64 = 1 << 1;
 
+/// Identifies a request that may be sent again. Both are truncated SHA-256 digests: of the client's key and
+/// of the request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Idempotency {
+    pub key: [u8; 16],
+    pub body: [u8; 16],
+}
+
 /// What is remembered about a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct IdempotencyRecord {

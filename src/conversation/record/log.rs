@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::history::{Events, Log};
+use super::queue::QueueChange;
 use super::relations::Relation;
 use super::rewound::RewoundSet;
 use super::runs::{ChangeKind, History, HistoryError, Summary};
@@ -110,6 +111,10 @@ pub enum StreamedVersion<E> {
         version: u64,
         relation: Relation,
     },
+    Queue {
+        version: u64,
+        change: QueueChange,
+    },
     /// Keys were merged into the metadata of this event.
     Patched {
         version: u64,
@@ -130,6 +135,7 @@ impl<E> StreamedVersion<E> {
                 Self::Compaction { version, from_seq, to_seq, removed: change.gap().is_some() }
             }
             ChangeKind::Tombstoned => Self::Tombstoned { version },
+            ChangeKind::Queue(change) => Self::Queue { version, change },
             ChangeKind::Rewound { from_seq, to_seq } => Self::Rewound { version, from_seq, to_seq },
             ChangeKind::Redacted { seq } => Self::Redacted { version, seq },
         })
@@ -144,6 +150,7 @@ impl<E> StreamedVersion<E> {
             | Self::Rewound { version, .. }
             | Self::Redacted { version, .. }
             | Self::Related { version, .. }
+            | Self::Queue { version, .. }
             | Self::Patched { version, .. } => version,
         }
     }
@@ -165,6 +172,7 @@ impl<E> StreamedVersion<E> {
             Self::Rewound { version, from_seq, to_seq } => To::Rewound { version, from_seq, to_seq },
             Self::Redacted { version, seq } => To::Redacted { version, seq },
             Self::Related { version, relation } => To::Related { version, relation },
+            Self::Queue { version, change } => To::Queue { version, change },
             Self::Patched { version, event } => To::Patched { version, event: convert(event) },
         }
     }

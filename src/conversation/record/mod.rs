@@ -18,6 +18,7 @@ pub(crate) mod origin;
 pub(crate) mod outline;
 pub(crate) mod pins;
 pub(crate) mod progress;
+pub(crate) mod queue;
 pub(crate) mod recounted;
 pub(crate) mod rejection;
 pub(crate) mod relations;

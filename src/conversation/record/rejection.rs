@@ -1,6 +1,8 @@
 //! Why a command changes nothing.
 
+use super::queue::{MAX_QUEUED, MAX_QUEUED_BYTES};
 use super::runs::HistoryError;
+use crate::messages::part::MAX_PARTS;
 use crate::replies::{ReplyId, ReplyStatus};
 
 /// Why a command changed nothing.
@@ -65,6 +67,45 @@ pub enum Rejection {
     NoSuchReply,
     #[error("too many replies are open")]
     TooManyReplies,
+    #[error(transparent)]
+    Queue(#[from] QueueRejection),
+}
+
+/// A rejection that concerns the queue. Clients read these texts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum QueueRejection {
+    #[error(
+        "The queue is full: it takes {MAX_QUEUED} messages, with {MAX_PARTS} parts and {MAX_QUEUED_BYTES} bytes \
+         in all. Wait until they have joined the transcript, or withdraw some"
+    )]
+    Full,
+    #[error("This id belongs to a queued message, which has another content. Withdraw that one first")]
+    IdTaken,
+    #[error("No message was queued with this number")]
+    Unknown,
+    #[error("The message has joined the transcript already. Rewind or redact it")]
+    Joined,
+    #[error("A tool call awaits its result. Append that first, or give the call up with interrupt=true")]
+    AwaitsResults,
+    #[error(
+        "Messages are queued. They join the transcript when the reply stops, and this request would rewind them. \
+         Withdraw them, or stop the reply first"
+    )]
+    WouldRewind,
+    #[error(
+        "The reply has output that is not in the log, and the queued messages would come before it. Append \
+         that output and restart the reply, or end the reply"
+    )]
+    UnsavedOutput,
+    /// Nothing else keeps the command from being applied at `version`.
+    #[error("queued messages must join the transcript first")]
+    TakeFirst { version: u64 },
+}
+
+impl From<QueueRejection> for Stopped {
+    fn from(rejection: QueueRejection) -> Stopped {
+        Stopped::Rejected(rejection.into())
+    }
 }
 
 /// Why a command could not be applied: it was rejected, or history could not be read.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::queue::QueueState;
 use crate::codec::{Reader, Writer, read_list, write_list};
 use crate::replies::chunks::Chunks;
 use crate::replies::codec::{read_reply_id, write_reply_id};
@@ -39,6 +40,7 @@ pub struct RepliesPage {
     /// In the order in which they began.
     pub replies: Vec<ReplyInfo>,
     pub chunks: Vec<Bytes>,
+    pub queue: Option<QueueState>,
 }
 
 /// A page whose chunks are still to be read from the journal.
@@ -118,6 +120,7 @@ impl Conversation {
             changed_index: self.changed_index,
             replies: Vec::new(),
             chunks: Vec::new(),
+            queue: self.queue_state(),
         };
         let mut plan = RepliesPlan { page, locations: Vec::new(), skipped: 0, continues: None };
         let found = match query {
@@ -238,6 +241,10 @@ impl RepliesPage {
         out.varint(self.changed_index);
         write_list(&mut out, &self.replies, |out, reply| reply.write_to(out));
         write_list(&mut out, &self.chunks, |out, chunk| out.bytes(chunk));
+        // Nodes up to peer protocol 12 expect the end here.
+        if self.queue.is_some() {
+            QueueState::write_to(self.queue, &mut out);
+        }
         out.finish()
     }
 
@@ -248,6 +255,7 @@ impl RepliesPage {
             changed_index: input.varint()?,
             replies: read_list(input, ReplyInfo::read_from)?,
             chunks: read_list(input, Reader::bytes)?,
+            queue: if input.expect_end().is_ok() { None } else { QueueState::read_from(input)? },
         };
         input.expect_end().map(|()| page)
     }

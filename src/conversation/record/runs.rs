@@ -11,6 +11,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::outline::Outline;
+use super::queue::QueueChange;
 use super::relations::Relation;
 use crate::ConversationId;
 use crate::codec::{CodecError, Reader, Writer};
@@ -189,6 +190,7 @@ pub enum ChangeKind<S = Summary> {
         seq: u64,
     },
     Related(Relation),
+    Queue(QueueChange),
     /// Keys were merged into the metadata of this event.
     Patched {
         seq: u64,
@@ -212,6 +214,7 @@ impl<S> ChangeKind<S> {
             ChangeKind::Rewound { from_seq, to_seq } => ChangeKind::Rewound { from_seq, to_seq },
             ChangeKind::Redacted { seq } => ChangeKind::Redacted { seq },
             ChangeKind::Related(relation) => ChangeKind::Related(relation),
+            ChangeKind::Queue(change) => ChangeKind::Queue(change),
             ChangeKind::Patched { seq } => ChangeKind::Patched { seq },
             ChangeKind::Overflow { max_tokens } => ChangeKind::Overflow { max_tokens },
         })
@@ -332,7 +335,7 @@ impl Change {
                 24 + settings.policy.json().len()
             }
             ChangeKind::Compaction(summary) => 16 + metas_encoded_len(&summary.replacement),
-            ChangeKind::Metadata | ChangeKind::Tombstoned => 4,
+            ChangeKind::Metadata | ChangeKind::Tombstoned | ChangeKind::Queue(_) => 4,
             ChangeKind::Rewound { .. } | ChangeKind::Redacted { .. } | ChangeKind::Patched { .. } => 8,
             ChangeKind::Related(_) | ChangeKind::Overflow { .. } => 12,
         }
@@ -386,6 +389,7 @@ const REDACTED: u8 = 6;
 const RELATED: u8 = 7;
 const PATCHED: u8 = 8;
 const OVERFLOW: u8 = 9;
+const QUEUE: u8 = 72;
 
 pub(crate) fn write_changes(out: &mut Writer, changes: &[Change]) {
     out.count(changes.len());
@@ -419,6 +423,10 @@ pub(crate) fn write_changes(out: &mut Writer, changes: &[Change]) {
                 out.u8(RELATED);
                 relation.write_to(out);
             }
+            ChangeKind::Queue(change) => {
+                out.u8(QUEUE);
+                out.varint(change.code());
+            }
             ChangeKind::Patched { seq } => {
                 out.u8(PATCHED);
                 out.varint(*seq);
@@ -450,6 +458,7 @@ pub(crate) fn read_changes(input: &mut Reader) -> Result<Vec<Change>, CodecError
             }
             REDACTED => ChangeKind::Redacted { seq: input.varint()? },
             RELATED => ChangeKind::Related(Relation::read_from(input)?),
+            QUEUE => ChangeKind::Queue(QueueChange::of_code(input.varint()?)),
             PATCHED => ChangeKind::Patched { seq: input.varint()? },
             OVERFLOW => ChangeKind::Overflow { max_tokens: input.varint()? },
             other => return Err(CodecError::UnknownOrdinal { what: "change", value: other.into() }),

@@ -37,6 +37,7 @@ use super::description::Status;
 use super::generation::Generation;
 use super::idempotency::KeyWindow;
 use super::progress::ArchiveProgress;
+use super::queue::Queue;
 use super::rewound::RewoundSet;
 use super::runs::{
     Change, ChangeKind, EVENT_RUN, MAX_COUNT, Summary, metas_heap_bytes, read_changes, write_changes,
@@ -85,6 +86,9 @@ const HAS_REPLIES: u8 = 0x80;
 /// The same for what peer protocol 8 has added to replies, which follows them.
 const HAS_REPLY_DETAILS: u8 = 0x40;
 /// The same for annotations.
+/// The same for the queue, which follows that.
+const HAS_QUEUE: u8 = 0x10;
+/// The same for annotations.
 const HAS_ANNOTATIONS: u8 = 0x20;
 /// Set if the checkpoints of a graph follow everything else.
 const HAS_CHECKPOINTS: u8 = 0x08;
@@ -122,6 +126,7 @@ pub struct Conversation {
     /// Shared, so that a reader's copy of the record does not copy them.
     pub(crate) checkpoints: Option<Arc<Checkpoints>>,
     pub(crate) replies: Replies,
+    pub(crate) queue: Option<Box<Queue>>,
     pub(crate) annotations: Option<Box<Annotations>>,
 }
 
@@ -157,6 +162,7 @@ impl Conversation {
             checkpoints: None,
             generation: Generation { first_version, ..Generation::default() },
             replies: Replies::default(),
+            queue: None,
             annotations: None,
         }
     }
@@ -244,6 +250,7 @@ impl Conversation {
         self.summaries.iter_mut().for_each(|summary| summary.visit_locations(visit));
         self.changes.iter_mut().for_each(|change| change.visit_locations(visit));
         self.checkpoints.iter_mut().for_each(|all| Arc::make_mut(all).visit_locations(visit));
+        self.queue.iter_mut().flat_map(|queue| &mut queue.waiting).for_each(|(_, location)| visit(location));
         self.replies.visit_locations(visit);
     }
 
@@ -273,6 +280,7 @@ impl Conversation {
             + (self.changes.capacity() - self.changes.len()) * size_of::<Change>()
             + self.calls.heap_bytes()
             + self.checkpoints.as_deref().map_or(0, Checkpoints::heap_bytes)
+            + self.queue.as_deref().map_or(0, Queue::heap_bytes)
             + self.generation.heap_bytes()
             + self.replies.heap_bytes()
     }
@@ -294,6 +302,7 @@ impl Conversation {
         };
         let status = if self.annotations.is_some() { status | HAS_ANNOTATIONS } else { status };
         let status = if self.checkpoints.is_some() { status | HAS_CHECKPOINTS } else { status };
+        let status = if self.queue.is_some() { status | HAS_QUEUE } else { status };
         let details = if self.replies.has_details() { HAS_REPLY_DETAILS } else { 0 };
         out.u8(if self.replies.is_empty() { status } else { status | HAS_REPLIES | details });
         out.varint(self.version);
@@ -325,6 +334,7 @@ impl Conversation {
         if !self.replies.is_empty() {
             self.replies.write_to(&mut out);
         }
+        self.queue.iter().for_each(|queue| queue.write_to(&mut out));
         self.annotations.iter().for_each(|annotations| annotations.write_to(&mut out));
         self.checkpoints.iter().for_each(|checkpoints| checkpoints.write_to(&mut out));
         out.finish()
@@ -334,7 +344,9 @@ impl Conversation {
         let (mut input, format) = Reader::up_to(bytes, FORMAT_WITH_PIN)?;
         let input = &mut input;
         let flags = input.u8()?;
-        let status = match flags & !(HAS_REPLIES | HAS_REPLY_DETAILS | HAS_ANNOTATIONS | HAS_CHECKPOINTS) {
+        let status = match flags
+            & !(HAS_REPLIES | HAS_REPLY_DETAILS | HAS_QUEUE | HAS_ANNOTATIONS | HAS_CHECKPOINTS)
+        {
             0 => Status::Active,
             1 => Status::Tombstoned,
             other => return Err(CodecError::UnknownOrdinal { what: "status", value: other.into() }),
@@ -373,6 +385,7 @@ impl Conversation {
         if flags & HAS_REPLY_DETAILS != 0 {
             replies.read_details(input)?;
         }
+        let queue = (flags & HAS_QUEUE != 0).then(|| Queue::read_from(input)).transpose()?;
         let annotations =
             (flags & HAS_ANNOTATIONS != 0).then(|| Annotations::read_from(input)).transpose()?;
         let checkpoints =
@@ -401,6 +414,7 @@ impl Conversation {
             checkpoints,
             generation,
             replies,
+            queue: queue.map(Box::new),
             annotations: annotations.map(Box::new),
         };
         conversation.check()?;

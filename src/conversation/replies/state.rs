@@ -2,8 +2,7 @@
 
 use super::chunks::Chunks;
 use super::{ReplyEnd, ReplyId, ReplyInfo, ReplyStatus};
-use crate::messages::kinds::is_silent;
-use crate::{Location, NewMessage};
+use crate::Location;
 
 /// How long the chunks of a reply stay after its end, and how long the rest does.
 pub(crate) const CHUNKS_KEPT_MS: u64 = 2 * 60 * 1_000;
@@ -112,12 +111,6 @@ impl Replies {
 
     pub(crate) fn forget_last(&mut self) {
         self.last = None;
-    }
-
-    /// Any message but a note continues the conversation.
-    pub(crate) fn follow_append(&mut self, messages: &[NewMessage]) {
-        let says = |message: &NewMessage| message.parts.iter().any(|part| !is_silent(&part.kind));
-        self.last.take_if(|_| messages.iter().any(says));
     }
 
     /// Looks from the end, where the open replies are.

@@ -7,6 +7,7 @@ use crate::messages::message::Location;
 use crate::policy::{read_settings, write_settings};
 use crate::record::event_ids::EventId;
 use crate::record::idempotency::IdempotencyRecord;
+use crate::record::queue::QueueChange;
 use crate::record::relations::Relation;
 use crate::record::runs::{ChangeKind, MAX_COUNT};
 use crate::record::state::Counted;
@@ -23,6 +24,7 @@ const REDACTED: u8 = 7;
 const RELATED: u8 = 8;
 const PATCHED: u8 = 9;
 const OVERFLOW: u8 = 10;
+const QUEUE: u8 = 72;
 
 impl Restore {
     pub(crate) fn write(&self, out: &mut Writer) {
@@ -74,6 +76,10 @@ impl Restore {
                 ChangeKind::Related(relation) => {
                     out.u8(RELATED);
                     relation.write_to(out);
+                }
+                ChangeKind::Queue(change) => {
+                    out.u8(QUEUE);
+                    out.varint(change.code());
                 }
                 ChangeKind::Patched { seq } => {
                     out.u8(PATCHED);
@@ -172,6 +178,7 @@ impl Restore {
                 REWOUND => ChangeKind::Rewound { from_seq: input.varint()?, to_seq: input.varint()? },
                 REDACTED => ChangeKind::Redacted { seq: input.varint()? },
                 RELATED => ChangeKind::Related(Relation::read_from(input)?),
+                QUEUE => ChangeKind::Queue(QueueChange::of_code(input.varint()?)),
                 PATCHED => ChangeKind::Patched { seq: input.varint()? },
                 OVERFLOW => ChangeKind::Overflow { max_tokens: input.varint()? },
                 other => {

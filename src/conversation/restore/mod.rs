@@ -18,6 +18,7 @@ use super::record::annotations::Patches;
 use super::record::checkpoints::CheckpointEntry;
 use super::record::event_ids::EventId;
 use super::record::idempotency::IdempotencyRecord;
+use super::record::queue::Queued;
 use super::record::runs::ChangeKind;
 use super::record::times::Expiry;
 
@@ -36,6 +37,8 @@ pub struct Restore {
     pub first_version: u64,
     /// Ids of restored events, each with the event's seq.
     pub event_ids: Vec<(u64, EventId)>,
+    /// The queued messages of one request. Such a piece follows all versions, and has nothing else.
+    pub queued: Vec<Queued>,
     /// Only in the last piece.
     pub expiry: Option<Expiry>,
     /// Only in the last piece.
@@ -100,6 +103,13 @@ impl Restore {
             }
             _ => &[],
         })
+    }
+
+    /// Whether the piece has queued messages or changes of a queue, which came with protocol 13.
+    pub(crate) fn has_queue(&self) -> bool {
+        let is_new =
+            |version: &RestoredVersion| matches!(version, RestoredVersion::Change(ChangeKind::Queue(_)));
+        !self.queued.is_empty() || self.versions.iter().any(is_new)
     }
 
     /// Whether the piece has keys of requests that appended nothing, which came with protocol 7.

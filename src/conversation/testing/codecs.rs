@@ -306,6 +306,25 @@ fn annotated() -> Conversation {
     real.current().clone()
 }
 
+fn commands_of_queues() -> Vec<(&'static str, Command)> {
+    let take = TakeQueued { by: Some((ReplyId::parse("r").unwrap(), 300)), interrupts: true };
+    let changes = [QueueChange::Added, QueueChange::Withdrawn { queued: 300 }, QueueChange::Joined];
+    let versions = changes.map(|change| RestoredVersion::Change(ChangeKind::Queue(change))).into();
+    vec![
+        ("write_that_queues", command(super::queue::queueing(3))),
+        ("take_queued", command(Action::TakeQueued(take))),
+        ("withdraw", command(Action::Withdraw { number: 300 })),
+        ("restore_queue_changes", command(Action::Restore(Restore { versions, ..restored() }))),
+    ]
+}
+
+#[test]
+fn commands_of_queues_need_protocol_13() {
+    for (name, command) in commands_of_queues() {
+        assert_eq!(command.required_protocol(), 13, "{name}");
+    }
+}
+
 fn commands_with_copies() -> Vec<(&'static str, Command)> {
     let trimmed = [(2, tool_message().body)].into();
     let from_bodies = FromBodies { call_ids: [((2, 1), 7)].into(), trimmed, read_version: 305 };
@@ -374,6 +393,7 @@ fn all_commands() -> Vec<(&'static str, Command)> {
         .chain(commands_of_protocol_6())
         .chain(commands_that_rewind())
         .chain(commands_that_summarise())
+        .chain(commands_of_queues())
         .chain(commands_of_trees())
         .chain(commands_of_requests())
         .chain(commands_of_checkpoints())
@@ -584,6 +604,7 @@ fn encodings_have_not_changed() {
     encodings.push(("change_run", real.store.change_run(&real.id, 0).unwrap().encode()));
     encodings.push(("conversation_with_checkpoints", with_checkpoints().encode()));
     encodings.push(("idempotency", record.encode()));
+    encodings.push(("conversation_with_queue", super::queue::with_queue().encode()));
     let shortened = trimmed();
     encodings.push(("trimmed_conversation", shortened.current().encode()));
     encodings.push(("trimmed_run", shortened.store.event_run(&real.id, 1).unwrap().encode()));

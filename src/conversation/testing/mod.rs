@@ -11,6 +11,7 @@ mod generate;
 mod golden;
 mod model;
 mod properties;
+mod queue;
 mod reasoning;
 mod replacing;
 mod stable_prefix;

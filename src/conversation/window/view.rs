@@ -112,7 +112,7 @@ impl<'a> View<'a> {
                     oldest_original = oldest_original.min(relation.of_seq);
                     continue;
                 }
-                ChangeKind::Related(_) | ChangeKind::Patched { .. } => continue,
+                ChangeKind::Related(_) | ChangeKind::Patched { .. } | ChangeKind::Queue(_) => continue,
                 ChangeKind::Settings(_) | ChangeKind::Redacted { .. } | ChangeKind::Overflow { .. } => true,
                 ChangeKind::Compaction(summary) => summary.to_seq <= upto_seq || copied_upto > 0,
                 ChangeKind::Rewound { from_seq, .. } => {

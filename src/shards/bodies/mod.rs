@@ -14,7 +14,7 @@ use self::memory::{ResponseMemory, ResponsePermit};
 use self::source::Sources;
 use super::blocking::run_blocking;
 use super::{ReadError, Unavailable};
-use crate::conversation::{ConversationId, HistoryError, Location};
+use crate::conversation::{ConversationId, HistoryError, Location, Queued};
 use crate::store::{GroupStore, Reading, StoreError};
 
 /// Bodies that are only looked through are read in batches of about this size, since media make them large.
@@ -134,6 +134,18 @@ impl<'a> BodyReader<'a> {
         } else {
             Err(Unavailable::BeingCopied.into())
         }
+    }
+
+    /// Completes queued messages with their bodies.
+    pub(in crate::shards) async fn read_queued(
+        self,
+        queued: Vec<(Queued, Location)>,
+    ) -> Result<Vec<Queued>, ReadError> {
+        if queued.is_empty() {
+            return Ok(Vec::new());
+        }
+        let locations: Vec<_> = queued.iter().map(|(_, at)| *at).collect();
+        Ok(Queued::with_bodies(queued, self.read_local(locations.into_iter()).await?))
     }
 
     /// Returns bodies from the cache if all are there. Otherwise reads them from the journal.

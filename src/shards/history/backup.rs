@@ -10,7 +10,7 @@ use super::restore_pieces::{PIECE_BYTES, Piece, Pieces};
 use super::version::{StoredKind, StoredVersion};
 use crate::conversation::{
     Action, ApplyContext, CheckpointsPage, CheckpointsQuery, Command, Conversation, ConversationId, Expiry,
-    HistoryError, Location, MAX_KEYS, Patches, RestoreEnd, RestoredCheckpoints, RestoredKeys,
+    HistoryError, Location, MAX_KEYS, Patches, Queued, RestoreEnd, RestoredCheckpoints, RestoredKeys,
 };
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
@@ -33,10 +33,12 @@ pub(in crate::shards) async fn read_excerpt(
         let versions = Planned::new(conversation, id, context, from.version, LIMITS)?;
         let tail = Tail::of(conversation, id, context, from, versions.len() as u64)?;
         let pieces = Pieces::new(first_version, from.version);
-        Ok::<_, HistoryError>((versions, pieces, tail, conversation.created_at_ms()))
+        let queued = if tail.end.is_some() { conversation.queued().to_vec() } else { Vec::new() };
+        Ok::<_, HistoryError>((versions, pieces, tail, queued, conversation.created_at_ms()))
     })?;
     let Some(planned) = planned else { return Ok(None) };
-    let (versions, pieces, tail, created_at_ms) = planned?;
+    let (versions, pieces, mut tail, queued, created_at_ms) = planned?;
+    tail.queued = bodies.clone().read_queued(queued).await?;
     let checkpoints = match &tail.checkpoints {
         Some(page) => Some(with_data(bodies.clone(), page).await?),
         None => None,
@@ -89,6 +91,7 @@ fn excerpt(
     if let Some(last) = pieces.last_mut() {
         (last.restore.expiry, last.restore.patches) = (tail.expiry, tail.patches);
     }
+    Pieces::add_queued(&mut pieces, &tail.queued);
     let commands = pieces.into_iter().map(|piece| restoring(piece, id, created_at_ms)).collect();
     Ok(Excerpt { id: id.as_str().to_owned(), commands, next: tail.next })
 }
@@ -108,7 +111,8 @@ struct Tail {
     keys: Option<RestoredKeys>,
     checkpoints: Option<CheckpointsPage<Option<Location>>>,
     end: Option<RestoreEnd>,
-    /// These two are set together with `end`.
+    /// These three are set together with `end`.
+    queued: Vec<Queued>,
     expiry: Option<Expiry>,
     patches: Patches,
     next: Option<Cursor>,
@@ -158,6 +162,7 @@ impl Tail {
             keys,
             checkpoints: (from.checkpoints.is_some() || !page.entries.is_empty()).then_some(page),
             end: Some(end),
+            queued: Vec::new(),
             expiry: conversation.expiry(),
             patches: conversation.patches().clone(),
             next: None,

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use super::version::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 use crate::conversation::{
     ApplyContext, ChangeKind, Conversation, ConversationId, Description, EventId, HistoryError, Location,
-    MessageMeta, Patches, Summary, ToolLinks, Version, VersionKind, version_after_event, versions_from,
+    MessageMeta, Patches, Queued, Summary, ToolLinks, Version, VersionKind, version_after_event,
+    versions_from,
 };
 use crate::shards::bodies::BodyReader;
 use crate::shards::{DigestPage, ReadError};
@@ -29,6 +30,7 @@ pub struct HistoryPage {
     pub changed_index: u64,
     pub archived_version: Option<u64>,
     pub patches: Patches,
+    pub queued: Vec<Queued>,
     pub versions: Vec<StoredVersion>,
     /// Earlier events that these versions redact, in their redacted form.
     pub redacted: Vec<StoredVersion>,
@@ -116,16 +118,25 @@ pub(super) async fn read(
             c.describe(),
             c.changed_index(),
             archived,
-            c.patches().clone(),
+            (c.patches().clone(), c.queued().to_vec()),
             planned,
             count,
         ))
     })?;
     let Some(planned) = planned else { return Ok(None) };
-    let (description, changed_index, archived_version, patches, planned, count) = planned?;
+    let (description, changed_index, archived_version, (patches, queued), planned, count) = planned?;
+    let queued = bodies.clone().read_queued(queued).await?;
     let mut versions = with_bodies(bodies, planned).await?;
     let redacted = versions.split_off(count);
-    Ok(Some(HistoryPage { description, changed_index, archived_version, patches, versions, redacted }))
+    Ok(Some(HistoryPage {
+        description,
+        changed_index,
+        archived_version,
+        patches,
+        queued,
+        versions,
+        redacted,
+    }))
 }
 
 /// Versions without their message bodies.

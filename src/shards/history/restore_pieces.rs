@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::version::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 use crate::conversation::{
-    ChangeKind, EventId, Hints, NewMessage, PartFacts, PartKind, PartMeta, Restore, RestoreEnd,
+    ChangeKind, EventId, Hints, NewMessage, PartFacts, PartKind, PartMeta, Queued, Restore, RestoreEnd,
     RestoredCheckpoints, RestoredKeys, RestoredSummary, RestoredVersion, RoleKind, ToolLinks, ToolRef,
     inspect_part,
 };
@@ -156,6 +156,15 @@ impl Pieces {
         }
         self.done
     }
+
+    /// Adds a queue after the last piece. Each request once fitted into a command, so it gets a piece.
+    pub fn add_queued(pieces: &mut Vec<Piece>, queued: &[Queued]) {
+        let Some(upto) = pieces.last().map(|last| last.upto) else { return };
+        for request in queued.chunk_by(|a, b| a.number == b.number) {
+            let restore = Restore { after: Some(upto), queued: request.to_vec(), ..Restore::default() };
+            pieces.push(Piece { upto, digest: digest_of_digests([]), restore, links: Vec::new() });
+        }
+    }
 }
 
 /// One digest for a sequence of versions, made of their own digests.
@@ -206,7 +215,7 @@ struct Body<'a> {
 }
 
 /// The message as it was appended.
-pub(in crate::shards) fn new_message(message: StoredMessage) -> Result<NewMessage, String> {
+pub fn new_message(message: StoredMessage) -> Result<NewMessage, String> {
     let object = [b"{".as_slice(), &message.body, b"}"].concat();
     let body: Body<'_> = serde_json::from_slice(&object).map_err(|error| error.to_string())?;
     let of_text = [(message.token_count, 0)];

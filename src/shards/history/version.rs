@@ -124,6 +124,7 @@ impl Digest {
                     .into_iter()
                     .for_each(|seq| self.number(seq));
             }
+            ChangeKind::Queue(change) => self.tag(72).number(change.code()),
             ChangeKind::Patched { seq } => self.tag(9).number(*seq),
             ChangeKind::Overflow { max_tokens } => self.tag(10).number(*max_tokens),
         }

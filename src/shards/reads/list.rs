@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 
 use super::newest;
 use crate::conversation::{ConversationId, Description, field_texts};
-use crate::peer::KNOWS_CREATION_ORDER;
+use crate::peer::{KNOWS_CREATION_ORDER, KNOWS_QUEUES};
 use crate::shards::blocking::run_blocking;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::Deadline;
@@ -49,6 +49,9 @@ impl Shards {
         }
         if query.order == ListOrder::Created {
             self.check_known(KNOWS_CREATION_ORDER)?;
+        }
+        if query.queue.is_some() {
+            self.check_known(KNOWS_QUEUES)?;
         }
         Ok(merge(self.shares((0..GROUPS).collect(), &query).await?, &query))
     }
@@ -295,9 +298,12 @@ pub(super) fn has_prefix(query: &ListQuery, id: &ConversationId) -> bool {
     query.prefix.as_ref().is_none_or(|prefix| id.as_str().starts_with(prefix))
 }
 
-/// Whether a conversation has the status and the metadata that the query names.
+/// Whether a conversation has the status, the queue and the metadata that the query names.
 pub(super) fn matches(query: &ListQuery, description: &Description) -> bool {
     if query.status.is_some_and(|status| status != description.status) {
+        return false;
+    }
+    if query.queue.is_some() && query.queue != description.queue {
         return false;
     }
     let filters = || query.metadata.iter().chain(&query.not_metadata);

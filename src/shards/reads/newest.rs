@@ -87,7 +87,8 @@ pub(super) fn few(lists: &Lists, query: &ListQuery) -> Result<Option<Vec<ListPos
 /// Lists that have every conversation of the query.
 fn labels(lists: &Lists, query: &ListQuery) -> Vec<Label> {
     let indexed = query.metadata.iter().filter_map(|(key, text)| lists.label(key, text));
-    let labels: Vec<Label> = indexed.collect();
+    let of_queues = (query.queue.is_some() && query.order == ListOrder::Updated).then_some(Label::QUEUES);
+    let labels: Vec<Label> = indexed.chain(of_queues).collect();
     if labels.is_empty() { vec![Label::ALL] } else { labels }
 }
 

@@ -101,6 +101,9 @@ impl Shards {
             ReadRequest::Replies(ref query) => {
                 replies::serve_replies(bodies().within(memory), query).await?.map(ReadResponse::Replies)
             }
+            ReadRequest::Queue => {
+                replies::serve_queue(bodies().within(memory)).await?.map(ReadResponse::Queue)
+            }
             ReadRequest::ByLookupKey(lookup_key) => {
                 store.by_lookup_key(Due::of_key(lookup_key))?.map(ReadResponse::ByLookupKey)
             }

@@ -226,6 +226,7 @@ fn a_plain_description_keeps_its_first_encoding() {
         expires_at_ms: None,
         expires_after_ms: None,
         is_replying: false,
+        queue: None,
     };
     let of_generation = Description { first_version: 1, expires_at_ms: Some(6), ..plain.clone() };
     let outcome = |description: Description| Outcome::Settled { created: true, changed: true, description };
@@ -302,7 +303,7 @@ prop_compose! {
         let [token_budget, version, last_seq, created_at_ms, updated_at_ms] = numbers;
         Description {
             token_budget, trigger_ratio, policy, metadata, status, version, last_seq, created_at_ms,
-            updated_at_ms, first_version, expires_at_ms, expires_after_ms, is_replying: false,
+            updated_at_ms, first_version, expires_at_ms, expires_after_ms, is_replying: false, queue: None,
         }
     }
 }

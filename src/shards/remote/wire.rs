@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::conversation::{ConversationId, Description, Status};
+use crate::conversation::{ConversationId, Description, QueueState, Status};
 use crate::shards::message_pack::Wide;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{ErasurePage, ErasureStatus};
@@ -83,6 +83,8 @@ pub(in crate::shards) struct ListCall {
     pub cursor: Option<String>,
     /// Most conversations to return.
     pub limit: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue: Option<QueueState>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -66,22 +66,42 @@ impl Shards {
         if reply.end.is_some() {
             return Ok(reply);
         }
+        let (current, assembled) = self.assemble(id, &reply).await?;
+        let Some(assembled) = assembled else { return Ok(current) };
+        let finish = |Finished { status, events, report }| {
+            self.step_reply(id, &reply, ReplyStep::Finish { status, events, report })
+        };
+        let finished = match finish(assembled).await {
+            Err(ReplyError::Write(WriteError::TooLarge { .. })) => {
+                finish(Finished::empty(ReplyStatus::TooLarge)).await
+            }
+            finished => finished,
+        };
+        Ok(finished?.0)
+    }
+
+    /// Returns the reply's current state, and what its chunks add up to unless it has ended.
+    pub(super) async fn assemble(
+        &self,
+        id: &ConversationId,
+        reply: &ReplyInfo,
+    ) -> Result<(ReplyInfo, Option<Finished>), ReplyError> {
         let assembly = &self.0.assembly;
         let assembler = assembly.assembler.get().ok_or(ReadError::from(Unavailable::Starting))?.clone();
         let weight = reply.bytes.min(ASSEMBLED_BYTES_MAX.into()) as u32;
         let memory = assembly.bytes.clone().acquire_many_owned(weight).await;
 
         let (mut current, options) =
-            self.read_closed(id, &reply, RepliesQuery::Options(reply.id.clone())).await?;
+            self.read_closed(id, reply, RepliesQuery::Options(reply.id.clone())).await?;
         let mut chunks = Vec::new();
         while current.end.is_none() && (chunks.len() as u64) < current.next {
             let query = RepliesQuery::Chunks(reply.id.clone(), chunks.len() as u64);
             let page;
-            (current, page) = self.read_closed(id, &reply, query).await?;
+            (current, page) = self.read_closed(id, reply, query).await?;
             chunks.extend(page);
         }
         if current.end.is_some() {
-            return Ok(current);
+            return Ok((current, None));
         }
         let ReplyOptions { estimator, metadata, continues, note } = ReplyOptions::from_chunks(options);
         chunks.extend(note);
@@ -89,8 +109,8 @@ impl Shards {
             Some(seq) => self.continued_body(id, seq).await?,
             None => None,
         };
-        let ReplyInfo { format, status, .. } = current;
-        let closed = ClosedReply { id: current.id, format, estimator, metadata, continued, status, chunks };
+        let ReplyInfo { id: name, format, status, .. } = current.clone();
+        let closed = ClosedReply { id: name, format, estimator, metadata, continued, status, chunks };
         let assembled = spawn_blocking(move || {
             let _memory = memory;
             assembler.assemble(&closed)
@@ -104,16 +124,7 @@ impl Shards {
             }
             Err(_) => return Err(ReadError::from(Unavailable::Stopping).into()),
         };
-        let finish = |Finished { status, events, report }| {
-            self.step_reply(id, &reply, ReplyStep::Finish { status, events, report })
-        };
-        let finished = match finish(assembled).await {
-            Err(ReplyError::Write(WriteError::TooLarge { .. })) => {
-                finish(Finished::empty(ReplyStatus::TooLarge)).await
-            }
-            finished => finished,
-        };
-        Ok(finished?.0)
+        Ok((current, Some(assembled)))
     }
 
     /// `None` if the body is unreadable. The reply's first chunks have the parts of that message, so it can

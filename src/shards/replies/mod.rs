@@ -3,10 +3,12 @@
 //! - `write` begins, writes, ends and stops them, and `turns` stops them for other commands.
 //! - `finish` turns a closed reply into events.
 //! - `read` reads and follows them.
+//! - `queue` has the messages that wait for them.
 //!
 //! Leaders join the chunks of many replies in `routing/lanes.rs`, and look after them in `upkeep/replies.rs`.
 
 mod finish;
+mod queue;
 mod read;
 mod turns;
 mod write;
@@ -16,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::Semaphore;
 
 pub use self::finish::{Assembler, ClosedReply, Finished};
+pub(super) use self::queue::serve_queue;
 pub(super) use self::read::serve_replies;
 pub use self::read::{ReplyNews, ReplyReader};
 pub use self::write::Begun;

@@ -37,12 +37,12 @@ impl Shards {
         self.ask_replies(id, query, options).await
     }
 
-    /// The report of an ended reply, if it has one.
+    /// A page that has the end of a reply. Its chunk is the reply's report, if that has one.
     pub async fn reply_report(
         &self,
         id: &ConversationId,
         reply: &ReplyInfo,
-    ) -> Result<Option<Bytes>, ReadError> {
+    ) -> Result<Option<RepliesPage>, ReadError> {
         // Usually this replica has just applied the end. Only if it has not, the leader must be asked.
         for consistency in [Consistency::Local, Consistency::Linearizable] {
             let (query, options) =
@@ -50,8 +50,8 @@ impl Shards {
             let has_end = |page: &RepliesPage| {
                 page.replies.iter().any(|same| same.begun == reply.begun && same.end.is_some())
             };
-            if let Some(mut page) = self.ask_replies(id, query, options).await?.filter(has_end) {
-                return Ok(page.chunks.pop());
+            if let Some(page) = self.ask_replies(id, query, options).await?.filter(has_end) {
+                return Ok(Some(page));
             }
         }
         Ok(None)

@@ -1,10 +1,13 @@
-//! Stops open replies for a command that asks for it, and proposes the command again.
+//! Clears the way for a command, and proposes it again: stops the open replies if it asks for that, and lets
+//! queued messages join before its own.
 
 use bytes::Bytes;
 
 use super::ReplyError;
 use crate::clock::now_ms;
-use crate::conversation::{Command, FrameLocation, Outcome, Rejection, Rules};
+use crate::conversation::{
+    Action, Command, FrameLocation, Guard, Outcome, QueueRejection, Rejection, Rules, TakeQueued,
+};
 use crate::shards::routing::placement::group_of;
 use crate::shards::{Shards, Unavailable, WriteError};
 
@@ -12,7 +15,7 @@ use crate::shards::{Shards, Unavailable, WriteError};
 const ROUNDS_MAX: usize = 4;
 
 impl Shards {
-    /// Goes on with a command whose `outcome` is that replies are open.
+    /// Goes on with a command whose `outcome` is that replies are open, or messages are queued.
     pub(in crate::shards) async fn take_turn(
         &self,
         command: Bytes,
@@ -20,11 +23,13 @@ impl Shards {
     ) -> Result<Outcome, WriteError> {
         let decoded = Command::decode(command, FrameLocation::default());
         let (mut command, _) = decoded.map_err(WriteError::Undecodable)?;
-        if !command.stops_replies() {
-            return Ok(outcome);
-        }
         for _ in 0..ROUNDS_MAX {
-            let replies = match &outcome {
+            let replies: &[_] = match &outcome {
+                Outcome::Rejected(Rejection::Queue(QueueRejection::TakeFirst { version })) => {
+                    self.take_queued_before(&mut command, *version).await?;
+                    &[]
+                }
+                _ if !command.stops_replies() => break,
                 Outcome::Rejected(Rejection::StopFirst { replies, version }) => {
                     command.guard.stopped_at.get_or_insert(*version);
                     replies
@@ -54,5 +59,21 @@ impl Shards {
             outcome = self.replicate(group_of(&command.id), command.encode()).await?;
         }
         Ok(outcome)
+    }
+
+    /// `version` is the one at which everything else about the command held.
+    async fn take_queued_before(&self, command: &mut Command, version: u64) -> Result<(), WriteError> {
+        let take = Action::TakeQueued(TakeQueued { by: None, interrupts: true });
+        let guard = Guard { version: Some(version), ..Guard::default() };
+        let take = Command { guard, ..Command::new(command.id.clone(), now_ms(), take) };
+        match self.replicate(group_of(&command.id), take.encode()).await {
+            Ok(Outcome::Written(written)) => command.follow_replies(written.version),
+            // The next attempt tells what has become of the conversation.
+            Ok(_) => {}
+            // Whatever became of the queue, the command itself was not applied.
+            Err(WriteError::UnknownOutcome(why)) => return Err(Unavailable::Reported(why.to_string()).into()),
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 }

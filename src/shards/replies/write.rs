@@ -39,8 +39,8 @@ impl Shards {
         })
     }
 
-    /// Adds chunks, of which the first has the number `from`. Returns the number of chunks that the reply
-    /// has, once they are committed. Without chunks, this only tells that the writer is alive.
+    /// Adds chunks, of which the first has the number `from`. Once they are committed, returns the number of
+    /// chunks that the reply has, and of queued messages. Without chunks, this is a heartbeat.
     pub async fn write_chunks(
         &self,
         id: &ConversationId,
@@ -48,7 +48,7 @@ impl Shards {
         writer: u64,
         mut from: u64,
         mut chunks: &[Bytes],
-    ) -> Result<u64, ReplyError> {
+    ) -> Result<(u64, u32), ReplyError> {
         self.check_takes_writes()?;
         loop {
             let page;

@@ -94,7 +94,7 @@ async fn a_new_leader_waits_a_whole_idle_period_before_it_abandons() {
     let reply = begin(cluster.node(4), &id, "r", "a").await;
     for _ in 0..3 {
         sleep(Duration::from_secs(25)).await;
-        assert_eq!(cluster.node(4).write_chunks(&id, &reply.id, reply.writer, 1, &[]).await.unwrap(), 1);
+        assert_eq!(cluster.node(4).write_chunks(&id, &reply.id, reply.writer, 1, &[]).await.unwrap(), (1, 0));
     }
     sleep(Duration::from_secs(25)).await;
     cluster.group(&id).is_led_by(2);

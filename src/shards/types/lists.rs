@@ -1,7 +1,7 @@
 //! Lists of conversations.
 
 use super::reads::Consistency;
-use crate::conversation::{ConversationId, Description, Status};
+use crate::conversation::{ConversationId, Description, QueueState, Status};
 use crate::store::ListPosition;
 
 /// The order of a listing.
@@ -51,6 +51,7 @@ pub struct ListQuery {
     pub order: ListOrder,
     pub prefix: Option<String>,
     pub status: Option<Status>,
+    pub queue: Option<QueueState>,
     /// Top-level metadata keys that must have these values, or arrays with them. Strings are compared as
     /// text, others as JSON text.
     pub metadata: Vec<(String, String)>,

@@ -15,7 +15,7 @@ use super::reads::{
 };
 use crate::conversation::{
     CheckpointsPage, CheckpointsQuery, ConversationId, Description, Fingerprint, Fork, Harm, IdDigest,
-    RepliesPage, SummaryDraft,
+    QueuePage, RepliesPage, SummaryDraft,
 };
 use crate::shards::{ComparedLog, ComparedQuery, Edits};
 
@@ -69,6 +69,7 @@ pub(in crate::shards) enum ReadRequest {
     /// An encoded [`RepliesQuery`](crate::conversation::RepliesQuery).
     Replies(Bytes),
     Checkpoints(CheckpointsQuery),
+    Queue,
     Compared(ComparedQuery),
     Fingerprint {
         at_version: u64,
@@ -107,6 +108,7 @@ pub(in crate::shards) enum ReadResponse {
     ForkOf(Description),
     Replies(#[serde(with = "replies")] RepliesPage),
     Checkpoints(CheckpointsPage),
+    Queue(#[serde(with = "queue")] QueuePage),
     Compared(ComparedLog),
     Fingerprint(Fingerprint),
 }
@@ -133,4 +135,5 @@ macro_rules! encoded {
 }
 
 encoded!(fork, Fork);
+encoded!(queue, QueuePage);
 encoded!(replies, RepliesPage);

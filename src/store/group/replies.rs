@@ -46,7 +46,7 @@ impl GroupStore {
             if let Some(record) = written.redacted_event {
                 self.note_erasure(erasures, at.index, record);
             }
-            results.push(written.next);
+            results.push(written.next.map(|next| (next, live.conversation().queued().len() as u32)));
         }
         self.end_entry(&mut state, at);
         Ok(Outcome::Chunks(results))
@@ -120,7 +120,8 @@ mod tests {
         };
         // The first write comes too early, but would fit if the entry were applied again.
         let entry = ChunkWrite::join([write("c0", 2), write("c0", 0), write("c1", 0), write("c0", 1)].iter());
-        let results = vec![Err(Rejection::ChunkGap { next: 0 }), Ok(1), Err(Rejection::NotFound), Ok(2)];
+        let results =
+            vec![Err(Rejection::ChunkGap { next: 0 }), Ok((1, 0)), Err(Rejection::NotFound), Ok((2, 0))];
         assert_eq!(fixture.apply(entry.clone()), Outcome::Chunks(results));
         let at = fixture.store.applied().unwrap();
         fixture.store.apply(at, entry, FrameLocation::default()).unwrap();

@@ -39,6 +39,8 @@ impl ListPosition {
 impl Label {
     /// The list of all conversations.
     pub(crate) const ALL: Self = Self(0);
+    /// The list of those whose queue needs something. It is not kept in the order of creation.
+    pub(crate) const QUEUES: Self = Self(2);
 
     /// The list of the same conversations in the order of their creation.
     pub(crate) fn by_creation(self) -> Self {
@@ -57,7 +59,7 @@ impl Label {
         hasher.update(key.as_bytes());
         hasher.update(&[0]);
         hasher.update(text.as_bytes());
-        Self(hasher.digest().max(2) & !1)
+        Self(hasher.digest().max(4) & !1)
     }
 
     pub(super) fn entry(self, time_ms: u64, id: &ConversationId) -> ListEntry {

@@ -15,7 +15,8 @@ use crate::conversation::{Conversation, ConversationId, field_texts};
 pub(in crate::store) struct Listed {
     created_at_ms: u64,
     updated_at_ms: u64,
-    /// Its lists other than that of all conversations. `None`: there are none.
+    has_queue: bool,
+    /// Its lists by metadata. `None`: there are none.
     labels: Option<Arc<[Label]>>,
 }
 
@@ -40,6 +41,7 @@ impl Listed {
             .is_some_and(|other| (other.created_at_ms, &other.labels) == (self.created_at_ms, &self.labels));
         let by_creation = (!stays).then(|| labels.clone()).into_iter().flatten();
         let by_creation = by_creation.map(move |label| label.by_creation().entry(self.created_at_ms, id));
+        let labels = labels.chain(self.has_queue.then_some(Label::QUEUES));
         labels.map(move |label| label.entry(self.updated_at_ms, id)).chain(by_creation)
     }
 }
@@ -54,6 +56,7 @@ impl KnownLabels {
         Listed {
             created_at_ms: conversation.created_at_ms(),
             updated_at_ms: conversation.updated_at_ms(),
+            has_queue: conversation.queue_state().is_some(),
             labels: self.labels.clone(),
         }
     }

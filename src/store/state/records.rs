@@ -229,7 +229,7 @@ impl LiveRecord {
 fn only_appends(command: &Command) -> bool {
     match &command.action {
         Action::Append { .. } => true,
-        Action::Write(write) => {
+        Action::Write(write) if write.queue.is_none() => {
             write.metadata.is_none() && !write.close && !write.may_rewind() && write.copies.is_empty()
         }
         _ => false,

@@ -3,6 +3,7 @@
 mod assembly;
 mod frames;
 pub(crate) mod pipes;
+mod queue;
 mod reading;
 mod reports;
 mod turns;

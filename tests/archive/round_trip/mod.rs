@@ -18,7 +18,7 @@ use support::process::Node;
 use support::rng::Rng;
 use support::{cycles, small_node, test_dir};
 
-use self::steps::{Family, call, checkpoint_key, crowd, regenerated, result};
+use self::steps::{Family, call, checkpoint_key, crowd, regenerated, result, waiting};
 use crate::world::{World, fastpaca};
 
 const FAMILIES: u64 = 8;
@@ -38,7 +38,7 @@ async fn random_commands_survive_snapshots_local_snapshots_backups_and_archives(
     let client = world.client.clone();
     let families = (0..FAMILIES * cycles(1))
         .map(|n| Family::new(&client, format!("family-{n}"), Rng::new(seed).split(n)).run(STEPS));
-    tokio::join!(join_all(families), crowd(&client), regenerated(&client));
+    tokio::join!(join_all(families), crowd(&client), regenerated(&client), waiting(&client));
     world.caught_up().await;
     world
         .until("events are trimmed", async || client.metric("fastpaca_trimmed_events_total").await > 0.0)
@@ -155,6 +155,9 @@ async fn responses(client: &Client, options: &str) -> Responses {
                 response.map(|body| String::from_utf8(body).unwrap()),
             );
         }
+        // Like the outcome of a reply, the state `due` is in no backup.
+        let queued = client.get(&format!("{path}/queue?{options}")).await.json["messages"].to_string();
+        responses.insert(format!("{path}/queue"), Ok(queued));
     }
     responses
 }

@@ -35,6 +35,8 @@ enum Step {
     Reply,
     /// Two whole replies, written at the same time.
     SideBySide,
+    /// Messages that are queued behind a call. They may stay there.
+    Queue,
     Switch,
     /// A sync of the first messages, of which one is edited.
     Edit,
@@ -63,6 +65,7 @@ const WEIGHTS: &[(Step, usize)] = &[
     (Step::Expire, 1),
     (Step::Reply, 5),
     (Step::SideBySide, 2),
+    (Step::Queue, 10),
     (Step::Switch, 12),
     (Step::Edit, 6),
     (Step::EditInPlace, 8),
@@ -88,6 +91,7 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
         Action::Erase => Some(Step::Erase),
         Action::Expire => Some(Step::Expire),
         Action::BeginReply(_) | Action::ChangeReply(_) => Some(Step::Reply),
+        Action::TakeQueued(_) | Action::Withdraw { .. } => Some(Step::Queue),
         Action::Switch(_) => Some(Step::Switch),
         Action::Edit(_) => Some(Step::EditInPlace),
         Action::RemoveRounds { .. } => Some(Step::TakeOut),
@@ -252,6 +256,23 @@ impl<'a> Family<'a> {
                 (Method::PATCH, path, json!({"a": self.rng.pick(&values)}))
             }
             Step::Overflow => (Method::POST, format!("{id}/overflow"), json!({"receipt": self.receipt()})),
+            Step::Queue => {
+                let path = format!("{id}/events");
+                send(client, Method::POST, &path, json!({"event": call(0)})).await;
+                let parts = json!([{"type": "text", "text": "later"}, {"type": "data-x"}]);
+                let named = json!({"id": format!("m{}", self.rng.below(16)), "role": "user", "parts": parts});
+                let first = json!({"event": named, "format": "ai-sdk", "if_replying": "queue"});
+                let number =
+                    send(client, Method::POST, &path, first).await.json["queued"].as_u64().unwrap_or(0);
+                let key = format!("queued-{}", self.rng.below(40));
+                let second = json!({"event": message(&key), "idempotency_key": key, "if_replying": "queue"});
+                send(client, Method::POST, &path, second).await;
+                match self.rng.below(4) {
+                    0 => (Method::POST, format!("{id}/queue/take?interrupt=true"), json!({})),
+                    1 => (Method::DELETE, format!("{id}/queue/{number}"), Value::Null),
+                    _ => return,
+                }
+            }
             Step::SideBySide => {
                 let paths = ["a", "b"].map(|name| format!("{id}/replies/{name}{}", self.rng.below(1_000)));
                 let mut ends = Vec::new();
@@ -415,6 +436,15 @@ pub(super) async fn crowd(client: &Client) {
     send(client, Method::DELETE, "crowd/events/2", Value::Null).await.expect(202);
     for (id, source, at_seq) in [("crowd-1", "crowd", 2_080), ("crowd-2", "crowd-1", 2_078)] {
         send(client, Method::PUT, id, json!({"fork_of": {"id": source, "at_seq": at_seq}})).await.expect(201);
+    }
+}
+
+/// A conversation whose queue is not empty at the end.
+pub(super) async fn waiting(client: &Client) {
+    send(client, Method::POST, "waiting/events", json!({"event": call(0), "create": {}})).await.expect(201);
+    for text in ["one", "two"] {
+        let body = json!({"events": [message(text), message("and more")], "if_replying": "queue"});
+        send(client, Method::POST, "waiting/events", body).await.expect(202);
     }
 }
 

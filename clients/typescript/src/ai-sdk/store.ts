@@ -2,7 +2,7 @@
 // message of the assistant in that list comes from the log.
 
 import type { Fastpaca } from "../client.js";
-import { isRefused, Refused } from "../http.js";
+import { isRefused, path, Refused } from "../http.js";
 import { hasForeignLink } from "../links.js";
 import type { Conversation, EventsOptions, FormattedEvent, Settings, SyncOptions } from "../types.js";
 import type { Newest } from "./check.js";
@@ -160,10 +160,21 @@ export class Store {
       // `sendAutomaticallyWhen` posts a message that ends in calls again, also after a stop.
       if (interrupted === "stopped") throw movedOn("the reply was stopped");
       if (callsOf(sent.parts).length < callsOf(stored.parts).length) throw movedOn("this message was continued before");
+      const version = await this.dueAfter(known);
+      if (version !== undefined) return { version, seq: known.seq, message, continues: true, messageId: stored.id };
     }
     const later = (await this.unshown(known)).filter(({ role }) => role !== "user");
     const { version, appended } = await this.sync([message, ...later], { if_replying: "reject" });
     return { version, seq: appended[0] ?? known.seq, message, continues: true, messageId: stored.id };
+  }
+
+  /** The version, if the event's results have let queued messages join. The page may lack those, and the reply is to them too. */
+  private async dueAfter({ seq }: Event): Promise<number | undefined> {
+    const later = seq < (this.conversation?.last_seq ?? 0) ? await this.read({ cursor: seq, limit: LOOKUPS_MAX, include_taken_back: false }) : [];
+    if (later.length === 0 || later.some(({ message }) => message.role !== "user")) return undefined;
+    const { queue } = await this.client.http.json<{ queue?: string }>("GET", path(this.body.id, "/queue"))
+      .catch((error) => (isRefused(error, "not_found") ? { queue: undefined } : Promise.reject(error)));
+    return queue === "due" ? this.conversation?.version : undefined;
   }
 
   /** The messages after an event that even a current page may lack: the application's own, and interrupted replies. */

@@ -33,8 +33,8 @@ pub(crate) use self::compact::{Compact, CompactOptions};
 pub(crate) use self::edit::Edit;
 use self::fork::ForkFields;
 pub(crate) use self::fork::{ForkOf, SharedVersion};
-use self::replies::if_replying;
-pub(crate) use self::replies::{Begin, End, IF_REPLYING, chunk_too_large, chunks};
+pub(crate) use self::replies::{Begin, End, IF_REPLYING, QUEUE, chunk_too_large, chunks};
+use self::replies::{if_replying, if_replying_or_queue};
 pub(crate) use self::sync::{Batch, SyncRequest, batches, check_history};
 pub(crate) use self::tree::{Switch, relation};
 use super::names::in_snake_case;
@@ -95,6 +95,7 @@ pub(crate) struct AppendOptions {
     pub older_idempotency: Option<Idempotency>,
     pub if_version: Option<u64>,
     pub if_replying: Option<IfReplying>,
+    pub queues: bool,
     /// `None`: it only appends. Boxed, since most appends do without it and should not take memory for it.
     pub extras: Option<Box<Extras>>,
 }
@@ -161,7 +162,7 @@ impl<'a> Append<'a> {
             return Err(too_large("The request body".into(), one_bytes_max));
         }
         let if_version = optional_number(fields.if_version, "if_version")?;
-        let if_replying = if_replying(fields.if_replying)?;
+        let (if_replying, queues) = if_replying_or_queue(fields.if_replying)?;
         let extras = Extras {
             rewind_to: optional(fields.rewind_to, "rewind_to", SIGNED, |raw| integer(raw.get()))?,
             replace: flag(fields.replace, "replace")?,
@@ -191,6 +192,7 @@ impl<'a> Append<'a> {
             older_idempotency,
             if_version,
             if_replying,
+            queues,
             extras,
         };
         Ok(Append { messages, estimator: named_estimator(fields.estimator)?, options })

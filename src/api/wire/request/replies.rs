@@ -26,6 +26,8 @@ const CHUNKS_MAX: usize = 100_000;
 /// The values of `if_replying`.
 pub(crate) const IF_REPLYING: [(&str, IfReplying); 3] =
     [("reject", IfReplying::Reject), ("stop", IfReplying::Stop), ("proceed", IfReplying::Proceed)];
+/// The further value that an append accepts.
+pub(crate) const QUEUE: &str = "queue";
 
 /// `PUT .../replies/{reply}`.
 pub(crate) struct Begin {
@@ -171,4 +173,12 @@ pub(super) fn if_replying(raw: Option<&RawValue>) -> Result<Option<IfReplying>, 
         IF_REPLYING.into_iter().find_map(|(name, value)| (name == word).then_some(value))
     };
     optional(raw, "if_replying", "one of reject, stop, proceed", read)
+}
+
+/// The same for an append. Also returns whether it says `queue`.
+pub(super) fn if_replying_or_queue(raw: Option<&RawValue>) -> Result<(Option<IfReplying>, bool), ApiError> {
+    if raw.and_then(string).is_some_and(|word| word == QUEUE) {
+        return Ok((None, true));
+    }
+    Ok((if_replying(raw).map_err(|_| must_be("if_replying", "one of reject, stop, proceed, queue"))?, false))
 }

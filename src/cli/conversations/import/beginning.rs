@@ -53,6 +53,7 @@ pub(super) struct ConversationFields<'a> {
     has_ids: bool,
     /// The ID of the transcript's last message, if lines name their parents.
     pub(super) leaf: Option<String>,
+    pub(super) queued: Option<&'a RawValue>,
     /// Only read to reject them.
     #[serde(alias = "events")]
     messages: Option<Vec<IgnoredAny>>,

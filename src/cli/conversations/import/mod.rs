@@ -37,7 +37,7 @@ use super::batches::{Appended, Batches, Generation, Run};
 use super::edits::{Edit, Edits, Kind};
 use super::events::{NDJSON, RANGE_PATIENCE};
 use super::export::FailedAt;
-use super::recognise;
+use super::{queue, recognise};
 use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs, path_of};
 use crate::cli::input::{self, Input, InputPosition, Line};
 use crate::cli::responses::{Conversation, parse};
@@ -277,6 +277,8 @@ struct Begun<'a> {
     times: Vec<String>,
     /// Whether to delete it after the import, because it was exported as deleted.
     is_deleted: bool,
+    /// The list of its queued messages.
+    queued: Option<String>,
 }
 
 impl<'a> Begun<'a> {
@@ -321,6 +323,7 @@ impl<'a> Begun<'a> {
             edits: settings.take_edits(),
             times,
             is_deleted,
+            queued: settings.queued.map(|list| list.get().to_owned()),
         })
     }
 
@@ -412,6 +415,12 @@ impl<'a> Begun<'a> {
         if known < self.last_seq {
             // It has events of its own, so its times and its end are its own too.
             return Ok(run.done);
+        }
+        if let Some(list) = &self.queued {
+            target.version = match queue::import(self.client, &self.id, list, self.edits.has_ids).await {
+                Err(ClientError::Rejected { status: 409, .. }) if self.is_deleted => target.version,
+                sent => sent.map_err(|error| error.about(&self.id))?,
+            };
         }
         if !self.times.is_empty() {
             self.set_times(target.version).await?;

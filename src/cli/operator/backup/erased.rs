@@ -165,6 +165,16 @@ fn read(path: &Path) -> Result<Vec<Erasure>, String> {
     Ok(erasures)
 }
 
+async fn queued_numbers(client: &Client, path: &str) -> Result<Vec<u64>, ClientError> {
+    let queue: Value = match client.read(&format!("{path}/queue")).await {
+        // An older server has no queues.
+        Err(ClientError::Rejected { status: 404, .. }) => return Ok(Vec::new()),
+        queue => queue?,
+    };
+    let messages = queue["messages"].as_array().into_iter().flatten();
+    Ok(messages.filter_map(|message| message["queued"].as_u64()).collect())
+}
+
 /// What a restore leaves out.
 #[derive(Debug, Clone, Default)]
 pub(in crate::cli) struct Erased {
@@ -239,18 +249,20 @@ impl Erased {
         version: u64,
     ) -> Result<(), String> {
         let path = path_of(id.as_str());
-        let (mut left, mut newest) = (Vec::new(), version);
+        let (mut left, mut newest, mut queued) = (Vec::new(), version, Vec::new());
         for seq in self.events_after(id, version) {
             match client.read::<Value>(&format!("{path}/events/{seq}")).await {
                 // By an earlier attempt, as a version of its own.
                 Ok(event) if event["erased"] == true => newest += 1,
                 Ok(_) => left.push(seq),
-                // It was appended after this version.
-                Err(ClientError::Rejected { status: 404, .. }) => {}
+                // It was appended after this version, so it may be any of the messages that were queued.
+                Err(ClientError::Rejected { status: 404, .. }) => {
+                    queued = queued_numbers(client, &path).await.map_err(|error| error.about(id.as_str()))?;
+                }
                 Err(error) => return Err(error.about(id.as_str()).into()),
             }
         }
-        if left.is_empty() {
+        if left.is_empty() && queued.is_empty() {
             return Ok(());
         }
         let described: Value = client.read(&path).await.map_err(|error| error.about(id.as_str()))?;
@@ -260,9 +272,9 @@ impl Erased {
                  that were erased: look at them, and erase them by hand"
             ));
         }
-        for seq in left {
-            let erased =
-                client.patiently(Method::DELETE, &format!("{path}/events/{seq}"), Bytes::new()).await;
+        let withdrawals = queued.iter().map(|number| format!("{path}/queue/{number}"));
+        for path in withdrawals.chain(left.iter().map(|seq| format!("{path}/events/{seq}"))) {
+            let erased = client.patiently(Method::DELETE, &path, Bytes::new()).await;
             erased.map_err(|error| error.about(id.as_str()))?;
         }
         Ok(())

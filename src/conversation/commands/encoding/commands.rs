@@ -11,12 +11,13 @@
 use bytes::Bytes;
 
 use crate::ConversationId;
-use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
+use crate::codec::{CodecError, Reader, Writer, read_list, read_some, write_list, write_some};
 use crate::commands::checkpoints::{WriteCheckpoints, read_entries, write_entries};
 use crate::commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, Put, Rules};
 use crate::commands::edit::EditEvent;
 use crate::commands::guard::Guard;
 use crate::commands::patch_event::PatchEvent;
+use crate::commands::queue::TakeQueued;
 use crate::commands::replies::turns::IfReplying;
 use crate::commands::replies::{BeginReply, ChangeReply};
 use crate::commands::switch::Switch;
@@ -28,6 +29,7 @@ use crate::messages::message::{Location, NewMessage};
 use crate::policy::{read_policy, read_ratio, write_policy};
 use crate::record::annotations::Patches;
 use crate::record::pins::{ForkPin, ForkRef};
+use crate::record::queue::Queued;
 use crate::record::relations::Relation;
 use crate::record::runs::CompactRange;
 use crate::record::state::Counted;
@@ -79,6 +81,10 @@ const OVERFLOW: u8 = 62;
 const SWITCH_TO_NEWEST_SAVE: u8 = 63;
 const EDIT: u8 = 64;
 const REMOVE_ROUNDS: u8 = 65;
+const TAKE_QUEUED: u8 = 72;
+const WITHDRAW: u8 = 73;
+/// A restored piece that has only queued messages.
+const RESTORE_QUEUED: u8 = 74;
 const WRITE_CHECKPOINTS: u8 = 80;
 /// The ordinal and the fields of a restored piece, and then its checkpoints.
 const RESTORE_WITH_CHECKPOINTS: u8 = 81;
@@ -94,6 +100,7 @@ impl Action {
             Action::Compact { .. } => COMPACT,
             Action::Summarise { .. } => SUMMARISE,
             Action::Tombstone => TOMBSTONE,
+            Action::Restore(restore) if !restore.queued.is_empty() => RESTORE_QUEUED,
             Action::Restore(Restore { recorded: Some(recorded), .. }) => match recorded.counted {
                 Counted::AlsoRewinds => RESTORE_AS_RECORDED,
                 Counted::Summaries => RESTORE_WITH_MANY_RANGES,
@@ -124,6 +131,8 @@ impl Action {
             Action::RemoveRounds { .. } => REMOVE_ROUNDS,
             Action::Relate(_) => RELATE,
             Action::PatchEvent(_) => PATCH_EVENT,
+            Action::TakeQueued(_) => TAKE_QUEUED,
+            Action::Withdraw { .. } => WITHDRAW,
             Action::Overflow { .. } => OVERFLOW,
         }
     }
@@ -175,6 +184,10 @@ impl Action {
                 out.optional(range.to);
                 write_messages(out, replacement);
             }
+            Action::Restore(Restore { after, queued, .. }) if !queued.is_empty() => {
+                out.optional(*after);
+                write_list(out, queued, |out, queued| queued.write_to(out));
+            }
             Action::Restore(restore) => restore.write(out),
             Action::Write(write) => write.write_to(out),
             Action::WriteCheckpoints(change) => change.write_to(out),
@@ -205,6 +218,8 @@ impl Action {
             }
             Action::Relate(relation) => relation.write_to(out),
             Action::PatchEvent(change) => change.write_to(out),
+            Action::TakeQueued(take) => take.write_to(out),
+            Action::Withdraw { number } => out.varint(*number),
             Action::Overflow { max_tokens } => out.varint(*max_tokens),
             Action::Tombstone | Action::Erase | Action::Expire => {}
         }
@@ -293,6 +308,15 @@ impl Action {
             REMOVE_ROUNDS => Action::RemoveRounds { from_seq: input.varint()?, to_seq: input.varint()? },
             RELATE => Action::Relate(Relation::read_from(input)?),
             PATCH_EVENT => Action::PatchEvent(PatchEvent::read_from(input)?),
+            TAKE_QUEUED => Action::TakeQueued(TakeQueued::read_from(input)?),
+            WITHDRAW => Action::Withdraw { number: input.varint()? },
+            RESTORE_QUEUED => {
+                let (after, read) =
+                    (input.optional()?, read_list(input, |input| Queued::read_from(input, base))?);
+                locations.extend(read.iter().map(|(_, location)| *location));
+                let queued = read.into_iter().map(|(queued, _)| queued).collect();
+                Action::Restore(Restore { after, queued, ..Restore::default() })
+            }
             OVERFLOW => Action::Overflow { max_tokens: input.varint()? },
             RESTORE_WITH_PATCHES => {
                 let (patches, ordinal) = (Patches::read_from(input)?, input.u8()?);

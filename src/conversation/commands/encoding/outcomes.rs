@@ -7,7 +7,8 @@ use crate::commands::outcome::{Outcome, Written};
 use crate::record::checkpoints::CheckpointCursor;
 use crate::record::description::{Description, Status};
 use crate::record::origin::Uncopied;
-use crate::record::rejection::Rejection;
+use crate::record::queue::QueueState;
+use crate::record::rejection::{QueueRejection, Rejection};
 use crate::replies::ReplyInfo;
 use crate::replies::codec::{read_reply_id, read_status, write_reply_id};
 
@@ -34,6 +35,7 @@ const ERASURES_DONE: u8 = 17;
 const PINNED_BY_NUMBER: u8 = 18;
 const REPLIED: u8 = 48;
 const CHUNKS: u8 = 49;
+const QUEUED: u8 = 72;
 const CHECKPOINTED: u8 = 80;
 
 const NOT_FOUND: u8 = 0;
@@ -60,6 +62,14 @@ const TOO_MANY_REPLIES: u8 = 53;
 const STOP_FIRST: u8 = 54;
 const STALE_CHECKPOINTS: u8 = 80;
 const TOO_MANY_CHECKPOINTS: u8 = 81;
+const TAKE_FIRST: u8 = 72;
+/// Followed by the position in [`OF_QUEUES`].
+const OF_QUEUE: u8 = 73;
+
+const OF_QUEUES: [QueueRejection; 7] = {
+    use QueueRejection::{AwaitsResults, Full, IdTaken, Joined, Unknown, UnsavedOutput, WouldRewind};
+    [Full, IdTaken, Unknown, Joined, AwaitsResults, WouldRewind, UnsavedOutput]
+};
 
 impl Outcome {
     pub fn encode(&self) -> Bytes {
@@ -161,12 +171,22 @@ impl Outcome {
             Outcome::Chunks(results) => {
                 out.u8(CHUNKS);
                 write_list(&mut out, results, |out, result| {
-                    out.flag(result.is_ok());
+                    out.u8(result.as_ref().map_or(0, |(_, queued)| if *queued == 0 { 1 } else { 2 }));
                     match result {
-                        Ok(next) => out.varint(*next),
+                        Ok((next, 0)) => out.varint(*next),
+                        Ok((next, queued)) => {
+                            [*next, u64::from(*queued)].into_iter().for_each(|it| out.varint(it))
+                        }
                         Err(rejection) => write_rejection(out, rejection),
                     }
                 });
+            }
+            Outcome::Queued { number, version, state, changed } => {
+                out.u8(QUEUED);
+                out.varint(*number);
+                out.varint(*version);
+                QueueState::write_to(*state, &mut out);
+                out.flag(*changed);
             }
             Outcome::Rejected(rejection) => {
                 out.u8(REJECTED);
@@ -226,8 +246,19 @@ impl Outcome {
                 changed: input.flag()?,
             },
             CHUNKS => Outcome::Chunks(read_list(&mut input, |input| {
-                Ok(if input.flag()? { Ok(input.varint()?) } else { Err(read_rejection(input)?) })
+                Ok(match input.u8()? {
+                    0 => Err(read_rejection(input)?),
+                    1 => Ok((input.varint()?, 0)),
+                    2 => Ok((input.varint()?, input.varint_u32()?)),
+                    _ => return Err(CodecError::Invalid("flag")),
+                })
             })?),
+            QUEUED => Outcome::Queued {
+                number: input.varint()?,
+                version: input.varint()?,
+                state: QueueState::read_from(&mut input)?,
+                changed: input.flag()?,
+            },
             REJECTED => Outcome::Rejected(read_rejection(&mut input)?),
             other => return Err(CodecError::UnknownOrdinal { what: "outcome", value: other.into() }),
         };
@@ -327,6 +358,7 @@ fn read_description(input: &mut Reader) -> Result<Description, CodecError> {
         expires_at_ms: None,
         expires_after_ms: None,
         is_replying: false,
+        queue: None,
     })
 }
 
@@ -393,6 +425,13 @@ fn write_rejection(out: &mut Writer, rejection: &Rejection) {
         }
         Rejection::NoSuchReply => out.u8(NO_SUCH_REPLY),
         Rejection::TooManyReplies => out.u8(TOO_MANY_REPLIES),
+        Rejection::Queue(QueueRejection::TakeFirst { version }) => {
+            out.u8(TAKE_FIRST);
+            out.varint(*version);
+        }
+        Rejection::Queue(why) => {
+            out.raw(&[OF_QUEUE, OF_QUEUES.iter().take_while(|it| *it != why).count() as u8])
+        }
     }
 }
 
@@ -427,6 +466,10 @@ fn read_rejection(input: &mut Reader) -> Result<Rejection, CodecError> {
         CHUNK_GAP => Rejection::ChunkGap { next: input.varint()? },
         NO_SUCH_REPLY => Rejection::NoSuchReply,
         TOO_MANY_REPLIES => Rejection::TooManyReplies,
+        TAKE_FIRST => QueueRejection::TakeFirst { version: input.varint()? }.into(),
+        OF_QUEUE => Rejection::Queue(
+            *OF_QUEUES.get(usize::from(input.u8()?)).ok_or(CodecError::Invalid("rejection"))?,
+        ),
         other => return Err(CodecError::UnknownOrdinal { what: "rejection", value: other.into() }),
     })
 }

@@ -3,6 +3,7 @@
 use super::turns::IfReplying;
 use super::{BeginReply, ChangeReply, EndReply, ReplyStep};
 use crate::commands::apply::{ChangeTo, Effects};
+use crate::record::queue::QueueState;
 use crate::record::rejection::Stopped;
 use crate::replies::chunks::{ChunkWrite, Chunks};
 use crate::replies::state::{Details, MAX_PIECES, OUTCOME_KEPT_MS, Piece, Reply};
@@ -44,6 +45,13 @@ impl ChangeTo<'_> {
         if self.conversation.open_replies() >= MAX_OPEN_REPLIES {
             return Err(Rejection::TooManyReplies.into());
         }
+        // Only a restore leaves messages in the queue that nothing holds.
+        let mut joined = self.wrote(0, false);
+        if self.conversation.queue_state() == Some(QueueState::Due) {
+            self.join(&mut joined)?;
+        }
+        // The end of a continued message replaces the events after it, but must spare those that were queued.
+        let began_at = self.conversation.joined().filter(|_| begin.continues.is_some()).map(|it| it.first_at);
         let info = ReplyInfo {
             id: begin.reply.clone(),
             format: begin.format.clone(),
@@ -56,7 +64,8 @@ impl ChangeTo<'_> {
             end: None,
             has_chunks: true,
         };
-        let details = Details { began_at: self.conversation.version, versions_made: 0, note: None };
+        let details =
+            Details { began_at: began_at.unwrap_or(self.conversation.version), versions_made: 0, note: None };
         let mut reply = Reply {
             info,
             options: Some(entry.locations[0]),
@@ -74,7 +83,8 @@ impl ChangeTo<'_> {
         }
         self.conversation.replies.forget_last();
         self.conversation.replies.list.push(reply);
-        Ok(self.replied(self.conversation.replies.list.len() - 1, true))
+        let Effects { outcome, changed, .. } = self.replied(self.conversation.replies.list.len() - 1, true);
+        Ok(Effects { outcome, changed, ..joined })
     }
 
     pub(crate) fn change_reply(&mut self, change: &ChangeReply) -> Result<Effects, Stopped> {
@@ -171,6 +181,11 @@ impl Reply {
         }
     }
 
+    /// Rejects unless the reply takes chunks from this writer.
+    pub(crate) fn check_writer(&self, writer: u64) -> Result<(), Rejection> {
+        if writer == self.info.writer { self.check_open() } else { Err(Rejection::TakenOver) }
+    }
+
     /// Replaces the first pieces that are not packed yet with one piece. Returns false if the chunks
     /// are not exactly those of some such pieces.
     fn pack(&mut self, from: u64, chunks: &Chunks, location: Location) -> bool {
@@ -219,10 +234,7 @@ impl Conversation {
 
 impl Reply {
     fn write(&mut self, index: u64, write: &ChunkWrite, location: Location) -> Result<u64, Rejection> {
-        if write.writer != self.info.writer {
-            return Err(Rejection::TakenOver);
-        }
-        self.check_open()?;
+        self.check_writer(write.writer)?;
         let next = self.info.next;
         let known = next.checked_sub(write.from).ok_or(Rejection::ChunkGap { next })?;
         if known < write.chunks.count() {

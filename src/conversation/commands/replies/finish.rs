@@ -39,6 +39,13 @@ impl ChangeTo<'_> {
         }
         let (has_events, versions_made) = (!seqs.is_empty(), self.conversation.version - version_before);
         let end = ReplyEnd { seqs, version: self.conversation.version() };
+        if status != ReplyStatus::Completed {
+            self.conversation.interrupt_calls(self.conversation.last_seq);
+        }
+        // If a writer dies before it has said anything, the reply to joined messages is due again.
+        if status != ReplyStatus::Abandoned {
+            self.conversation.forget_joined();
+        }
         let replies = &mut self.conversation.replies;
         let reply = &mut replies.list[at];
         reply.finish(status, end, self.entry.command.now_ms);

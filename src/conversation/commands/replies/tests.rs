@@ -123,7 +123,7 @@ impl Rig {
         let before = conversation.clone();
         let written = conversation.write_chunks(self.real.index, &write, writes[1].1);
         assert_eq!(written.changed, *conversation != before);
-        let outcome = Outcome::Chunks(vec![written.next.clone()]);
+        let outcome = Outcome::Chunks(vec![written.next.clone().map(|next| (next, next as u32 % 2))]);
         assert_eq!(Outcome::decode(outcome.encode()), Ok(outcome));
         written
     }

@@ -79,18 +79,19 @@ impl ChangeTo<'_> {
 }
 
 impl Conversation {
-    /// Whether every version after this one was made by the end of a reply.
+    /// Whether every version after this one was made by the end of a reply, or by the join that followed.
     pub(crate) fn only_replies_ended_since(&self, version: u64) -> bool {
         let made = self.replies.list.iter().filter_map(|reply| {
             let end = reply.info.end.as_ref().filter(|end| end.version > version)?;
             Some(reply.details.as_ref().map_or(end.seqs.len() as u64, |details| details.versions_made))
         });
-        version >= self.first_version() && version.checked_add(made.sum()) == Some(self.version())
+        let made = made.sum::<u64>() + self.joined_since(self.inner(version));
+        version >= self.first_version() && version.checked_add(made) == Some(self.version())
     }
 }
 
 /// Whether the user says something. Some providers put tool results into messages with the user's role.
-fn begins_turn(message: &NewMessage) -> bool {
+pub(crate) fn begins_turn(message: &NewMessage) -> bool {
     let (mut says, mut has_result) = (false, false);
     for part in message.parts.iter().filter(|part| !is_silent(&part.kind)) {
         match part.tool {

@@ -1,0 +1,83 @@
+//! The queued messages in an export: the field `queued` of the line that begins a conversation.
+//!
+//! An import sends them with `if_replying: "queue"` after the events. It begins no reply, so they wait only
+//! if a tool call awaits its result. Otherwise they join the transcript.
+
+use http::Method;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::cli::client::{Client, ClientError, path_of};
+use crate::cli::rescue::Rescue;
+use crate::cli::responses::{Described, parse};
+use crate::formats::json::get_field;
+
+/// How often to try for a queue and a description of the same version.
+const ATTEMPTS: usize = 3;
+
+#[derive(Deserialize)]
+struct Page {
+    version: u64,
+    messages: Vec<Box<RawValue>>,
+}
+
+/// The queue of an exported conversation.
+#[derive(Default)]
+pub(super) struct Exported {
+    /// To add to the description, with its comma. Empty if no message waits.
+    pub(super) field: String,
+    /// Replaces the description if the conversation has changed, since messages may have joined its log.
+    pub(super) newer: Option<Described>,
+}
+
+impl Exported {
+    pub(super) async fn of(rescue: &Rescue<'_>, described: &Described) -> Result<Exported, ClientError> {
+        let (text, mut exported) = (described.text.get(), Exported::default());
+        // A row of a listing says whether there is a queue.
+        if get_field(text, "replying").is_some() && get_field(text, "queue").is_none() {
+            return Ok(exported);
+        }
+        let path = path_of(&described.conversation.id);
+        let of_queue = format!("{path}/queue");
+        for _ in 0..ATTEMPTS {
+            let Page { version, messages } = match rescue.get(&of_queue).await {
+                // Older servers lack the route.
+                Err(ClientError::Rejected { status: 404, .. }) => break,
+                response => parse(&response?, &of_queue)?,
+            };
+            // Their first field is a number that means nothing elsewhere.
+            let fields = messages.iter().filter_map(|message| message.get().split_once(','));
+            let list: Vec<String> = fields.map(|(_, rest)| format!("{{{rest}")).collect();
+            exported.field =
+                if list.is_empty() { String::new() } else { format!(r#","queued":[{}]"#, list.join(",")) };
+            if version == exported.newer.as_ref().unwrap_or(described).conversation.version {
+                break;
+            }
+            let newer: Described = parse(&rescue.get(&path).await?, &path)?;
+            if newer.conversation.created_at != described.conversation.created_at {
+                // The export finds out by itself that its conversation was erased.
+                return Ok(Exported::default());
+            }
+            exported.newer = Some(newer);
+        }
+        Ok(exported)
+    }
+}
+
+/// Sends the list of an export in one request that can be repeated. Returns the new version.
+pub(super) async fn import(
+    client: &Client,
+    id: &str,
+    list: &str,
+    keeps_ids: bool,
+) -> Result<u64, ClientError> {
+    #[derive(Deserialize)]
+    struct Accepted {
+        version: u64,
+    }
+    let (path, key) = (format!("{}/events?copy=true", path_of(id)), crc32c::crc32c(list.as_bytes()));
+    let body = format!(
+        r#"{{"events":{list},"if_replying":"queue","keep_ids":{keeps_ids},"idempotency_key":"import-queue-{key}"}}"#
+    );
+    Ok(parse::<Accepted>(&client.patiently(Method::POST, &path, body.into()).await?, &path)?.version)
+}

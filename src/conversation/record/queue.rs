@@ -1,0 +1,304 @@
+//! The queue: user messages that wait for the current turn to end. `commands::queue` has the rules.
+//!
+//! A queued message is no event yet. Its body stays in the journal, and the record has its location. So
+//! checkpoints, snapshots, digests and erasures cover it without knowing of it, and it joins the log without
+//! being copied. The history says only when the queue changed. So nothing is left of a withdrawn message.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::description::Status;
+use super::event_ids::EventId;
+use super::idempotency::Idempotency;
+use crate::Conversation;
+use crate::codec::{CodecError, Reader, Writer, read_list, read_some, write_list, write_some};
+use crate::messages::codec::{FrameLocation, read_one_message, write_messages};
+use crate::messages::message::{Location, NewMessage};
+use crate::messages::part::{MAX_PARTS, PartMeta};
+use crate::replies::codec::{read_location, write_location};
+
+/// Most messages in a queue. Together they may have as many parts as one message.
+pub const MAX_QUEUED: usize = 32;
+/// Most bytes of these messages, unless all came in one request.
+pub const MAX_QUEUED_BYTES: u64 = 4 << 20;
+
+/// A message that waits.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Queued {
+    /// The version that queued it. The messages of one request share it.
+    pub number: u64,
+    pub queued_at_ms: u64,
+    /// It is remembered like any other once the message has left the queue.
+    pub request: Option<Idempotency>,
+    pub event_id: Option<EventId>,
+    /// In a record, its body is empty.
+    pub message: NewMessage,
+}
+
+/// Most records have none.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Queue {
+    /// Oldest first.
+    pub(crate) waiting: Vec<(Queued, Location)>,
+    /// The tool calls up to this seq will get no result.
+    pub(crate) interrupted_upto: u64,
+    /// Set from a join until the conversation goes on.
+    pub(crate) joined: Option<Joined>,
+}
+
+/// Messages that have joined the transcript, and that nobody has replied to.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Joined {
+    /// The version of the record before the first such join, and before the last one.
+    pub(crate) first_at: u64,
+    pub(crate) last_at: u64,
+    /// The events of the last one.
+    pub(crate) seqs: Range<u64>,
+}
+
+/// What a queue needs next. Clients read these names, and nodes exchange them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QueueState {
+    AwaitsReply,
+    AwaitsResults,
+    /// Nothing holds the messages back, and nobody replies to them.
+    Due,
+}
+
+/// A version that changed the queue. Streams and archives have this form of it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(tag = "change", rename_all = "snake_case")]
+pub enum QueueChange {
+    Added,
+    /// The next versions are the events of all messages that waited.
+    Joined,
+    Withdrawn {
+        queued: u64,
+    },
+}
+
+/// A queue with the bodies of its messages.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct QueuePage {
+    /// The version of the conversation.
+    pub version: u64,
+    pub state: Option<QueueState>,
+    pub messages: Vec<Queued>,
+}
+
+impl Queue {
+    pub(crate) fn is_within_limits(&self) -> bool {
+        let parts: usize = self.messages().map(|queued| queued.message.parts.len()).sum();
+        let bytes: u64 = self.waiting.iter().map(|(_, at)| u64::from(at.len)).sum();
+        let is_one_request = self.messages().all(|queued| queued.number == self.waiting[0].0.number);
+        self.waiting.len() <= MAX_QUEUED
+            && parts <= MAX_PARTS
+            && (bytes <= MAX_QUEUED_BYTES || is_one_request)
+    }
+
+    pub(crate) fn messages(&self) -> impl Iterator<Item = &Queued> {
+        self.waiting.iter().map(|(queued, _)| queued)
+    }
+
+    pub(crate) fn push(&mut self, mut queued: Queued, location: Location) {
+        queued.message.body = Bytes::new();
+        self.waiting.push((queued, location));
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let parts: usize = self.messages().map(|queued| queued.message.parts.len()).sum();
+        size_of::<Queue>() + size_of_val(&self.waiting[..]) + parts * size_of::<PartMeta>()
+    }
+}
+
+impl Conversation {
+    /// The queued messages, without their bodies.
+    pub fn queued(&self) -> &[(Queued, Location)] {
+        self.queue.as_ref().map_or(&[], |queue| &queue.waiting)
+    }
+
+    pub(crate) fn joined(&self) -> Option<&Joined> {
+        self.queue.as_ref()?.joined.as_ref()
+    }
+
+    /// `None` if no message waits to join the transcript, or for a reply to begin.
+    pub fn queue_state(&self) -> Option<QueueState> {
+        let queue = self.queue.as_ref()?;
+        let hold = self.hold(queue.interrupted_upto);
+        match self.status {
+            Status::Active if hold.is_none() => Some(QueueState::Due),
+            _ if queue.waiting.is_empty() => None,
+            // A deleted conversation takes no reply, so its messages wait for good.
+            _ => hold.or(Some(QueueState::AwaitsReply)),
+        }
+    }
+
+    /// What keeps messages from joining now, if the calls up to this seq will get no result.
+    pub(crate) fn hold(&self, interrupted_upto: u64) -> Option<QueueState> {
+        if self.open_replies() > 0 {
+            return Some(QueueState::AwaitsReply);
+        }
+        self.awaited_calls().any(|seq| seq > interrupted_upto).then_some(QueueState::AwaitsResults)
+    }
+
+    /// The seqs of this turn's tool calls that have no result, unless they have left the window.
+    pub(crate) fn awaited_calls(&self) -> impl Iterator<Item = u64> {
+        self.calls.awaited().filter(|seq| {
+            let around = self.summaries.partition_point(|summary| summary.to_seq < *seq);
+            self.summaries.get(around).is_none_or(|summary| summary.from_seq > *seq)
+        })
+    }
+
+    /// Notes that the calls up to this seq will get no result.
+    pub(crate) fn interrupt_calls(&mut self, upto_seq: u64) {
+        if let Some(queue) = &mut self.queue {
+            queue.interrupted_upto = queue.interrupted_upto.max(upto_seq);
+        }
+    }
+
+    /// Notes that the conversation goes on: no reply is due, and the last one's failure is no longer news.
+    pub(crate) fn go_on(&mut self) {
+        self.replies.forget_last();
+        self.forget_joined();
+    }
+
+    pub(crate) fn forget_joined(&mut self) {
+        self.queue.iter_mut().for_each(|queue| queue.joined = None);
+        self.drop_empty_queue();
+    }
+
+    pub(crate) fn drop_empty_queue(&mut self) {
+        self.queue.take_if(|queue| queue.waiting.is_empty() && queue.joined.is_none());
+    }
+}
+
+impl Queued {
+    /// Completes queued messages with the bodies at their locations.
+    pub fn with_bodies(queued: Vec<(Queued, Location)>, bodies: Vec<Bytes>) -> Vec<Queued> {
+        let complete = |((queued, _), body): ((Queued, Location), Bytes)| Queued {
+            message: NewMessage { body, ..queued.message },
+            ..queued
+        };
+        queued.into_iter().zip(bodies).map(complete).collect()
+    }
+
+    pub(crate) fn write_to(&self, out: &mut Writer) {
+        out.varint(self.number);
+        out.varint(self.queued_at_ms);
+        write_some(out, &self.request, |out, request| out.raw([request.key, request.body].as_flattened()));
+        write_some(out, &self.event_id, |out, own| own.write_to(out));
+        write_messages(out, std::slice::from_ref(&self.message));
+    }
+
+    /// Also returns the location of the body, if the input begins at `base`.
+    pub(crate) fn read_from(
+        input: &mut Reader,
+        base: FrameLocation,
+    ) -> Result<(Queued, Location), CodecError> {
+        let mut locations = Vec::new();
+        let queued = Queued {
+            number: input.varint()?,
+            queued_at_ms: input.varint()?,
+            request: read_some(input, |input| {
+                Ok(Idempotency { key: input.digest()?, body: input.digest()? })
+            })?,
+            event_id: read_some(input, EventId::read_from)?,
+            message: read_one_message(input, base, &mut locations)?,
+        };
+        Ok((queued, locations[0]))
+    }
+}
+
+impl Queue {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
+        write_list(out, &self.waiting, |out, (queued, location)| {
+            queued.write_to(out);
+            write_location(out, location);
+        });
+        out.varint(self.interrupted_upto);
+        write_some(out, &self.joined, |out, Joined { first_at, last_at, seqs }| {
+            [*first_at, *last_at, seqs.start, seqs.end].into_iter().for_each(|number| out.varint(number));
+        });
+    }
+
+    pub(crate) fn read_from(input: &mut Reader) -> Result<Queue, CodecError> {
+        let mut queue = Queue::default();
+        for _ in 0..input.count()? {
+            queue.push(Queued::read_from(input, FrameLocation::default())?.0, read_location(input)?);
+        }
+        queue.interrupted_upto = input.varint()?;
+        queue.joined = read_some(input, |input| {
+            let (first_at, last_at) = (input.varint()?, input.varint()?);
+            Ok(Joined { first_at, last_at, seqs: input.varint()?..input.varint()? })
+        })?;
+        Ok(queue)
+    }
+}
+
+impl QueueState {
+    /// Persisted by position.
+    pub const ALL: [QueueState; 3] = [Self::AwaitsReply, Self::AwaitsResults, Self::Due];
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::AwaitsReply => "awaits_reply",
+            Self::AwaitsResults => "awaits_results",
+            Self::Due => "due",
+        }
+    }
+
+    pub(crate) fn write_to(state: Option<QueueState>, out: &mut Writer) {
+        out.optional(state.map(|state| state as u64));
+    }
+
+    pub(crate) fn read_from(input: &mut Reader) -> Result<Option<QueueState>, CodecError> {
+        let Some(value) = input.optional()? else { return Ok(None) };
+        let state = QueueState::ALL.into_iter().find(|state| *state as u64 == value);
+        state.map(Some).ok_or(CodecError::UnknownOrdinal { what: "state of a queue", value })
+    }
+}
+
+impl QueueChange {
+    /// The stored form. No message has the number 0, which is at most the version of a creation.
+    pub fn code(self) -> u64 {
+        match self {
+            QueueChange::Added => 0,
+            QueueChange::Joined => 1,
+            QueueChange::Withdrawn { queued } => queued.saturating_add(1),
+        }
+    }
+
+    pub(crate) fn of_code(code: u64) -> QueueChange {
+        match code {
+            0 => QueueChange::Added,
+            1 => QueueChange::Joined,
+            _ => QueueChange::Withdrawn { queued: code - 1 },
+        }
+    }
+}
+
+/// First byte of a page.
+const FORMAT: u8 = 1;
+
+impl QueuePage {
+    pub fn encode(&self) -> Bytes {
+        let mut out = Writer::new(FORMAT, self.messages.iter().map(|it| it.message.body.len() + 128).sum());
+        out.varint(self.version);
+        QueueState::write_to(self.state, &mut out);
+        write_list(&mut out, &self.messages, |out, queued| queued.write_to(out));
+        out.finish()
+    }
+
+    pub fn decode(bytes: Bytes) -> Result<QueuePage, CodecError> {
+        let input = &mut Reader::new(bytes, FORMAT)?;
+        let page = QueuePage {
+            version: input.varint()?,
+            state: QueueState::read_from(input)?,
+            messages: read_list(input, |input| Ok(Queued::read_from(input, FrameLocation::default())?.0))?,
+        };
+        input.expect_end().map(|()| page)
+    }
+}
