@@ -141,7 +141,7 @@ impl<'a> Copier<'a> {
         Ok(Copier {
             change,
             events: log.events(),
-            relations: log.conversation.relations(log.id, log.history)?,
+            relations: log.relations()?,
             call_ids: &from_bodies.call_ids,
             brought: brought.collect(),
             pairs_anew,

@@ -205,7 +205,7 @@ pub fn changes_after(
     let mut page = Page::new(limit, limit_bytes);
     // Streams begin after the creation, so that is never sent.
     let first = conversation.inner(after_version).saturating_add(1);
-    walk(conversation, id, history, first, &mut |version, step| {
+    walk(Log::new(conversation, id, history), first, &mut |version, step| {
         let version = conversation.outer(version);
         match step {
             Step::Event(seq, meta) => page.take(meta.location.len.into(), || StreamedVersion::Event {
@@ -235,7 +235,7 @@ pub fn versions_from(
     limit_bytes: u64,
 ) -> Result<Vec<Version>, HistoryError> {
     let mut page = Page::new(limit, limit_bytes);
-    walk(conversation, id, history, conversation.inner(first), &mut |version, step| {
+    walk(Log::new(conversation, id, history), conversation.inner(first), &mut |version, step| {
         let bytes = match step {
             Step::Event(_, meta) => meta.location.len.into(),
             Step::Change(ChangeKind::Compaction(summary)) => {
@@ -266,24 +266,18 @@ pub fn version_after_event(
     let version = match seq {
         0 => 0,
         seq if seq > conversation.last_seq => conversation.version + 1,
-        seq => version_of_event(conversation, id, history, seq)? + 1,
+        seq => version_of_event(Log::new(conversation, id, history), seq)? + 1,
     };
     Ok(conversation.outer(version))
 }
 
 /// The version that appended event `seq`, as the record counts it. The event must exist.
-pub(crate) fn version_of_event(
-    conversation: &Conversation,
-    id: &ConversationId,
-    history: &dyn History,
-    seq: u64,
-) -> Result<u64, HistoryError> {
-    let changes = Log::new(conversation, id, history);
+pub(crate) fn version_of_event(log: Log<'_>, seq: u64) -> Result<u64, HistoryError> {
     // Binary search for the version that appended the event. It cannot be lower than its seq.
-    let (mut low, mut high) = (seq, conversation.version);
+    let (mut low, mut high) = (seq, log.conversation.version);
     while low < high {
         let middle = low + (high - low) / 2;
-        if changes.last_seq_at(middle)? < seq {
+        if log.last_seq_at(middle)? < seq {
             low = middle + 1;
         } else {
             high = middle;
@@ -303,29 +297,23 @@ enum Step<'a> {
 
 /// Calls `visit` with every version from `first` on, in order, until it returns false. Versions are those of
 /// the record.
-fn walk(
-    conversation: &Conversation,
-    id: &ConversationId,
-    history: &dyn History,
-    first: u64,
-    visit: &mut dyn FnMut(u64, Step<'_>) -> bool,
-) -> Result<(), HistoryError> {
+fn walk(log: Log<'_>, first: u64, visit: &mut dyn FnMut(u64, Step<'_>) -> bool) -> Result<(), HistoryError> {
+    let conversation = log.conversation;
     if first > conversation.version {
         return Ok(());
     }
-    let mut events = Events::new(conversation, id, history);
-    let changes = Log::new(conversation, id, history);
+    let mut events = log.events();
     let before = first.checked_sub(1);
-    let mut number = before.map_or(Ok(0), |before| changes.chunk_at(before))?;
-    let mut chunk = changes.chunk(number)?;
+    let mut number = before.map_or(Ok(0), |before| log.chunk_at(before))?;
+    let mut chunk = log.chunk(number)?;
     // Number of changes up to the current version, creation included. It is the difference between a version
     // and the seq of its message.
     let mut counted = before.map_or(0, |before| chunk.count_up_to(before));
     for version in first..=conversation.version {
         let passed = chunk.changes().partition_point(|change| change.version < version);
-        if passed == chunk.changes().len() && number < changes.last_chunk() {
+        if passed == chunk.changes().len() && number < log.last_chunk() {
             number += 1;
-            chunk = changes.chunk(number)?;
+            chunk = log.chunk(number)?;
         }
         let change = chunk.changes().iter().find(|change| change.version >= version);
         let goes_on = match change.filter(|change| change.version == version) {

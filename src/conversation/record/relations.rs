@@ -206,6 +206,12 @@ impl Relations {
     }
 }
 
+impl<'a> Log<'a> {
+    pub(crate) fn relations(self) -> Result<&'a Relations, HistoryError> {
+        self.conversation.relations(self.id, self.history)
+    }
+}
+
 impl Conversation {
     /// They are found in the changes, once, and then kept in memory.
     pub fn relations(&self, id: &ConversationId, history: &dyn History) -> Result<&Relations, HistoryError> {

@@ -149,14 +149,15 @@ impl Conversation {
         history: &dyn History,
         keep: u64,
     ) -> Result<Option<Trim>, HistoryError> {
+        let log = Log::new(self, id, history);
         let upto_seq = self.archived_seq(id, history, keep)?;
         if upto_seq <= self.trimmed_seq {
             return Ok(None);
         }
-        let upto_seq = upto_seq.min(whole_runs(first_shown(self, id, history, false)? - 1));
+        let upto_seq = upto_seq.min(whole_runs(first_shown(log, false)? - 1));
         let changes = Some(self.changes_so_far());
         let trimmed = self.trimmed_seq.max(1) + 1..=upto_seq;
-        let system_seq = leading_system_seq(self, id, history)?.filter(|seq| trimmed.contains(seq));
+        let system_seq = leading_system_seq(log)?.filter(|seq| trimmed.contains(seq));
         Ok((upto_seq > self.trimmed_seq).then(|| Trim { id: id.clone(), upto_seq, changes, system_seq }))
     }
 
@@ -195,15 +196,16 @@ impl Conversation {
         trim: &Trim,
     ) -> Result<Vec<EventRun>, HistoryError> {
         let Trim { id, upto_seq, changes, system_seq } = trim;
+        let log = Log::new(self, id, history);
         let mut upto = whole_runs(*upto_seq).min(self.archived_seq(id, history, keep)?);
         if upto > self.trimmed_seq {
             match changes {
-                None => upto = upto.min(whole_runs(first_shown(self, id, history, true)? - 1)),
+                None => upto = upto.min(whole_runs(first_shown(log, true)? - 1)),
                 Some(changes) if *changes != self.changes_so_far() => upto = 0,
                 Some(_) => {}
             }
         }
-        let mut kept = if upto > self.trimmed_seq { pinned_task(self, id, history)? } else { Vec::new() };
+        let mut kept = if upto > self.trimmed_seq { pinned_task(log)? } else { Vec::new() };
         kept.extend(system_seq);
         let mut runs = Vec::new();
         for first_seq in (self.trimmed_seq + 1..=upto).step_by(EVENT_RUN as usize) {

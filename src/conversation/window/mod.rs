@@ -56,6 +56,7 @@ pub(super) use self::selection::SKIPPED_MAX;
 use self::view::View;
 use super::messages::hints::Receipt;
 use super::messages::message::Location;
+use super::record::history::Log;
 use super::record::runs::{History, HistoryError};
 use super::{Conversation, ConversationId};
 
@@ -349,8 +350,8 @@ pub fn plan_window(
     query: &WindowQuery,
     messages_max: u64,
 ) -> Result<WindowPlan, PlanError> {
-    let view = View::at(query.at_version, conversation, id, history)?;
-    Ok(Planner::new(&view, conversation, id, history, *query, messages_max)?.window(false)?.0)
+    let view = View::at(query.at_version, Log::new(conversation, id, history))?;
+    Ok(Planner::new(&view, *query, messages_max)?.window(false)?.0)
 }
 
 /// As [`plan_window`], with what a client is told about summaries. If the caller changes the bodies of older
@@ -363,8 +364,8 @@ pub fn plan_served_window(
     messages_max: u64,
     changed_by: ChangedBy,
 ) -> Result<(WindowPlan, SummaryStatus), PlanError> {
-    let view = View::at(query.at_version, conversation, id, history)?;
-    let mut planner = Planner::new(&view, conversation, id, history, *query, messages_max)?;
+    let view = View::at(query.at_version, Log::new(conversation, id, history))?;
+    let mut planner = Planner::new(&view, *query, messages_max)?;
     planner.changed_by = changed_by;
     let (plan, is_due) = planner.window(true)?;
     let explained = if query.explain { &view.summaries[..] } else { &[] };
@@ -387,20 +388,14 @@ fn cut_seq(segments: &[Segment], last_seq: u64) -> u64 {
 
 /// Seq of the oldest message that the current window shows itself, not by a summary. Pinned messages and the
 /// leading system message do not count. `by_first_rules`: in the window as the first release planned it.
-pub(super) fn first_shown(
-    conversation: &Conversation,
-    id: &ConversationId,
-    history: &dyn History,
-    by_first_rules: bool,
-) -> Result<u64, HistoryError> {
+pub(super) fn first_shown(log: Log<'_>, by_first_rules: bool) -> Result<u64, HistoryError> {
+    let Log { conversation, id, history } = log;
     let (query, messages_max) = (WindowQuery::default(), u64::MAX);
     let (plan, system_seq) = if by_first_rules {
-        let view = View::current(conversation);
-        let plan = first_rules::plan(&view, conversation, id, history, &query, messages_max);
+        let plan = first_rules::plan(&View::current(log), &query, messages_max);
         (plan, conversation.leading_system.as_ref().map(|_| 1))
     } else {
-        let plan = plan_window(conversation, id, history, &query, messages_max);
-        (plan, leading_system_seq(conversation, id, history)?)
+        (plan_window(conversation, id, history, &query, messages_max), leading_system_seq(log)?)
     };
     match plan {
         Ok(plan) => Ok(plan.first_shown(conversation, system_seq)),
@@ -412,12 +407,8 @@ pub(super) fn first_shown(
 }
 
 /// Seq of the system message that begins the transcript, unless a summary replaces it.
-pub(super) fn leading_system_seq(
-    conversation: &Conversation,
-    id: &ConversationId,
-    history: &dyn History,
-) -> Result<Option<u64>, HistoryError> {
-    Ok(View::current(conversation).leading_system(conversation, id, history)?.map(|(seq, _)| seq))
+pub(super) fn leading_system_seq(log: Log<'_>) -> Result<Option<u64>, HistoryError> {
+    Ok(View::current(log).leading_system()?.map(|(seq, _)| seq))
 }
 
 /// Tokens of the window as of a version, and whether it needs compaction. The same as in [`plan_window`], but
@@ -428,11 +419,11 @@ pub fn plan_usage(
     history: &dyn History,
     at_version: u64,
 ) -> Result<(u64, bool), PlanError> {
-    let view = View::at(Some(at_version), conversation, id, history)?;
+    let view = View::at(Some(at_version), Log::new(conversation, id, history))?;
     if !view.settings.policy.pairing() {
-        return first_rules::usage(&view, conversation, id, history);
+        return first_rules::usage(&view);
     }
-    let planner = Planner::new(&view, conversation, id, history, WindowQuery::default(), u64::MAX)?;
+    let planner = Planner::new(&view, WindowQuery::default(), u64::MAX)?;
     let planned = planner.plan()?;
     Ok((planned.parts.selection.taken.tokens, planned.needs_compaction))
 }

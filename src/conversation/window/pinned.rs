@@ -11,13 +11,13 @@ use super::edits::{MADE_UP_TOKENS, has_result_within};
 use super::oversized::PART_TOKENS_MIN;
 use super::view::View;
 use super::{CallPosition, ChangedBy, Edit, OverBudget, PartEdit, PlanError, PlannedMessage, Shortened};
+use crate::Transcript;
 use crate::messages::kinds::{is_reasoning, is_silent, is_text, is_whole_exchange, needs_result};
 use crate::messages::message::{MessageMeta, RoleKind, ToolLink};
 use crate::messages::side::Side;
 use crate::record::history::{Events, Log};
 use crate::record::rewound::RewoundSet;
-use crate::record::runs::{History, HistoryError};
-use crate::{Conversation, ConversationId, Transcript};
+use crate::record::runs::HistoryError;
 
 /// How many messages at the beginning of a log are searched for its task and its first bill.
 const OPENING_MESSAGES_MAX: usize = 16;
@@ -64,14 +64,9 @@ pub(super) struct Standing<'a> {
 }
 
 impl<'a> Standing<'a> {
-    pub(super) fn of(
-        view: &View<'_>,
-        conversation: &'a Conversation,
-        id: &'a ConversationId,
-        history: &'a dyn History,
-    ) -> Result<Standing<'a>, HistoryError> {
-        let rewound = Transcript::at(Log::new(conversation, id, history), view.version)?.skipped;
-        Ok(Standing { events: Events::new(conversation, id, history), rewound, last_seq: view.last_seq })
+    pub(super) fn of(view: &View<'a>) -> Result<Standing<'a>, HistoryError> {
+        let rewound = Transcript::at(view.log, view.version)?.skipped;
+        Ok(Standing { events: view.log.events(), rewound, last_seq: view.last_seq })
     }
 
     pub(super) fn opening(&mut self, reserved: u64) -> Result<Opening, HistoryError> {
@@ -236,13 +231,9 @@ impl Pinned {
 }
 
 /// The seqs of the task, if the conversation's policy pins it.
-pub(crate) fn pinned_task(
-    conversation: &Conversation,
-    id: &ConversationId,
-    history: &dyn History,
-) -> Result<Vec<u64>, HistoryError> {
-    if !conversation.settings.policy.behaviour().pins_task {
+pub(crate) fn pinned_task(log: Log<'_>) -> Result<Vec<u64>, HistoryError> {
+    if !log.conversation.settings.policy.behaviour().pins_task {
         return Ok(Vec::new());
     }
-    Ok(Standing::of(&View::current(conversation), conversation, id, history)?.opening(0)?.task)
+    Ok(Standing::of(&View::current(log))?.opening(0)?.task)
 }

@@ -42,10 +42,8 @@ use crate::messages::hints::Receipt;
 use crate::messages::message::{MessageMeta, ToolLink};
 use crate::messages::side::Side;
 use crate::policy::{Behaviour, Cuts};
-use crate::record::history::Events;
 use crate::record::log::version_of_event;
-use crate::record::runs::{History, HistoryError};
-use crate::{Conversation, ConversationId};
+use crate::record::runs::HistoryError;
 
 /// Most messages for which memory is reserved in advance.
 const EXPECTED_MAX: u64 = 512;
@@ -53,9 +51,6 @@ const EXPECTED_MAX: u64 = 512;
 /// Everything that a window is planned from.
 pub(super) struct Planner<'p> {
     pub(super) view: &'p View<'p>,
-    pub(super) conversation: &'p Conversation,
-    pub(super) id: &'p ConversationId,
-    pub(super) history: &'p dyn History,
     /// See [`plan_served_window`](super::plan_served_window).
     pub(super) changed_by: ChangedBy,
     query: WindowQuery,
@@ -88,9 +83,6 @@ struct Dropped {
 impl<'p> Planner<'p> {
     pub(super) fn new(
         view: &'p View<'p>,
-        conversation: &'p Conversation,
-        id: &'p ConversationId,
-        history: &'p dyn History,
         query: WindowQuery,
         messages_max: u64,
     ) -> Result<Planner<'p>, PlanError> {
@@ -99,9 +91,7 @@ impl<'p> Planner<'p> {
         let is_replayed = matches!(behaviour.cuts, Cuts::ByReplay(_));
         let mut budget = query.budget_tokens.unwrap_or(view.settings.token_budget);
         // Only the replay can tell for how long an overflow applies. Otherwise it ends with the next message.
-        if !is_replayed
-            && let Some(overflow) = view.overflow(conversation, id, history, view.last_seq.max(1))?
-        {
+        if !is_replayed && let Some(overflow) = view.overflow(view.last_seq.max(1))? {
             budget = budget.min(overflow.max_tokens.saturating_sub(query.reserved_tokens.unwrap_or(0)));
         }
         let caps = Caps {
@@ -110,13 +100,10 @@ impl<'p> Planner<'p> {
             limit: bounds.limit,
             messages_max,
         };
-        let (rules, system) = (Rules::of(policy), leading_system(view, conversation, id, history)?);
+        let (rules, system) = (Rules::of(policy), leading_system(view)?);
         let (pinned, opening) = Default::default();
         let mut planner = Planner {
             view,
-            conversation,
-            id,
-            history,
             changed_by: ChangedBy::Nothing,
             query,
             caps,
@@ -126,9 +113,9 @@ impl<'p> Planner<'p> {
             pinned,
             opening,
         };
-        let has_pinned = conversation.has_pinned() && policy.pairing();
+        let has_pinned = view.log.conversation.has_pinned() && policy.pairing();
         if has_pinned || is_replayed {
-            let mut standing = Standing::of(view, conversation, id, history)?;
+            let mut standing = Standing::of(view)?;
             let seqs =
                 if has_pinned { standing.pinned(planner.first_seq(), messages_max)? } else { Vec::new() };
             if is_replayed {
@@ -143,7 +130,7 @@ impl<'p> Planner<'p> {
 
     /// The window, and whether a summary is due if `tell_due` asks for that.
     pub(super) fn window(&self, tell_due: bool) -> Result<(WindowPlan, bool), PlanError> {
-        let Planner { view, conversation, id, history, query, caps, .. } = *self;
+        let Planner { view, query, caps, .. } = *self;
         let (mut plan, is_due) = if view.settings.policy.pairing() {
             let planned = self.plan()?;
             let is_due = tell_due && compaction::is_due(self, &planned)?;
@@ -164,12 +151,13 @@ impl<'p> Planner<'p> {
             let cut = dropped.map(|Dropped { version, rebound, .. }| Cut { seq, version, rebound });
             (WindowPlan { needs_compaction, cut, learned, receipt, ..plan }, is_due)
         } else {
-            let plan = first_rules::plan(view, conversation, id, history, &query, caps.messages_max)?;
+            let plan = first_rules::plan(view, &query, caps.messages_max)?;
             // Summaries are planned by turns, whatever the policy.
             let by_turns = || self.plan_within(Caps { messages_max: u64::MAX, ..caps });
             (plan, tell_due && compaction::is_due(self, &by_turns()?)?)
         };
         // Until here, versions were those of the record.
+        let conversation = view.log.conversation;
         plan.version = conversation.outer(plan.version);
         plan.cut = plan.cut.map(|cut| Cut { version: conversation.outer(cut.version), ..cut });
         Ok((plan, is_due))
@@ -274,7 +262,7 @@ impl<'p> Planner<'p> {
         if last_seq == 0 {
             return Ok(None);
         }
-        Ok(self.view.overflow(self.conversation, self.id, self.history, last_seq)?)
+        Ok(self.view.overflow(last_seq)?)
     }
 
     /// The first seq after the system message.
@@ -283,7 +271,7 @@ impl<'p> Planner<'p> {
     }
 
     fn turns(&self, cleared_before: u64, expected: usize) -> Turns<'_> {
-        let events = Events::new(self.conversation, self.id, self.history);
+        let events = self.view.log.events();
         let discounts = Discounts { pinned: &self.pinned, cleared_before };
         Turns::new(self.view, events, discounts, self.first_seq(), expected)
     }
@@ -326,7 +314,7 @@ impl<'p> Planner<'p> {
         let (budget, pinned) = (self.caps.tokens(), self.pinned_tokens());
         // A summary that cannot fit takes no room.
         let add = |sum: u64, tokens: u64| if pinned + sum + tokens < budget { sum + tokens } else { sum };
-        let changed = self.view.last_change(self.conversation, self.id, self.history)?;
+        let changed = self.view.last_change()?;
         let bounds = AutoBounds {
             budget,
             pinned,
@@ -353,7 +341,7 @@ impl<'p> Planner<'p> {
         let view = self.view;
         let WindowParts { turns, editor, selection, .. } = &*parts;
         let mut of_selection = selection.changed_by(turns, editor, stable_cut, self.behaviour);
-        let changed = view.last_change(self.conversation, self.id, self.history)?;
+        let changed = view.last_change()?;
         let is_replayed = matches!(self.behaviour.cuts, Cuts::ByReplay(_));
         if !is_replayed && let Some(overflow) = self.overflow_since(changed.last_seq)? {
             // The budget returns with the next message.
@@ -363,7 +351,7 @@ impl<'p> Planner<'p> {
         let within_rounds = selection.resolved_by(editor).max(selection.shortened_by);
         let appended = match of_selection.max(self.changed_by).max(within_rounds).seq(view.last_seq) {
             None => 0,
-            Some(seq) => version_of_event(self.conversation, self.id, self.history, seq)?,
+            Some(seq) => version_of_event(view.log, seq)?,
         };
         let mut dropped = Dropped { version: appended.max(changed.version), rebound: 0, digest: None };
         if !editor.signed.is_empty() {
@@ -371,7 +359,7 @@ impl<'p> Planner<'p> {
             // Instructions have a breakpoint now, so the packages do not join them with the summaries.
             let has_other_system = self.query.preamble.is_some() && !parts.summaries.is_empty();
             let changes = Changes {
-                relations: self.conversation.relations(self.id, self.history)?,
+                relations: view.log.relations()?,
                 of_bodies: self.changed_by,
                 of_selection,
                 after_seq: changed.last_seq,
@@ -386,13 +374,8 @@ impl<'p> Planner<'p> {
 }
 
 /// The leading system message, if a window can show it alone.
-fn leading_system(
-    view: &View<'_>,
-    conversation: &Conversation,
-    id: &ConversationId,
-    history: &dyn History,
-) -> Result<Option<PlannedMessage>, HistoryError> {
-    let Some((seq, meta)) = view.leading_system(conversation, id, history)? else { return Ok(None) };
+fn leading_system(view: &View<'_>) -> Result<Option<PlannedMessage>, HistoryError> {
+    let Some((seq, meta)) = view.leading_system()? else { return Ok(None) };
     let uses_tools = meta.parts.listed().unwrap_or_default().iter().any(|part| part.tool != ToolLink::None);
     let MessageMeta { location, token_count, inserted_at_ms, .. } = *meta;
     let message =

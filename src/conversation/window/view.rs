@@ -6,13 +6,13 @@ use std::sync::Arc;
 use super::PlanError;
 use crate::messages::message::{MessageMeta, RoleKind};
 use crate::policy::Settings;
-use crate::record::history::{Events, Log};
+use crate::record::history::Log;
 use crate::record::in_force::InForce;
-use crate::record::runs::{ChangeKind, History, HistoryError, Summary};
-use crate::{Conversation, ConversationId};
+use crate::record::runs::{ChangeKind, HistoryError, Summary};
 
 /// Versions here are those of the record.
 pub(super) struct View<'a> {
+    pub(super) log: Log<'a>,
     pub(super) version: u64,
     pub(super) last_seq: u64,
     pub(super) settings: Arc<Settings>,
@@ -40,25 +40,22 @@ pub(super) struct Overflow {
 impl<'a> View<'a> {
     /// `version` is as clients know it. One of an earlier generation counts as the creation. `None`: the
     /// current one.
-    pub(super) fn at(
-        version: Option<u64>,
-        conversation: &'a Conversation,
-        id: &ConversationId,
-        history: &dyn History,
-    ) -> Result<View<'a>, PlanError> {
-        let current = conversation.version;
+    pub(super) fn at(version: Option<u64>, log: Log<'a>) -> Result<View<'a>, PlanError> {
+        let (conversation, current) = (log.conversation, log.conversation.version);
         match version.map(|version| conversation.inner(version)) {
             Some(requested) if requested > current => Err(PlanError::VersionInFuture {
                 requested: conversation.outer(requested),
                 current: conversation.version(),
             }),
-            Some(requested) if requested < current => Ok(View::past(requested, conversation, id, history)?),
-            _ => Ok(View::current(conversation)),
+            Some(requested) if requested < current => Ok(View::past(requested, log)?),
+            _ => Ok(View::current(log)),
         }
     }
 
-    pub(super) fn current(conversation: &'a Conversation) -> View<'a> {
+    pub(super) fn current(log: Log<'a>) -> View<'a> {
+        let conversation = log.conversation;
         View {
+            log,
             version: conversation.version,
             last_seq: conversation.last_seq,
             settings: conversation.settings.clone(),
@@ -67,13 +64,8 @@ impl<'a> View<'a> {
     }
 
     /// Reads every change up to `version`, the newest first. The newest settings count.
-    fn past(
-        version: u64,
-        conversation: &Conversation,
-        id: &ConversationId,
-        history: &dyn History,
-    ) -> Result<View<'a>, HistoryError> {
-        let log = Log::new(conversation, id, history);
+    fn past(version: u64, log: Log<'a>) -> Result<View<'a>, HistoryError> {
+        let conversation = log.conversation;
         let (mut settings, mut in_force) = (None, InForce::upto(u64::MAX));
         for change in log.changes(..=version)?.rev() {
             let (_, change) = change?;
@@ -83,6 +75,7 @@ impl<'a> View<'a> {
             in_force.read(&change.kind);
         }
         Ok(View {
+            log,
             version,
             last_seq: log.last_seq_at(version)?.min(conversation.last_seq),
             settings: settings.unwrap_or_else(|| conversation.settings.clone()),
@@ -95,15 +88,10 @@ impl<'a> View<'a> {
     /// When the newest events are rewound, nothing changes that comes before the others. That also holds
     /// if this lifts a summary, since all messages that are left were there before it. But a copy that a
     /// switch has appended is as old as its original, which may also have seen the lifted summary.
-    pub(super) fn last_change(
-        &self,
-        conversation: &Conversation,
-        id: &ConversationId,
-        history: &dyn History,
-    ) -> Result<Changed, HistoryError> {
+    pub(super) fn last_change(&self) -> Result<Changed, HistoryError> {
         let (mut newest, mut upto_seq) = (0, u64::MAX);
         let (mut copied_upto, mut oldest_original) = (0, u64::MAX);
-        for change in Log::new(conversation, id, history).changes(..=self.version)?.rev() {
+        for change in self.log.changes(..=self.version)?.rev() {
             let (last_seq, change) = change?;
             let changes_the_beginning = match &change.kind {
                 ChangeKind::Created(_) | ChangeKind::Metadata | ChangeKind::Tombstoned => continue,
@@ -133,14 +121,8 @@ impl<'a> View<'a> {
     }
 
     /// The newest overflow that was reported since the message at `since_seq`.
-    pub(super) fn overflow(
-        &self,
-        conversation: &Conversation,
-        id: &ConversationId,
-        history: &dyn History,
-        since_seq: u64,
-    ) -> Result<Option<Overflow>, HistoryError> {
-        for change in Log::new(conversation, id, history).changes(..=self.version)?.rev() {
+    pub(super) fn overflow(&self, since_seq: u64) -> Result<Option<Overflow>, HistoryError> {
+        for change in self.log.changes(..=self.version)?.rev() {
             let (after_seq, change) = change?;
             if after_seq < since_seq {
                 break;
@@ -158,20 +140,15 @@ impl<'a> View<'a> {
     }
 
     /// The system message that begins the transcript, with its seq, unless a summary replaces it.
-    pub(super) fn leading_system<'c>(
-        &self,
-        conversation: &'c Conversation,
-        id: &ConversationId,
-        history: &dyn History,
-    ) -> Result<Option<(u64, Cow<'c, MessageMeta>)>, HistoryError> {
+    pub(super) fn leading_system(&self) -> Result<Option<(u64, Cow<'a, MessageMeta>)>, HistoryError> {
         let seq = self.first_seq();
         if seq > self.last_seq || self.covering(seq).is_some() {
             return Ok(None);
         }
         let first = match seq {
             // The record has this one, so that most windows read no old run.
-            1 => conversation.leading_system.as_deref().map(Cow::Borrowed),
-            _ => Some(Cow::Owned(Events::new(conversation, id, history).get(seq)?.clone())),
+            1 => self.log.conversation.leading_system.as_deref().map(Cow::Borrowed),
+            _ => Some(Cow::Owned(self.log.events().get(seq)?.clone())),
         };
         Ok(first.filter(|meta| meta.role == RoleKind::System).map(|meta| (seq, meta)))
     }

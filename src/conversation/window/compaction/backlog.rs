@@ -99,10 +99,9 @@ pub(super) struct Backlog {
 impl Backlog {
     /// With `any_gain`, it ends with the first turn before which a summary gains something.
     pub(super) fn read(compactor: &Compactor<'_>, any_gain: bool) -> Result<Backlog, HistoryError> {
-        let planner = compactor.planner;
-        let (view, limits) = (planner.view, compactor.limits);
-        let mut events = Events::new(planner.conversation, planner.id, planner.history);
-        let system = view.leading_system(planner.conversation, planner.id, planner.history)?;
+        let (view, limits) = (compactor.planner.view, compactor.limits);
+        let mut events = view.log.events();
+        let system = view.leading_system()?;
         let first_seq = system.map_or(1, |(seq, _)| seq + 1);
         let (entries, sources, totals) = Default::default();
         let mut backlog =

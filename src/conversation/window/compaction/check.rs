@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::messages::kinds::{is_reasoning, is_silent};
 use crate::messages::message::NewMessage;
 use crate::messages::part::PartKind;
+use crate::record::history::Log;
 use crate::record::runs::{History, Summary};
 use crate::window::view::View;
 use crate::window::{PlanError, Planner, Segment, WindowQuery, plan_window};
@@ -60,7 +61,7 @@ pub fn check_summary(
     history: &dyn History,
     draft: &SummaryDraft,
 ) -> Result<Option<Harm>, PlanError> {
-    let view = View::at(None, conversation, id, history)?;
+    let view = View::current(Log::new(conversation, id, history));
     let (from_seq, to_seq) = (draft.from_seq, draft.to_seq.unwrap_or(view.last_seq));
     if from_seq == 0 || from_seq > to_seq || to_seq > view.last_seq {
         return Ok(None);
@@ -81,7 +82,7 @@ pub fn check_summary(
     }
     let segment = Segment::Summary { from_seq: old.from_seq, to_seq: old.to_seq };
     let query = WindowQuery::default();
-    let planner = Planner::new(&view, conversation, id, history, query, u64::MAX)?;
+    let planner = Planner::new(&view, query, u64::MAX)?;
     let by_turns = planner.plan()?.parts;
     // With `"pairing": "off"`, the window that clients see is not the one that plans are made from.
     let is_left_out = by_turns.is_left_out(old.from_seq)

@@ -23,6 +23,7 @@ use super::planner::{Planned, Planner};
 use super::view::View;
 use super::{PlanError, ReasoningRule, WindowQuery};
 use crate::messages::message::Location;
+use crate::record::history::Log;
 use crate::record::runs::{History, HistoryError};
 use crate::{Conversation, ConversationId, Status};
 
@@ -108,10 +109,10 @@ pub fn plan_compaction(
     history: &dyn History,
     query: &CompactionQuery,
 ) -> Result<Option<CompactionPlan>, PlanError> {
-    let view = View::at(None, conversation, id, history)?;
+    let view = View::current(Log::new(conversation, id, history));
     let CompactionQuery { budget_tokens, reserved_tokens, reasoning, .. } = *query;
     let window = WindowQuery { budget_tokens, reserved_tokens, reasoning, ..WindowQuery::default() };
-    let planner = Planner::new(&view, conversation, id, history, window, u64::MAX)?;
+    let planner = Planner::new(&view, window, u64::MAX)?;
     let window = planner.plan()?;
     let Some(compactor) = Compactor::new(&planner, &window, query) else { return Ok(None) };
     let backlog = Backlog::read(&compactor, false)?;
@@ -159,7 +160,7 @@ impl<'c> Compactor<'c> {
     fn new(planner: &'c Planner<'c>, window: &'c Planned<'c>, query: &CompactionQuery) -> Option<Self> {
         let selection = &window.parts.selection;
         let is_losing = selection.forced || selection.is_over_limit;
-        let conversation = planner.conversation;
+        let conversation = planner.view.log.conversation;
         let is_closed =
             conversation.status == Status::Tombstoned && planner.view.version == conversation.version;
         if is_closed || !(window.needs_compaction || is_losing) {
@@ -268,7 +269,7 @@ impl<'c> Compactor<'c> {
         CompactionPlan {
             from_seq: step.task.map_or(backlog.first_seq, |task| backlog.seq(task) + 1),
             to_seq: backlog.seq(step.end) - 1,
-            read_version: self.planner.conversation.version(),
+            read_version: self.planner.view.log.conversation.version(),
             max_tokens: step.summary_tokens - FRAMING_TOKENS,
             limits: self.limits,
             sources: task.chain(backlog.sources(step.start, step.end).iter().copied()).collect(),

@@ -21,32 +21,17 @@ use self::select::{Caps, Selection};
 use super::summaries::{PlannedSummary, plan_summaries};
 use super::view::View;
 use super::{PlanError, WindowPlan, WindowQuery};
-use crate::record::history::Events;
-use crate::record::runs::History;
-use crate::{Conversation, ConversationId};
 
 /// Plans a window by these rules.
-pub(super) fn plan(
-    view: &View<'_>,
-    conversation: &Conversation,
-    id: &ConversationId,
-    history: &dyn History,
-    query: &WindowQuery,
-    messages_max: u64,
-) -> Result<WindowPlan, PlanError> {
-    let mut planned = Planned::select(view, conversation, id, history, query.budget_tokens, messages_max)?;
+pub(super) fn plan(view: &View<'_>, query: &WindowQuery, messages_max: u64) -> Result<WindowPlan, PlanError> {
+    let mut planned = Planned::select(view, query.budget_tokens, messages_max)?;
     let Planned { summaries, selection, needs_compaction, .. } = planned;
     Ok(assemble(view, &mut planned.candidates, summaries, selection, needs_compaction, query)?)
 }
 
 /// Tokens of that window, and whether it needs compaction.
-pub(super) fn usage(
-    view: &View<'_>,
-    conversation: &Conversation,
-    id: &ConversationId,
-    history: &dyn History,
-) -> Result<(u64, bool), PlanError> {
-    let planned = Planned::select(view, conversation, id, history, None, u64::MAX)?;
+pub(super) fn usage(view: &View<'_>) -> Result<(u64, bool), PlanError> {
+    let planned = Planned::select(view, None, u64::MAX)?;
     Ok((planned.selection.tokens, planned.needs_compaction))
 }
 
@@ -61,9 +46,6 @@ struct Planned<'a> {
 impl<'a> Planned<'a> {
     fn select(
         view: &'a View<'a>,
-        conversation: &'a Conversation,
-        id: &'a ConversationId,
-        history: &'a dyn History,
         budget_tokens: Option<u64>,
         messages_max: u64,
     ) -> Result<Planned<'a>, PlanError> {
@@ -72,8 +54,8 @@ impl<'a> Planned<'a> {
         let max_tokens = bounds.max_tokens.unwrap_or(u64::MAX);
 
         let summaries = plan_summaries(view, |_| true)?;
-        let events = Events::new(conversation, id, history);
-        let mut candidates = Candidates::new(view, events, conversation.leading_system.as_deref())?;
+        let mut candidates =
+            Candidates::new(view, view.log.events(), view.log.conversation.leading_system.as_deref())?;
         let unbudgeted = Caps { limit: bounds.limit, max_tokens, budget: u64::MAX, messages_max };
         // If the policy wants more than the budget, the window needs compaction, and is selected again within
         // the budget.
