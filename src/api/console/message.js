@@ -11,7 +11,7 @@ const LINE_CHARS = 80;
 const CHIPS_MAX = 6;
 const CHIP_CHARS_MAX = 60;
 /** Keys of a message's metadata that belong to the server or an adapter. */
-const RESERVED = ["reply", "interrupted", "langchain", "openai_agents", "pydantic_ai"];
+const RESERVED = ["reply", "interrupted", "window", "langchain", "openai_agents", "pydantic_ai"];
 const ROLES = ["system", "user", "assistant", "tool"];
 /** Why a reply was cut short, by its `metadata.interrupted`. */
 const INTERRUPTIONS = new Map([["stopped", "stopped"], ["failed", "failed"], ["abandoned", "abandoned"], ["too_large", "too large"]]);
@@ -60,6 +60,7 @@ export function message(event, actions = () => [], footer = null) {
       h("span", { class: "muted tokens" }, tokens)),
     h("div", { class: "body" },
       h("span", { class: "chip if-rewound" }, "rewound"),
+      event.metadata?.window?.pinned === true && h("span", { class: "chip" }, "pinned"),
       event.erased === true ? h("span", { class: "chip" }, "redacted") : blocks.map(draw),
       event.erased !== true && blocks.length === 0 && h("p", { class: "muted" }, "No content"),
       INTERRUPTIONS.has(event.metadata?.interrupted) && h("span", { class: "chip", "data-level": "warn" }, INTERRUPTIONS.get(event.metadata.interrupted)),

@@ -111,6 +111,12 @@ function fates(found) {
   const tokensIn = (from, to, isSummary) => found.messages
     .filter((each) => (each.to_seq !== undefined) === isSummary && each.seq >= from && each.seq <= to)
     .reduce((sum, each) => sum + each.token_count, 0);
+  // Only a pin keeps a user message that a summary covers. The task is pinned without any metadata.
+  const isSummarised = (seq) => found.segments.some((each) => each.type === "summary" && each.from_seq <= seq && seq <= each.to_seq);
+  const isPinned = (each) => each.metadata?.window?.pinned === true || (each.role === "user" && isSummarised(each.seq));
+  const pinnedIn = (from, to) => found.messages
+    .filter((each) => each.to_seq === undefined && each.seq >= from && each.seq <= to && isPinned(each))
+    .map((each) => `#${each.seq} is pinned`).join(", ");
   const leftOut = found.left_out.map(({ from_seq, to_seq, reason }) => {
     const inPart = reason === "parts_skipped";
     const tokens = inPart ? tokensIn(from_seq, to_seq, false) : null;
@@ -122,7 +128,7 @@ function fates(found) {
       const tokens = tokensIn(from_seq, to_seq, true);
       return [{ fate: "summarised", from: from_seq, to: to_seq, tokens, why: "replaced by a summary" }];
     }
-    return between(from_seq, to_seq, leftOut).map(([from, to]) => ({ fate: "in", from, to, tokens: tokensIn(from, to, false), why: "" }));
+    return between(from_seq, to_seq, leftOut).map(([from, to]) => ({ fate: "in", from, to, tokens: tokensIn(from, to, false), why: pinnedIn(from, to) }));
   });
   return [...kept, ...leftOut].sort((a, b) => a.from - b.from || b.to - a.to);
 }
