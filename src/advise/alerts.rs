@@ -1,22 +1,23 @@
-//! The thresholds as alert rules of Prometheus.
+//! Writes the thresholds as Prometheus alert rules.
 
 use super::thresholds::{Scope, THRESHOLDS, Threshold, Unit};
 use super::units::capitalised;
 
 /// The name of the group in the file.
 const GROUP: &str = "fastpaca";
-/// The headings, in the page of runbooks, for a node that is not scraped, and for clusters that are taken for
-/// one.
+/// Runbook headings of the two alerts that have no threshold expression: a node that is not scraped, and
+/// clusters that share their labels.
 const NODE_DOWN: &str = "node_down";
 const CLUSTERS_MIXED: &str = "clusters_mixed";
-/// More leaders than a cluster has groups, with room for those that are just handing over.
+/// More leaders than this must belong to several clusters. It allows for groups that are handing over.
 const LEADERS_MAX: u64 = 300;
 
-/// A rule file: an alert for each level of each threshold that Prometheus sees, one for a node that is not
-/// scraped, and one for clusters that Prometheus cannot tell apart, whose values would hide each other's.
+/// Returns a rule file with an alert for each level of each threshold that Prometheus can evaluate. It also
+/// alerts on a node that is not scraped, and on clusters with equal labels, whose values would hide each
+/// other.
 ///
-/// `job` is what Prometheus calls the nodes; alerts are confined to it where their expression names metrics
-/// that any process has. `runbooks` is where the page with what to do lies; it has a heading for each id.
+/// `job` is the nodes' scrape job. It restricts expressions over metrics that any process has. `runbooks` is
+/// the URL of a page with a heading for each threshold's ID.
 pub fn rules(job: &str, runbooks: &str) -> String {
     let mut text = format!(
         "# Made by `fastpaca advise alerts`; what each threshold means and where it comes from is in docs/advise-reference.md,\n\
@@ -58,7 +59,7 @@ fn alert(threshold: &Threshold, expr: &str, severity: &str, limit: f64, runbooks
         if threshold.minutes == 0 { String::new() } else { format!("        for: {}m\n", threshold.minutes) };
     let worse = threshold.worse;
     let expr = quoted(&format!("({expr}) {} {limit}", worse.operator()));
-    // What is added up over the nodes of a cluster has no instance.
+    // A sum over a cluster has no `instance` label.
     let of = if threshold.scope == Scope::Cluster { CLUSTER_NAMED } else { "{{ $labels.instance }}" };
     let summary = quoted(&format!("{of}: {} {} {}", threshold.title, worse.beyond(), threshold.show(limit)));
     let (shown, unit) = match threshold.unit {
@@ -74,7 +75,7 @@ fn alert(threshold: &Threshold, expr: &str, severity: &str, limit: f64, runbooks
     )
 }
 
-/// The labels of a cluster, of which all but the job may be missing.
+/// Names a cluster by its labels. Only `job` is always present.
 const CLUSTER_NAMED: &str = "{{ $labels.job }}{{ with $labels.namespace }} {{ . }}{{ end }}{{ with $labels.cluster }} {{ . }}{{ end }}";
 
 /// A YAML string in double quotes.

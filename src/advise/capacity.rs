@@ -1,4 +1,4 @@
-//! How many users a machine carries, and what stops them.
+//! How many users a machine can serve, and which resource limits it.
 
 use super::cost::Need;
 use super::disk::DISK_SHARE_MAX;
@@ -19,7 +19,7 @@ pub const CAPACITY: Rule = Rule {
     departs: "users are those of `--users`, active and not, and their messages those of --retention-days",
 };
 
-/// The most users, and the limit that the next ones would cross.
+/// The highest number of users, and the limit that more would cross.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Capacity {
     pub users: u64,
@@ -30,7 +30,7 @@ pub const CPU: &str = "CPU";
 pub const MEMORY: &str = "memory";
 pub const DISK: &str = "disk";
 
-/// No plan is for more.
+/// Upper bound of the search.
 const USERS_MAX: f64 = 1e10;
 
 impl Need {
@@ -45,9 +45,9 @@ impl Need {
         limits.into_iter().find(|(_, needed, there)| needed > there).map(|(limit, ..)| limit)
     }
 
-    /// Found by halving, since more users never ask for less.
+    /// Uses binary search, which works because demand never falls as users are added.
     pub fn capacity(&self, workload: &Workload, factors: &Factors, nodes: u64) -> Capacity {
-        /// Enough to tell one user in [`USERS_MAX`].
+        /// Enough steps to resolve one user in [`USERS_MAX`].
         const HALVINGS: u32 = 40;
         let crossed = |users: f64| {
             let workload = Workload { users: users.max(1.0) as u64, ..workload.clone() };

@@ -1,5 +1,5 @@
-//! The catalogue of prices: the machines of providers, each with where and when its price was seen. What
-//! follows from it is [`super::cost`]'s.
+//! The price catalogue: providers' machines, with the source and date of each price. [`super::cost`]
+//! calculates costs from it.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use super::workload::{BadInput, toml_fault};
 
 /// The catalogue that is used when none is given.
 const BUILT_IN: &str = include_str!("catalogue.toml");
-/// The form of file that is understood.
+/// Version of the file format.
 const VERSION: u64 = 1;
 
 /// Providers and their plans.
@@ -27,15 +27,15 @@ pub struct Provider {
     pub currency: String,
     pub source: String,
     pub date: String,
-    /// What a GB of a disk costs that is ordered apart.
+    /// Monthly price of a GB on a separate volume.
     #[serde(default)]
     pub disk_gb_month: Option<f64>,
     #[serde(rename = "plan")]
     pub plans: Vec<MachinePlan>,
-    /// A managed Postgres, where there is one ...
+    /// A managed Postgres, if the provider has one.
     #[serde(default)]
     pub database: Option<MachinePlan>,
-    /// ... and more of them.
+    /// Further sizes of managed Postgres.
     #[serde(default)]
     pub databases: Vec<MachinePlan>,
     #[serde(default)]
@@ -55,12 +55,12 @@ pub struct MachinePlan {
 }
 
 impl Catalogue {
-    /// This project's own.
+    /// The catalogue that is compiled in.
     pub fn built_in() -> Catalogue {
         Catalogue::parse("the built-in catalogue", BUILT_IN).expect("a test reads it")
     }
 
-    /// From the text of a file.
+    /// Parses a catalogue. `file` names it in errors.
     pub fn parse(file: &str, text: &str) -> Result<Catalogue, BadInput> {
         let reject = |why: String| BadInput::File { file: file.to_owned(), why };
         let catalogue: Catalogue = toml::from_str(text).map_err(|error| reject(toml_fault(text, &error)))?;
@@ -85,7 +85,7 @@ impl Catalogue {
         Ok(catalogue)
     }
 
-    /// Only this provider.
+    /// Keeps only this provider, if one is named.
     pub fn only(mut self, provider: Option<&str>) -> Result<Catalogue, BadInput> {
         let Some(name) = provider else { return Ok(self) };
         let known: Vec<String> = self.providers.iter().map(|provider| provider.name.clone()).collect();
@@ -120,7 +120,7 @@ mod tests {
         catalogue.providers[0].cost(nodes, need(node), database.map(need))
     }
 
-    /// The cheapest that has all of it, and no larger than it must be.
+    /// The cheapest sufficient machine is chosen, and it is not oversized.
     #[test]
     fn each_provider_has_a_machine_near_to_what_is_needed() {
         for (provider, machine) in [
@@ -147,7 +147,7 @@ mod tests {
             (aws.amount().as_str(), aws.of.as_str()),
             ("USD 300", "c7g.large with 40 GB, db.m6g.xlarge with 100 GB")
         );
-        // No managed database: a machine of its own.
+        // Without a managed database, Postgres gets its own machine.
         let own = cost("hetzner", 3, (2, 4, 40), Some((4, 8, 80))).unwrap();
         assert_eq!((own.amount().as_str(), own.of.as_str()), ("EUR 21", "3 × CAX11, CAX21 for Postgres"));
         // 8 vCPU are not priced as 4.
@@ -174,7 +174,7 @@ mod tests {
         };
         let plain = cost(OWN, None);
         assert_eq!((plain.low, plain.high, plain.without.len()), (16.0, 18.0, 0));
-        // What it has no price for is named.
+        // Parts without a price are named.
         let with_database = cost(OWN, Some(Need { vcpu: 4, memory_gib: 8, disk_gb: 50 }));
         assert_eq!(
             (with_database.low, with_database.without),

@@ -1,4 +1,4 @@
-//! What to have done before users come.
+//! The checklist for going live.
 
 use super::Plan;
 use super::rule::Rule;
@@ -29,7 +29,7 @@ pub(super) const COMPLIANCE: Rule = Rule {
               exports. What that writes: disk.erasing.",
 };
 
-/// In the order in which it is done.
+/// Returns the items in the order in which to do them.
 pub(super) fn checklist(plan: &Plan) -> Vec<String> {
     let tier = plan.recommended();
     let several = plan.nodes > 1;

@@ -1,4 +1,4 @@
-//! What nodes and their database cost a month: the cheapest that a provider sells and that has it all.
+//! The monthly cost of nodes and their database, on each provider's cheapest sufficient machines.
 
 use serde::Serialize;
 
@@ -6,7 +6,7 @@ use super::catalogue::{MachinePlan, Provider};
 use super::formula::formula;
 use super::rule::Rule;
 
-/// What a machine must have.
+/// Minimum size of a machine.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Need {
     pub vcpu: u64,
@@ -14,7 +14,7 @@ pub struct Need {
     pub disk_gb: u64,
 }
 
-/// A price a month, from low to high, what it is made of, and what is not in it.
+/// A monthly price range, with what it includes and what it leaves out.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Cost {
     pub provider: String,
@@ -23,16 +23,16 @@ pub struct Cost {
     pub high: f64,
     /// The machine of a node.
     pub machine: String,
-    /// What it is made of, such as `3 × CAX21`.
+    /// The priced parts, such as `3 × CAX21`.
     pub of: String,
-    /// What the catalogue has no price for.
+    /// Parts for which the catalogue has no price.
     pub without: Vec<String>,
     /// When the prices were seen.
     pub date: String,
-    /// One machine, without a volume.
+    /// Price of one machine, without a volume.
     pub machine_low: f64,
     pub machine_high: f64,
-    /// Of one node, where the machine's own disk is too small or it has none.
+    /// Size of a node's extra volume, if the machine's own disk is too small or absent.
     pub volume_gb: u64,
     pub volume_gb_month: f64,
     pub database_low: f64,
@@ -79,7 +79,7 @@ impl Bought<'_> {
     }
 }
 
-/// The cheapest of `plans` that has it all. One whose disk has no known price comes last.
+/// The cheapest sufficient plan. Plans whose disk has no known price come last.
 fn cheapest(plans: &[MachinePlan], need: Need, disk_gb_month: Option<f64>) -> Option<Bought<'_>> {
     let bought = |plan| with_disk(plan, need.disk_gb, disk_gb_month);
     let fits = |plan: &&MachinePlan| plan.vcpu >= need.vcpu && plan.memory_gib >= need.memory_gib;
@@ -89,7 +89,7 @@ fn cheapest(plans: &[MachinePlan], need: Need, disk_gb_month: Option<f64>) -> Op
     })
 }
 
-/// None if its disk is known to be too small, and no other is sold.
+/// `None` if the machine's disk is too small, and the provider sells no volumes.
 fn with_disk(plan: &MachinePlan, disk_gb: u64, disk_gb_month: Option<f64>) -> Option<Bought<'_>> {
     let bought = |volume_gb, unpriced_gb| {
         let volume_gb_month = disk_gb_month.unwrap_or(0.0);
@@ -148,8 +148,8 @@ impl Provider {
     }
 }
 
-/// The cost that a plan names: that of the first provider that lacks the fewest prices. The plan's capacity
-/// and growth are those of the same machine.
+/// The cost that a plan quotes: that of the first provider with the fewest missing prices. The plan's
+/// capacity and growth refer to this machine too.
 pub fn preferred(costs: &[Cost]) -> Option<&Cost> {
     costs.iter().min_by_key(|cost| cost.without.len())
 }
@@ -177,13 +177,13 @@ impl Cost {
         amount(&self.currency, self.low * clusters as f64, self.high * clusters as f64)
     }
 
-    /// What is not in the price, to follow it. Empty if everything is.
+    /// A suffix that names the unpriced parts. Empty if there are none.
     pub fn lacking(&self) -> String {
         self.without.iter().map(|what| format!(", without {what}")).collect()
     }
 }
 
-/// Whole units from 100 on.
+/// Rounds amounts from 100 up to whole units.
 pub fn amount(currency: &str, low: f64, high: f64) -> String {
     let money = |value: f64| {
         let is_whole = value >= 100.0 || (value - value.round()).abs() < 0.005;

@@ -1,4 +1,4 @@
-//! CPU of a node: what each kind of work costs, and how much of it a node gets.
+//! A node's CPU use: the cost of each kind of work, and the node's share of that work.
 
 use serde::Serialize;
 
@@ -67,7 +67,7 @@ pub const IDLE: Rule = Rule {
     departs: "",
 };
 
-/// Which rates and how many nodes serve them.
+/// The load case: which rates apply, and how many nodes serve them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum At {
     Mean,

@@ -1,7 +1,7 @@
-//! What lies on a node's disk: the journal, which is the history, and the index over it.
+//! A node's disk use: the journal, which holds the history, and its index.
 //!
-//! The journal grows by all that is written to it, padding included, and shrinks when the server reclaims
-//! segments. What is said here is the most that it takes: just before it does.
+//! The journal grows with every write, including padding, and shrinks when the server reclaims segments. The
+//! sizes here are the peak, just before reclaiming.
 
 use serde::Serialize;
 
@@ -12,25 +12,25 @@ use super::rule::Rule;
 use super::workload::Workload;
 use crate::conversation::EVENT_RUN;
 
-/// Bytes on one node's disk, by what they are.
+/// Bytes on one node's disk, by purpose.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Disk {
-    /// Of the journal, for each message kept.
+    /// Journal bytes for each retained message.
     pub journal_bytes_per_message: f64,
-    /// As a message is first written, padding included.
+    /// Bytes for each message as first written, including padding.
     pub written_bytes_per_message: f64,
     /// All that was written to the journal.
     pub written_bytes: f64,
-    /// Of that, what is needed: messages that were not trimmed, and records.
+    /// The part that is still needed: untrimmed messages, and records.
     pub live_bytes: f64,
     pub journal_bytes: f64,
-    /// What reclaiming copies before it removes the old files. So much must be free then.
+    /// Free space that reclaiming needs for its copies, before it removes the old files.
     pub reclaim_bytes: f64,
     pub index_bytes: f64,
     /// Segments prepared ahead, and the reserve below which appends are rejected.
     pub reserve_bytes: f64,
     pub bytes_per_day: f64,
-    /// Written at most in a day to be rid of what was erased.
+    /// The most that wipes write in a day.
     pub erase_bytes_per_day: f64,
     pub writes_per_second_peak: f64,
     pub fsyncs_per_second_peak: f64,
@@ -96,14 +96,14 @@ pub const PROJECTION: Rule = Rule {
 const RECLAIM_FACTOR: f64 = 2.0;
 /// The newest bytes of the journal, which stay because other nodes may request them.
 const RETAINED_BYTES: f64 = (128 << 20) as f64;
-/// How often a node writes everything again in a day, at most, by the default of FASTPACA_ERASE_WITHIN_MS.
+/// Most wipes in a day, at the default FASTPACA_ERASE_WITHIN_MS. Each rewrites all live data.
 const WIPES_PER_DAY: f64 = 2.0;
 
 impl Disk {
     /// The disk of one of `nodes`.
     pub fn of(workload: &Workload, load: &Load, factors: &Factors, nodes: u64) -> Disk {
         let (mut disk, nodes, message_bytes) = (Disk::default(), nodes as f64, workload.message_bytes as f64);
-        // The day's volume comes at the mean rate; a busy node pads less.
+        // Use the mean rate, at which most messages arrive. Higher rates need less padding.
         formula! { JOURNAL: rate = load.appends_per_second_mean * f64::min(3.0 / nodes, 1.0); }
         (disk.written_bytes_per_message, _) = written(factors, message_bytes, rate);
         formula! { RECLAIMING: share = f64::min(3.0 / nodes, 1.0); }
@@ -154,7 +154,7 @@ impl Disk {
         Disk { reserve_bytes: reserve, total_bytes: disk_bytes, ..disk }
     }
 
-    /// The smallest disk of which this is no more than `share`, and that has room for reclaiming.
+    /// The smallest disk that this data fills to at most `share`, and that has room for reclaiming.
     pub fn to_have_bytes(&self, share: f64) -> f64 {
         (self.total_bytes / share).max(self.total_bytes + self.reclaim_bytes)
     }
@@ -172,7 +172,7 @@ fn written(factors: &Factors, message_bytes: f64, rate: f64) -> (f64, f64) {
     (written_bytes_per_message, batches)
 }
 
-/// Of a disk, what may be used: the level `soon` of its threshold.
+/// The usable share of a disk: its threshold's level `soon`.
 pub const DISK_SHARE_MAX: f64 = 0.8;
 
 /// How many messages of a conversation are trimmed. Trimming takes whole runs, and never what a window shows.
@@ -185,7 +185,7 @@ pub(super) fn trimmed(workload: &Workload) -> f64 {
     trimmed
 }
 
-/// Whether a smaller FASTPACA_TAIL_KEEP, or one at all, would take anything from the disks.
+/// Whether setting or lowering FASTPACA_TAIL_KEEP would free any disk space.
 pub fn could_trim_more(workload: &Workload) -> bool {
     trimmed(&Workload { tail_keep: Some(0), ..workload.clone() }) > trimmed(workload)
 }
@@ -230,7 +230,7 @@ mod tests {
         assert_eq!(disk(1.5e9, 1e9).fullest(1, 90, Some(30)).reclaim_bytes, 1e9, "a wipe copies it all");
     }
 
-    /// The reclaiming that is reckoned with is that of the defaults.
+    /// The plan's constants must match the server's defaults.
     #[test]
     fn the_server_reclaims_by_the_same_share() {
         let defaults = crate::config::defaults();

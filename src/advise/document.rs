@@ -1,9 +1,9 @@
 //! A report as sections of paragraphs, tables and lists, written out as text for terminals or as markdown.
 //!
-//! Text fits [`COLUMNS`]: paragraphs are wrapped, and so is the last column of a table; what the other
-//! columns of a table take is up to who makes it, and held by a test.
+//! Text fits [`COLUMNS`]: paragraphs and the last column of a table are wrapped. Callers must keep the other
+//! columns narrow, which a test checks.
 
-/// What a line of text takes at most.
+/// Maximum width of a line.
 pub const COLUMNS: usize = 100;
 
 const BOLD: &str = "\x1b[1m";
@@ -32,9 +32,9 @@ pub enum Block {
         rows: Vec<Vec<String>>,
     },
     List(Vec<String>),
-    /// Things to tick off.
+    /// A list with checkboxes.
     Checklist(Vec<String>),
-    /// Things to do in this order.
+    /// A numbered list.
     Steps(Vec<String>),
     /// Labels, each followed by its text.
     Labelled(Vec<(&'static str, String)>),
@@ -86,13 +86,13 @@ impl Section {
     }
 }
 
-/// Some of it comes from files and servers of others: it gives no orders to a terminal, and stays on its
-/// line.
+/// Replaces control characters. Some text comes from files and remote servers, and must not control the
+/// terminal or break lines.
 fn plain(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// Text in which nothing is markup but `code`.
+/// Escapes all Markdown except `code`.
 fn escaped(text: &str) -> String {
     let text = plain(text);
     let mut out = String::with_capacity(text.len());
@@ -123,7 +123,7 @@ impl Document {
         self.sections.push(section);
     }
 
-    /// For terminals; with `colour`, titles and heads of tables stand out.
+    /// Renders for a terminal. `colour` highlights titles and table headers.
     pub fn text(&self, colour: bool) -> String {
         let mut out = String::new();
         if !self.title.is_empty() {
@@ -187,7 +187,7 @@ fn block_text(out: &mut String, block: &Block, colour: bool) {
     }
 }
 
-/// `bullet` and the text, its further lines indented below its first.
+/// Writes `bullet` and the text with a hanging indent.
 fn hang(out: &mut String, bullet: &str, text: &str) {
     let indent = " ".repeat(bullet.len());
     for (at, text) in wrap(text, COLUMNS - bullet.len()).iter().enumerate() {
@@ -227,7 +227,7 @@ fn table_text(out: &mut String, head: &[&str], rows: &[Vec<String>], colour: boo
     }
 }
 
-/// Whether a column of such cells is set flush right.
+/// Whether the cell is numeric, so that its column is right-aligned.
 fn is_number(cell: &str) -> bool {
     let number_and_unit = cell.split(' ').count() <= 2 && !cell.contains(':');
     cell.is_empty() || cell == "-" || (number_and_unit && cell.starts_with(|c: char| c.is_ascii_digit()))
@@ -238,7 +238,7 @@ fn pad(text: &str, width: usize, right: bool) -> String {
     if right { format!("{fill}{text}") } else { format!("{text}{fill}") }
 }
 
-/// Lines of at most `width`; a word that is longer stands alone. Never empty.
+/// Wraps at `width`. A longer word gets its own line. Returns at least one line.
 fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in plain(text).split(' ') {

@@ -1,9 +1,9 @@
 //! What work costs on a machine: the factors that turn a load into cores and bytes. The JSON form and
 //! `explain` call them `figures`.
 //!
-//! Most of the built-in ones were measured with this project's benches on one machine; those that are
-//! estimates are marked where they stand, and by the rules that use them. A calibration
-//! (`fastpaca advise calibrate`) replaces those that depend on the machine most.
+//! Most built-in factors were measured with this project's benches on one machine. Estimates are marked here,
+//! and in the rules that use them. `fastpaca advise calibrate` replaces the factors that depend most on the
+//! machine.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,19 +17,19 @@ use super::workload::{BadInput, toml_fault};
 pub struct Factors {
     pub measured_on: String,
     pub measured_at: String,
-    /// An append among many.
+    /// Cost of an append under load.
     pub append_busy_us: f64,
-    /// More, for one that shares its batch and wake-ups with no other ...
+    /// Extra cost of an append that shares its batch and wake-ups with no other.
     pub append_wake_us: f64,
-    /// ... which others do who arrive within this time of it.
+    /// Appends that arrive within this time share their wake-ups.
     pub append_wake_seconds: f64,
-    /// More, for one that finds threads and caches gone cold ...
+    /// Extra cost of an append that finds threads and caches cold.
     pub append_cold_us: f64,
-    /// ... which they do after about this time.
+    /// Idle time after which threads and caches are cold.
     pub append_cold_seconds: f64,
     pub append_us_per_kib: f64,
     pub tokens_per_core_second: f64,
-    /// The first read of a version.
+    /// Cost of the first read of a version.
     pub window_us: f64,
     pub window_us_per_kib: f64,
     pub window_cold_us: f64,
@@ -38,20 +38,20 @@ pub struct Factors {
     pub frame_us: f64,
     pub idle_cores: f64,
     pub cluster_idle_cores: f64,
-    /// CPU of an append on all nodes of a cluster of three, of that on one alone.
+    /// An append's CPU on all three nodes of a cluster, as a multiple of a single node's.
     pub cluster_append_factor: f64,
-    /// More, for a read that a quorum confirms, on all nodes.
+    /// Extra cost of a read's quorum check, on all nodes together.
     pub cluster_read_us: f64,
 
-    /// In the journal, in addition to a message's own bytes.
+    /// Journal overhead of a message.
     pub frame_bytes: f64,
-    /// A batch begins on a block of this.
+    /// Batches are aligned to blocks of this size.
     pub block_bytes: f64,
     /// Appends that arrive within this time of one another share a batch.
     pub batch_seconds: f64,
     /// If no other append follows within this time, the commit is noted in a block of its own.
     pub quiet_seconds: f64,
-    /// What reclaiming leaves of the journal in addition to the messages' own bytes: the records of a local
+    /// Journal bytes that remain after reclaiming, apart from message bodies: the records of a local
     /// snapshot.
     pub live_bytes_per_conversation: f64,
     pub live_bytes_per_message: f64,
@@ -72,14 +72,14 @@ pub struct Factors {
     pub work_bytes: f64,
     pub checkpoint_bytes_per_append_second: f64,
 
-    /// Of an append's request, without the message: head and JSON around it.
+    /// Overhead of an append's request: headers and the JSON around the message.
     pub request_bytes: f64,
     pub read_request_bytes: f64,
-    /// Of an append's response.
+    /// Size of an append's response.
     pub answer_bytes: f64,
-    /// Of the head of a response.
+    /// Size of a response's headers.
     pub head_bytes: f64,
-    /// Of a frame on a stream, without the message.
+    /// Overhead of a stream's frame.
     pub frame_head_bytes: f64,
 }
 
@@ -98,7 +98,7 @@ pub const FACTORS: Rule = Rule {
 };
 
 impl Factors {
-    /// This project's own.
+    /// The factors that this project has measured or estimated.
     pub fn built_in() -> Factors {
         Factors {
             measured_on: "2 cores of an AMD EPYC or an Intel Xeon, ext4 on a virtio disk, Linux 6.18 and 7.3 (this project's benches)"
@@ -120,8 +120,8 @@ impl Factors {
             idle_cores: 0.002_5,
             cluster_idle_cores: 0.007,
             cluster_append_factor: 3.1,
-            // 86 µs where a cluster's append takes 307, which is 291 here. Without the 10 µs of a read of one
-            // node alone, this is 72.
+            // Measured as 86 µs on a machine where a cluster's append takes 307 µs, against 291 here. Scaled,
+            // and without the 10 µs of a single node's read, that is 72.
             cluster_read_us: 72.0,
             frame_bytes: 250.0,
             block_bytes: 4_096.0,
@@ -140,7 +140,7 @@ impl Factors {
             ring_bytes_per_append: 250.0,
             record_bytes_per_conversation: 600.0,
             heap_factor: 1.1,
-            // Estimates, these four.
+            // The next four are estimates.
             stream_bytes: 30e3,
             connection_bytes: 20e3,
             work_bytes: (4 * MIB) as f64,
@@ -153,14 +153,13 @@ impl Factors {
         }
     }
 
-    /// These, with what was measured on the machine of a calibration.
+    /// Replaces the machine-dependent factors with those of a calibration.
     #[must_use]
     pub fn calibrated(mut self, by: &Calibration) -> Factors {
         self.measured_on.clone_from(&by.measured_on);
         self.measured_at.clone_from(&by.measured_at);
         let kib = by.message_bytes / 1_024.0;
-        // What the machine takes for an append, alone and among many, relative to what this model says of the
-        // built-in one.
+        // The measured cost of an append, alone and under load, relative to this model's prediction.
         let alone = by.append_alone_us / append_us(&self, by.append_alone_per_second, by.message_bytes);
         self.append_busy_us = (1e6 / by.appends_per_core_second - self.append_us_per_kib * kib).max(1.0);
         self.append_wake_us *= alone;
@@ -169,19 +168,18 @@ impl Factors {
         self.window_cold_us *= alone;
         self.window_repeat_us = 1e6 / by.repeated_windows_per_core_second;
         self.tokens_per_core_second = by.tokens_per_core_second;
-        // What a message takes in the journal is padding for the rest: frame_bytes are the same on every
-        // machine.
+        // `frame_bytes` is equal on every machine, so it needs no calibration.
         (self.fsync_p50_ms, self.fsync_p99_ms) = (by.fsync_p50_ms, by.fsync_p99_ms);
         self
     }
 }
 
-/// What `fastpaca advise calibrate` writes. All of one core, where a core matters.
+/// The output of `fastpaca advise calibrate`. CPU figures are for one core.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Calibration {
     pub version: u64,
-    /// The machine, in words.
+    /// A description of the machine.
     pub measured_on: String,
     pub measured_at: String,
     pub message_bytes: f64,
@@ -189,7 +187,7 @@ pub struct Calibration {
     pub fsync_p99_ms: f64,
     pub tokens_per_core_second: f64,
     pub appends_per_core_second: f64,
-    /// One append after the other, at this rate.
+    /// Rate of sequential appends from one client.
     pub append_alone_per_second: f64,
     pub append_alone_us: f64,
     pub window_kib: f64,
@@ -200,7 +198,7 @@ pub struct Calibration {
 }
 
 impl Calibration {
-    /// The form of file that is written and understood.
+    /// Version of the file format.
     pub const VERSION: u64 = 1;
 
     pub fn parse(file: &str, text: &str) -> Result<Calibration, BadInput> {

@@ -52,7 +52,7 @@ impl Facts {
             }
             Value::Number(number) => number.as_f64(),
             Value::Bool(flag) => Some(f64::from(u8::from(*flag))),
-            // "No limit", where it stands for a number.
+            // In a numeric field, `null` means no limit.
             Value::Null => Some(f64::INFINITY),
             Value::String(text) => text.parse().ok().filter(|number: &f64| number.is_finite()),
         };
@@ -70,7 +70,7 @@ fn joined(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
 }
 
-/// `Raft's rings` as `rafts_rings`.
+/// Converts a label to an identifier: `Raft's rings` becomes `rafts_rings`.
 fn name_of(words: &str) -> String {
     let kept = words.chars().filter(|c| *c != '\'');
     kept.map(|c| if c.is_ascii_alphanumeric() || c == '.' { c.to_ascii_lowercase() } else { '_' }).collect()

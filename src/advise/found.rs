@@ -1,4 +1,4 @@
-//! What a plan has found for the rules that have no formula, because their values come from trying.
+//! Explains the results of rules that have no formula, because a plan finds them by search.
 
 use super::capacity::CAPACITY;
 use super::tiers::tiers;
@@ -10,7 +10,7 @@ use super::{Plan, Rule};
 /// A line for each value that the rule has given this plan.
 pub(super) fn found(rule: &Rule, plan: &Plan) -> Vec<String> {
     if *rule == NODES {
-        // Beyond three, size decides. Two nodes fewer show why the plan has as many.
+        // Beyond three nodes, size decides. Show the plan with two fewer, to explain the number.
         let fewer = (plan.nodes > 3).then(|| plan.nodes - 2);
         fewer.into_iter().chain([plan.nodes]).map(|nodes| size_of_each(plan, nodes)).collect()
     } else if *rule == CAPACITY {

@@ -16,7 +16,7 @@ use crate::config::RESERVED_FILES;
 pub struct Kernel {
     pub open_files: u64,
     pub somaxconn: u64,
-    /// Of the load balancer.
+    /// Connection limit of the load balancer.
     pub balancer_connections: u64,
     pub body_max_bytes: u64,
     pub sysctl: Vec<Sysctl>,
@@ -67,7 +67,7 @@ pub const CONTAINER: Rule = Rule {
     departs: "",
 };
 
-/// What a container may and shall have.
+/// A container's limits and reservations.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Container {
     pub cpu_limit: u64,
@@ -98,7 +98,7 @@ impl Kernel {
             ("fs.file-max", files_max.to_string(), "open files of the whole machine"),
         ];
         Kernel {
-            // Each client's connection needs one to a node.
+            // Each client connection needs a second one to a node.
             balancer_connections: doubling(2.0 * (load.open_streams + load.active_users), 4_096.0) as u64,
             body_max_bytes: (8u64 << 20).max(workload.message_bytes * 2),
             sysctl: sysctl.map(|(key, value, why)| Sysctl { key, value, why }).into(),

@@ -1,6 +1,6 @@
-//! From users to load: what arrives in a second, what stays open, what a day adds.
+//! Converts users into load: request rates, open streams and daily growth.
 //!
-//! Rates are of the whole system; what one node gets of them is for [`super::cpu`] and [`super::network`].
+//! Rates are for the whole system. [`super::cpu`] and [`super::network`] divide them among nodes.
 
 use serde::Serialize;
 
@@ -8,7 +8,7 @@ use super::formula::formula;
 use super::rule::Rule;
 use super::workload::Workload;
 
-/// What a workload amounts to.
+/// The load that a workload causes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Load {
     pub active_users: f64,

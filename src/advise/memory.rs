@@ -10,7 +10,7 @@ use super::rule::Rule;
 use super::settings::{BODY_OVERHEAD_BYTES, NodeLimits, window_bytes};
 use super::workload::Workload;
 
-/// A component and what it takes at most once everything is warm.
+/// A component, and its peak memory with warm caches.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Component {
     pub name: &'static str,
@@ -18,11 +18,11 @@ pub struct Component {
     pub rule: &'static str,
 }
 
-/// What a node takes, and what the rest of its machine does.
+/// Memory of a node, and of the rest of its machine.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Memory {
     pub components: Vec<Component>,
-    /// The kernel, an agent that watches, page cache for the index and the newest segments.
+    /// The kernel, a monitoring agent, and page cache for the index and the newest segments.
     pub system_bytes: f64,
 }
 

@@ -1,17 +1,15 @@
-//! Sizing and scaling guidance: from a workload to machines, settings, limits and costs, and from what a
-//! running system shows to what to do.
+//! Sizing and scaling guidance. It derives machines, settings, limits and costs from a workload, and
+//! recommends actions from a running system's metrics.
 //!
-//! Pure: everything here is a function of its arguments. Reading nodes, Prometheus, files and this machine is
-//! the command line's (`cli/advise`). Every value follows from a [`Rule`](rule::Rule), whose formula
-//! `explain` prints; quantities carry their unit in their name.
+//! This module is pure: `cli/advise` reads nodes, Prometheus, files and this machine. Every value follows
+//! from a [`Rule`](rule::Rule), whose formula `explain` prints. Quantities have their unit in their name.
 //!
 //! Reading order: [`workload`] and [`factors`] (what goes in), [`load`], [`cpu`], [`memory`], [`disk`],
 //! [`network`] (what one node has to carry), [`tiers`] and [`topology`] (what carries it), [`cost`] and
 //! [`offers`] (what that costs), [`Plan`], [`summary`] and [`report`] (the output); [`thresholds`] with
 //! [`alerts`] and [`check`] for systems that run.
 //!
-//! Deliberately lacking: a model of what is not Fastpaca. Model calls, other databases and the application
-//! have their own.
+//! Model calls, other databases and the application are deliberately not modelled.
 
 pub mod alerts;
 pub mod capacity;
@@ -71,13 +69,13 @@ use workload::{BadInput, Workload};
 /// The version of the JSON form of a [`Plan`]: raised when a field changes its meaning or is removed.
 pub const SCHEMA_VERSION: u64 = 1;
 
-/// What a workload needs.
+/// The resources that a workload needs.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Plan {
     pub schema_version: u64,
     #[serde(rename = "answer")]
     pub summary: Summary,
-    /// Of all clusters together.
+    /// Users of all clusters together.
     pub total_users: u64,
     /// More than one if the largest cluster is too small. Everything below describes one of them.
     pub clusters: u64,
@@ -85,11 +83,11 @@ pub struct Plan {
     #[serde(rename = "figures")]
     pub factors: Factors,
     pub load: Load,
-    /// Of the topology that is advised.
+    /// Size of the recommended topology.
     pub nodes: u64,
-    /// What one of its nodes has to carry.
+    /// The demand on one of its nodes.
     pub node: Demand,
-    /// Of a node: minimum, recommended, high-performance.
+    /// Node sizes: minimum, recommended, high-performance.
     pub tiers: Vec<Tier>,
     pub topologies: Vec<Topology>,
     /// Machines that carry the load, by provider.
@@ -228,7 +226,7 @@ impl Plan {
         Container::of(self.recommended(), &self.node.needs);
     }
 
-    /// The size of node to take.
+    /// The recommended node size.
     pub fn recommended(&self) -> &Tier {
         &self.tiers[1]
     }
@@ -243,7 +241,7 @@ impl Plan {
         bought(&self.offers, self.cost(), self.recommended())
     }
 
-    /// When this many nodes of a size reach their first limit, as the plan's own growth is calculated.
+    /// Says when this many nodes of this size reach their first limit, at the plan's growth.
     pub fn first_limit(&self, nodes: u64, size: &Tier) -> String {
         let limits = NodeLimits::of(&self.workload, &self.load, nodes);
         match timeline::timeline(&self.workload, &self.factors, nodes, size, &limits).first() {

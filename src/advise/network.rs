@@ -9,7 +9,7 @@ use super::rule::Rule;
 use super::settings::window_bytes;
 use super::workload::Workload;
 
-/// Bytes a second of one node at the peak, heads of HTTP included, those of TCP not.
+/// One node's peak traffic in bytes a second, including HTTP headers but not TCP's.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Network {
     pub clients_in_bytes_per_second: f64,

@@ -1,4 +1,4 @@
-//! The machines that one can order for the advised nodes: what each carries, and what it costs.
+//! The catalogue's machines that suit the recommended nodes, with the capacity and cost of each.
 
 use serde::Serialize;
 
@@ -17,15 +17,15 @@ pub struct Offer {
     pub vcpu: u64,
     pub memory_gib: u64,
     pub disk_gb: u64,
-    /// Users that the nodes carry on it, and which of its limits the next ones would cross.
+    /// Users that the nodes can serve on this machine, and the limit that more would cross.
     pub capacity_users: u64,
     pub limited_by: &'static str,
-    /// Of all nodes, in a month.
+    /// The monthly price of all nodes.
     pub currency: String,
     pub low: f64,
     pub high: f64,
     pub date: String,
-    /// The cheapest of its provider that has the recommended tier.
+    /// Whether this is its provider's cheapest machine that meets the recommended tier.
     pub nearest: bool,
 }
 
@@ -84,7 +84,7 @@ impl Offer {
     }
 }
 
-/// Of each provider the nearest machine, and the next that carries clearly more.
+/// Each provider's nearest machine, and the next one with clearly more capacity.
 pub fn shortlist(offers: &[Offer]) -> Vec<&Offer> {
     /// A larger machine is listed if it carries at least this many times as much.
     const MORE: f64 = 1.5;

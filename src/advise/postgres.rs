@@ -1,5 +1,5 @@
-//! The archive's database: when it pays, connections over all nodes, what Postgres must allow, when PgBouncer
-//! is needed.
+//! Sizes the archive's database: its connections from all nodes, its settings, and whether it needs
+//! PgBouncer.
 
 use serde::Serialize;
 
@@ -31,7 +31,7 @@ pub struct Postgres {
     pub shared_buffers_bytes: u64,
     /// Messages that arrive at one node in a flush interval, at the peak.
     pub messages_per_flush_peak: f64,
-    /// Those of FASTPACA_FLUSH_BATCH_SIZE that they fill.
+    /// Batches of FASTPACA_FLUSH_BATCH_SIZE that those messages fill.
     pub batches_per_flush_peak: f64,
 }
 
@@ -141,7 +141,7 @@ impl Postgres {
         Postgres { pgbouncer: (direct > DIRECT_MAX).then_some(pgbouncer), ..postgres }
     }
 
-    /// Its machine.
+    /// The machine that the database needs.
     pub fn need(&self) -> Need {
         Need { vcpu: self.vcpu, memory_gib: self.memory_gib, disk_gb: self.disk_gb }
     }

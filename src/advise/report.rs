@@ -1,5 +1,5 @@
-//! A plan as a report for people: the summary first, then the reasons. What is not here is in the JSON form,
-//! in the files of `--write`, and worked out by `explain`.
+//! Formats a plan as a report: the summary first, then the reasons. Further details are in the JSON form, in
+//! the files of `--write`, and in `explain`.
 
 use super::cost::amount;
 use super::document::{Document, Section};
@@ -114,7 +114,7 @@ fn size_section(plan: &Plan) -> Section {
 fn offer_section(plan: &Plan) -> Section {
     let nodes = if plan.nodes == 1 { "one node".to_owned() } else { format!("{} nodes", plan.nodes) };
     let section = Section::new(format!("Machines for {nodes}, a month, without taxes"));
-    // Who asks for one provider is told of all of its machines.
+    // With `--provider`, list all its machines.
     let list = match plan.workload.provider {
         Some(_) => plan.offers.iter().collect(),
         None => shortlist(&plan.offers),

@@ -1,5 +1,4 @@
-//! What a rule says of itself: every value of a plan comes from one, and `fastpaca advise explain` prints
-//! them.
+//! Describes the rules from which every value of a plan follows. `fastpaca advise explain` prints them.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +11,7 @@ use super::found::found;
 use super::scaling;
 use super::units::{bytes, count, memory, number};
 
-/// Why a value is what it is.
+/// The derivation of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rule {
     /// `area.name`.
@@ -20,11 +19,11 @@ pub struct Rule {
     pub title: &'static str,
     /// The rule in words. `None` if it is computed by a [`formula`](super::formula).
     pub words: Option<&'static str>,
-    /// What goes in: options of the workload, factors, results of other rules.
+    /// Its inputs: workload options, factors, and results of other rules.
     pub inputs: &'static str,
-    /// Why it is so: what was measured, what the code does.
+    /// Its rationale: a measurement, or the server's behaviour.
     pub source: &'static str,
-    /// What to mind where it does not fit. Empty where there is nothing.
+    /// Caveats. Empty if there are none.
     pub departs: &'static str,
 }
 
@@ -35,7 +34,7 @@ impl Rule {
     }
 }
 
-/// One rule or those of an area, with the plan's values; or all of them in a table.
+/// Explains one rule or an area's rules with the plan's values. Without `id`, lists all rules in a table.
 pub fn explain(rules: &[&Rule], id: Option<&str>, plan: &Plan) -> Option<Document> {
     let mut document = Document::new("");
     let Some(id) = id else {
@@ -58,7 +57,7 @@ pub fn explain(rules: &[&Rule], id: Option<&str>, plan: &Plan) -> Option<Documen
     (!named.is_empty()).then_some(document)
 }
 
-/// The same for programs: a list, of each rule what it says, and the values it makes.
+/// Like [`explain`], as JSON: each rule's description and results.
 pub fn json(rules: &[&Rule], id: Option<&str>, plan: &Plan) -> Value {
     let formulas = Formulas::of(plan);
     let wanted = rules.iter().filter(|rule| id.is_none_or(|id| rule.is_named(id)));
@@ -106,7 +105,7 @@ fn put_in(inputs: &BTreeMap<&str, f64>) -> Option<String> {
     (!inputs.is_empty()).then(|| format!("Inputs: {}", inputs.join(", ")))
 }
 
-/// As the plan prints it: what lies on disks in powers of ten, what is in memory in powers of two.
+/// Formats a value as the plan does: disk sizes in powers of ten, and memory in powers of two.
 fn shown(name: &str, value: f64) -> String {
     if value.is_infinite() {
         return "none".to_owned();
@@ -122,7 +121,7 @@ fn shown(name: &str, value: f64) -> String {
     }
 }
 
-/// Whom it is for, and what the functions mean that were used.
+/// Names the workload, and explains the functions that the formulas use.
 fn legend(plan: &Plan, worked: &[Worked<'_>]) -> Section {
     let nodes = if plan.nodes == 1 { "1 node".to_owned() } else { format!("{} nodes", plan.nodes) };
     let steps = worked.iter().flat_map(|worked| &worked.steps);

@@ -1,13 +1,11 @@
-//! How to scale, step by step: each way as a rule that says when, with the commands for Compose, systemd and
-//! Kubernetes.
+//! Ways to scale. Each has a rule that says when, and commands for Compose, systemd and Kubernetes.
 //!
-//! Names are those of the files that `fastpaca advise plan --write` makes. Words in capitals are to be filled
-//! in.
+//! The commands refer to the files of `fastpaca advise plan --write`. Words in capitals are placeholders.
 
 use super::document::Section;
 use super::rule::Rule;
 
-/// A way to scale, and how to go it.
+/// A way to scale, with its steps.
 #[derive(Debug)]
 pub struct Steps {
     pub rule: &'static Rule,
@@ -95,7 +93,7 @@ const NEW_MACHINE_SYSTEMD: [&str; 5] = [
     SEEDS_SYSTEMD,
 ];
 
-/// Every way, the gentlest first.
+/// Every way to scale, the least disruptive first.
 pub const ALL: [Steps; 6] = [
     Steps {
         rule: &SETTING,
@@ -199,7 +197,7 @@ pub fn steps(rule: &str) -> Option<&'static Steps> {
 }
 
 impl Steps {
-    /// By what runs the nodes.
+    /// The commands for each supervisor.
     pub fn ways(&self) -> [(&'static str, &'static [&'static str]); 3] {
         [("Compose", self.compose), ("systemd", self.systemd), ("Kubernetes", self.kubernetes)]
     }

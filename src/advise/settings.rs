@@ -1,7 +1,6 @@
-//! The settings of a plan: every `FASTPACA_*` variable whose value shall differ from its default, and why.
+//! The settings of a plan: every `FASTPACA_*` variable that should differ from its default, and why.
 //!
-//! Which variables there are is told by [`crate::config`]: a setting that this build does not know is never
-//! advised.
+//! The variables come from [`crate::config`], so a plan never recommends one that this build lacks.
 
 use serde::Serialize;
 
@@ -16,15 +15,15 @@ use super::units::{MIB, doubling, setting_size};
 use super::workload::Workload;
 use crate::config::ReadCaches;
 
-/// The value of what every installation says for itself.
+/// Placeholder for a value that each installation chooses.
 pub const PER_SITE: &str = "(your own)";
 
-/// What this build can be told: variables and their defaults.
+/// The settings that a build accepts, with their defaults.
 #[derive(Debug, Clone)]
 pub struct Known(Vec<(String, Option<&'static str>)>);
 
 impl Known {
-    /// Those of this build.
+    /// The settings of this build.
     pub fn this_build() -> Known {
         Known(crate::config::variables())
     }
@@ -47,7 +46,7 @@ pub struct Setting {
     pub why: String,
 }
 
-/// The limits of a node, defaults or not.
+/// A node's limits, including those left at their defaults.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct NodeLimits {
     pub streams: u64,
@@ -110,7 +109,7 @@ const CACHE_DEFAULT: f64 = (48 * MIB) as f64;
 pub const BODY_OVERHEAD_BYTES: f64 = 160.0;
 
 impl NodeLimits {
-    /// What each of `nodes` must allow.
+    /// The limits that each of `nodes` needs.
     pub fn of(workload: &Workload, load: &Load, nodes: u64) -> NodeLimits {
         let (mut limits, nodes) =
             (NodeLimits { index_cache_bytes: 32 * MIB, ..NodeLimits::default() }, nodes as f64);
@@ -166,7 +165,7 @@ pub(super) fn unset_caches(
     if full <= MEMORY_SHARE_MAX * size.memory_bytes() { unset } else { ReadCaches::default() }
 }
 
-/// All that differ from their defaults. A cache is set only if it must be larger than `unset`.
+/// The settings that differ from their defaults. A cache is set only if it must be larger than `unset`.
 pub fn settings(
     workload: &Workload,
     nodes: u64,
@@ -265,7 +264,7 @@ impl Advised<'_> {
         self.add(name, PER_SITE, why);
     }
 
-    /// Unless it is the default, or this build has no such setting.
+    /// Adds a setting, unless the value is its default or this build lacks it.
     fn add(&mut self, name: &'static str, value: impl ToString, why: impl Into<String>) {
         let (value, why) = (value.to_string(), why.into());
         let default = self.known.default(name);

@@ -43,7 +43,7 @@ impl Summary {
     }
 }
 
-/// What is left of a line after its label.
+/// Width of a line after its label.
 const ROOM: usize = COLUMNS - 16;
 
 /// The two inputs that decide the price most, and that a preset can only guess.
@@ -87,7 +87,7 @@ fn cost(plan: &Plan) -> String {
     if plan.clusters == 1 && whole.chars().count() <= ROOM { whole } else { price }
 }
 
-/// What is furthest above the smallest size that is advised.
+/// Names the resource that most exceeds the smallest recommended size.
 fn decided_by(plan: &Plan) -> String {
     let (tier, needs) = (plan.recommended(), &plan.node.needs);
     let days = plan.workload.retention_days;

@@ -1,5 +1,4 @@
-//! Three sizes of a node: the least that carries the load, the one to take, and one with room for twice as
-//! much.
+//! Three sizes of a node: the minimum, the recommended one, and one with room for twice the load.
 
 use serde::Serialize;
 
@@ -23,13 +22,13 @@ pub struct Tier {
     pub memory_gib: u64,
     pub disk_gb: u64,
     pub network_mbit: u64,
-    /// Of the vCPU, at the load that the tier is made for.
+    /// Share of the vCPUs in use, at the load that the tier is sized for.
     pub cpu_share: f64,
     pub memory_share: f64,
     pub disk_share: f64,
 }
 
-/// What one node must carry.
+/// The demand on one node.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Demand {
     pub nodes: u64,
@@ -42,14 +41,14 @@ pub struct Demand {
     pub needs: Needs,
 }
 
-/// What sizes are chosen by, all parts together.
+/// The totals by which sizes are chosen.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Needs {
     pub cores_peak: f64,
     /// The peak while one node of several is lost.
     pub cores_one_lost: f64,
     pub resident_bytes: f64,
-    /// With what the rest of the machine takes.
+    /// Includes the rest of the machine.
     pub memory_bytes: f64,
     pub disk_bytes: f64,
     /// The busier direction, at the peak.
@@ -93,7 +92,7 @@ pub const HIGH: Rule = Rule {
     departs: "",
 };
 
-/// What of its machine a node may use: the levels `soon` of the thresholds.
+/// The usable shares of a machine: the thresholds' levels `soon`.
 pub const CPU_SHARE_MAX: f64 = 0.7;
 pub const MEMORY_SHARE_MAX: f64 = 0.8;
 
@@ -110,7 +109,7 @@ impl Tier {
         self.disk_gb as f64 * GB as f64
     }
 
-    /// With the shares that this load takes of it.
+    /// Fills in the shares of this tier that the load uses.
     fn used_by(self, needs: &Needs, cores: f64, growth: f64) -> Tier {
         Tier {
             cpu_share: cores / self.vcpu as f64,

@@ -1,5 +1,5 @@
-//! Growth: which month crosses which limit of the priced machine, and what to do then. Users become more
-//! every month; what they write stays on the disks until it expires.
+//! Projects growth: the month in which each limit of the priced machine is crossed, and what to do then.
+//! Users grow monthly, and their messages stay on disk until they expire.
 
 use serde::Serialize;
 
@@ -16,11 +16,11 @@ use super::topology::{NODE_DISK_GB_MAX, NODES_MAX};
 use super::units::{bytes, percent};
 use super::workload::Workload;
 
-/// How far ahead is looked.
+/// Length of the projection.
 pub const MONTHS: u32 = 36;
-/// For how long added nodes must be enough. It takes a month or two to add the next ones.
+/// Added nodes must suffice for this long, because adding the next ones takes a month or two.
 const RESPITE_MONTHS: u32 = 3;
-/// Of a month.
+/// Days in a month.
 const DAYS: u64 = 30;
 
 /// A limit that is crossed.
@@ -48,7 +48,7 @@ pub const TIMELINE: Rule = Rule {
     departs: "it takes a month or two to order, move and try: begin in the month before.",
 };
 
-/// Every limit that growth crosses within [`MONTHS`], the first first.
+/// Every limit that growth crosses within [`MONTHS`], the earliest first.
 pub fn timeline(
     workload: &Workload,
     factors: &Factors,
@@ -73,7 +73,7 @@ pub fn timeline(
     crossings
 }
 
-/// The same workload with the users that there will be after this many months.
+/// The workload after this many months of growth.
 fn after(workload: &Workload, months: u32) -> Workload {
     let growth = (1.0 + workload.growth_per_month).powi(months as i32);
     let users = (workload.users as f64 * growth).min(1e12) as u64;
@@ -120,8 +120,7 @@ fn crossed(
     ];
     let mut crossed = Vec::new();
     if disk.to_have_bytes(DISK_SHARE_MAX) > tier.disk_bytes() {
-        // The first of the two that does not fit: the disk as it is, or as it is while old segments are
-        // copied.
+        // Report the current size if that does not fit, and otherwise the size during reclaiming.
         let reclaiming = disk.total_bytes + disk.reclaim_bytes;
         let value = if reclaiming > tier.disk_bytes() {
             format!("{} of {}, reclaiming", bytes(reclaiming), bytes(tier.disk_bytes()))
@@ -141,14 +140,14 @@ fn crossed(
 
 /// Advises the fewest nodes beyond `nodes` that are enough for [`RESPITE_MONTHS`].
 fn more_nodes(nodes: u64, are_enough: impl Fn(&u64) -> bool) -> String {
-    // Up to three nodes, each has everything.
+    // Up to three nodes, each stores everything, so capacity grows only beyond that.
     match (nodes.max(3) + 2..NODES_MAX).step_by(2).find(are_enough) {
         Some(nodes) => format!("{nodes} nodes, enough for {RESPITE_MONTHS} more months"),
         None => format!("a second cluster, since one has at most {NODES_MAX} nodes"),
     }
 }
 
-/// The rule with the steps, and what to do in a word.
+/// Returns the rule that has the steps, and a short description of the action.
 fn action(
     limit: &str,
     workload: &Workload,
@@ -218,7 +217,7 @@ mod tests {
         // 4 × 18 + 0.403 = 72.4 GB are not yet 80 %; 5 × 18 + 0.403 = 90.4 are.
         let value = "90.4 GB of 100 GB";
         assert_only(&disk_of_100_gb(|_| {}), 5, 1_000, value);
-        // For how long the disk was sized is no age at which anything is deleted.
+        // `retention_days` sizes the disk, but deletes nothing.
         assert_only(&disk_of_100_gb(|workload| workload.retention_days = 1), 5, 1_000, value);
         // 18 + 19.8 + 21.78 = 59.58 GB; + 23.958, of 1,331 users, + 0.403 = 83.9. By the end of that month
         // there are 1,464.

@@ -1,5 +1,4 @@
-//! The workload of a system that runs: what its nodes tell, as options of a plan, each with where it comes
-//! from.
+//! Derives a plan's options from a running system's metrics, and records the source of each.
 //!
 //! Nodes know messages and streams, not users. Unless the number of users is given, it follows from today's
 //! messages, at the preset's rate for a user, or from the open streams if these need more users.
@@ -18,10 +17,10 @@ const BYTES_PER_TOKEN: f64 = 5.0;
 /// Share by which the planned load may differ from today's, because users are whole numbers.
 const ROUNDING_MAX: f64 = 0.01;
 
-/// What was seen.
+/// Observations of the running system.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Today {
-    /// Of every node that was named.
+    /// Samples of every node that was named.
     pub looks: Vec<NodeLook>,
     /// Nodes that the cluster has.
     pub members: u64,
@@ -29,21 +28,21 @@ pub struct Today {
     pub history: Option<History>,
 }
 
-/// Some of the conversations.
+/// A sample of the conversations.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Sample {
     pub conversations: u64,
-    /// On average.
+    /// Mean number of messages.
     pub messages: f64,
     pub window_messages: f64,
 }
 
-/// What Prometheus knows of the messages of all nodes.
+/// Message rates of all nodes, from Prometheus.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct History {
     pub messages_per_day: f64,
     pub peak_per_second: f64,
-    /// None: it does not reach back a month.
+    /// `None` if Prometheus has less than a month of data.
     pub growth_per_month: Option<f64>,
 }
 
@@ -55,8 +54,7 @@ pub struct Input {
     pub from: String,
 }
 
-/// Tokens of a message, on average over all that came to these nodes since their start. If none came, those
-/// of a message of `base`.
+/// Mean tokens of the messages since the nodes started. If there were none, uses the value of `base`.
 pub fn message_tokens(looks: &[NodeLook], base: &Workload) -> f64 {
     let messages = total(looks, "fastpaca_appended_events_total");
     let bytes = match messages > 0.0 {
@@ -71,9 +69,9 @@ fn total(looks: &[NodeLook], series: &str) -> f64 {
     looks.iter().filter_map(|look| look.after.get(series).ok()).sum()
 }
 
-/// The options that a file sets, whose values count more than what is read here.
+/// The options that a file sets. They take precedence over observed values.
 pub fn options_in(file: &str) -> Vec<String> {
-    // What is wrong with it, the workload says.
+    // `Workload` reports parse errors.
     let table: toml::Table = file.parse().unwrap_or_default();
     table.keys().map(|key| key.replace('_', "-")).collect()
 }
@@ -94,7 +92,7 @@ impl Today {
         self.looks.iter().filter_map(|look| look.up_seconds().ok()).fold(1.0, f64::max)
     }
 
-    /// Options for a plan. `base` has what was said and the preset for the rest; `said` names the former.
+    /// Options for a plan. `base` is the preset with the user's options, which `said` names.
     pub fn inputs(&self, base: &Workload, said: &[String]) -> Result<Vec<Input>, BadInput> {
         let is_said = |option: &str| said.iter().any(|name| name == option);
         let total = |series: &str| total(&self.looks, series);
@@ -198,7 +196,7 @@ impl Today {
             let mean = overall.max(now);
             (mean, format!("{} messages/s since its start, less than a day ago", number(mean)))
         };
-        // More than the preset expects at its peak.
+        // The current rate exceeds the peak that the preset expects.
         let peak = (now > mean * base.peak_factor).then(|| (now, format!("{} messages/s now", number(now))));
         Ok(Rates { mean, peak, from })
     }
@@ -206,12 +204,12 @@ impl Today {
 
 struct Rates {
     mean: f64,
-    /// None: no more is known than the default.
+    /// `None` if the preset's peak factor applies.
     peak: Option<(f64, String)>,
     from: String,
 }
 
-/// A number as options take it, with at least four significant digits, so that small values do not become 0.
+/// Formats a number for an option. It keeps four significant digits, so that small values do not become 0.
 fn plain(value: f64) -> String {
     let zeros = if value > 0.0 { -value.log10().floor() } else { 0.0 };
     let digits = 3 + zeros.clamp(1.0, 20.0) as usize;
@@ -310,7 +308,7 @@ mod tests {
             let look = NodeLook { name: "n".into(), before, after, seconds: 10.0, at: 1_000_000.0 };
             Today { looks: vec![look], members: 1, ..Today::default() }
         };
-        // All of it came within the last ten seconds of ten days.
+        // All traffic came within the last ten seconds of ten days.
         assert_eq!(planned(&of(500, 1_000_000), &[]).windows_per_message, 2_000.0);
         for options in [&[][..], &[("users", "1")], &[("users", "1000000")]] {
             let load = Load::of(&planned(&of(500, 0), options));

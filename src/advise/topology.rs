@@ -1,5 +1,5 @@
-//! How many nodes: the options, what each carries, survives and costs. All of them stand on the same
-//! machines, those of the advised one, so that they can be compared.
+//! Compares numbers of nodes by capacity, fault tolerance and cost. All use the recommended topology's
+//! machine, so that they are comparable.
 
 use serde::Serialize;
 
@@ -14,7 +14,7 @@ use super::rule::Rule;
 use super::tiers::{Tier, tiers};
 use super::workload::{BadInput, Nodes, Workload};
 
-/// An option.
+/// One choice of cluster size.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Topology {
     pub name: String,
@@ -25,7 +25,7 @@ pub struct Topology {
     pub node: Tier,
     /// Users that it carries on the priced machine before a threshold of CPU, memory or disk is crossed.
     pub capacity_users: u64,
-    /// Which of them that is.
+    /// The resource that limits it.
     pub limited_by: &'static str,
     pub requests_at_once: u64,
     pub survives: &'static str,
@@ -58,13 +58,13 @@ pub const CONCURRENCY: Rule = Rule {
 
 /// The most nodes of a cluster (docs/cluster.md).
 pub const NODES_MAX: u64 = 64;
-/// A workload that needs more clusters is taken for a mistake.
+/// A workload that needs more clusters is rejected as a mistake.
 const CLUSTERS_MAX: u64 = 100;
-/// The most vCPU of a node before nodes are added ...
+/// Beyond this many vCPUs, a plan adds nodes instead.
 const NODE_VCPU_MAX: u64 = 16;
-/// ... and the largest disk.
+/// Beyond this disk size, a plan adds nodes instead.
 pub const NODE_DISK_GB_MAX: u64 = 2_000;
-/// Up to how many users one node is enough for `auto`.
+/// Most users for which `--nodes auto` chooses one node.
 pub const SINGLE_NODE_USERS_MAX: u64 = 500;
 
 /// How many clusters the workload needs, and how many nodes each of them has.
@@ -118,7 +118,7 @@ pub fn is_too_large(node: &Tier) -> bool {
     node.vcpu > NODE_VCPU_MAX || node.disk_gb > NODE_DISK_GB_MAX
 }
 
-/// Every option, the chosen one marked. Their capacities are those of the machine that is `bought`.
+/// Every topology, with the chosen one marked. Capacities refer to the machine `bought`.
 pub fn options(
     workload: &Workload,
     factors: &Factors,

@@ -1,5 +1,4 @@
-//! Numbers and words for people: sizes, rates, times, money, each with its unit and no more digits than it
-//! deserves.
+//! Formats sizes, rates, times and money for reports, with units and sensible precision.
 
 pub use crate::config::{GIB, KIB, MIB};
 
@@ -22,7 +21,7 @@ pub fn count(number: u64) -> String {
     text
 }
 
-/// With a capital letter at the beginning.
+/// Capitalises the first letter.
 pub fn capitalised(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
@@ -58,7 +57,7 @@ pub fn memory(bytes: f64) -> String {
     format!("{} {unit}", number(bytes / divisor as f64))
 }
 
-/// What lies on disks or goes over wires, in powers of ten.
+/// Disk and network sizes, in powers of ten.
 pub fn bytes(bytes: f64) -> String {
     let units = [(1e15, "PB"), (1e12, "TB"), (1e9, "GB"), (1e6, "MB"), (1e3, "kB")];
     let unit = units.iter().find(|(size, _)| bytes >= size * 0.9995);
@@ -83,7 +82,7 @@ pub fn percent(share: f64) -> String {
     format!("{} %", number(share * 100.0))
 }
 
-/// A size as settings take it: the largest unit that divides it.
+/// Formats a size for a setting, in the largest unit that divides it.
 pub fn setting_size(bytes: u64) -> String {
     let units = [(GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB")];
     match units.iter().find(|(size, _)| bytes > 0 && bytes.is_multiple_of(*size)) {
@@ -92,7 +91,7 @@ pub fn setting_size(bytes: u64) -> String {
     }
 }
 
-/// Up to the next of 1, 2, 4, 8, ... `step`s.
+/// Rounds up to 1, 2, 4, 8, ... times `step`.
 pub fn doubling(value: f64, step: f64) -> f64 {
     let mut size = step;
     while size < value {
@@ -101,13 +100,13 @@ pub fn doubling(value: f64, step: f64) -> f64 {
     size
 }
 
-/// Up to the next size that machines come in, of cores and of GiB alike: 1, 2, 3, 4, 6, 8, 12, 16, ...
+/// Rounds cores or GiB up to a size that machines come in: 1, 2, 3, 4, 6, 8, 12, 16, ...
 pub fn machine_size(value: f64) -> f64 {
     let size = doubling(value, 1.0);
     if size >= 4.0 && size * 0.75 >= value { size * 0.75 } else { size }
 }
 
-/// Up to the next disk that one would order: two digits that count, in steps of 10 GB at least.
+/// Rounds a disk up to two significant digits, in steps of at least 10 GB.
 pub fn disk_size(gb: f64) -> f64 {
     let mut step = 10.0;
     while gb > 100.0 * step {

@@ -1,16 +1,15 @@
 //! The workload that a plan is for: how many users do what, and how often. Read from options and files, and
 //! checked.
 //!
-//! A value is the option's, else the file's, else the preset's. What is wrong is rejected with one line that
-//! names the option, whether it came from the command line or a file, where the key is the option without
-//! dashes in front.
+//! Options override the file, and the file overrides the preset. An invalid value is rejected with one line
+//! that names its option. In a file, the key is the option without its leading dashes.
 
 use serde::Serialize;
 
 use super::rule::Rule;
 use crate::config::spelling;
 
-/// What a plan is for. Shares are of 1, not of 100.
+/// The input of a plan. Shares range from 0 to 1.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Workload {
     pub preset: String,
@@ -26,11 +25,11 @@ pub struct Workload {
     pub window_messages: u64,
     pub streams_share: f64,
     pub chunks_per_message: f64,
-    /// What the disks are sized for. Nothing is deleted when they are over, unless conversations expire.
+    /// Days of messages that the disks are sized for. Only expiry deletes older ones.
     pub retention_days: u64,
     /// Conversations expire this long after their last write.
     pub expires_in_days: Option<u64>,
-    /// All stay, if `None`.
+    /// `None` keeps all messages on the nodes.
     pub tail_keep: Option<u64>,
     pub nodes: Nodes,
     pub postgres: bool,
@@ -48,7 +47,7 @@ pub enum Nodes {
     Auto,
 }
 
-/// What cannot be planned for. One line.
+/// Invalid input. Each message is one line.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadInput {
     #[error("--{option} {value}: expected {expected}")]
@@ -63,14 +62,14 @@ pub enum BadInput {
 
 impl BadInput {
     pub fn value(option: &'static str, value: &str, expected: impl Into<String>) -> BadInput {
-        /// Longest part of a bad value that is repeated.
+        /// Most characters of an invalid value that an error quotes.
         const SHOWN_CHARS_MAX: usize = 40;
         let shown: String = value.chars().take(SHOWN_CHARS_MAX).flat_map(char::escape_debug).collect();
         BadInput::Value { option, value: shown, expected: expected.into() }
     }
 }
 
-/// What is wrong with TOML, on one line.
+/// Describes a TOML error on one line.
 pub(super) fn toml_fault(text: &str, error: &toml::de::Error) -> String {
     let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or(text);
     format!(
@@ -95,15 +94,15 @@ pub const SIZES: Rule = Rule {
     departs: "",
 };
 
-/// What is planned for when nothing is said.
+/// The preset that applies if none is given.
 pub const DEFAULT_PRESET: &str = "small-team";
 
-/// The one option that is not a field: it sets others, once they are all known.
+/// The only option that is not a field. It sets other fields, after all options are read.
 const PER_DAY: &str = "messages-per-day";
 
 const DAYS_MAX: u64 = 36_500;
 
-/// The options that say a number or a word about the workload, with what they mean.
+/// The workload's options, with their help texts.
 pub const OPTIONS: [(&str, &str); 20] = [
     ("users", "Users in all"),
     (
@@ -179,7 +178,7 @@ impl Workload {
         })
     }
 
-    /// Sets what an option says.
+    /// Applies one option.
     pub fn set(&mut self, option: &str, value: &str) -> Result<(), BadInput> {
         let number = |option, range| parse_number(option, value, range);
         let count = |option, low, high| parse_count(option, value, low, high);
@@ -264,7 +263,7 @@ impl Workload {
     }
 }
 
-/// What was said about a workload.
+/// The user's description of a workload, before it is parsed.
 #[derive(Debug, Clone, Default)]
 pub struct Said {
     pub preset: Option<String>,
@@ -275,7 +274,7 @@ pub struct Said {
 }
 
 impl Said {
-    /// The workload that it amounts to.
+    /// Combines the preset, the file and the options.
     pub fn workload(&self) -> Result<Workload, BadInput> {
         let file = self.file.as_ref().map(|(name, text)| read_file(name, text)).transpose()?;
         let in_file = file.iter().flatten();
@@ -342,13 +341,13 @@ pub fn decimal(value: &str) -> Option<f64> {
     value.replace('_', "").parse().ok().or_else(|| spelling::number(value).map(|whole| whole as f64))
 }
 
-/// Above `low`, up to `high`.
+/// Accepts a number in (`low`, `high`].
 fn parse_number(option: &'static str, value: &str, (low, high): (f64, f64)) -> Result<f64, BadInput> {
     let number = decimal(value).filter(|number| *number > low && *number <= high);
     number.ok_or_else(|| BadInput::value(option, value, format!("a number above {low} and up to {high}")))
 }
 
-/// From `low` to `high`.
+/// Accepts a number in [`low`, `high`].
 fn parse_from(option: &'static str, value: &str, (low, high): (f64, f64)) -> Result<f64, BadInput> {
     let number = decimal(value).filter(|number| (low..=high).contains(number));
     number.ok_or_else(|| BadInput::value(option, value, format!("a number from {low} to {high}")))

@@ -95,12 +95,12 @@ impl Preconditions {
         (self.if_match, self.if_none_match) = (None, None);
     }
 
-    /// The same, but an open reply rejects the write.
+    /// Makes an open reply reject the write, instead of being stopped.
     pub(crate) fn without_stop(self) -> Preconditions {
         Preconditions { if_replying: None, ..self }
     }
 
-    /// The same, for a conversation that must not exist.
+    /// Adds the condition that the conversation does not exist.
     pub(crate) fn if_absent(self) -> Preconditions {
         Preconditions { if_none_match: Some(Revisions::Any), ..self }
     }

@@ -99,7 +99,7 @@ impl Flusher {
                     Err(error) => warn!(event = "archive_task_failed", %error),
                 },
                 () = wait_until(retry_at), if retry_at.is_some() => self.not_before = None,
-                // Before the tick, which is always due if a look takes longer than the interval.
+                // Before the tick, which is always due if a scan takes longer than the interval.
                 Some(lost) = self.lost.recv(), if has_room => self.lags(lost),
                 _ = tick.tick() => {
                     self.planner.release(now_ms());

@@ -65,7 +65,7 @@ pub(super) struct Planner {
     again: BTreeMap<ConversationId, Lag>,
     /// Conversations that the archive contradicts, each with the time when it is tried again.
     stopped: BTreeMap<ConversationId, u64>,
-    /// The same for those with [`SendOutcome::HeldUp`].
+    /// Conversations with [`SendOutcome::HeldUp`], each with the time when it is tried again.
     held_up: BTreeMap<ConversationId, u64>,
 }
 

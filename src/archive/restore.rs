@@ -38,7 +38,7 @@ pub trait Target: Send + Sync {
     /// is already further.
     fn restore(&self, command: Bytes) -> BoxFuture<'_, Result<u64, RestoreError>>;
     /// Names something that was erased and that the archive still has in lower versions: a conversation or,
-    /// if `seq` is not 0, what that event said. It must not come back.
+    /// if `seq` is not 0, that event's content. It must not come back.
     fn leave_out(&mut self, id: IdDigest, seq: u64, below_version: u64);
     /// Whether the conversation that was created at this version was erased. Then it is not restored.
     fn is_erased(&self, id: &ConversationId, first_version: u64) -> bool;
@@ -55,7 +55,7 @@ pub struct Restored {
     pub versions: u64,
     /// Conversations that were not restored, because they were erased.
     pub erased: u64,
-    /// The same, because they have expired.
+    /// Conversations that were not restored, because they have expired.
     pub expired: u64,
     /// Conversations that could not be restored, or only in part, each with the reason.
     pub failed: Vec<String>,

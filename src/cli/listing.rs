@@ -1,4 +1,4 @@
-//! Lists the conversations of a cluster page by page, in the order of their ids unless told otherwise.
+//! Lists the conversations of a cluster page by page, by default in the order of their ids.
 
 use super::client::{Client, ClientError, encoded};
 use super::rescue::Rescue;

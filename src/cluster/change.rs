@@ -64,7 +64,7 @@ pub enum Rejection {
     NameKnown(String),
     #[error("`{0}` was removed from this cluster: start it with an empty data directory to join again")]
     WasRemoved(String),
-    #[error("a later start of `{0}` is known: this was said by an earlier one")]
+    #[error("a later start of `{0}` is known: this comes from an earlier one")]
     Outdated(String),
     #[error("there is no node called `{0}` in this cluster")]
     Unknown(String),

@@ -1,4 +1,4 @@
-//! The cluster state that this node goes by, and who is told when it changes.
+//! The cluster state that this node goes by, and the subscribers to its changes.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use super::state::{ClusterState, META_GROUP, NodeId, NodeState};
 use crate::peer::KNOWS_COPIES;
 use crate::shards::Placement;
 
-/// Time between two looks for a newer state, if no replica here tells of one.
+/// Time between two checks for a newer state, if no replica here reports one.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// The same until there is a first state.
+/// Time between those checks until there is a first state.
 const FIRST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The newest cluster state that this node knows.

@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 
 /// Longest id in bytes, after percent-decoding.
 pub const MAX_ID_BYTES: usize = 512;
-/// The same for version 0.1.0.
+/// Longest id that version 0.1.0 accepts.
 const PLAIN_BYTES_MAX: usize = 256;
 
 /// The name that a client gave a conversation: 1 to [`MAX_ID_BYTES`] bytes without control characters. Cheap

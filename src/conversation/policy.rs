@@ -69,7 +69,7 @@ pub enum Strategy {
     StripToolResults(Bounds),
     /// Everything since the last compaction. If that exceeds the budget, the newest part that fits.
     Manual,
-    /// A stable prefix that begins with the task, and learns from the provider's bills.
+    /// A stable prefix that begins with the task, and learns from the provider's usage.
     Auto(Auto),
 }
 
@@ -90,7 +90,7 @@ pub(crate) struct Behaviour {
     pub(crate) cuts: Cuts,
     /// Whether an older turn that a cut divides keeps its user message and its later rounds.
     pub(crate) divides_turns: bool,
-    /// Whether the model is told where a cut has left out messages.
+    /// Whether a marker shows the model where a cut has left out messages.
     pub(crate) marks_gaps: bool,
     /// Whether parts are only skipped or stripped when the cut moves, and not when the next round begins.
     pub(crate) edits_at_cuts: bool,
@@ -109,7 +109,7 @@ pub(crate) enum Cuts {
     AsNeeded,
     /// At fixed points of the log, down to this share of the bounds.
     AtFixedPoints(f64),
-    /// Where a replay of the window's growth and bills finds it full, down to this share of the room.
+    /// Where a replay of the window's growth and usage finds it full, down to this share of the room.
     ByReplay(f64),
 }
 

@@ -1,4 +1,4 @@
-//! The handshake over a websocket, for both sides. It has a time limit, and every rejection is told to the
+//! The handshake over a websocket, for both sides. It has a time limit, and every rejection is sent to the
 //! other side.
 
 use std::net::SocketAddr;
@@ -177,7 +177,7 @@ fn own_hello(shared: &PeersState, lane: Lane) -> Hello {
     }
 }
 
-/// Passes a success on. A rejection that was made here is told to the other side.
+/// Passes a success on. A rejection that was made here is sent to the other side.
 async fn or_tell<IO: AsyncRead + AsyncWrite + Unpin, T>(
     socket: &mut WebSocketStream<IO>,
     result: Result<T, Failed>,

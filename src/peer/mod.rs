@@ -127,7 +127,7 @@ pub struct Remote {
 pub struct RestoreMarker {
     /// The number of the marker, above [`RestoreMarker::RANDOM_BITS`] random bits.
     pub value: u64,
-    /// The process that told the marker to the cluster; see [`Peers::instance`].
+    /// The process that reported the marker to the cluster; see [`Peers::instance`].
     pub instance: u64,
 }
 
@@ -141,7 +141,7 @@ impl RestoreMarker {
         number << Self::RANDOM_BITS | random >> (u64::BITS - Self::RANDOM_BITS)
     }
 
-    /// Whether a process told this marker itself, or has this marker or a later one on its disk.
+    /// Whether a process reported this marker itself, or has this marker or a later one on its disk.
     fn is_known_to(&self, instance: u64, markers: &[u64]) -> bool {
         let is_later = |marker: &u64| marker >> Self::RANDOM_BITS > self.value >> Self::RANDOM_BITS;
         self.instance == instance || markers.contains(&self.value) || markers.iter().any(is_later)

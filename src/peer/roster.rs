@@ -18,7 +18,7 @@ pub(crate) struct Roster {
     name: String,
     instance: u64,
     cluster: Option<u128>,
-    /// The last marker that each node told the cluster.
+    /// The last marker that each node reported to the cluster.
     markers: BTreeMap<u128, RestoreMarker>,
     nodes: BTreeMap<u128, KnownNode>,
 }

@@ -69,7 +69,7 @@ impl Shards {
         self.check_known(KNOWS_TREES)
     }
 
-    /// The same for the budget of a whole request.
+    /// Fails, with the name of an older node, unless all nodes know the budget of a whole request.
     pub fn check_knows_auto(&self) -> Result<(), ReadError> {
         self.check_known(KNOWS_AUTO)
     }

@@ -1,4 +1,5 @@
-//! Prepares the commands that append copies: a switch, an edit, and the write that repeats those of another log.
+//! Prepares the commands that append copies: a switch, an edit, and the write that repeats those of another
+//! log.
 
 use super::{EventPage, EventsQuery, ReadError, ReadOptions, Selection, Shards};
 use crate::conversation::{

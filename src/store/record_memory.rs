@@ -38,7 +38,7 @@ impl RecordMemory {
         self.bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 
-    /// The same for the bytes that wait for the next checkpoint.
+    /// Like [`Self::resized`], for the bytes that wait for the next checkpoint.
     pub(super) fn resized_unsaved(&self, before: usize, after: usize) {
         self.unsaved_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }

@@ -34,10 +34,10 @@ pub(crate) struct SharedStore {
     pub(crate) readers: Readers,
     pub(crate) lists: Lists,
     pub(crate) wipes: Wipes,
-    /// Told when a conversation may have been pinned by a fork, or hidden. See
+    /// Notified when a conversation may have been pinned by a fork, or hidden. See
     /// [`GroupStore::may_be_pinned`](super::GroupStore::may_be_pinned).
     pub(crate) new_pins: watch::Sender<()>,
-    /// Told when a conversation may end before all others of its group. See
+    /// Notified when a conversation may end before all others of its group. See
     /// [`GroupStore::next_end_ms`](super::GroupStore::next_end_ms).
     pub(crate) earlier_ends: watch::Sender<()>,
     /// Whether every node can install a snapshot in which copies share their bodies.

@@ -75,7 +75,7 @@ pub(crate) struct Covered {
     removed: BTreeMap<u16, u64>,
 }
 
-/// How far a node has wiped its files, as other nodes are told.
+/// How far a node has wiped its files, as reported to other nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WipeReport {
     /// Up to which log index everything that was erased is gone, for each group with a replica on the node.
@@ -189,7 +189,7 @@ impl Wipes {
         self.finished.subscribe()
     }
 
-    /// What other nodes are told. `hosted` are the groups with a replica here.
+    /// The report for other nodes. `hosted` are the groups with a replica here.
     pub(crate) fn report(&self, hosted: impl Iterator<Item = u16>, within: Duration) -> WipeReport {
         let due_at = self.due_at(within);
         let state = self.state.lock();

@@ -1,11 +1,10 @@
-//! What to do about a value: for slow requests what makes them slow, for a busy machine who keeps it busy.
+//! Chooses the advice for a finding: the cause of slow requests, or the processes that keep a machine busy.
 
 use super::{Machine, Observed};
 use crate::advise::thresholds::{Level, Signal, Threshold, of};
 use crate::advise::units::{bytes, percent};
 
-/// What explains a slow request, the strongest first: without a core to run on everything else is slow as
-/// well.
+/// Causes of slow requests, the strongest first. A lack of CPU leads, because it slows everything else.
 const CAUSES: [Signal; 9] = [
     Signal::HostCpu,
     Signal::CpuThrottled,
@@ -18,13 +17,13 @@ const CAUSES: [Signal; 9] = [
     Signal::RoundTrip,
 ];
 
-/// Those that take the cores from a node.
+/// Signals that mean the node is starved of CPU.
 const STARVING: [Signal; 2] = [Signal::HostCpu, Signal::CpuThrottled];
 
-/// Writes of others that no disk notices, in bytes a second.
+/// Other processes' writes below this rate are too small to slow a disk.
 const NOTICED_BYTES_PER_SECOND: f64 = 1e6;
 
-/// What to do about this value of this node.
+/// Returns the advice for this signal on this node.
 pub(super) fn action(signal: Signal, node: &str, observed: &Observed) -> String {
     let machine = observed.machines.iter().find(|machine| machine.of == node);
     let known = match signal {
@@ -38,7 +37,7 @@ pub(super) fn action(signal: Signal, node: &str, observed: &Observed) -> String 
     known.unwrap_or_else(|| of(signal).action.to_owned())
 }
 
-/// This value of the node, or of its cluster, if it is beyond its limit.
+/// Returns the node's value, or else its cluster's, if it exceeds its limit.
 fn beyond(signal: Signal, node: &str, observed: &Observed) -> Option<(&'static Threshold, f64)> {
     let is_it = |of: &str| of == node || (signal == Signal::RoundTrip && of == "cluster");
     let seen = observed.values.iter().find(|seen| seen.signal == signal && is_it(&seen.of))?;
@@ -54,7 +53,7 @@ fn because(node: &str, observed: &Observed) -> String {
     match found.as_slice() {
         [] => "neither disk, CPU, memory nor limits explain it: look at the requests (size of windows, budgets, batches) and at the links between nodes".to_owned(),
         [first, rest @ ..] => {
-            // Without a core everything else is slow as well.
+            // A lack of CPU explains the other symptoms, so leave them out.
             let rest = if STARVING.contains(&first.0.signal) { &[] } else { rest };
             let rest: String = rest.iter().map(|cause| format!("; {}", said(cause))).collect();
             format!("because: {}: {}{rest}", said(first), action(first.0.signal, node, observed))
@@ -62,7 +61,7 @@ fn because(node: &str, observed: &Observed) -> String {
     }
 }
 
-/// Who has the machine's CPU.
+/// Describes how the machine's CPU divides between the node and other processes.
 fn cpu(machine: &Machine) -> Option<String> {
     let all = machine.all_cpu?;
     let (own, stolen) = (machine.own_cpu?, machine.stolen_cpu.unwrap_or(0.0));
@@ -80,7 +79,7 @@ fn cpu(machine: &Machine) -> Option<String> {
     })
 }
 
-/// Who has the machine's memory.
+/// Describes how the machine's memory divides between the node and other processes.
 fn memory(machine: &Machine) -> Option<String> {
     let (all, own) = (machine.all_memory?, machine.own_memory?);
     let others = (all - own).max(0.0);
@@ -92,7 +91,7 @@ fn memory(machine: &Machine) -> Option<String> {
     })
 }
 
-/// What a full disk may be for a time.
+/// Notes that the disk may be full only temporarily, while the node reclaims segments.
 fn reclaiming(machine: &Machine) -> Option<String> {
     machine.is_reclaiming.then(|| {
         let action = of(Signal::DiskUsed).action;
@@ -102,7 +101,7 @@ fn reclaiming(machine: &Machine) -> Option<String> {
     })
 }
 
-/// Others that write to the disk of the journal, if they write more than the node.
+/// Blames other processes if they write more to the journal's disk than the node does.
 fn disk(machine: &Machine) -> Option<String> {
     let own = machine.own_written_bytes_per_second?;
     let others = machine.all_written_bytes_per_second? - own;
@@ -115,7 +114,7 @@ fn disk(machine: &Machine) -> Option<String> {
     })
 }
 
-/// The thread that waits for the disk waits for a core as well.
+/// Notes that a slow fsync may be a thread waiting for a core, and not a slow disk.
 fn starved(node: &str, observed: &Observed) -> Option<String> {
     let (threshold, value) = beyond(Signal::HostCpu, node, observed)?;
     Some(format!(

@@ -1,23 +1,23 @@
-//! When a node's disk is full, by what has come to it so far.
+//! Predicts when a node's disk will be full, from its growth so far.
 
 use super::{Lasting, NodeLook, Seen, Unseen};
 use crate::advise::thresholds::Signal;
 use crate::advise::units::{SECONDS_PER_DAY, bytes, number};
 
-/// A shorter uptime is no measure of what a day brings.
+/// A shorter uptime says too little about daily growth.
 const UP_SECONDS_MIN: f64 = 3_600.0;
-/// The same of the time between two looks, in which files grow by whole segments.
+/// Samples that are closer together say too little, because files grow by whole segments.
 const LOOKS_SECONDS_MIN: f64 = 600.0;
-/// What lies further ahead is not told apart.
+/// Predictions are capped here.
 pub const DAYS_MAX: f64 = 3_650.0;
 
-/// What comes to a disk, and how that is known.
+/// A disk's rate of growth, and the source of that figure.
 struct Growth {
     bytes_per_day: f64,
     by: String,
 }
 
-/// Days until the disk is full. The node's own account counts, since it covers the longest time.
+/// Days until the disk is full. The node's own counters take precedence, because they cover the longest time.
 pub(super) fn days_left(node: &NodeLook) -> Seen {
     let days = |growth: &Growth| {
         let free = node.after.get("fastpaca_disk_free_bytes")?;
@@ -25,7 +25,7 @@ pub(super) fn days_left(node: &NodeLook) -> Seen {
     };
     let growth = growth(node);
     let value = growth.as_ref().map_err(Unseen::clone).and_then(days);
-    // It is no matter of a moment, whichever it rests on.
+    // Either source covers a long enough period.
     let lasting = Lasting::Sustained;
     Seen {
         by: growth.ok().map(|growth| growth.by),
@@ -64,14 +64,14 @@ fn growth(node: &NodeLook) -> Result<Growth, Unseen> {
     )))
 }
 
-/// The index grows with the journal: what both take, of what the journal does.
+/// The size of journal and index together, as a multiple of the journal's.
 fn with_index(node: &NodeLook) -> f64 {
     let index = node.ratio("fastpaca_index_disk_bytes", "fastpaca_journal_disk_bytes").unwrap_or(0.0);
-    // A new journal is smaller than the room that an index takes from the start.
+    // Cap the ratio, because an index's initial size exceeds that of a new journal.
     1.0 + index.min(1.0)
 }
 
-/// `3 days`, `5 hours`, `40 seconds`: at least two of each, but for the last.
+/// Formats a duration in the largest unit of which it has at least two: `3 days`, `5 hours`, `40 seconds`.
 pub fn span(seconds: f64) -> String {
     let (value, unit) = match seconds {
         _ if seconds >= 2.0 * SECONDS_PER_DAY => ((seconds / SECONDS_PER_DAY).round(), "days"),
@@ -87,7 +87,7 @@ mod tests {
     use super::super::look::tests::looks;
     use super::*;
 
-    /// Seen at 1,000,000: it runs since `up` seconds.
+    /// A node that has run for `up` seconds, sampled at Unix time 1,000,000.
     fn look(up: u64, written: u64, reclaimed: u64) -> NodeLook {
         let text = format!(
             "process_start_time_seconds {}\nfastpaca_journal_bytes_total {written}\nfastpaca_reclaimed_bytes_total {reclaimed}\n\

@@ -1,15 +1,15 @@
-//! Two looks at a node's `/metrics`, a while apart, and what they tell together.
+//! Two samples of a node's `/metrics`, and the rates and quantiles that follow from them.
 
 use std::collections::BTreeMap;
 
 use super::Unseen;
 
-/// What `/metrics` said: values by series, as written (`name` or `name{label="value"}`).
+/// One sample: values by series, keyed as `name` or `name{label="value"}`.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Look(BTreeMap<String, f64>);
 
 impl Look {
-    /// From Prometheus text. What is no sample is passed over.
+    /// Parses Prometheus's text format, and skips lines without a value.
     pub fn parse(text: &str) -> Look {
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         let samples = lines.filter_map(|line| {
@@ -19,7 +19,7 @@ impl Look {
         Look(samples.collect())
     }
 
-    /// This, and what another one has besides.
+    /// Adds the series that only `other` has.
     #[must_use]
     pub fn or(self, mut other: Look) -> Look {
         other.0.extend(self.0);
@@ -30,7 +30,7 @@ impl Look {
         self.0.get(series).copied().ok_or_else(|| Unseen::Missing(format!("the node shows no {series}")))
     }
 
-    /// The same of what is 0 only where the system does not tell.
+    /// Returns a series' value, and treats 0 as unknown: the platform does not report it.
     pub(super) fn known(&self, series: &str) -> Result<f64, Unseen> {
         match self.get(series)? {
             0.0 => Err(Unseen::Missing(format!("{series} is unknown to the node"))),
@@ -49,22 +49,22 @@ impl Look {
     }
 }
 
-/// Two looks at a node.
+/// Two samples of one node.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct NodeLook {
     pub name: String,
     pub before: Look,
     pub after: Look,
-    /// Between the two.
+    /// Time between the samples.
     pub seconds: f64,
-    /// Unix time of the second one, in seconds.
+    /// Unix time of the second sample, in seconds.
     pub at: f64,
 }
 
 impl NodeLook {
-    /// What a counter has grown by between the looks.
+    /// A counter's increase between the samples.
     pub fn grown(&self, series: &str) -> Result<f64, Unseen> {
-        // A restart in between begins at zero again.
+        // A restart between the samples resets the counter.
         Ok((self.after.get(series)? - self.before.get(series).unwrap_or(0.0)).max(0.0))
     }
 
@@ -77,12 +77,12 @@ impl NodeLook {
         Ok(self.after.get(part)? / whole)
     }
 
-    /// For how long the node has run.
+    /// The node's uptime.
     pub fn up_seconds(&self) -> Result<f64, Unseen> {
         Ok((self.at - self.after.known("process_start_time_seconds")?).max(0.0))
     }
 
-    /// As `histogram_quantile`: linear within the bucket.
+    /// Interpolates linearly within the bucket, like Prometheus's `histogram_quantile`.
     pub fn quantile(&self, name: &str, quantile: f64) -> Result<f64, Unseen> {
         let before: BTreeMap<u64, f64> =
             self.before.buckets(name).into_iter().map(|(bound, count)| (bound.to_bits(), count)).collect();

@@ -7,10 +7,10 @@ use serde_json::Value;
 use super::{Down, Observed, Seen, Unseen};
 use crate::advise::thresholds::Signal;
 
-/// What came of asking one node.
+/// The result of querying one node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Asked {
-    /// `host:port`, as it was asked.
+    /// The `host:port` that was queried.
     pub address: String,
     /// Why it gave no response at all.
     pub unreached: Option<String>,
@@ -18,7 +18,7 @@ pub struct Asked {
     pub view: Result<Value, String>,
 }
 
-/// A member in the views of all nodes that responded.
+/// A member, combined from the views of all nodes that responded.
 #[derive(Debug, Default)]
 struct Member<'a> {
     name: &'a str,
@@ -70,7 +70,8 @@ fn nodes(view: &Value) -> impl Iterator<Item = &Value> {
     view["nodes"].as_array().into_iter().flatten()
 }
 
-/// Nodes that we do not reach are mostly those that the cluster says are down, under another address perhaps.
+/// Adds the nodes that did not respond. They are usually members that the cluster reports as down, perhaps
+/// under another address.
 fn add_unreached(observed: &mut Observed, asked: &[Asked], members: usize) {
     let is_known = |node: &&Asked| observed.down.iter().any(|down| down.address == node.address);
     let unreached: Vec<&Asked> =
@@ -81,7 +82,7 @@ fn add_unreached(observed: &mut Observed, asked: &[Asked], members: usize) {
         return;
     }
     let somebody_responds = unreached.len() < asked.len();
-    // The cluster has a link to each of its members, so that it must be the way from here.
+    // The cluster reaches all its members, so the fault must be on the path from this machine.
     let is_up_for_others = members >= asked.len();
     for node in unreached {
         let down = Down {
@@ -108,14 +109,14 @@ fn of_views(views: &[&Value], members: &BTreeMap<&str, Member>, asked: &[Asked],
         let missing = signals.map(|signal| cluster(signal, Err(why.clone())));
         return [cluster(Signal::NodeDown, Ok(down as f64))].into_iter().chain(missing).collect();
     };
-    // A node that is down for all lacks no link: it is down.
+    // A node that nobody reaches is reported as down, and not also as a missing link.
     let is_down = |node: &Value| {
         let id = node["id"].as_str().or(node["name"].as_str()).unwrap_or_default();
         members.get(id).is_some_and(|member| member.seen_by == 0)
     };
     let missing = |view: &Value| nodes(view).filter(|node| node["link"] == "down" && !is_down(node)).count();
     let links = views.iter().map(|view| missing(view)).max().unwrap_or(0);
-    // None is known where a node is alone.
+    // A single node has no round trips.
     let round_trips = views.iter().flat_map(|view| nodes(view)).filter_map(|node| node["rtt_us"].as_f64());
     vec![
         cluster(Signal::NodeDown, Ok(down as f64)),
@@ -126,7 +127,7 @@ fn of_views(views: &[&Value], members: &BTreeMap<&str, Member>, asked: &[Asked],
     ]
 }
 
-/// As the alert counts: the cluster's own group, which comes after those of conversations, is one of them.
+/// Includes the meta group, as the alert does. It follows the conversation groups.
 fn groups_without_leader(view: &Value) -> Result<f64, Unseen> {
     let own = view["groups"].as_u64().map(|number| number.to_string());
     let own_is_led = own.is_some_and(|number| view["leaders_by_group"][number].is_string());
@@ -136,8 +137,7 @@ fn groups_without_leader(view: &Value) -> Result<f64, Unseen> {
         .ok_or_else(|| Unseen::Missing("no groups_without_leader in /v1/cluster".to_owned()))
 }
 
-/// As the alert sees it: a node that is down tells Prometheus nothing, one that is draining tells of no
-/// leaders.
+/// Matches the alert: nodes that are down or draining report no leaders.
 fn leader_imbalance(view: &Value) -> f64 {
     let up = nodes(view).filter(|node| node["link"] != "down");
     let leaders: Vec<f64> = up.filter_map(|node| node["leaders"].as_f64()).collect();
@@ -194,7 +194,7 @@ mod tests {
             node("c", "active", "down", 0),
         ]);
         let both = [responds("a:4000", &lost), responds("b:4000", &lost)];
-        // Whether it was asked, under which address, or not at all.
+        // The result is equal whether the node was queried, queried under another address, or not queried.
         for third in [None, Some(silent("c:4000")), Some(silent("10.0.0.3:4000"))] {
             let asked: Vec<Asked> = both.iter().cloned().chain(third).collect();
             let observed = cluster_values(&asked);
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!((observed.down.len(), observed.silent.len()), (0, 1), "the way from here");
         let none = cluster_values(&[silent("a:4000"), silent("b:4000")]);
         assert_eq!((none.values.len(), none.down.len(), none.silent.len()), (0, 0, 2));
-        // Without a key the cluster tells nothing, and a node that does not respond is lost.
+        // Without a key there is no cluster status, so a node that does not respond counts as lost.
         let keyless = Asked { view: Err("needs a key".into()), ..responds("a:4000", &whole) };
         let observed = cluster_values(&[keyless, silent("b:4000")]);
         assert_eq!(observed.down.len(), 1);

@@ -1,8 +1,7 @@
-//! What a running system shows, held against the thresholds: the decision tree behind
-//! `fastpaca advise check`.
+//! Compares a running system with the thresholds: the logic of `fastpaca advise check`.
 //!
-//! The caller brings what it saw as [`Observed`]: values of nodes and of the cluster, each with what is
-//! known of how long it has lasted, and what their machines do besides. Nothing is looked up here.
+//! This module does no IO. The caller passes [`Observed`]: the values of the nodes and the cluster, how long
+//! each has lasted, and the other load on their machines.
 
 mod cause;
 mod disk;
@@ -22,7 +21,7 @@ pub use verdict::{Verdict, judge};
 use super::rule::Rule;
 use super::thresholds::Signal;
 
-/// All that was seen of a system.
+/// All observations of a system.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Observed {
     pub values: Vec<Seen>,
@@ -33,7 +32,7 @@ pub struct Observed {
     pub silent: Vec<Down>,
 }
 
-/// One value.
+/// One observed value.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Seen {
     pub signal: Signal,
@@ -41,7 +40,7 @@ pub struct Seen {
     pub of: String,
     pub value: Result<f64, Unseen>,
     pub lasting: Lasting,
-    /// What it rests on, where that is not what the node shows now.
+    /// The value's source, if that is not the node's current metrics.
     pub by: Option<String>,
 }
 
@@ -58,28 +57,27 @@ pub enum Unseen {
 /// How long a value has been at least as bad as it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lasting {
-    /// For as long as the threshold asks, by Prometheus.
+    /// Prometheus shows it for the threshold's whole duration.
     Sustained,
-    /// Between two looks; nothing is known of the time before.
+    /// Seen only between two samples.
     Momentary,
 }
 
-/// What a node takes of its machine, and what all processes take. None: the node does not tell.
+/// A machine's usage by the node and by all processes. A field is `None` if the node does not report it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Machine {
     pub of: String,
-    /// Of the machine's cores: what is in use or withheld by the hypervisor, what the node uses, and what is
-    /// withheld.
+    /// Shares of the machine's cores: all use including steal time, the node's use, and steal time.
     pub all_cpu: Option<f64>,
     pub own_cpu: Option<f64>,
     pub stolen_cpu: Option<f64>,
-    /// Of the machine's memory.
+    /// Shares of the machine's memory.
     pub all_memory: Option<f64>,
     pub own_memory: Option<f64>,
-    /// To the disk of the node's data.
+    /// Writes to the node's data disk.
     pub own_written_bytes_per_second: Option<f64>,
     pub all_written_bytes_per_second: Option<f64>,
-    /// The node writes again what is live in old segments, to remove them.
+    /// The node is copying live data out of old segments, in order to remove them.
     pub is_reclaiming: bool,
 }
 
@@ -91,12 +89,12 @@ pub struct Down {
     pub address: String,
     pub seconds: Option<u64>,
     pub why: String,
-    /// Members of its cluster, it included.
+    /// The size of its cluster, including this node.
     pub members: usize,
 }
 
 impl Seen {
-    /// What is seen at this moment.
+    /// A momentary value.
     pub fn new(signal: Signal, of: &str, value: Result<f64, Unseen>) -> Seen {
         Seen { signal, of: of.to_owned(), value, lasting: Lasting::Momentary, by: None }
     }

@@ -1,4 +1,4 @@
-//! The verdict for people.
+//! Formats a verdict as a report.
 
 use super::verdict::{Finding, Headroom, Unknown, Verdict};
 use crate::advise::document::{Document, Section};
@@ -47,20 +47,20 @@ fn finding(finding: &Finding) -> [String; 4] {
 fn headroom(room: &Headroom) -> [String; 5] {
     let left = match (room.value, room.limit) {
         (_, 0.0) => "all".to_owned(),
-        // More is better: how much of it may go.
+        // Higher is better here, so the headroom is how far the value may fall.
         (value, limit) if value > limit => percent(1.0 - limit / value),
         (value, limit) => percent(1.0 - value / limit),
     };
     [room.threshold.to_owned(), room.of.clone(), room.shown.clone(), room.shown_limit.clone(), left]
 }
 
-/// When the first disk is full, and how that is known.
+/// Says when the first disk will be full, and the source of that prediction.
 fn full_disk(room: &Headroom) -> Option<String> {
     let by = room.by.as_ref().filter(|_| room.threshold == of(Signal::DiskDays).id)?;
     Some(format!("The disk of {} is full in {}, by {by}.", room.of, room.shown))
 }
 
-/// What is missing for one reason takes one line.
+/// Lists the missing values, with one line for each reason.
 fn not_seen(unknown: &[Unknown]) -> Vec<String> {
     let mut reasons: Vec<(&Unknown, Vec<&str>, Vec<&str>)> = Vec::new();
     for one in unknown {

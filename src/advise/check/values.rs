@@ -1,4 +1,4 @@
-//! Values of one node and of its machine, from two looks at it.
+//! Derives the values of a node and its machine from two samples.
 
 use super::{Machine, NodeLook, Seen, Unseen, disk};
 use crate::advise::thresholds::{Signal, THRESHOLDS};
@@ -9,7 +9,7 @@ const OWN_SECONDS: &str = "process_cpu_seconds_total";
 const STOLEN_SECONDS: &str = "fastpaca_host_stolen_cpu_seconds_total";
 const HOST_CORES: &str = "fastpaca_host_cores";
 
-/// Every value of a node that two looks tell.
+/// Every value of a node that two samples yield.
 pub fn node_values(node: &NodeLook) -> Vec<Seen> {
     let seen = |signal: Signal| {
         if signal == Signal::DiskDays {
@@ -20,7 +20,7 @@ pub fn node_values(node: &NodeLook) -> Vec<Seen> {
     THRESHOLDS.iter().filter_map(|threshold| seen(threshold.signal)).collect()
 }
 
-/// None: it is no value of a single node.
+/// `None` if the signal describes the cluster.
 fn value(node: &NodeLook, signal: Signal) -> Option<Result<f64, Unseen>> {
     let after = &node.after;
     Some(match signal {
@@ -42,9 +42,9 @@ fn value(node: &NodeLook, signal: Signal) -> Option<Result<f64, Unseen>> {
         Signal::Connections => node.ratio("fastpaca_connections", "fastpaca_connection_limit"),
         Signal::ArchiveBacklog => after.get("fastpaca_raft_pending_flush_messages"),
         Signal::ArchiveStopped => after.get("fastpaca_archive_stopped_conversations"),
-        // Trims are minutes apart: between two looks there would be none.
+        // Use the total: trims are minutes apart, so none would fall between two samples.
         Signal::TrimsRejected => after.get("fastpaca_trims_refused_total"),
-        // Disks lose data when they lose power: hours may lie between two losses.
+        // Use the total: losses follow power cuts, which may be hours apart.
         Signal::EntriesLost => after.get("fastpaca_lost_entries_total"),
         Signal::ErasureLate => after.get("fastpaca_erasure_late_seconds"),
         Signal::GroupsHalted => after.get("fastpaca_groups_halted"),
@@ -59,24 +59,24 @@ fn value(node: &NodeLook, signal: Signal) -> Option<Result<f64, Unseen>> {
     })
 }
 
-/// The share of the cores in one series that the CPU time in another one takes.
+/// The CPU time of the series `seconds`, as a share of the cores in the series `cores`.
 fn cpu(node: &NodeLook, seconds: &str, cores: &str) -> Result<f64, Unseen> {
     Ok(node.rate(seconds)? / node.after.known(cores)?)
 }
 
 fn host_cpu(node: &NodeLook) -> Result<f64, Unseen> {
     let used = cpu(node, "fastpaca_host_cpu_seconds_total", HOST_CORES)?;
-    // The kernel counts in ticks, so that a busy machine may seem to have used more than there is.
+    // The kernel counts in ticks, so a busy machine can appear to exceed 100%.
     Ok((used + cpu(node, STOLEN_SECONDS, HOST_CORES)?).min(1.0))
 }
 
-/// What can be freed immediately, such as cached files, is not in use.
+/// Memory that can be freed immediately, such as the page cache, does not count as used.
 fn host_memory(node: &NodeLook) -> Result<f64, Unseen> {
     let free = node.ratio("fastpaca_host_memory_available_bytes", "fastpaca_host_memory_bytes")?;
     Ok(1.0 - free)
 }
 
-/// Without a quota nothing is ever held back.
+/// Without a quota, nothing is throttled.
 fn throttled(node: &NodeLook) -> Result<f64, Unseen> {
     let periods = node.grown("fastpaca_cpu_periods_total")?;
     Ok(if periods > 0.0 { node.grown("fastpaca_throttled_cpu_periods_total")? / periods } else { 0.0 })
@@ -94,7 +94,7 @@ fn overload(node: &NodeLook) -> Result<f64, Unseen> {
         + node.rate("fastpaca_connections_refused_total")?)
 }
 
-/// What a node takes of its machine, and what all processes take.
+/// The machine's usage by the node and by all processes.
 pub fn machine_of(node: &NodeLook) -> Machine {
     let written = |series: &str| node.after.known(series).and_then(|_| node.rate(series)).ok();
     Machine {

@@ -1,4 +1,4 @@
-//! Findings in the order of their urgency, and one word for all of them.
+//! Turns observations into findings, ordered by urgency, and an overall level.
 
 use std::cmp::Reverse;
 
@@ -8,10 +8,10 @@ use super::cause::action;
 use super::{Down, Lasting, Observed, Seen, Unseen};
 use crate::advise::thresholds::{Level, Scope, Signal, THRESHOLDS, Threshold, of};
 
-/// What a check comes to.
+/// The result of a check.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Verdict {
-    /// None: what was seen is fine, but not all that is essential was seen.
+    /// `None` if all observed values are fine, but an essential one is missing.
     pub level: Option<Level>,
     /// The most urgent first.
     pub findings: Vec<Finding>,
@@ -19,7 +19,7 @@ pub struct Verdict {
     pub unknown: Vec<Unknown>,
 }
 
-/// Something to do.
+/// A problem that needs action.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Finding {
     pub threshold: &'static str,
@@ -27,16 +27,16 @@ pub struct Finding {
     pub level: Level,
     pub value: f64,
     pub limit: f64,
-    /// For as long as the threshold asks, which may be no time at all.
+    /// The value has lasted for the threshold's duration, which may be zero.
     pub sustained: bool,
     pub what: String,
     pub action: String,
-    /// What the value rests on, where that is not what the node shows now.
+    /// The value's source, if that is not the node's current metrics.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
 }
 
-/// A dimension that is fine, and how far from its first limit its worst node is.
+/// A threshold that is not exceeded, with the margin of its worst node.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Headroom {
     pub threshold: &'static str,
@@ -45,12 +45,12 @@ pub struct Headroom {
     pub limit: f64,
     pub shown: String,
     pub shown_limit: String,
-    /// As in a finding.
+    /// The value's source, if that is not the node's current metrics.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
 }
 
-/// A value that could not be had.
+/// A value that could not be read.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Unknown {
     pub threshold: &'static str,
@@ -59,7 +59,7 @@ pub struct Unknown {
     pub essential: bool,
 }
 
-/// Holds all values against their thresholds.
+/// Compares all values with their thresholds.
 pub fn judge(observed: &Observed) -> Verdict {
     let mut verdict = Verdict::default();
     verdict.findings.extend(observed.down.iter().map(|down| lost(down, observed.down.len())));
@@ -87,7 +87,7 @@ fn judge_one(threshold: &Threshold, observed: &Observed, verdict: &mut Verdict) 
                     fine = Some((seen, *value));
                 }
             }
-            // Those that are down have been named.
+            // Nodes that are down already have their own findings.
             Ok(_) if threshold.signal == Signal::NodeDown => {}
             Ok(value) => verdict.findings.push(finding(threshold, seen, *value, observed)),
             // Other nodes may have traffic.
@@ -133,7 +133,7 @@ fn headroom(threshold: &Threshold, seen: &Seen, value: f64) -> Headroom {
 fn finding(threshold: &Threshold, seen: &Seen, value: f64, observed: &Observed) -> Finding {
     let sustained = seen.lasting == Lasting::Sustained || threshold.minutes == 0;
     let level = match threshold.level(value) {
-        // What must last has been seen only for a moment.
+        // The threshold needs a lasting value, and this one was only momentary.
         Level::Now if !sustained && threshold.soon.is_some() => Level::Soon,
         level => level,
     };
@@ -155,7 +155,7 @@ fn finding(threshold: &Threshold, seen: &Seen, value: f64, observed: &Observed) 
     }
 }
 
-/// One of `all_down` members that are lost, and how it comes back.
+/// The finding for one of `all_down` lost members, with the steps to bring it back.
 fn lost(down: &Down, all_down: usize) -> Finding {
     let since = down.seconds.map_or(String::new(), |seconds| format!(" for {seconds} s"));
     let named = down.name.as_ref().map_or(String::new(), |name| format!(" ({name})"));
@@ -181,7 +181,7 @@ fn lost(down: &Down, all_down: usize) -> Finding {
     }
 }
 
-/// No other node says that it is down, so the fault may be on the way there.
+/// No other node reports this one as down, so the fault may be on the path to it.
 fn silent(node: &Down) -> Unknown {
     let action = "If the address is right and clients do not reach it either, start it now: \
                   `systemctl start fastpaca`, or `docker compose up -d`";
@@ -292,7 +292,7 @@ mod tests {
         let latency = action_of(&verdict, "append_latency");
         assert!(latency.starts_with("because: CPU of all processes on the machine is 99 %: this node uses 9.68 %, other processes 89.3 %"), "{latency}");
         assert!(action_of(&verdict, "fsync").contains("See host_cpu first"));
-        // A disk that others write to is the cause of its own.
+        // Other processes' writes explain a slow disk.
         observed.machines = vec![Machine { all_written_bytes_per_second: Some(3e8), ..machine.clone() }];
         assert!(
             action_of(&judge(&observed), "fsync").starts_with("other processes write 298 MB/s to this disk")
@@ -332,7 +332,7 @@ mod tests {
         assert!(first.what.contains("10.0.0.3:4000") && first.action.contains("docker compose up -d node-3"));
         let two = judge(&Observed { down: vec![down.clone(); 2], ..all_fine() });
         assert!(two.findings[0].what.contains("with 1 of 3 nodes left"), "{two:?}");
-        // There is no other node to ask. So the fault may be on the way there.
+        // No other node can confirm the outage, so the fault may be on the path.
         let unreached =
             Observed { silent: vec![Down { name: None, members: 1, ..down }], ..Observed::default() };
         let verdict = judge(&unreached);
@@ -348,7 +348,7 @@ mod tests {
         assert_eq!(verdict.level, Some(Level::Fine));
         assert_eq!(verdict.unknown[0].why, "no traffic: cannot tell");
         assert!(verdict.headroom.iter().all(|room| room.threshold != "append_latency"));
-        // One node with traffic tells.
+        // One node with traffic is enough to judge latency.
         observed.values.push(Seen::new(Signal::AppendLatencyP95, "n2", Ok(3.0)));
         assert!(judge(&observed).unknown.is_empty());
     }
@@ -362,7 +362,7 @@ mod tests {
         let verdict = judge(&observed);
         assert_eq!(verdict.level, None);
         assert!(report(&verdict).text(false).contains("no such metric"));
-        // Something to do is worth more than something unknown.
+        // A finding takes precedence over a missing value.
         set(&mut observed, reading(Signal::DiskFull, 1.0, Lasting::Momentary));
         assert_eq!(judge(&observed).level, Some(Level::Now));
     }

@@ -86,7 +86,7 @@ fn stateful_set(plan: &Plan, site: &Site) -> String {
     )
 }
 
-/// Two nodes on one machine are lost together.
+/// Spreads the pods, because two nodes on one machine would fail together.
 const SPREAD: &str = "      affinity:\n        podAntiAffinity:\n          requiredDuringSchedulingIgnoredDuringExecution:\n            \
      - topologyKey: kubernetes.io/hostname\n              labelSelector:\n                matchLabels:\n                  \
      app: fastpaca\n";

@@ -1,4 +1,4 @@
-//! For a machine of its own: settings, the systemd unit, kernel limits.
+//! Files for a dedicated machine: settings, the systemd unit and kernel limits.
 
 use super::{POSTGRES_URL, Site, common_settings, made_for, seeds};
 use crate::advise::Plan;
@@ -29,7 +29,7 @@ pub(super) fn dotenv(plan: &Plan, site: &Site) -> String {
     text
 }
 
-/// It reads and writes its data directory, and speaks TCP.
+/// The server needs only its data directory and TCP.
 const HARDENING: &str = "NoNewPrivileges=yes
 CapabilityBoundingSet=
 UMask=0077

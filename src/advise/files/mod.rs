@@ -1,4 +1,4 @@
-//! Files that put a plan into practice: what they say comes from the plan alone.
+//! Generates deployment files from a plan and a [`Site`].
 //!
 //! | file | for |
 //! | --- | --- |
@@ -16,12 +16,12 @@ mod machine;
 
 use super::Plan;
 
-/// What the plan does not know.
+/// Details of the installation that a plan does not have.
 #[derive(Debug, Clone)]
 pub struct Site {
     /// The container image.
     pub image: String,
-    /// Where the binary lies on machines without containers.
+    /// The binary's path on machines without containers.
     pub binary: String,
     /// The nodes, by names or addresses that they and the load balancer can resolve.
     pub hosts: Vec<String>,
@@ -41,7 +41,7 @@ pub struct File {
 /// The port of the one listener.
 pub const PORT: u16 = 4000;
 
-/// Only its owner knows where the archive is.
+/// A placeholder for the operator to replace.
 const POSTGRES_URL: &str = "postgres://USER:PASSWORD@HOST:5432/DATABASE";
 
 /// Everything that `--write` writes.
@@ -69,13 +69,13 @@ fn made_for(plan: &Plan) -> String {
     )
 }
 
-/// The settings that are the same on all nodes, without those that a deployment says in its own way.
+/// The settings that all nodes share, except those in `but`, which the deployment sets itself.
 fn common_settings<'a>(plan: &'a Plan, but: &'a [&'a str]) -> impl Iterator<Item = (&'a str, &'a str)> {
     let settings = plan.settings.iter().filter(|setting| setting.value != super::settings::PER_SITE);
     settings.map(|setting| (setting.name, setting.value.as_str())).filter(|(name, _)| !but.contains(name))
 }
 
-/// `HOST:4000` of each.
+/// Lists each host as `HOST:4000`.
 fn seeds<'a>(hosts: impl Iterator<Item = &'a str>) -> String {
     let seeds: Vec<String> = hosts.map(|host| format!("{}:{PORT}", bracketed(host))).collect();
     seeds.join(",")

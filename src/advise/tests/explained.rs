@@ -9,8 +9,8 @@ use crate::advise::topology::NODE_DISK_GB_MAX;
 use crate::advise::workload::{Nodes, PRESETS, Workload};
 use crate::advise::{Plan, RULES, rule};
 
-/// One of every kind: presets, numbers of nodes, with and without an archive, trimmed, with large messages,
-/// very large.
+/// A plan of every kind: presets, numbers of nodes, with and without an archive, trimmed, with large
+/// messages, and very large.
 fn plans() -> Vec<Plan> {
     let preset = |name: &str| Workload::preset(name).unwrap();
     let mut workloads: Vec<Workload> = PRESETS.into_iter().map(preset).collect();
@@ -36,7 +36,7 @@ fn the_formula_of_every_rule_gives_the_values_of_the_plan() {
         let (mut made, mut found) = (BTreeSet::new(), BTreeSet::new());
         for (facts, formulas, plan) in &plans {
             for step in formulas.worked(rule).map(|worked| worked.steps).unwrap_or_default() {
-                // Names without a dot are steps on the way.
+                // Names without a dot are intermediate values.
                 if !step.name.contains('.') {
                     continue;
                 }
@@ -58,7 +58,7 @@ fn the_formula_of_every_rule_gives_the_values_of_the_plan() {
     }
 }
 
-/// As people read it: the table has the plan's value in the form in which the plan prints it.
+/// The table formats each value as the plan does.
 #[test]
 fn people_read_the_value_too() {
     let plan = plan(Workload::preset("1k-users").unwrap()).unwrap();

@@ -93,7 +93,7 @@ proptest! {
         let memory = &plan.node.memory;
         let parts: f64 = memory.components.iter().map(|component| component.bytes).sum();
         prop_assert!(near(parts + memory.system_bytes, memory.total_bytes()));
-        // What the nodes do together does not depend on which of them does it.
+        // The total work does not depend on how it is divided among nodes.
         let factors = Factors::built_in();
         let cpu = Cpu::of(&workload, &load, &factors, plan.nodes, At::Peak);
         let parts = cpu.idle_cores + cpu.append_cores + cpu.token_cores + cpu.window_cores + cpu.stream_cores;
@@ -112,8 +112,7 @@ proptest! {
     fn reports_fit_and_are_finite(workload in workload()) {
         let Ok(plan) = plan(workload) else { return Ok(()) };
         let text = report::report(&plan).text(false);
-        // With a fixed number of nodes, sizes can have more digits than any machine, and than the table has
-        // room for.
+        // With a fixed number of nodes, sizes can be unrealistically large, and too wide for the table.
         for line in text.lines().filter(|_| plan.recommended().vcpu <= 1_000) {
             prop_assert!(line.chars().count() <= COLUMNS, "{}", line);
         }
@@ -206,7 +205,7 @@ fn an_archive_is_advised_where_it_is_asked_for() {
     }
 }
 
-/// What the rules say of the archive's settings is what they are.
+/// The rules' constants match the archive's default settings.
 #[test]
 fn the_archive_has_the_defaults_that_the_rules_speak_of() {
     let defaults: std::collections::BTreeMap<_, _> = crate::config::variables().into_iter().collect();

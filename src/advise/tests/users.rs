@@ -1,5 +1,4 @@
-//! What users ask, and what the plan must tell them: a founder with 300 users, an engineer who plans for
-//! 50,000.
+//! Checks plans for typical users: a founder with 300 users, and an engineer who plans for 50,000.
 
 use super::properties::plan;
 use crate::advise::catalogue::Catalogue;
@@ -32,7 +31,7 @@ fn three_hundred_users_need_no_large_disk() {
     assert!(larger.bytes_per_day > 1.5 * disk.bytes_per_day, "{larger:?}");
 }
 
-/// Growth fills the disk by what reclaiming leaves, too.
+/// Predictions of growth also account for reclaiming.
 #[test]
 fn the_disk_lasts_for_the_days_that_it_is_sized_for() {
     for users in [300, 3_000, 30_000] {
@@ -71,7 +70,7 @@ fn every_machine_that_is_offered_carries_the_load() {
         let plan = plan(preset(name)).unwrap();
         assert!(plan.offers.iter().filter(|offer| offer.nearest).count() >= 3, "{name}: {:?}", plan.offers);
         assert!(plan.offers.iter().all(|offer| offer.capacity_users >= plan.workload.users), "{name}");
-        // What is nearest costs what the plan says.
+        // The nearest machine has the price that the plan quotes.
         for cost in &plan.chosen().unwrap().costs {
             let nearest =
                 plan.offers.iter().find(|offer| offer.nearest && offer.provider == cost.provider).unwrap();
@@ -80,7 +79,7 @@ fn every_machine_that_is_offered_carries_the_load() {
     }
 }
 
-/// Rows of one table stand on the same machine, so that more nodes never seem to carry less.
+/// All rows use one machine size, so that more nodes never appear to have less capacity.
 #[test]
 fn topologies_can_be_compared() {
     for name in PRESETS {
@@ -95,7 +94,7 @@ fn topologies_can_be_compared() {
     }
 }
 
-/// Three nodes that were asked for may need disks that take too long to fetch again.
+/// If the user asks for three nodes, their disks may be too large to refill in time.
 #[test]
 fn no_plan_has_a_node_that_is_too_large_without_a_word() {
     let said = |nodes| {
@@ -147,7 +146,7 @@ fn the_summary_comes_first_in_six_lines() {
     }
 }
 
-/// Rules stand on their own reasons.
+/// Rules give their own reasons, and cite no other product's guide.
 #[test]
 fn no_foreign_guide_is_named() {
     for rule in RULES {
@@ -159,7 +158,7 @@ fn no_foreign_guide_is_named() {
     }
 }
 
-/// Growth and capacity are those of the machine that one pays for, and added nodes mend what they are for.
+/// Growth and capacity refer to the priced machine, and added nodes remove the limit that they are added for.
 #[test]
 fn growth_is_that_of_the_priced_machine() {
     let plan = plan(preset("large")).unwrap();

@@ -1,9 +1,8 @@
-//! When to act: the one table of thresholds. `advise check`, `advise alerts` and the documentation are made
-//! from it.
+//! The table of thresholds, from which `advise check`, `advise alerts` and the documentation are derived.
 //!
-//! A threshold watches one value of a node (or of the cluster) and has two levels: *soon*, when to plan a
-//! change, and *now*, when to make it. How a value is computed is said once for people and Prometheus
-//! (`expr`) and once, as a [`Signal`], for a check that has nothing but two looks at `/metrics`.
+//! A threshold watches one value of a node or of the cluster. It has two levels: plan a change *soon*, or
+//! make it *now*. Each value is defined twice: as PromQL (`expr`), and as a [`Signal`] for checks that have
+//! only two samples of `/metrics`.
 
 mod table;
 
@@ -11,7 +10,7 @@ pub use table::THRESHOLDS;
 
 use super::rule::Rule;
 
-/// What is watched.
+/// A value that a threshold watches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Signal {
     NodeDown,
@@ -68,12 +67,12 @@ pub enum Worse {
 }
 
 impl Worse {
-    /// On the wrong side of a limit, in a word ...
+    /// The word for exceeding a limit in this direction.
     pub fn beyond(self) -> &'static str {
         if self == Worse::Higher { "above" } else { "below" }
     }
 
-    /// ... and as an operator.
+    /// The operator for exceeding a limit in this direction.
     pub fn operator(self) -> &'static str {
         if self == Worse::Higher { ">" } else { "<" }
     }
@@ -83,24 +82,23 @@ impl Worse {
 #[derive(Debug, Clone, Copy)]
 pub struct Threshold {
     pub signal: Signal,
-    /// Snake case; the alert's name is made of it.
+    /// In snake case. The alert's name is derived from it.
     pub id: &'static str,
     pub title: &'static str,
     pub scope: Scope,
     pub worse: Worse,
     pub unit: Unit,
-    /// PromQL for the value, one value an instance, or one for the cluster. None: only a check can see it,
-    /// in `/v1/cluster`. Clusters of one job are told apart by the labels `cluster` and `namespace`, which
-    /// are those of the scrape.
+    /// PromQL that yields one value for each instance, or one for the cluster. `None` if only a check can
+    /// evaluate it. The scrape labels `cluster` and `namespace` distinguish the clusters of one job.
     pub expr: Option<&'static str>,
-    /// None: there is nothing to plan, only to do.
+    /// `None` if the problem always needs immediate action.
     pub soon: Option<f64>,
     pub now: Option<f64>,
-    /// How long it must last. 0: it counts immediately.
+    /// How long the value must last. With 0, it counts immediately.
     pub minutes: u64,
     /// A check that cannot see this value cannot say that all is well.
     pub essential: bool,
-    /// What to do, vertical first.
+    /// The advice. It suggests a larger machine before more machines.
     pub action: &'static str,
     pub source: &'static str,
 }
@@ -123,7 +121,7 @@ pub const THRESHOLD: Rule = Rule {
 };
 
 impl Threshold {
-    /// Where `value` stands.
+    /// The level that `value` reaches.
     pub fn level(&self, value: f64) -> Level {
         match value {
             _ if self.now.is_some_and(|limit| self.is_worse(value, limit)) => Level::Now,
@@ -137,7 +135,7 @@ impl Threshold {
         if self.worse == Worse::Higher { value > than } else { value < than }
     }
 
-    /// The limit that counts first.
+    /// The limit that a worsening value reaches first.
     pub fn first_limit(&self) -> f64 {
         self.soon.or(self.now).expect("a test sees that every row has one")
     }

@@ -2,7 +2,7 @@
 
 use super::{Scope, Signal, Threshold, Unit, Worse};
 
-/// What a row has unless it says otherwise. Every row sets the fields from `signal` on.
+/// Default fields. Every row sets the fields from `signal` on.
 const DEFAULTS: Threshold = Threshold {
     scope: Scope::Node,
     worse: Worse::Higher,
@@ -19,7 +19,7 @@ const DEFAULTS: Threshold = Threshold {
     source: "",
 };
 
-/// In the order in which a check walks them: what is checked first explains what comes after.
+/// In the order of checking: causes come before their symptoms.
 pub static THRESHOLDS: &[Threshold] = &[
     Threshold {
         signal: Signal::NodeDown,
@@ -27,7 +27,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         title: "nodes that do not respond",
         scope: Scope::Cluster,
         unit: Unit::Count,
-        // The alert for it is one of its own: it needs the name of the job.
+        // This has its own alert, which needs the job's name.
         expr: None,
         now: Some(0.0),
         minutes: 1,
@@ -260,7 +260,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         id: "archive_stopped",
         title: "conversations that are no longer archived",
         unit: Unit::Count,
-        // One that is being tried again is not counted for that moment.
+        // A conversation is briefly not counted while it is retried.
         expr: Some("max_over_time(fastpaca_archive_stopped_conversations[10m])"),
         soon: Some(0.0),
         minutes: 0,
@@ -273,7 +273,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         id: "trims_refused",
         title: "trims rejected in an hour, because Postgres lacks events that were archived",
         unit: Unit::Count,
-        // Looks at the records are minutes apart, or more, where the flush interval is long.
+        // The trimmer's scans are minutes apart, or more with a long flush interval.
         expr: Some("increase(fastpaca_trims_refused_total[1h])"),
         soon: Some(0.0),
         minutes: 0,

@@ -1,9 +1,9 @@
-//! Times of any number of requests in bounded memory, each known to a hundredth of itself.
+//! A histogram of request latencies, with bounded memory and a precision of 1%.
 
-/// From one bucket to the next.
+/// Ratio between consecutive buckets.
 const STEP: f64 = 1.01;
 
-/// Times in microseconds, counted by their logarithms.
+/// Counts of latencies in microseconds, in logarithmic buckets.
 #[derive(Debug, Clone, Default)]
 pub struct Latencies(Vec<u64>);
 
@@ -17,7 +17,7 @@ impl Latencies {
         self.0[bucket] += 1;
     }
 
-    /// In milliseconds; 0 of nothing.
+    /// Returns 0 if the histogram is empty.
     pub fn quantile_ms(&self, quantile: f64) -> f64 {
         let rank = (self.0.iter().sum::<u64>() as f64 * quantile).ceil() as u64;
         let mut seen = 0;

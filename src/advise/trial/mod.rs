@@ -1,4 +1,4 @@
-//! A load test before going live: the traffic of a plan, and what came of it held against the plan.
+//! Evaluates a load test: generates a plan's traffic, and compares the results with the plan.
 
 mod latencies;
 mod report;
@@ -19,7 +19,7 @@ use super::tiers::Demand;
 use super::units::{number, percent, rate};
 use super::workload::Workload;
 
-/// Of the requests that were due, those that must have a response by the end.
+/// Share of the due requests that must have a response by the end.
 const COMPLETED_MIN: f64 = 0.95;
 /// Requests that may lack a response at the end of any test, because they have just been sent.
 const UNDER_WAY: u64 = 3;
@@ -36,22 +36,22 @@ pub const TRIAL: Rule = Rule {
     departs: "",
 };
 
-/// What came of the requests of one kind.
+/// Results for one kind of request.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Requests {
     pub due: u64,
-    /// In time, with an error or without.
+    /// Requests that finished in time, including failed ones.
     #[serde(rename = "answered")]
     pub completed: u64,
     pub failed: u64,
     pub first_failure: Option<String>,
-    /// From when a request was due to its response.
+    /// Measured from the time when a request was due, not when it was sent.
     pub p50_ms: f64,
     pub p95_ms: f64,
     pub p99_ms: f64,
 }
 
-/// What the load test saw.
+/// The measurements of a load test.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Reached {
     pub seconds: f64,
@@ -62,7 +62,7 @@ pub struct Reached {
     pub first_stream_failure: Option<String>,
     pub sent_bytes: u64,
     pub received_bytes: u64,
-    /// What the load test itself took of its machine.
+    /// CPU that the load generator used.
     pub own_cores: f64,
 }
 
@@ -79,14 +79,14 @@ pub struct Comparison {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Trial {
     pub holds: bool,
-    /// Why not, the first reason first.
+    /// Why the test failed, the most important reason first.
     pub reasons: Vec<String>,
-    /// Of the plan's peak.
+    /// Share of the plan's peak that was sent.
     pub share: f64,
     pub reached: Reached,
     #[serde(rename = "beside_plan")]
     pub comparisons: Vec<Comparison>,
-    /// What the nodes showed meanwhile.
+    /// The check of the nodes during the test.
     pub verdict: Verdict,
 }
 

@@ -1,4 +1,4 @@
-//! A load test for people: the result first.
+//! Formats a load test as a report, with the result first.
 
 use super::{Reached, Requests, Trial};
 use crate::advise::check;
@@ -6,7 +6,7 @@ use crate::advise::document::{Document, Section};
 use crate::advise::thresholds::{Level, Signal, of};
 use crate::advise::units::{number, percent};
 
-/// A load test that takes more of a core than this may itself be what is slow.
+/// Beyond this share of a core, the load generator itself may be the bottleneck.
 const OWN_CORES_MAX: f64 = 0.8;
 
 pub fn report(trial: &Trial) -> Document {
@@ -28,7 +28,7 @@ pub fn report(trial: &Trial) -> Document {
     });
     document
         .push(Section::new("Compared with the plan").table(["what", "planned", "measured"], rows.collect()));
-    // What the nodes need is what `check` would say of them now.
+    // Give the advice that `check` would give now.
     let nodes = check::report(&trial.verdict);
     document.sections.extend(nodes.sections.into_iter().filter(|section| section.title == check::WHAT_TO_DO));
     document

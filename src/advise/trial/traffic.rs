@@ -1,23 +1,23 @@
-//! The traffic of a workload at its peak, one arrival after the other. Two walks from one seed give the same.
+//! Generates a workload's peak traffic. A seed always gives the same arrivals.
 
 use super::text::Random;
 use crate::advise::load::Load;
 use crate::advise::workload::Workload;
 
-/// Different bodies sent, in turn.
+/// Number of different bodies, which are sent in turn.
 pub const BODIES: u64 = 64;
 
-/// What is sent.
+/// The mix of requests to send.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Traffic {
     pub appends_per_second: f64,
     pub windows_per_append: f64,
     pub message_bytes: usize,
-    /// Messages bring their own counts of tokens.
+    /// Whether messages include their token counts.
     pub own_token_count: bool,
     /// Conversations that are written to.
     pub conversations: u64,
-    /// Open streams, on as many conversations, the first ones.
+    /// Open streams, one on each of the first conversations.
     pub streams: u64,
 }
 
@@ -38,7 +38,7 @@ impl Traffic {
 /// An append, and what follows it.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Arrival {
-    /// Since the beginning.
+    /// Time since the test began.
     pub due_seconds: f64,
     /// Below [`Traffic::conversations`].
     pub conversation: u64,
@@ -48,8 +48,7 @@ pub struct Arrival {
     pub windows: u64,
 }
 
-/// Arrivals without end, at random times: the gaps between them are exponential, as of many users who do not
-/// know of each other.
+/// An endless Poisson process, as of many independent users.
 #[derive(Debug, Clone)]
 pub struct Arrivals {
     traffic: Traffic,
@@ -63,7 +62,7 @@ impl Arrivals {
         Arrivals { traffic, random: Random::new(seed), due_seconds: 0.0, number: 0 }
     }
 
-    /// Above 0, up to 1.
+    /// A random number in (0, 1].
     fn chance(&mut self) -> f64 {
         (self.random.below(1 << 31) + 1) as f64 / (1u64 << 31) as f64
     }

@@ -1,4 +1,4 @@
-//! The claims of a token, and the rules for using one. Only a correctly signed token is told what is wrong.
+//! The claims of a token, and the rules for using one. Only a correctly signed token learns what is wrong.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The one table that maps every error to what a client is told.
+//! The one table that maps every error to its response.
 //!
 //! A handler returns [`ApiError`]. The body is written in one place, by [`render`], where the dialect and the
 //! request id are known. Every error response is JSON: `{"error": CODE, "message": TEXT, ...}`. Details of

@@ -27,7 +27,7 @@ const PAGE_DEFAULT: usize = 100;
 pub(super) const PAGE_MAX: usize = 1_000;
 /// Bytes of message bodies on a page. A page that reaches this limit ends early, with `has_more`.
 pub(super) const PAGE_BYTES_MAX: u64 = 8 << 20;
-/// The same with `media=link`.
+/// Like [`PAGE_BYTES_MAX`], for a page with `media=link`.
 const LINKED_PAGE_BYTES_MAX: u64 = 32 << 20;
 /// The longest wait of a long poll.
 const WAIT_SECONDS_MAX: u64 = 60;
@@ -121,7 +121,7 @@ async fn page(
 }
 
 /// The page that a client asks for. If its cursor is from an earlier generation of the conversation, the
-/// client knows no event of this one. Then it gets the first page, and is told so (`true`).
+/// client knows no event of this one. Then it gets the first page, and the result has `true`.
 ///
 /// Only a cursor past the end of the log shows that. Others may be of this generation.
 async fn first_page(

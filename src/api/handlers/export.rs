@@ -46,7 +46,7 @@ pub(super) async fn lines(
     let permit = StreamPermit::take(scope)?;
     let skips = query.skip_rewound || query.selection.is_some() || query.search.is_some();
     if let (true, Some(from_seq @ ..0)) = (skips, query.from_seq) {
-        // Only a host knows where the newest standing events begin.
+        // Only a host knows where the newest events of the transcript begin.
         let oldest = EventsQuery {
             from_seq: Some(from_seq),
             skip_rewound: true,

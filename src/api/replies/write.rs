@@ -210,8 +210,8 @@ async fn with_receipts(scope: &Scope, chunks: &[Bytes]) -> Option<Vec<Bytes>> {
 }
 
 /// The batch with only a sample of its preliminary tool results, if the reply has grown large. Each of them
-/// repeats all that its tool has said so far, so their sum grows with the square of that. The others become
-/// empty chunks, which keep their numbers.
+/// repeats all that its tool has reported so far, so their sum grows with the square of that. The others
+/// become empty chunks, which keep their numbers.
 async fn sampled(
     scope: &Scope,
     id: &ConversationId,

@@ -177,7 +177,7 @@ impl Source {
         tracing::error!(event = "stream_broken_off", conversation_id = id, version = self.position, %error);
     }
 
-    /// Whether this node was told of an erasure that the client does not know of.
+    /// Whether this node knows of an erasure that the client does not know of.
     fn may_be_erased(&self) -> bool {
         !self.is_erased && self.watcher.is_erased()
     }

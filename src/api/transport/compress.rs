@@ -5,7 +5,7 @@
 //!
 //! Streams are not compressed: a compressor would hold their frames back. If the client accepts none of the
 //! codings, the response goes out uncompressed, since the request has been served by then. For a client that
-//! does not ask for compression, the only cost is a look at its headers.
+//! does not ask for compression, the only cost is a check of its headers.
 
 use std::convert::Infallible;
 use std::net::IpAddr;

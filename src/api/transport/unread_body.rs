@@ -19,10 +19,11 @@ use crate::api::wire::media_type;
 
 /// How much of a rejected body is read, and for how long, so that its sender gets to see the rejection.
 const DISCARD_BYTES_MAX: usize = 256 << 20;
-/// The same for a request without a valid API key.
+/// How much is read of a request without a valid API key.
 const DISCARD_UNAUTHORIZED_BYTES_MAX: usize = 1 << 20;
 const DISCARD_MAX: Duration = Duration::from_secs(5);
-/// The same for a pipe. Its body has no end in sight, and its sender must learn soon that it should stop.
+/// How long a rejected pipe is read. Its body has no end in sight, and its sender must learn soon that it
+/// should stop.
 const DISCARD_PIPE_MAX: Duration = Duration::from_millis(100);
 
 /// The rest of a request's body, once the handler no longer reads it.

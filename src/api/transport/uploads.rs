@@ -20,7 +20,7 @@ const UPLOAD_BYTES_MIN: usize = 1 << 20;
 const BURST: Duration = Duration::from_millis(500);
 /// The default pace.
 const BYTES_PER_SECOND: u64 = 8 << 20;
-/// The same for each core of a busy node. Small appends then keep most of the CPU.
+/// The pace for each core of a busy node. Small appends then keep most of the CPU.
 const BUSY_BYTES_PER_CORE_SECOND: u64 = 1 << 20;
 /// A node is busy while this many writes are in progress: that many would wait behind an upload.
 const BUSY_WRITES: i64 = 8;

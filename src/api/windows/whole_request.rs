@@ -1,5 +1,5 @@
 //! The budget of a whole request: what the instructions, tools and output leave for the window, and an
-//! estimate of what the provider will bill.
+//! estimate of the billed input.
 
 use crate::api::body_parser::{BodyParser, Counter};
 use crate::api::error::ApiError;

@@ -65,7 +65,7 @@ impl ConditionalGet {
         ConditionalGet { request_hash: 0, if_none_match: Vec::new(), has_etag: false }
     }
 
-    /// The same read with a token, which sees only `view` and these keys of the metadata.
+    /// This read with a token, which sees only `view` and these keys of the metadata.
     pub(crate) fn in_view(self, view: View, keys: &[String]) -> ConditionalGet {
         let words = std::iter::once(view.name()).chain(keys.iter().map(String::as_str));
         let request_hash =

@@ -1,6 +1,6 @@
 //! Reads JSON values of an expected shape in one pass, without building a tree. If the shape is wrong, the
-//! error names the field: serde would report "invalid type at column 17", a client is told "event.parts must
-//! be an array".
+//! error names the field: serde would report "invalid type at column 17", whereas a client gets "event.parts
+//! must be an array".
 //!
 //! Scalars, and JSON that is stored as received, are borrowed as [`RawValue`]. Only the containers that the
 //! server looks into need a type here.

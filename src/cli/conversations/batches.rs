@@ -120,7 +120,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The same, but for this conversation only.
+    /// Restricts the run to this generation of the conversation.
     pub(crate) fn only_in(self, generation: Generation) -> Run<'a> {
         Run { generation: Some(generation), ..self }
     }

@@ -1,4 +1,4 @@
-//! `fastpaca rewind`: rewinds what was said last.
+//! `fastpaca rewind`: rewinds the newest events.
 
 use clap::Args;
 use http::Method;

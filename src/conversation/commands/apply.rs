@@ -58,7 +58,7 @@ pub struct Effects {
     pub event_ids: Vec<(u64, EventId)>,
     /// The store must remove the conversation with all that it has of it, and remember this instead.
     pub erased: Option<Erasure>,
-    /// The same, but the conversation stays, and only its forks still see it.
+    /// An erasure whose conversation stays, visible only to its forks.
     pub hidden: Option<Erasure>,
     /// A message must be wiped from the disk, because it was redacted, or because this command wrote an
     /// already redacted message to the log again.

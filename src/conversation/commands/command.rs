@@ -79,7 +79,7 @@ pub enum Action {
     PatchMetadata {
         patch: Bytes,
     },
-    /// The same, but the conversation keeps the time of its last change, and its expiry.
+    /// Like [`Self::PatchMetadata`], but the conversation keeps the time of its last change, and its expiry.
     PatchUntouched {
         patch: Bytes,
     },
@@ -110,8 +110,7 @@ pub enum Action {
     WriteCheckpoints(Box<WriteCheckpoints>),
     /// Removes the conversation with all its content. Its id becomes free again.
     Erase,
-    /// The same for a conversation that has expired. An append may begin the next generation of its ID
-    /// immediately.
+    /// Erases a conversation that has expired. An append may begin the next generation of its ID immediately.
     Expire,
     /// Replaces the message of an event with a placeholder that has no content.
     Redact {
@@ -120,12 +119,13 @@ pub enum Action {
         /// The version at which the event was read. Rejected if the id has begun a new generation since.
         at_version: Option<u64>,
     },
-    /// Rewinds every event after `to_seq`. A negative one counts from the newest event that still stands:
-    /// -1 rewinds one event.
+    /// Rewinds every event after `to_seq`. A negative one counts from the newest event of the transcript: -1
+    /// rewinds one event.
     Rewind {
         to_seq: i64,
     },
-    /// The same, but it can be retried under a key, and rewound ranges do not count as summaries.
+    /// Like [`Self::Rewind`], but it can be retried under a key, and rewound ranges do not count as
+    /// summaries.
     RewindOnce {
         to_seq: i64,
         idempotency: Option<Idempotency>,

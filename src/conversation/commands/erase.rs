@@ -155,7 +155,7 @@ impl ChangeTo<'_> {
     }
 
     /// The remembered request that has appended an event, with its number. Its digest is taken out: it would
-    /// tell a repeated request by what was said.
+    /// identify a repeated request by its content.
     fn request_of(&self, seq: u64) -> Result<Option<(u64, [u8; 16], IdempotencyRecord)>, HistoryError> {
         let id = &self.entry.command.id;
         // Requests are numbered in the order of their events.

@@ -1,5 +1,5 @@
-//! Merges keys into the metadata of a message. The keys are kept
-//! [beside its body](crate::record::annotations), which never changes.
+//! Merges keys into the metadata of a message. The keys are kept [alongside its
+//! body](crate::record::annotations), which never changes.
 
 use bytes::Bytes;
 

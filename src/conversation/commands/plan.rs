@@ -183,11 +183,11 @@ impl Plan {
     }
 }
 
-/// The saves of one message's ID, oldest first.
+/// The revisions of one message's ID, oldest first.
 pub(crate) struct Saves {
     own: EventId,
     all: Vec<Save>,
-    /// The save that the write has caused itself, by stopping a reply. It is not among the others.
+    /// The revision that the write has caused itself, by stopping a reply. It is not among the others.
     stopped: Option<Save>,
 }
 
@@ -205,12 +205,12 @@ impl Save {
 }
 
 impl Saves {
-    /// The saves that are in the transcript up to `upto_seq`, newest first.
+    /// The revisions that are in the transcript up to `upto_seq`, newest first.
     fn standing(&self, upto_seq: u64) -> impl Iterator<Item = Save> {
         self.all.iter().rev().copied().filter(move |save| !save.is_rewound && save.seq <= upto_seq)
     }
 
-    /// The seq of the newest save in the transcript that has the message's content.
+    /// The seq of the newest revision in the transcript that has the message's content.
     pub(crate) fn equal(&self, upto_seq: u64) -> Option<u64> {
         self.standing(upto_seq).find(|save| save.content == self.own.content).map(|save| save.seq)
     }
@@ -219,7 +219,7 @@ impl Saves {
         self.all.iter().filter(|save| save.is_redacted()).map(|save| save.seq)
     }
 
-    /// The save that the ID names: the newest in the transcript, or else the newest of all.
+    /// The revision that the ID names: the newest in the transcript, or else the newest of all.
     fn current(&self) -> Option<Save> {
         self.standing(u64::MAX).next().or(self.all.last().copied())
     }
@@ -228,8 +228,8 @@ impl Saves {
         self.current().is_some_and(Save::is_redacted)
     }
 
-    /// The saves that an earlier attempt of the same write may have made. The content of a redacted one is
-    /// unknown, so it passes for any.
+    /// The revisions that an earlier attempt of the same write may have made. The content of a redacted one
+    /// is unknown, so it passes for any.
     fn repeated(&self, replace: bool) -> impl Iterator<Item = Save> {
         let is_redacted = self.is_redacted();
         let is_same =
@@ -323,7 +323,7 @@ impl ChangeTo<'_> {
         Ok(plan)
     }
 
-    /// The saves for each message of a write that has an ID.
+    /// The revisions for each message of a write that has an ID.
     pub(crate) fn saves(&self, write: &Write, of: &Transcript<'_>) -> Result<Vec<Option<Saves>>, Stopped> {
         let saves_of = |own: EventId| {
             let events = self.entry.outside.events_with(&self.entry.command.id, own.id)?;

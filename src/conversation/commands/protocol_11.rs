@@ -14,7 +14,8 @@ impl Action {
         self.sets_auto() || self.has_hints(|hints| hints != Hints::NONE)
     }
 
-    /// Whether it would do less than its client asked for without protocol 11. Bills only refine estimates.
+    /// Whether it would do less than its client asked for without protocol 11. Billed input only refines
+    /// estimates.
     pub fn asks_for_protocol_11(&self) -> bool {
         self.sets_auto() || self.has_hints(|hints| hints.is_pinned)
     }

@@ -1,6 +1,6 @@
 //! Rewinding the newest events: they leave the window, and the log keeps them.
 //!
-//! The window is then as if they had never been said. The range that they were in stays a summary without
+//! The window is then as if they had never been appended. The range that they were in stays a summary without
 //! messages, so that what is appended later goes on from what is left. `in_force` says what becomes of other
 //! summaries. Old changes are read only if one of them is lifted.
 

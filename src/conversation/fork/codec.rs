@@ -18,11 +18,11 @@ use crate::record::times::Expiry;
 
 /// First byte of a fork that another node has planned.
 const FORMAT: u8 = 1;
-/// The same for a fork with superseded summaries.
+/// First byte of a fork with superseded summaries.
 const FORMAT_WITH_SUPERSEDED: u8 = 2;
-/// The same for a fork with a lineage or patches.
+/// First byte of a fork with a lineage or patches.
 const FORMAT_WITH_LINEAGE: u8 = 3;
-/// The same layout, for a source with pinned messages.
+/// Has the layout of [`FORMAT_WITH_LINEAGE`], for a source with pinned messages.
 const FORMAT_WITH_PINNED: u8 = 4;
 
 impl Fork {

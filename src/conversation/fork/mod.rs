@@ -55,7 +55,7 @@ pub struct Fork {
     /// What had been rewound before one of the summaries covered it, by position. If that summary is
     /// lifted in the fork, it must not return.
     pub rewound: Vec<Summary>,
-    /// The summaries that stand, by position.
+    /// The active summaries, by position.
     pub summaries: Vec<Summary>,
     /// Summaries that those have replaced, oldest first. A rewind in the fork may bring them back.
     pub superseded: Vec<Summary>,

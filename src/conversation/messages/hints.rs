@@ -9,7 +9,8 @@ use crate::codec::{CodecError, Reader, Writer};
 
 /// Bit of an encoded role. Set if hints follow it, which nodes up to peer protocol 10 cannot read.
 const HAS_HINTS: u8 = 0x08;
-/// Bit of encoded hints, above those of the bill. Set if a receipt follows, which came with protocol 12.
+/// Bit of encoded hints, above those of the billed input. Set if a receipt follows, which came with protocol
+/// 12.
 const HAS_RECEIPT: u64 = 1 << 34;
 
 /// The edge derives them from the body, and so does a restore. Only [`Receipt::UNKNOWN`] is not in the body.

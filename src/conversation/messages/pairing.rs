@@ -350,7 +350,7 @@ struct CallIndex {
     /// Positions of unresolved calls. The newest exchange comes first, and within an exchange the oldest
     /// call.
     pending: BTreeSet<(Reverse<u64>, usize)>,
-    /// The same, sorted by id first.
+    /// The unresolved calls, sorted by id first.
     pending_by_id: BTreeSet<(Option<u64>, Reverse<u64>, usize)>,
     /// Position of the newest call for each id, resolved or not.
     newest: BTreeMap<u64, usize>,

@@ -35,7 +35,7 @@ pub fn plan_events(
     plan_events_without(&RewoundSet::NONE, conversation, id, history, range)
 }
 
-/// The same without the `skipped` events, whose records are not even read.
+/// Like [`Self::plan_events`], without the `skipped` events, whose records are not even read.
 pub fn plan_events_without(
     skipped: &RewoundSet,
     conversation: &Conversation,

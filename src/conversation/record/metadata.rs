@@ -61,7 +61,7 @@ pub(crate) fn merged(metadata: &[u8], patch: &[u8]) -> Result<Option<Bytes>, Rej
     merge(metadata, patch, false)?.map(sized).transpose()
 }
 
-/// The same at any length. With `keeps_nulls`, `null` is a value like any other.
+/// Like [`merged`], at any length. With `keeps_nulls`, `null` is a value like any other.
 pub(crate) fn merge(metadata: &[u8], patch: &[u8], keeps_nulls: bool) -> Result<Option<Vec<u8>>, Rejection> {
     let mut result = fields(metadata)?;
     let (end, mut changed) = (result.len(), false);

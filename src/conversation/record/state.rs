@@ -83,7 +83,7 @@ const FORMAT_OF_GENERATION: u8 = 4;
 const FORMAT_WITH_PIN: u8 = 5;
 /// Bit of the status, in any format. Set if replies follow the rest.
 const HAS_REPLIES: u8 = 0x80;
-/// The same for what peer protocol 8 has added to replies, which follows them.
+/// Bit of the status. Set if the replies are followed by what peer protocol 8 has added to them.
 const HAS_REPLY_DETAILS: u8 = 0x40;
 /// The same for annotations.
 /// The same for the queue, which follows that.

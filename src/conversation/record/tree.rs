@@ -204,7 +204,8 @@ impl Tree<'_> {
             let mut versions = Vec::new();
             let mut role = |seq| events.get(seq).map(|meta| meta.role);
             for other in siblings.iter().copied() {
-                // The question that takes the place of a removed reply is no version of the other replies.
+                // The user message that takes the place of a removed reply is no version of the other
+                // replies.
                 if self.predecessor(other) == self.predecessor(node) || role(other)? == role(node)? {
                     versions.push(if other == node { seq } else { other });
                 }
@@ -216,8 +217,8 @@ impl Tree<'_> {
 
     /// The versions of the message that follows an event, oldest first. 0 stands for the beginning.
     ///
-    /// A save that a later one has replaced is none. But some SDKs keep the ID of an edited question, so a
-    /// user message that was followed by anything stays.
+    /// A revision that a later one has replaced is not a version. But some SDKs keep the ID of an edited user
+    /// message, so one that was followed by anything stays.
     pub fn versions_after(&self, seq: u64) -> Result<Vec<u64>, HistoryError> {
         let was_followed = |seq: u64| {
             seq < self.log.conversation.last_seq && self.parents.get(&(seq + 1)).is_none_or(|it| *it == seq)
@@ -234,7 +235,7 @@ impl Tree<'_> {
         Ok(versions)
     }
 
-    /// The save that has replaced a reply at the same place, if there is one.
+    /// The revision that has replaced a reply at the same place, if there is one.
     pub fn later_save(&self, seq: u64) -> Result<Option<u64>, HistoryError> {
         if self.log.conversation.events_with_id() == 0 || self.log.events().get(seq)?.role == RoleKind::User {
             return Ok(None);

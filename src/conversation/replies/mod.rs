@@ -25,7 +25,7 @@ pub const MAX_REPLY_ID_BYTES: usize = 128;
 pub const MAX_OPEN_REPLIES: usize = 8;
 /// A reply ends as too large before its chunks take more than this.
 pub const MAX_REPLY_BYTES: u64 = 128 << 20;
-/// The same for a reply that began under [`Rules::Protocol7`](crate::Rules).
+/// The limit for a reply that began under [`Rules::Protocol7`](crate::Rules).
 pub(crate) const MAX_REPLY_BYTES_OF_PROTOCOL_7: u64 = 32 << 20;
 
 /// The name that a client gave a reply. Cheap to clone.

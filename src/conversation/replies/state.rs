@@ -149,7 +149,7 @@ impl Replies {
         }
     }
 
-    /// Drops the chunks that say what a redacted event said. An unfinished reply that continues the event
+    /// Drops the chunks that have a redacted event's content. An unfinished reply that continues the event
     /// would bring its text back, so it ends without events.
     pub(crate) fn redact(&mut self, seq: u64, version: u64, at_ms: u64) {
         // A provider's error may quote any message, and no event holds it that could be redacted itself.

@@ -32,7 +32,7 @@ pub struct DoneErasures {
     changed_index: u64,
 }
 
-/// Erasures that one entry has said to be done.
+/// Erasures that one entry has marked as done.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DonePortion {
     /// Those after the portion before, up to this Raft index.

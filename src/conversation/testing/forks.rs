@@ -21,7 +21,7 @@ const REWOUND_MAX: u64 = 300;
 const ALL: EventRange =
     EventRange { from_seq: 1, to_seq: u64::MAX, newest_first: true, limit: 1_000_000, limit_bytes: u64::MAX };
 
-/// What is done to events that were said before.
+/// A change to earlier events.
 #[derive(Clone, Copy, Debug)]
 enum Amendment {
     Summed {

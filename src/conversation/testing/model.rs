@@ -90,7 +90,7 @@ pub(super) fn pairs(messages: &[NewMessage]) -> Vec<(PartAt, PartAt)> {
     pairs_with(messages, &[])
 }
 
-/// The same for a log whose end was rewound: each time after how many messages, and the last seq that
+/// Like [`pairs`], for a log whose end was rewound: each time after how many messages, and the last seq that
 /// stayed.
 fn pairs_with(messages: &[NewMessage], rewound: &[(u64, u64)]) -> Vec<(PartAt, PartAt)> {
     struct Call {

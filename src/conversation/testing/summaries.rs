@@ -201,7 +201,7 @@ impl Chat {
         Some(plan)
     }
 
-    /// Follows the plan to its end. Then nothing that stands is lost to the model.
+    /// Follows the plan to its end. Then nothing in the transcript is lost to the model.
     fn follow(&mut self) {
         let mut steps_left = self.kinds.len();
         while let Some(plan) = self.plan() {

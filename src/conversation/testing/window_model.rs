@@ -26,7 +26,7 @@ struct Said {
     tokens: u64,
     /// Tokens of its results that may be shortened.
     results: Vec<u64>,
-    /// The same for its calls.
+    /// Tokens of its calls' arguments that may be shortened.
     arguments: Vec<u64>,
     is_shortened: bool,
     gone: bool,

@@ -22,8 +22,9 @@
 //! **Overflows.** A report that the provider rejected a request raises the base by all of the budget that
 //! exceeds the reported limit. So it causes a cut, and the next bill corrects it.
 //!
-//! **Checkpoints.** After a fixed number of messages, a log that exceeds the budget is cut whether or not its
-//! window is full. The replay begins at the last such cut, so its cost does not depend on the log's length.
+//! **Forced cuts,** or *checkpoints*. After a fixed number of messages, a log that exceeds the budget is cut
+//! whether or not its window is full. The replay begins at the last such cut, so its cost does not depend on
+//! the log's length.
 
 use std::ops::Range;
 
@@ -294,7 +295,7 @@ impl Replay<'_, '_> {
         if self.window.base < self.room_with_base() { self.window.base } else { 0 }
     }
 
-    /// Learns from the bill of the reply at this position, if it has one. Up to a checkpoint, the window
+    /// Learns from the bill of the reply at this position, if it has one. Up to a forced cut, the window
     /// before it is unknown.
     fn learn(&mut self, at: usize, knows_window: bool) -> Result<(), HistoryError> {
         let (bounds, lines) = (self.bounds, &self.turns.lines[self.steps[at].round.lines.clone()]);

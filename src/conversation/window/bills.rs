@@ -1,4 +1,5 @@
-//! Judges the bills that the replay of [`auto`](super::auto) meets, one after the other.
+//! Judges the *bills* that the replay of [`auto`](super::auto) meets, one after the other. A bill is the
+//! billed input tokens of the request that produced a reply.
 //!
 //! What was billed beyond the counts of a request is *surplus*. The replay attributes it to its own window,
 //! which may not be the one that was sent: the request may have had another budget, or no summary yet. The
@@ -53,7 +54,7 @@ pub(super) enum Verdict {
     Add { to_round: u64, to_base: u64 },
     /// At most this much. A bill never lowers the stored counts.
     TakeBack(u64),
-    /// The same, but the request had the replayed window. So the bill also limits the base.
+    /// Like [`Self::TakeBack`], but the request had the replayed window. So the bill also limits the base.
     TakeBackWithBase(u64),
     /// The window is unknown, or the usage seems to be a sum.
     Ignore,

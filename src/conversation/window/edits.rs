@@ -95,7 +95,7 @@ struct RoundFacts {
     user_follows: bool,
     /// Seq of the newest message with a result, if it comes after the current one.
     newest_result: Option<u64>,
-    /// The same, once the user is known to have spoken before it.
+    /// Seq of that result, once the user is known to have spoken before it.
     resumed_by: Option<u64>,
     /// Whether anything is left of the next message, if that is the assistant's.
     next_is_left: Option<bool>,

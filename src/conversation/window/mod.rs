@@ -354,7 +354,7 @@ pub fn plan_window(
     Ok(Planner::new(&view, *query, messages_max)?.window(false)?.0)
 }
 
-/// As [`plan_window`], with what a client is told about summaries. If the caller changes the bodies of older
+/// As [`plan_window`], with what the response says about summaries. If the caller changes the bodies of older
 /// messages as `changed_by` says, the cut and signed reasoning take that into account.
 pub fn plan_served_window(
     conversation: &Conversation,

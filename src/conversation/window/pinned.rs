@@ -56,7 +56,7 @@ pub(super) struct Pinned {
     pub(super) over_budget: Option<OverBudget>,
 }
 
-/// Reads the events that stand at a version, including those that a summary covers.
+/// Reads the transcript at a version, including those that a summary covers.
 pub(super) struct Standing<'a> {
     events: Events<'a>,
     rewound: Cow<'a, RewoundSet>,

@@ -71,7 +71,7 @@ struct Extra {
 pub(super) struct Before {
     pub(super) position: usize,
     pub(super) digest: Digest,
-    /// The same without the assistant's messages directly before the line. A response may be several.
+    /// The digest without the assistant's messages directly before the line. A response may be several.
     pub(super) response: Digest,
     /// The first part of the line that is not shown as it was stored.
     pub(super) first_changed: Option<u32>,

@@ -170,8 +170,8 @@ impl<'a> View<'a> {
         self.next_live(seq).0
     }
 
-    /// The same. Also tells whether a summary with messages is between that message and `seq`. Rewound
-    /// messages do not count as a summary.
+    /// Like [`Self::live_at_or_below`], and also tells whether a summary with messages is between that
+    /// message and `seq`. Rewound messages do not count as a summary.
     pub(super) fn next_live(&self, mut seq: u64) -> (u64, bool) {
         let mut crossed_summary = false;
         while let Some(summary) = self.covering(seq) {

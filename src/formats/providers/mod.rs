@@ -85,7 +85,7 @@ pub(super) struct CallShape {
     pub(super) id_bytes_max: usize,
     /// Whether ids may only have letters, digits, `_` and `-`.
     pub(super) has_plain_ids: bool,
-    /// The same for names, which otherwise may have `.` and `:` too.
+    /// Whether names are restricted like plain ids. Otherwise they may have `.` and `:` too.
     pub(super) has_plain_names: bool,
     /// Whether the input is JSON within a string.
     pub(super) has_encoded_input: bool,

@@ -86,7 +86,7 @@ impl Finish {
         }
     }
 
-    /// Whether the model has said all that it wanted to.
+    /// Whether the model ended its output by itself.
     pub(crate) fn is_natural(self) -> bool {
         matches!(self, Finish::Stop | Finish::ToolCalls)
     }
@@ -120,7 +120,7 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// The report of a response whose provider has not said anything yet.
+    /// The report of a response whose provider has reported nothing yet.
     pub(super) fn new(is_interrupted: bool) -> Report {
         let finish_reason = if is_interrupted { Finish::Interrupted } else { Finish::Stop };
         Report { finish_reason, ..Report::default() }

@@ -7,7 +7,7 @@ const DONE: &str = "!done";
 const ERROR: &str = "!error ";
 const RECEIPT: &str = "!receipt ";
 
-/// What a writer or a pipe said about its stream.
+/// What a writer or a pipe reported about its stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Signal<'a> {
     /// The writer begins a new attempt.

@@ -134,7 +134,7 @@ pub enum Unready {
     #[error("these tool calls have no result yet: {}", ids.join(", "))]
     AwaitingResults { ids: Vec<String> },
     /// The conversation ends with a finished reply, and this provider rejects such a request.
-    #[error("the conversation ends with a finished answer (seq {seq}): there is nothing to answer")]
+    #[error("the conversation ends with a finished reply (seq {seq}): there is nothing to answer")]
     NothingToAnswer { seq: u64 },
     /// No message is left to send.
     #[error("the window holds no message for a model")]

@@ -298,7 +298,7 @@ impl<'a> Lists<'a> {
     }
 
     /// Makes a pair. If the event was replaced or moved since the base version, the message stands for its
-    /// newest save.
+    /// newest revision.
     fn pair(&self, sent: usize, event: usize, relation: Relation) -> Pair {
         let Compared { original, is_rewound, .. } = self.events[event];
         let is_it = |at: usize| {
@@ -358,7 +358,7 @@ impl<'a> Lists<'a> {
         for at in (0..self.events.len()).filter(|at| self.is_redacted(*at)) {
             by_id.extend(self.stored(at).id.map(|id| (id, at)));
         }
-        // An ID is in use again if a later save of it was not redacted.
+        // An ID is in use again if a later revision of it was not redacted.
         for at in left.iter().filter(|_| !rest.is_empty()) {
             if let Some(id) = self.stored(*at).id.filter(|id| by_id.get(id).is_some_and(|old| old < at)) {
                 by_id.remove(&id);

@@ -1,5 +1,5 @@
 //! The tokens that each family of models puts around instructions, tools and messages. The values are
-//! published, or fitted to recorded bills: see `docs/tokens.md`.
+//! published, or fitted to recorded usage: see `docs/tokens.md`.
 
 use super::spec::{Method, Version};
 
@@ -19,7 +19,7 @@ pub(super) struct Framing {
     pub(super) call: u64,
     pub(super) argument: u64,
     pub(super) result: u64,
-    /// More for each result, if the model made several calls at once.
+    /// More for each result, if the model made several parallel calls.
     pub(super) parallel: u64,
     /// Whether such results are shown as JSON strings, with escapes.
     pub(super) quotes_parallel: bool,

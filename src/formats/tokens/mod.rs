@@ -131,7 +131,8 @@ impl Estimator {
         u32::try_from(self.hundredths(text).div_ceil(100)).unwrap_or(u32::MAX)
     }
 
-    /// Tokens of a text, closer to the bill than [`Self::count`], whose results are stored and so must stay.
+    /// Tokens of a text, closer to the billed input than [`Self::count`], whose results are stored and so
+    /// must stay.
     fn count_closely(&self, text: &str) -> u64 {
         let is_gemini = matches!(self.model.framing.family, Family::Gemini { .. });
         self.hundredths(text) / 100 + if is_gemini { split_by_gemini(text) } else { 0 }

@@ -84,7 +84,7 @@ fn fields_of_part(kind: &str) -> Option<Fields> {
     })
 }
 
-/// The same for a chunk of the AI SDK.
+/// Like [`fields_of_part`], for a chunk of the AI SDK.
 fn fields_of_chunk(kind: &str) -> Option<Fields> {
     Some(match kind {
         "start" => "type messageId",

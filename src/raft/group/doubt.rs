@@ -63,7 +63,7 @@ impl Group {
             silent -= usize::from(end.is_some());
         }
         if silent == 0 && last <= own {
-            // All other voters have responded, and the candidate has said where its log ends. None has a
+            // All other voters have responded, and the candidate has reported where its log ends. None has a
             // longer log than this replica. So it has lost nothing that is committed, or that can still be.
             self.doubt_ended.store(true, Ordering::Relaxed);
         }

@@ -1,10 +1,10 @@
 //! Decides when a replica calls an election.
 //!
 //! Each heartbeat between two nodes lists the groups that its sender leads, with their terms. A replica
-//! *suspects* its leader if no heartbeat repeated that claim within the election timeout. It suspects it at
-//! once if the link to the leader's node breaks, and after [`SETTLE`] if the node sends heartbeats without
-//! the claim, as it does after a restart. It then calls elections, at times that differ by rank, so that the
-//! replicas of a group do not compete. Safety does not depend on any of this.
+//! *suspects* its leader if no heartbeat repeated that claim within the election timeout. It suspects it
+//! immediately if the link to the leader's node breaks, and after [`SETTLE`] if the node sends heartbeats
+//! without the claim, as it does after a restart. It then calls elections, at times that differ by rank, so
+//! that the replicas of a group do not compete. Safety does not depend on any of this.
 //!
 //! Votes are synced, so on a slow disk each wait for another replica's election is longer by [`SYNCS`].
 //! Otherwise replicas would end each other's elections, and no transfer of the lead would succeed.

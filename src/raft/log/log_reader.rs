@@ -15,7 +15,7 @@ use crate::raft::types::{Entry, TypeConfig, Vote};
 
 /// The entries of one request take about this many bytes at most, unless a single entry is larger.
 const BYTES_MAX: usize = 1 << 20;
-/// The same limit for a request that is repeated.
+/// Like [`BYTES_MAX`], for a request that is repeated.
 const RETRY_BYTES_MAX: usize = 16 << 10;
 /// By how much the limit grows after each request that got through.
 const GROWTH: usize = 4;

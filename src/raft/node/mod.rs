@@ -35,7 +35,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the journal is told how far the logs are committed. This is shorter than the time after which an
 /// idle journal writes what is queued, so that it takes no sync of its own.
 const NOTE_COMMITS_EVERY: Duration = Duration::from_millis(100);
-/// The same while nothing is written.
+/// That interval while nothing is written.
 const NOTE_LAST_COMMITS_EVERY: Duration = Duration::from_secs(1);
 
 /// The settings of a node.
@@ -436,8 +436,8 @@ impl Node {
     }
 }
 
-/// Verifies the index of every group in the background. A lookup that finds nothing verifies its group at
-/// once.
+/// Verifies the index of every group in the background. A lookup that finds nothing verifies its group
+/// immediately.
 fn verify_all(slots: &Slots, stop: &CancellationToken) -> Result<(), StoreError> {
     for slot in slots.iter() {
         if stop.is_cancelled() {

@@ -132,7 +132,7 @@ pub(crate) struct Reclaimer {
     passing: Mutex<()>,
     /// The oldest segment with a message that could not be read. [`u32::MAX`] if there is none.
     damaged: AtomicU32,
-    /// Whether the disk ran short at the last look.
+    /// Whether the disk ran short at the last check.
     is_short: AtomicBool,
     /// With this many free bytes there would have been room for the last pass. 0 if it did not lack any.
     wanted_bytes: AtomicU64,
@@ -308,7 +308,7 @@ impl Reclaimer {
         self.reclaim(Aim::Gain(must_gain), seen).await
     }
 
-    /// Goes as far as `aim` says. `seen` is the last look. `None` if nothing is worth reclaiming, or if a
+    /// Goes as far as `aim` says. `seen` is the last check. `None` if nothing is worth reclaiming, or if a
     /// segment on the way must stay.
     async fn reclaim(
         self: &Arc<Self>,
@@ -330,7 +330,7 @@ impl Reclaimer {
     }
 
     /// Removes every segment before `goal`, whether it pays or not. Takes as many turns as the room on the
-    /// disk asks for, and ends early if there is none for another. `seen` is the last look.
+    /// disk asks for, and ends early if there is none for another. `seen` is the last check.
     async fn reclaim_before(
         self: &Arc<Self>,
         goal: u32,

@@ -1,7 +1,7 @@
 //! Replays the journal's frames. This restores the log of each group, and applies to the index what it lacks.
 //!
-//! A frame may repeat what a checkpoint has already said. So replaying never goes back: votes, committed and
-//! purged positions only rise, and an entry at an existing index replaces that entry and all after it.
+//! A frame may repeat what a checkpoint has already recorded. So replaying never goes back: votes, committed
+//! and purged positions only rise, and an entry at an existing index replaces that entry and all after it.
 //!
 //! The scan begins where the first group needs it. So it also meets frames of replicas that were removed, and
 //! whose state is no longer in the index. What the index lacks of a replica counts only if no later frame

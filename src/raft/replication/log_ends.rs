@@ -2,8 +2,8 @@
 //!
 //! openraft looks for the last entry that a follower shares with a new leader by binary search, with one
 //! request for each step. Only then does it send new entries. In a long log the search takes ten round trips,
-//! and nothing can be committed meanwhile. But each voter has said with its vote where its log ends. If the
-//! leader has that entry too, both logs are equal up to there, and the responses to most of the search
+//! and nothing can be committed meanwhile. But each voter has reported with its vote where its log ends. If
+//! the leader has that entry too, both logs are equal up to there, and the responses to most of the search
 //! requests are known.
 //!
 //! This is safe. These responses are only about entries from before the leadership, and such entries alone

@@ -24,8 +24,8 @@ use tokio::task::yield_now;
 /// The capacity of the channel from a group's core to its state machine. No other channel has this capacity,
 /// and openraft does not say otherwise which one it creates.
 ///
-/// After sending a command there, the core lets the state machine run. That mostly answers at once. So the
-/// core finds the answer in the same step, and needs no further one for it.
+/// After sending a command there, the core lets the state machine run, which usually responds immediately. So
+/// the core finds the response in the same step, and needs no further one for it.
 pub(in crate::raft) const TO_STATE_MACHINE: usize = 1_000;
 
 /// An empty channel keeps at most this many places. Memory of a longer queue is freed once the queue is

@@ -24,7 +24,7 @@ pub struct Lagging {
     pub behind: u64,
 }
 
-/// The result of one look at a group.
+/// The result of one scan of a group.
 #[derive(Debug, Default)]
 pub struct LaggingPage {
     pub lagging: Vec<Lagging>,
@@ -106,7 +106,7 @@ impl Shards {
     /// since the last call, then the next records, until all were scanned once since this node became the
     /// leader.
     pub async fn look_for_unarchived(&self, group: u16, limit: usize) -> Result<LaggingPage, ReadError> {
-        // Most groups have nothing new, and waking a thread for each would cost more than the look.
+        // Most groups have nothing new, and waking a thread for each would cost more than the scan.
         let replica = self.led(group)?.filter(|replica| replica.store().may_find_unarchived());
         let Some(replica) = replica else { return Ok(LaggingPage::default()) };
         let look = move || {

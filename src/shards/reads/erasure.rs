@@ -49,7 +49,7 @@ impl Shards {
         }
     }
 
-    /// The same on the node that is expected to lead the group.
+    /// Reports an erasure's progress on the node that is expected to lead its group.
     pub(in crate::shards) async fn erasure_here(
         &self,
         attached: &Attached,

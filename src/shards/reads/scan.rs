@@ -21,7 +21,7 @@ use crate::store::{GroupStore, Reading};
 /// Most events and about the most bytes that one call reads.
 const EVENTS_MAX: usize = 4_096;
 const BYTES_MAX: u64 = 8 << 20;
-/// How many bytes are read at a time: at first, since a common word is found at once, and at most.
+/// How many bytes are read at a time: at first, since a common word is found immediately, and at most.
 const FIRST_READ_BYTES: u32 = 4 << 10;
 const READ_BYTES_MAX: u32 = 1 << 20;
 

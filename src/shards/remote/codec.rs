@@ -31,7 +31,7 @@ pub(in crate::shards) fn forward_write(group: u16, command: &Bytes) -> Vec<Bytes
     vec![head.freeze(), command.clone()]
 }
 
-/// The same with the caller's trace context before the command.
+/// Like [`forward_write`], with the caller's trace context before the command.
 pub(in crate::shards) fn forward_traced_write(group: u16, caller: Context, command: &Bytes) -> Vec<Bytes> {
     let mut head = BytesMut::with_capacity(27);
     head.put_u8(TRACED);

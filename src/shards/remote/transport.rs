@@ -61,7 +61,7 @@ methods! {
     WaitBeyond = 19,
     /// Asks for a page of the listing of some groups, in the order of ids.
     List = 20,
-    /// The same, with the newest first.
+    /// Like [`Self::List`], with the newest first.
     ListNewest = 21,
     /// Asks the leader of an erasure's group how far the erasure is.
     Erasure = 22,

@@ -14,11 +14,11 @@ use crate::shards::Unavailable;
 /// to each other must never reach that limit.
 const FORWARDED_WRITES_MAX: usize = 256;
 const FORWARDED_READS_MAX: usize = 256;
-/// The same for chunks of replies. They wait at the leader for their entry, and must not hold up other
+/// Most forwarded chunks of replies. They wait at the leader for their entry, and must not hold up other
 /// writes.
 const FORWARDED_CHUNKS_MAX: usize = 768;
-/// The same for reads of a fork's source, which a read of the fork waits for. With one limit for both, nodes
-/// could wait for each other for ever.
+/// Most forwarded reads of a fork's source, which a read of the fork waits for. With one limit for both,
+/// nodes could wait for each other for ever.
 const FORWARDED_SOURCE_READS_MAX: usize = 64;
 /// Most waits of this node at other hosts. Watchers beyond that poll.
 const FORWARDED_WAITS_MAX: usize = 256;
@@ -30,7 +30,7 @@ const SERVED_WRITE_BYTES_MAX: usize = 64 << 20;
 /// Most concurrent reads of other nodes, each counted until its response is sent. Each may have a page in
 /// memory. More wait.
 const SERVED_READS_MAX: usize = 64;
-/// The same for reads of a fork's source.
+/// Most concurrent reads of a fork's source for other nodes.
 const SERVED_SOURCE_READS_MAX: usize = 32;
 /// Most concurrent waits of other nodes, including those that their caller has given up. A connection can
 /// serve more calls than this, so that Raft's calls always get through. More are rejected.

@@ -18,9 +18,9 @@ pub(in crate::shards) trait Local: Send + Sync + 'static {
     fn metrics(&self) -> &Metrics;
     /// The times of this node's regular work.
     fn beats(&self) -> Beats;
-    /// Told when a conversation here may have been pinned by a fork.
+    /// Notified when a conversation here may have been pinned by a fork.
     fn new_pins(&self) -> watch::Receiver<()>;
-    /// Told when a conversation here may end before all that were known to end.
+    /// Notified when a conversation here may end before all that were known to end.
     fn earlier_ends(&self) -> watch::Receiver<()>;
     /// Whether there is disk space for appends.
     fn has_space(&self) -> bool;

@@ -215,7 +215,7 @@ pub(super) struct FakeLocal {
     pub others_take_appends: AtomicBool,
     pub missing_to_reclaim: AtomicU64,
     pub has_wrong_clock: AtomicBool,
-    /// What this node last told the others.
+    /// What this node last reported to the others.
     pub shown_ready: AtomicBool,
     pub replicas: RwLock<BTreeMap<u16, Arc<FakeReplica>>>,
     /// The nodes and groups of the replicas that are known to be halted.

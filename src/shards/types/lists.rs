@@ -17,7 +17,8 @@ pub enum ListOrder {
 }
 
 impl ListOrder {
-    /// Where a conversation stands. In the order of ids all have the same time, so that only the id counts.
+    /// A conversation's position in the listing. In the order of ids all have the same time, so that only the
+    /// id counts.
     pub fn position_of(self, id: &ConversationId, of: &Description) -> ListPosition {
         let time = match self {
             Self::Id => 0,
@@ -55,7 +56,7 @@ pub struct ListQuery {
     /// Top-level metadata keys that must have these values, or arrays with them. Strings are compared as
     /// text, others as JSON text.
     pub metadata: Vec<(String, String)>,
-    /// The same for values that they must not have.
+    /// Top-level metadata keys that must not have these values.
     pub not_metadata: Vec<(String, String)>,
     pub limit: usize,
     /// Continue after this position.

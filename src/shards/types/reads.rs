@@ -272,7 +272,7 @@ impl EventsQuery {
 pub enum Selection {
     /// The branch through this event. It is empty if there is no such event.
     Branch(u64),
-    /// The transcript as it stood at this version, with nothing that happened later but redactions. The
+    /// The transcript as it was at this version, with nothing that happened later but redactions. The
     /// conversation counts as absent if it never had this version, or is deleted.
     Snapshot(u64),
     /// Every message of every branch, once.

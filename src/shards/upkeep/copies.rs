@@ -43,7 +43,7 @@ use crate::store::GroupStore;
 
 /// How often to look for pins while there are some.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// A fork is created right after its pin. This is how long the first look waits for that.
+/// A fork is created right after its pin. This is how long the first scan waits for that.
 const CREATION: Duration = Duration::from_millis(20);
 /// Pause before a copy that failed is tried again, and the longest one if the fork does not exist yet.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -159,7 +159,7 @@ impl Shards {
                 return pending_copies_in(replica.store());
             }
             // Only the leader copies. This call finds out whether the group still has pins. If not, the next
-            // look leaves it out.
+            // scan leaves it out.
             let _ = replica.store().pinned(1);
             Vec::new()
         };

@@ -26,7 +26,7 @@ use crate::shards::handle::{Shards, ShardsState};
 use crate::shards::routing::local::LocalReplica;
 use crate::store::StoreError;
 
-/// Least time between two looks for conversations whose time is over. So one entry ends many of them.
+/// Least time between two scans for conversations whose time is over. So one entry ends many of them.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often to compare the next end with the clock, which may be set forward.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
@@ -102,7 +102,7 @@ impl Shards {
         let ended = overdue
             .into_iter()
             .map(|(group, overdue)| self.end(group, OverdueConversations::new(now_ms, overdue)));
-        // What fails is found again by the next look.
+        // What fails is found again by the next scan.
         let ended = join_all(ended).await.into_iter().flatten();
         attached.metrics().expired_conversations_total.inc_by(ended.map(u64::from).sum());
         Ok(())

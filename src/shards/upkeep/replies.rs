@@ -35,7 +35,7 @@ struct Due {
     need: ReplyNeed,
 }
 
-/// What a look has done nothing about yet, and since when: for each reply, by its group and its beginning.
+/// What a scan has done nothing about yet, and since when: for each reply, by its group and its beginning.
 /// The number is [`ReplyNeed::Watch::heard`], or `None` once the reply is closed.
 type Seen = HashMap<(u16, u64), (Option<u64>, Instant)>;
 
@@ -64,7 +64,7 @@ pub(in crate::shards) async fn tend_replies(shards: Weak<ShardsState>, beats: Be
         let jobs = plan(due, &mut seen, Instant::now());
         let shards = &shards;
         let work = stream::iter(jobs).for_each_concurrent(CONCURRENT_MAX, |(due, job)| async move {
-            // What fails is found again by the next look.
+            // What fails is found again by the next scan.
             match shards.tend(&due.id, due.reply, job).await {
                 Err(ReplyError::Read(error @ ReadError::Internal(_))) => {
                     warn!(event = "reply_upkeep_failed", %error)
@@ -98,7 +98,7 @@ fn plan(due: Vec<Due>, seen: &mut Seen, now: Instant) -> Vec<(Due, Job)> {
                 }
             }
             ReplyNeed::Abandon => Some(Job::Abandon { heard: u64::MAX }),
-            // The node that has closed it gets the time until the next look.
+            // The node that has closed it gets the time until the next scan.
             ReplyNeed::Finish => (!unchanged_for(None).is_zero()).then_some(Job::Finish),
             ReplyNeed::Forget => Some(Job::Forget),
         }
@@ -136,7 +136,7 @@ impl Shards {
         }
         idle_seconds.retain(|_, seconds| stalled_for.as_secs() >= u64::from(*seconds));
         let expire = |(group, id)| async move {
-            // What fails is found again by the next look.
+            // What fails is found again by the next scan.
             if let Err(error) = self.expire_if_overdue(group, id).await {
                 debug!(event = "reply_upkeep_deferred", %error);
             }

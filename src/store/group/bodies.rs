@@ -48,8 +48,8 @@ impl GroupStore {
         self.shared.bodies.read_uncached(locations)
     }
 
-    /// The same for a reader that others may overtake. `_reading` must be older than the lookup of the
-    /// locations.
+    /// Like [`Self::bodies_uncached`], for a reader that others may overtake. `_reading` must be older than
+    /// the lookup of the locations.
     pub(crate) fn scanned_bodies(
         &self,
         _reading: &Reading,

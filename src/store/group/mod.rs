@@ -157,7 +157,7 @@ impl GroupStore {
         self.verify_locked()
     }
 
-    /// The same as [`Self::verify`], for callers that hold `index_lock`.
+    /// Like [`Self::verify`], for callers that hold `index_lock`.
     fn verify_locked(&self) -> Result<(), StoreError> {
         let expected = self.state.lock().progress.saved().tally;
         let found = self.index.count()?;

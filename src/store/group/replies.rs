@@ -10,7 +10,7 @@ use crate::conversation::{
 use crate::store::state::GroupState;
 use crate::store::{Applied, StoreError, Topic};
 
-/// Most conversations of a group that one look finds. Those with open replies come first.
+/// Most conversations of a group that one scan finds. Those with open replies come first.
 const DUE_MAX: usize = 1_024;
 
 impl GroupStore {

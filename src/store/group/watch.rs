@@ -17,7 +17,7 @@ impl GroupStore {
         self.watch_topic(id, Topic::Version)
     }
 
-    /// The same for any topic.
+    /// Like [`Self::watch`], for any topic.
     pub(crate) fn watch_topic(
         &self,
         id: &ConversationId,

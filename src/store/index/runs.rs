@@ -135,7 +135,7 @@ impl RunCounts {
         (first.events..self.events).map(|run| 1 + run * EVENT_RUN)
     }
 
-    /// The same for runs of changes.
+    /// Like [`Self::events_after`], for runs of changes.
     pub(in crate::store) fn changes_after(self, first: Self) -> impl Iterator<Item = u64> {
         first.changes..self.changes
     }

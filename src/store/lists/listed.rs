@@ -29,7 +29,8 @@ pub(in crate::store) struct KnownLabels {
 }
 
 impl Listed {
-    /// Its entries, without those by creation that it also has as `other`. So an append changes none of those.
+    /// Its entries, without those by creation that it also has as `other`. So an append changes none of
+    /// those.
     pub(super) fn entries(
         &self,
         id: &ConversationId,

@@ -16,7 +16,7 @@ const ERASURES_PER_BLOCK: usize = if cfg!(test) { 2 } else { 1_000 };
 /// Conversations in one block of those that exist.
 const GENERATIONS_PER_BLOCK: usize = if cfg!(test) { 3 } else { 10_000 };
 
-/// Which erasures the receiver of a group's state has been told.
+/// Which erasures the receiver of a group's state has been sent.
 pub(super) struct ToldErasures {
     /// As it was at the beginning. What was done later comes by the log: it may have made the group forget an
     /// erasure that entries before it depend on.

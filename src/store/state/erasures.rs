@@ -78,7 +78,7 @@ impl ErasureLog {
         if self.has_records() { self.newest_of_digest(&id.digest(), index) } else { Ok(None) }
     }
 
-    /// The same for the digest of its id.
+    /// Like [`Self::newest_of`], by the digest of the id.
     pub(in crate::store) fn newest_of_digest(
         &self,
         id: &IdDigest,

@@ -63,7 +63,7 @@ impl<'a> Target<'a> {
     pub(super) async fn repeat(&mut self, edit: &Edit, before_result: bool) -> Result<(), ClientError> {
         let Edit { after_seq, from_seq, to_seq, .. } = *edit;
         let (is_new, is_at_end) = (after_seq > self.had_events, after_seq >= self.had_events);
-        // The first of its events that still stands.
+        // The first of its events that is still in the transcript.
         let first = self.rewound.at_or_after(from_seq);
         match edit.kind {
             Kind::Settings if is_new => self.touch_settings().await?,

@@ -212,8 +212,8 @@ impl Erased {
         Ok(())
     }
 
-    /// Adds a conversation, or what its event `seq` said, unless that is 0. What is saved of lower versions
-    /// still has it.
+    /// Adds a conversation, or the content of its event `seq`, unless that is 0. What is saved of lower
+    /// versions still has it.
     pub(in crate::cli) fn leave_out(&mut self, id: IdDigest, seq: u64, below_version: u64) {
         let below = match seq {
             0 => self.below.entry(id).or_default(),

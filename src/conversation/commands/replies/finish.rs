@@ -66,7 +66,7 @@ impl ChangeTo<'_> {
     }
 
     /// Appends each message, whoever else has its ID, so that redacting by that ID reaches it. There are two
-    /// exceptions for a client that saves the message itself: it is not stored twice, and it does not come
+    /// exceptions for a client that stores the message itself: it is not stored twice, and it does not come
     /// back if it was redacted while the reply was open. Also returns the seq of such a redacted event.
     fn append_reply(
         &mut self,

@@ -54,7 +54,7 @@ impl ChangeTo<'_> {
         if self.entry.command.guard.if_replying.proceeds() { Ok(()) } else { self.check_no_reply(keeps) }
     }
 
-    /// The same if one of these new messages begins a turn.
+    /// Like [`Self::check_turn`], if one of these new messages begins a turn.
     pub(crate) fn check_turn_of<'m>(
         &self,
         messages: impl IntoIterator<Item = &'m NewMessage>,

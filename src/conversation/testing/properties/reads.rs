@@ -54,7 +54,7 @@ impl Pair {
         self.pinned_at(version).is_empty() && self.model.settings_at(version).policy.auto().is_none()
     }
 
-    /// The events that were appended as pinned, and stand at a version.
+    /// The events that were appended as pinned, and are in the transcript at a version.
     fn pinned_at(&self, version: u64) -> Vec<u64> {
         let is_pinned = |seq: &u64| self.model.events[*seq as usize - 1].message.hints.is_pinned;
         self.model.standing_at(version).into_iter().filter(is_pinned).collect()

@@ -19,7 +19,7 @@ const LABEL_TOKENS: u64 = 4;
 const TOOL_LABEL_TOKENS: u64 = 12;
 /// A single text counts at least one token for this many bytes, whatever count its client has sent.
 const TEXT_BYTES_PER_TOKEN_MAX: u64 = 8;
-/// The same for other messages, which may have media. It bounds the bytes that one step reads.
+/// That ratio for other messages, which may have media. It bounds the bytes that one step reads.
 const BYTES_PER_TOKEN_MAX: u64 = 1_024;
 /// How many messages after a user message are searched for the result of an earlier call.
 const RESULT_REACH: usize = 64;

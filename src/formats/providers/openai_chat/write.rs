@@ -15,7 +15,7 @@ use crate::request::write::{
     output_text, pieces, plain_text, push, text_part, write_location, wrote_text,
 };
 
-/// Stands between results and the user's next message, where chat templates require a reply.
+/// Goes between results and the user's next message, where chat templates require a reply.
 const NO_REPLY: &str = r#"{"role":"assistant","content":"(The assistant did not reply.)"}"#;
 
 pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged<'_>, strict: bool) {

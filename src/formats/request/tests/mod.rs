@@ -100,7 +100,7 @@ proptest! {
         }
     }
 
-    /// The same with unusual stored messages, some of them from summaries.
+    /// Checks the rules with unusual stored messages, some of them from summaries.
     #[test]
     fn no_rule_is_broken_by_odd_messages(
         events in events(),

@@ -183,7 +183,7 @@ fn short_key(text: &[u8], start: usize, end: usize) -> u64 {
     }
 }
 
-/// The same for up to 16 bytes.
+/// Like [`short_key`], for up to 16 bytes.
 #[inline]
 fn middle_key(text: &[u8], start: usize, end: usize) -> u128 {
     match text.get(start..).and_then(<[u8]>::first_chunk) {

@@ -197,7 +197,7 @@ fn a_rejected_write_may_bring_back_redacted_content() {
     assert_eq!(fixture.store.open_erasures().map(|open| open.count), Some(2));
 }
 
-/// Some clients send everything that was said with each request.
+/// Some clients send their whole history with each request.
 #[test]
 fn a_write_that_changes_nothing_may_bring_back_redacted_content() {
     let mut fixture = Fixture::new(0);
