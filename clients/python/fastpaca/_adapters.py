@@ -190,9 +190,13 @@ async def read_changes(
         if rejection.code == "not_found":
             cache.forget(chat.id)
         raise
-    messages = last.completed(window)
-    cache.put(chat.id, Entry(window.get("next_delta", "start"), messages, read_for or last.read_for))
-    return window | {"messages": list(messages)}
+    entry = Entry(read_for=read_for or last.read_for)
+    # An older node sends whole windows, so keeping them would gain nothing.
+    if "next_delta" in window:
+        entry.delta, entry.messages = window["next_delta"], last.completed(window)
+        window["messages"] = list(entry.messages)
+    cache.put(chat.id, entry)
+    return window
 
 
 def last_call(chat: AsyncConversation) -> tuple[ModelCall, str | None] | None:
