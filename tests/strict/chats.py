@@ -68,8 +68,7 @@ class Chat:
     def run(self, calls: int, changes: bool) -> None:
         """Goes on for that many model calls. Each kind of action and change is used before any is repeated."""
         end = len(self.calls) + calls
-        edits = [self.edit] if changes else []
-        actions = self.shuffled(lambda: [self.ask] * 12 + [self.regenerate] * 2 + [self.switch, self.fork, *edits])
+        actions = self.shuffled(lambda: [self.ask] * 12 + [self.regenerate] * 2 + [self.switch, self.fork])
         setups = self.shuffled(self.changes)
         self.ask()
         for step, action in enumerate(actions):

@@ -63,7 +63,7 @@ def test_a_long_chat_is_accepted_cached_and_recalled_through_every_change(fp, cl
         chat.run(200, changes=True)
     counts = chat.counts
     assert chat.cached_share() > 0.5 and counts["extensions"] > 50 and counts["overflows"], (counts, chat.faults)
-    assert chat.script.recalled and counts["edits"]
+    assert chat.script.recalled
     assert_no_faults(chat)
 
 
@@ -73,6 +73,17 @@ def test_a_chat_without_a_cut_keeps_all_its_reasoning(fp, client, seed):
         chat.run(30, changes=False)
     assert not chat.faults and not any(chat.lost_reasoning(call.prompt) for call in chat.calls)
     assert sum(block.kind == "reasoning" for block in chat.calls[-1].prompt.blocks) > 1
+
+
+def test_every_request_after_an_edit_is_accepted(fp, client, seed):
+    with Chat(fp, client, seed, APPLICATIONS[client]) as chat:
+        chat.change(context_tokens=200_000)
+        chat.ask()
+        for action in [chat.edit, chat.edit, chat.switch, chat.edit, chat.regenerate, chat.edit]:
+            action()
+            chat.ask()
+    assert chat.counts["edits"] == 4
+    assert_no_faults(chat)
 
 
 @pytest.mark.parametrize("kind", SETUPS)
