@@ -191,8 +191,7 @@ impl Applying<'_> {
                 if at_version.is_some_and(|version| version < change.conversation.first_version()) {
                     return Err(Rejection::NotFound.into());
                 }
-                let instances =
-                    change.conversation.relations(&self.command.id, self.outside)?.instances(*seq);
+                let instances = change.log().relations()?.instances(*seq);
                 // The body of this event is not copied yet. It would arrive later and undo the redaction.
                 if (1..change.conversation.uncopied().bodies_before).contains(&instances[0]) {
                     return Err(Rejection::BeingCopied.into());

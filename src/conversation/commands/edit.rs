@@ -114,7 +114,7 @@ impl ChangeTo<'_> {
     }
 
     fn relations(&self) -> Result<&Relations, Stopped> {
-        Ok(self.conversation.relations(&self.entry.command.id, self.entry.outside)?)
+        Ok(self.log().relations()?)
     }
 
     fn target(&self, edit: &EditEvent) -> Result<Target, Stopped> {

@@ -163,8 +163,7 @@ impl ChangeTo<'_> {
         let mut events = self.log().events();
         for seq in shared {
             let own = events.get(seq)?.location;
-            let instances =
-                self.conversation.relations(&self.entry.command.id, self.entry.outside)?.instances(seq);
+            let instances = self.log().relations()?.instances(seq);
             for newer in instances.into_iter().rev().take_while(|instance| *instance > seq) {
                 let at = located
                     .get(&newer)

@@ -29,7 +29,7 @@ impl ChangeTo<'_> {
         }
         self.may_write(None)?;
         self.has_event(change.seq)?;
-        let relations = self.conversation.relations(&self.entry.command.id, self.entry.outside)?;
+        let relations = self.log().relations()?;
         let (original, seq) =
             (relations.original(change.seq), relations.instances(change.seq).pop().unwrap_or(change.seq));
         let patches = self.conversation.patches();

@@ -136,7 +136,7 @@ impl ChangeTo<'_> {
     /// Rejects if a message with tool calls was saved again since, on any branch. Its old save may wait for
     /// an approval that was given, and the tool would run twice.
     fn check_saves(&self, tree: &Tree<'_>, seqs: Range<u64>) -> Result<(), Stopped> {
-        let relations = self.conversation.relations(&self.entry.command.id, self.entry.outside)?;
+        let relations = self.log().relations()?;
         let mut events = self.log().events();
         for seq in seqs {
             let parts = events.get(seq)?.parts.listed().unwrap_or_default();
@@ -169,7 +169,7 @@ impl ChangeTo<'_> {
 
     /// Returns whether the relation is known.
     fn check_order(&self, relation: Relation) -> Result<bool, Stopped> {
-        let known = self.conversation.relations(&self.entry.command.id, self.entry.outside)?;
+        let known = self.log().relations()?;
         if known.at(relation.from_seq) == Some(&relation) {
             return Ok(true);
         }
