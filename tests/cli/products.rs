@@ -375,6 +375,32 @@ async fn a_repeated_import_undoes_nothing_and_finishes_an_interrupted_one() {
 }
 
 #[tokio::test]
+async fn a_newer_export_keeps_or_names_what_was_changed_here() {
+    let desk = Desk::new();
+    let node = |id, parent, role| (id, parent, role, Value::Null);
+    let nodes = [
+        node("q", "root", "user"),
+        node("a1", "q", "assistant"),
+        node("a2", "q", "assistant"),
+        node("more", "a1", "user"),
+    ];
+    let summary = json!({"from_seq": 1, "to_seq": 1, "summary": "Asked."});
+    for (id, route, change, code, page) in [
+        ("switched", "switch", json!({"to_seq": 3}), 0, "q a2(a1,a2)"),
+        ("cleared", "rewind", json!({"to_seq": 0}), 3, ""),
+        ("removed", "compact", json!({"from_seq": 4, "to_seq": 4, "replacement": []}), 3, "q"),
+        ("summarised", "compact", summary, 0, "q a1(a1,a2) more"),
+    ] {
+        desk.import(chatgpt(id, "a1", &nodes[..3]).to_string());
+        desk.post(&format!("{id}/{route}"), change).await;
+        let output = desk.attempt(chatgpt(id, "more", &nodes).to_string(), &[]);
+        assert_eq!((output.status.code(), &*desk.page(id).await), (Some(code), page), "{id}: {output:?}");
+        assert_eq!(desk.get(id).await["metadata"].get("importing"), None, "{id}");
+    }
+    assert!(desk.get("summarised/window").await.to_string().contains("Asked."));
+}
+
+#[tokio::test]
 async fn an_import_does_not_write_into_the_conversations_of_others() {
     let desk = Desk::new();
     let file = |id| chatgpt(id, "q", &[("q", "root", "user", Value::Null)]).to_string();

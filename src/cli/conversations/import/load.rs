@@ -20,6 +20,7 @@ use super::event::id_of;
 use super::tree::{Placed, Tree};
 use crate::cli::client::{Client, ClientError, encoded, path_of};
 use crate::cli::conversations::batches::{Appended, BYTES_MAX, EVENTS_MAX};
+use crate::cli::conversations::edits::{Edits, Kind};
 use crate::cli::conversations::events::{NDJSON, RANGE_PATIENCE};
 use crate::cli::responses::parse;
 use crate::formats::Format;
@@ -101,13 +102,23 @@ impl<'a, M> Load<'a, M> {
             }
             existing => {
                 let existing = existing?;
-                let own_end = self.compare(&existing, naming).await?;
+                let last = self.compare(&existing, naming).await?;
                 let interrupted = get_field(existing.metadata.get(), IMPORTING).and_then(integer);
-                let is_newer =
-                    own_end.is_none() && written(fields.updated_at) > written(Some(&existing.updated_at));
+                let (in_file, here) = (written(fields.updated_at), written(Some(&existing.updated_at)));
+                let is_changed_here = interrupted.is_none() && in_file.is_some() && in_file < here;
+                let (shown, new_on_leaf) = self.known_end_of_leaf();
+                // The chat has gone on here, so it stays where it is.
+                let own_end = last.filter(|_| !self.seqs.contains(&last) || is_changed_here && shown != last);
+                let is_newer = own_end.is_none() && in_file > here;
                 done.known = self.seqs.iter().flatten().count() as u64;
                 if done.known == done.events && interrupted.is_none() && !is_newer {
                     return Ok(done);
+                }
+                let only_extends = shown == last && done.known + new_on_leaf == done.events;
+                if !only_extends && self.is_cleared_or_compacted(&existing, last).await? {
+                    let why =
+                        "it was cleared, summarised or shortened here, and adding branches would undo that";
+                    return Err(Stopped::Unfit(format!("{why}: give another --prefix")));
                 }
                 (end, self.version) = (own_end.or(interrupted).unwrap_or(0), existing.version);
                 let patch = format!(r#""metadata":{}"#, metadata(end).unwrap_or_default());
@@ -134,8 +145,25 @@ impl<'a, M> Load<'a, M> {
         }
     }
 
-    /// Finds the messages that the log has. Returns the last seq of its transcript if that message is not in
-    /// the file: the chat has gone on here, and stays where it is.
+    /// The seq of the last message of the file's open branch that the log has, and how many new ones follow.
+    fn known_end_of_leaf(&self) -> (Option<u64>, u64) {
+        let branch = std::iter::successors(self.tree.leaf, |at| self.tree.messages[*at].parent);
+        let seqs = branch.map(|at| self.seqs[at]);
+        (seqs.clone().flatten().next(), seqs.take_while(Option::is_none).count() as u64)
+    }
+
+    /// Whether a switch could not return to the transcript as it is, which ends at `last`.
+    async fn is_cleared_or_compacted(
+        &self,
+        existing: &Existing,
+        last: Option<u64>,
+    ) -> Result<bool, ClientError> {
+        let Edits { edits, .. } = self.client.read(&format!("{}/edits?copy=true", self.path)).await?;
+        let is_compacted = edits.iter().any(|edit| matches!(edit.kind, Kind::Compaction | Kind::Removed));
+        Ok(is_compacted || last.is_none() && existing.last_seq > 0)
+    }
+
+    /// Finds the messages that the log has. Returns the last seq of its transcript.
     async fn compare(&mut self, existing: &Existing, naming: &Naming) -> Result<Option<u64>, Stopped> {
         let taken = |by| Err(Stopped::Unfit(format!("{by} has this id: give another --prefix")));
         let user = get_field(existing.metadata.get(), "user").map(|user| string(user).unwrap_or(user.into()));
@@ -171,7 +199,7 @@ impl<'a, M> Load<'a, M> {
         if self.seqs.iter().all(Option::is_none) {
             return taken("a conversation with other messages");
         }
-        Ok(transcript_end.filter(|seq| !self.seqs.contains(&Some(*seq))))
+        Ok(transcript_end)
     }
 
     /// The placeholder of a redacted item of OpenAI Responses lacks its ID, but the server still knows it.
