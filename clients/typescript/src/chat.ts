@@ -118,7 +118,9 @@ export class Chat {
       return this.client.window(this.id, { ...query, format, cache_ttl, preamble_id: instructions && preamble.some(Boolean) ? digest(preamble) : query.preamble_id });
     });
     this.receipts.add(window.receipt);
-    const { systemInstruction, ...rest } = instructions ? withInstructions(format, window, instructions) : window.request;
+    const { policy } = this.create;
+    const isAuto = (typeof policy === "object" ? policy.strategy : policy) === "auto";
+    const { systemInstruction, ...rest } = instructions ? withInstructions(format, window, instructions, isAuto) : window.request;
     // Gemini's SDK ignores the field anywhere else.
     return systemInstruction ? { ...rest, config: { systemInstruction } } : rest;
   }

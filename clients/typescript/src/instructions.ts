@@ -20,12 +20,14 @@ export function staysApart(instructions?: string | object[], cache_ttl?: string)
 }
 
 /** The window's request with the instructions, and with the cache breakpoint that the server has planned for them. */
-export function withInstructions(format: Format, window: NextRequest, instructions: string | object[]): any {
+export function withInstructions(format: Format, window: NextRequest, instructions: string | object[], isAuto = false): any {
   const { request } = window;
+  // Under `auto`, the prefix must keep its shape, whether or not a breakpoint is left for the instructions.
+  const isApart = isAuto && (format === "anthropic" || window.binds_reasoning);
   const own = marked(format, instructions, window.instructions_breakpoint);
   const before = (system?: Instructions) => {
     if (!system) return own;
-    return typeof own === "string" && typeof system === "string" ? `${own}\n\n${system}` : blocksOf(format, [own, system]);
+    return !isApart && typeof own === "string" && typeof system === "string" ? `${own}\n\n${system}` : blocksOf(format, [own, system]);
   };
   switch (format) {
     case "openai-chat": {
