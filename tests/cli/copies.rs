@@ -134,7 +134,11 @@ async fn queued_messages_are_imported_once() {
         original.post(&format!("{path}/events"), &queued).await.expect(202);
     }
     for export in [&["export", "--all"][..], &["export", "call", "reply"]] {
-        fed(asking(&to, &["import"]), succeeds(&mut asking(&from, export)));
+        let exported = succeeds(&mut asking(&from, export));
+        fed(asking(&from, &["import"]), &exported);
+        let own = original.get("/v1/conversations/call/queue").await.expect(200).json;
+        assert_eq!(own["messages"].as_array().unwrap().len(), 2, "the source has them already");
+        fed(asking(&to, &["import"]), exported);
         // The call still holds its messages, but the copy has no open reply.
         for (read, list) in [("call/queue?", "messages"), ("reply/events?cursor=1&", "events")] {
             let page = copy.get(&format!("/v1/conversations/{read}format=ai-sdk")).await.expect(200).json;
@@ -142,6 +146,8 @@ async fn queued_messages_are_imported_once() {
             assert_eq!(messages, [&named(1, 1), &named(2, 2)], "{read}");
         }
     }
+    let retry = json!({"event": named(1, 1), "format": "ai-sdk", "if_replying": "queue"});
+    assert_eq!(copy.post("/v1/conversations/call/events", &retry).await.json["deduped"], true);
 }
 
 /// The policies that drop parts of messages depend on the count of each part.

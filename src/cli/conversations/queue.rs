@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use crate::cli::client::{Client, ClientError, path_of};
 use crate::cli::rescue::Rescue;
 use crate::cli::responses::{Described, parse};
-use crate::formats::json::get_field;
+use crate::formats::json::{get_field, items};
 
 /// How often to try for a queue and a description of the same version.
 const ATTEMPTS: usize = 3;
@@ -45,9 +45,7 @@ impl Exported {
                 Err(ClientError::Rejected { status: 404, .. }) => break,
                 response => parse(&response?, &of_queue)?,
             };
-            // Their first field is a number that means nothing elsewhere.
-            let fields = messages.iter().filter_map(|message| message.get().split_once(','));
-            let list: Vec<String> = fields.map(|(_, rest)| format!("{{{rest}")).collect();
+            let list = exported_form(&messages);
             exported.field =
                 if list.is_empty() { String::new() } else { format!(r#","queued":[{}]"#, list.join(",")) };
             if version == exported.newer.as_ref().unwrap_or(described).conversation.version {
@@ -64,6 +62,12 @@ impl Exported {
     }
 }
 
+/// The first field of a queued message is a number that means nothing elsewhere.
+fn exported_form(messages: &[Box<RawValue>]) -> Vec<String> {
+    let fields = messages.iter().filter_map(|message| message.get().split_once(','));
+    fields.map(|(_, rest)| format!("{{{rest}")).collect()
+}
+
 /// Sends the list of an export in one request that can be repeated. Returns the new version.
 pub(super) async fn import(
     client: &Client,
@@ -74,6 +78,12 @@ pub(super) async fn import(
     #[derive(Deserialize)]
     struct Accepted {
         version: u64,
+    }
+    // The conversation may be the one that was exported.
+    let Page { version, messages } = client.read(&format!("{}/queue", path_of(id))).await?;
+    let waiting = exported_form(&messages);
+    if items(list).any(|message| waiting.iter().any(|own| own == message)) {
+        return Ok(version);
     }
     let (path, key) = (format!("{}/events?copy=true", path_of(id)), crc32c::crc32c(list.as_bytes()));
     let body = format!(

@@ -93,6 +93,7 @@ impl ChangeTo<'_> {
         );
         if summary.is_rewound() {
             join_rewound(summaries);
+            self.conversation.lose_joined(from_seq..=to_seq);
         }
         self.record(ChangeKind::Compaction(summary))
     }

@@ -10,6 +10,7 @@
 //! result. The rewind includes the calls of all results after it, because a link cannot reach far back.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -25,6 +26,7 @@ use crate::messages::message::{CallRef, Location, MessageMeta, NewMessage, ToolL
 use crate::messages::part::ToolRef;
 use crate::record::annotations::{MAX_PATCHES_BYTES, Patches};
 use crate::record::event_ids::EventId;
+use crate::record::queue::Joined;
 use crate::record::rejection::{Rejection, Stopped};
 use crate::record::relations::{RelationKind, Relations};
 use crate::record::transcript::Transcript;
@@ -94,13 +96,16 @@ impl ChangeTo<'_> {
         };
         self.check_writable(false)?;
         let (plan, new_seq) = self.plan_edit(edit, old_seq)?;
-        let patch = self.patch_to_share(old_seq)?;
+        let (patch, joined) = (self.patch_to_share(old_seq)?, self.joined_after(&plan)?);
         self.check_no_reply(Some(old_seq))?;
         let appended = (plan.next_seq() - 1 - self.conversation.last_seq) as usize;
         let versions = 1 + appended + plan.relation_count();
         let remembered = self.remember(edit.idempotency, appended, versions, |record| record)?;
 
         let effects = self.carry_out(plan, &[]);
+        if joined.is_some() {
+            self.conversation.queue.get_or_insert_default().joined = joined;
+        }
         if let Some(patch) = patch {
             self.conversation.annotations.get_or_insert_default().patches.0.insert(new_seq, patch);
         }
@@ -136,7 +141,10 @@ impl ChangeTo<'_> {
             }
         }
         match shown(edit.seq) {
-            None => Err(invalid(format!("event {} is not in the transcript: switch to it first", edit.seq))),
+            None => Err(invalid(format!(
+                "event {} is not in the transcript: if it was rewound, switch to it first",
+                edit.seq
+            ))),
             Some(seq) if redacted.contains(&seq) => Ok(Target::Redacted(seq)),
             Some(seq) if is_same(seq)? => Ok(Target::Unchanged(seq)),
             Some(seq) => Ok(Target::Replaced(seq)),
@@ -206,6 +214,17 @@ impl ChangeTo<'_> {
             at = transcript.last_upto(at - 1);
         }
         Ok(first)
+    }
+
+    /// The queued messages that still await a reply, with the seqs that the plan gives them.
+    fn joined_after(&self, plan: &Plan) -> Result<Option<Joined>, Stopped> {
+        let Some(joined) = self.conversation.joined() else { return Ok(None) };
+        let (transcript, Range { start, end }) = (self.log().transcript()?, joined.seqs.clone());
+        if plan.rewound.as_ref().is_none_or(|rewound| start <= rewound.upto_seq) {
+            return Ok(Some(joined.clone()));
+        }
+        let place = |seq: u64| plan.next_seq() - transcript.after(seq - 1).count() as u64;
+        Ok(Some(Joined { seqs: place(start)..place(end), ..joined.clone() }))
     }
 
     /// The patched metadata of a message. The edit gets it too, and the old version keeps it.

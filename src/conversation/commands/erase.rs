@@ -104,6 +104,7 @@ impl ChangeTo<'_> {
             if let Some(annotations) = &mut conversation.annotations {
                 annotations.patches.0.remove(&seq);
             }
+            conversation.lose_joined(seq..=seq);
             if conversation.awaited_calls().any(|call| call == seq) {
                 conversation.interrupt_calls(seq);
             }

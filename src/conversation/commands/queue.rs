@@ -201,8 +201,12 @@ impl ChangeTo<'_> {
     }
 
     /// Rejects a rewind that stops replies, if that stop makes messages join. The rewind would remove them.
+    /// An edit copies them.
     pub(super) fn check_rewinds_none_queued(&self) -> Result<(), Rejection> {
         let (command, conversation) = (self.entry.command, &*self.conversation);
+        if matches!(command.action, Action::Edit(_)) {
+            return Ok(());
+        }
         let would_join =
             command.stops_replies() && conversation.open_replies() > 0 && !conversation.queued().is_empty();
         let stopped_at = command.guard.stopped_at.map(|version| conversation.inner(version));

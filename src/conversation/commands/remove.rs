@@ -5,7 +5,7 @@ use crate::messages::message::RoleKind;
 use crate::messages::pairing::PAIR_REACH;
 use crate::messages::side::user_speaks;
 use crate::record::rejection::{Rejection, Stopped};
-use crate::record::runs::CompactRange;
+use crate::record::runs::{CompactRange, Summary};
 use crate::record::state::Counted;
 
 /// Most scans for calls and results that widen the range. Real rounds need two or three.
@@ -51,7 +51,20 @@ impl ChangeTo<'_> {
                 ));
             }
         }
-        let range = CompactRange { from: Some(range.0), to: Some(range.1) };
+        let is_cut = |it: &&Summary| {
+            !it.is_rewound()
+                && it.from_seq <= to
+                && from <= it.to_seq
+                && (it.from_seq < from || to < it.to_seq)
+        };
+        if let Some(&Summary { from_seq, to_seq, .. }) = self.conversation.summaries.iter().find(is_cut) {
+            let message = format!(
+                "the summary of {from_seq} to {to_seq} may repeat the message: edit the message first, which ends \
+                 that summary, or remove the whole range"
+            );
+            return Err(Rejection::InvalidRange { message, covering: Some((from_seq, to_seq)) }.into());
+        }
+        let range = CompactRange { from: Some(from), to: Some(to) };
         self.compact(range, &[], None, Counted::Summaries)
     }
 }

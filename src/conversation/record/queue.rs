@@ -4,7 +4,7 @@
 //! checkpoints, snapshots, digests and erasures cover it without knowing of it, and it joins the log without
 //! being copied. The history says only when the queue changed. So nothing is left of a withdrawn message.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -168,6 +168,17 @@ impl Conversation {
     pub(crate) fn forget_joined(&mut self) {
         self.queue.iter_mut().for_each(|queue| queue.joined = None);
         self.drop_empty_queue();
+    }
+
+    /// Notes that these events were removed or redacted. No reply is due once no joined message is left.
+    pub(crate) fn lose_joined(&mut self, lost: RangeInclusive<u64>) {
+        let Some(joined) = self.queue.as_mut().and_then(|queue| queue.joined.as_mut()) else { return };
+        let mut left = joined.seqs.clone().filter(|seq| !lost.contains(seq));
+        match left.next() {
+            Some(first) => joined.seqs = first..left.next_back().unwrap_or(first) + 1,
+            None if joined.first_at == joined.last_at => self.forget_joined(),
+            None => {}
+        }
     }
 
     pub(crate) fn drop_empty_queue(&mut self) {

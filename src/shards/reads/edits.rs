@@ -14,7 +14,7 @@ use crate::shards::{ReadError, ReadOptions, Shards};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Edits {
     pub version: u64,
-    /// Whether any event was appended with an id of its own.
+    /// Whether any message was appended or queued with an id of its own.
     pub has_ids: bool,
     pub edits: Vec<LogEdit>,
     /// The messages of the summaries in force, in order.
@@ -67,7 +67,7 @@ pub(super) async fn edits(
             c.edits(bodies.id, history, version)?,
             version,
             c.version(),
-            c.events_with_id() > 0,
+            c.events_with_id() > 0 || c.queued().iter().any(|(queued, _)| queued.event_id.is_some()),
         ))
     })?;
     let Some(((last_seq, patches), (edits, summaries), version, current, has_ids)) = planned.transpose()?

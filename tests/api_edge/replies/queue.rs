@@ -102,6 +102,27 @@ async fn messages_join_once_and_in_order_when_the_reply_ends() {
 }
 
 #[tokio::test]
+async fn a_reply_stays_due_through_edits_until_no_joined_message_is_left() {
+    let reply = Reply::fresh("text").await;
+    reply.write(0, json!(["Hi"])).await.expect(200);
+    reply.queue("one").await.expect(202);
+    reply.queue("two").await.expect(202);
+    let edit = |text: &str| json!({"event": {"role": "user", "content": text}, "if_replying": "stop"});
+    // The stop appends 2 to 4, which are then copied to 6 to 8.
+    assert_eq!(reply.ask(Method::PUT, "events/1", edit("Hey")).await.expect(200).json["seq"], 5);
+    assert_eq!(reply.ask(Method::PUT, "events/7", edit("first")).await.expect(200).json["seq"], 9);
+    assert_eq!(reply.texts("events?include_taken_back=false").await, "Hey Hi first two");
+    assert_eq!(reply.listed().await, Some("due"));
+    reply.ask(Method::DELETE, "events/10", json!({})).await.expect(202);
+    assert_eq!(reply.listed().await, Some("due"));
+    reply
+        .ask(Method::POST, "compact", json!({"from_seq": 9, "to_seq": 9, "replacement": []}))
+        .await
+        .expect(200);
+    assert_eq!(reply.listed().await, None);
+}
+
+#[tokio::test]
 async fn a_call_holds_messages_until_its_result_or_until_it_is_given_up() {
     for way in ["result", "take", "append"] {
         let reply = Reply::fresh("text").await;
