@@ -154,9 +154,10 @@ for (const [format, system, expected] of [
 test("under auto, instructions stay apart from a summary when no breakpoint is left for them", async () => {
   const chat = open({ format: "anthropic", policy: "auto", instructions: "Be brief." });
   await chat.append(user("One"), assistant("Yes"));
-  await fp.compact(chat.id, async () => "GIST", 1);
-  await chat.append({ role: "user", content: ["A", "B", "C", "D"].map((text) => ({ type: "text", text, cache_control: hour })) });
-  assert.deepEqual((await chat.request()).system[0], { type: "text", text: "Be brief." });
+  await fp.http.json("POST", `/v1/conversations/${chat.id}/compact`, { summary: "GIST" });
+  await chat.append(user("Two"));
+  const tools = ["a", "b", "c"].map((name) => ({ name, input_schema: { type: "object" }, cache_control: hour }));
+  assert.deepEqual((await chat.request({ tools })).system[0], { type: "text", text: "Be brief." });
 });
 
 test("a synced list's system prompt reaches the model, and its breakpoints count", async () => {
