@@ -28,6 +28,7 @@ from ._conversation import AsyncConversation, Summarise
 from ._http import Refused
 from ._reply import IDLE_SECONDS, AsyncReply
 from ._runtime import Tasks, Work, finish
+from ._tool_parts import parts_of, steps
 from ._types import ConversationOptions, Json, ModelCall, ReplyOptions
 
 T = TypeVar("T")
@@ -35,7 +36,6 @@ JsonPath = list[str | int]
 
 # Strings of this length are stored only in the parts, and not again in the original.
 SHARED_LENGTH_MIN = 100
-RESULT_TYPES = ("tool-result", "tool_result")
 URL_SAFE = str.maketrans("+/", "-_")
 # Further requests of a blocking client wait for one of these.
 THREADS_MAX = 64
@@ -159,7 +159,7 @@ def says(framework: str, parts: list[Json], message: Json) -> bool:
 
 
 def answers(call: str, message: Json) -> bool:
-    return any(part["type"] == "tool-result" and part.get("toolCallId") == call for part in message["parts"])
+    return any(part["type"] == "tool-result" and part["toolCallId"] == call for part in parts_of(message))
 
 
 async def read_window(chat: AsyncConversation, call: ModelCall, preamble_id: str | None = None) -> Json:
@@ -331,45 +331,54 @@ def text_of(parts: list[Json]) -> str:
 
 
 def converted(window: list[Json], convert: Callable[[Json, str, list[Json]], T]) -> Iterator[T]:
-    """What `convert` makes of each message. Later reads share the results, so they must not be changed.
+    """What `convert` makes of the `steps` of each message. Later reads share the results, so they must not change.
 
     It also gets the role and the parts to rebuild the message from: text, tool calls, and their results as text. That
     serves summaries, shortened and redacted results, and messages that others have appended.
     """
     tools: dict[str, str] = {}
+    # The newest calls that lack a result. Formats without IDs answer them in order.
+    waiting: list[str] = []
     has_begun = False
     for message in window:
-        role, calls, results = derived(message, outline)
-        has_begun = has_begun or role != "system"
-        tools.update(calls)
-        # Most providers accept system messages only at the start.
-        role = role if role == "assistant" or not has_begun else "user"
-        yield derived(message, convert_one, convert, role, *map(tools.get, results))
+        for at, (role, calls, result) in enumerate(derived(message, outline)):
+            has_begun = has_begun or role != "system"
+            call = None
+            if result:
+                named = (id for id in waiting if result["toolName"] in (None, tools[id]))
+                call = result["toolCallId"] or next(named, None)
+                waiting = [id for id in waiting if id != call]
+            elif calls:
+                tools.update(calls)
+                waiting = list(calls)
+            # Most providers accept system messages only at the start.
+            role = role if role == "assistant" or not has_begun else "user"
+            yield derived(message, convert_one, convert, at, role, call, tools.get(call or ""))
 
 
-def outline(message: Json) -> tuple[str, dict[str, str], list[str]]:
-    """The role, the tool of each call, and the calls that it has results for."""
-    role: str = {"developer": "system", "model": "assistant"}.get(message["role"]) or message["role"]
-    calls = [part for part in message["parts"] if part["type"] == "tool-call" and role == "assistant"]
-    results = [call_of(part) for part in message["parts"] if part["type"] in RESULT_TYPES]
-    return role, {call_of(part): part["toolName"] for part in calls}, results
+def outline(message: Json) -> list[tuple[str, dict[str, str], Json | None]]:
+    """For each of its steps: the role, the tool of each call, and the result."""
+    found = []
+    for step in derived(message, steps):
+        role: str = {"developer": "system", "model": "assistant"}.get(step["role"]) or step["role"]
+        calls = [part for part in step["parts"] if part["type"] == "tool-call" and role == "assistant"]
+        result = next((part for part in step["parts"] if part["type"] == "tool-result"), None)
+        found.append((role, {call["toolCallId"]: call["toolName"] for call in calls}, result))
+    return found
 
 
-def call_of(part: Json) -> Any:
-    return part.get("toolCallId") or part.get("tool_use_id")
-
-
-def convert_one(message: Json, convert: Callable[[Json, str, list[Json]], T], role: str, *tools: str | None) -> T:
-    """`tools` has the tool of each result, or `None` if its call is not in the window."""
-    parts, names = [text(words)] if (words := text_of(message["parts"])) else [], iter(tools)
-    for part in message["parts"]:
+def convert_one(
+    message: Json, convert: Callable[[Json, str, list[Json]], T], at: int, role: str, call: str | None, tool: str | None
+) -> T:
+    """Converts the step `at`. If that is a result, `tool` is `None` unless its `call` is in the window."""
+    step = (found := derived(message, steps))[at]
+    parts = [text(words)] if (words := text_of(step["parts"])) else []
+    for part in step["parts"]:
         if part["type"] == "tool-call" and role == "assistant":
             parts.append(part)
-        elif part["type"] in RESULT_TYPES and (tool := next(names)) is not None:
-            result = part["output"].get("value") if "output" in part else part.get("content")
-            if part.get("output", {}).get("type") == "content":
-                result = text_of(result)
-            words = result if isinstance(result, str) else json.dumps(result)
-            failed = part.get("output", {}).get("type") == "error-text"
-            parts.append(text(words, "tool-result") | {"toolCallId": call_of(part), "toolName": tool, "failed": failed})
-    return convert(message, role, parts)
+        elif part["type"] == "tool-result" and tool is not None:
+            parts.append(part | {"toolCallId": call, "toolName": tool})
+        elif part["type"] == "tool-result" and call is None:
+            parts.append(text(part["text"]))
+    # Only a whole event can have the framework's original.
+    return convert(message if len(found) == 1 else step, role, parts)

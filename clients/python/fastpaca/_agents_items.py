@@ -15,6 +15,7 @@ from ._cache import derived
 from ._conversation import AsyncConversation
 from ._http import Refused, path
 from ._run import EVENTS_MAX
+from ._tool_parts import has_calls, has_results
 from ._types import Json
 
 # What the server adds to a message.
@@ -187,24 +188,40 @@ async def window_items(chat: AsyncConversation, window: Json) -> list[tuple[Json
 
 
 def groups(events: list[Json]) -> Iterator[list[Json]]:
-    """Splits events into ranges that can be translated in one request. Summaries and the SDK's items stand alone."""
+    """Splits events into ranges that can be translated in one request. Summaries and the SDK's rounds stand alone."""
 
     def stands_alone(event: Json) -> bool:
         return "to_seq" in event or "type" in event or event.get("sent_as") == "item" or is_opaque(event)
 
     def follows(event: Json, last: Json) -> bool:
         # A range must not span what the window leaves out, which never lies between a call and its result.
-        has_results = any(part["type"] in ("tool_result", "toolResult", "functionResponse") for part in event["parts"])
-        return bool(event["seq"] == last["seq"] + 1 or event["role"] == "tool" or has_results)
+        return bool(event["seq"] == last["seq"] + 1 or has_results(event))
 
     group: list[Json] = []
-    for event in events:
-        if group and (stands_alone(event) or stands_alone(group[-1]) or not follows(event, group[-1])):
-            yield group
-            group = []
-        group.append(event)
+    for round in rounds(events):
+        # The server can pair a call with a result of another format only if it translates both.
+        is_mixed = has_results(round[-1]) and any(derived(event, is_foreign) for event in round)
+        for unit in [round] if is_mixed else [[event] for event in round]:
+            if group and (stands_alone(unit[0]) or stands_alone(group[-1]) or not follows(unit[0], group[-1])):
+                yield group
+                group = []
+            group += unit
     if group:
         yield group
+
+
+def rounds(events: list[Json]) -> list[list[Json]]:
+    """Each response with the results of its calls. Any other event is alone."""
+    found: list[list[Json]] = []
+    for last, event in zip([None, *events], events, strict=False):
+        if last is None or any("to_seq" in each or is_opaque(each) for each in (last, event)):
+            found.append([])
+        elif not has_results(event):
+            is_adjacent = event["seq"] == last["seq"] + 1 or has_calls(last)
+            if not (is_models(last) and is_models(event) and is_adjacent):
+                found.append([])
+        found[-1].append(event)
+    return found
 
 
 def is_foreign(event: Json) -> bool:

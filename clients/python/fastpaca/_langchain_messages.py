@@ -107,8 +107,7 @@ def from_event(event: Json, role: str, parts: list[Json]) -> list[BaseMessage]:
         if part["type"] == "tool-result":
             call, status = part["toolCallId"], "error" if part["failed"] else "success"
             # Its ID keeps a shortened result at its position among those of its round.
-            own = id if FRAMEWORK in event["metadata"] else None
-            messages.append(ToolMessage(part["text"], id=own, tool_call_id=call, name=part["toolName"], status=status))
+            messages.append(ToolMessage(part["text"], id=id, tool_call_id=call, name=part["toolName"], status=status))
     if words:
         messages.append(SystemMessage(words) if role == "system" else HumanMessage(words, id=id))
     return messages

@@ -10,6 +10,7 @@ from __future__ import annotations
 import itertools
 import uuid
 import weakref
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import aclosing
 from typing import Any, TypedDict, cast
@@ -24,10 +25,13 @@ from ._langchain_messages import FRAMEWORK, MARK, is_instruction, jsonable, role
 from ._links import inline_files
 from ._receipts import Receipt
 from ._run import Run
+from ._tool_parts import has_calls, has_results
 from ._types import Json
 
 # LangGraph writes the ID that it assigns into the caller's message. Passing that object again says it again.
 given: weakref.WeakValueDictionary[str | None, BaseMessage] = weakref.WeakValueDictionary()
+# What a read says about an event's place in the log.
+LOG_FIELDS = ("seq", "inserted_at", "token_count", "taken_back", "copy_of", "versions", "next_versions")
 
 
 class Mark(TypedDict, total=False):
@@ -364,10 +368,13 @@ class Step(Run):
             is_switched = kept and is_copy(kept[-1]) and all(m.id != kept[-1].get("id") for m in self.messages)
             again = [m for m in self._after(kept_ids) if m.id in newest and m.id not in redacted]
             again = [m for m in again if (dropped and not is_switched) or not newest[m.id].get("taken_back")]
-            to_seq = kept[-1]["seq"] if kept else 0
+            to_seq, saves = kept[-1]["seq"] if kept else 0, defaultdict(list)
+            for event in log:
+                saves[event.get("id")].append(event)
             try:
                 if again:
-                    await self.append([to_event(message) for message in again], rewind_to=to_seq, if_version=version)
+                    events = [stored_again(message, saves[message.id]) for message in again]
+                    await self.append(events, format=None, rewind_to=to_seq, if_version=version)
                 else:
                     await self.chat.rewind(to_seq, if_version=version, if_replying=self._if_replying())
                 return True
@@ -416,6 +423,18 @@ def is_edited(event: Json, message: BaseMessage) -> bool:
     return bool(kept) and not event.get("taken_back") and kept["digest"] != shared.digest(to_parts(message))
 
 
+def stored_again(message: BaseMessage, saves: list[Json]) -> Json:
+    """The event, in the stored form, with which a message returns after a rewind. `saves` are the events with its ID.
+
+    The graph never learns of another client's edit, so that stands unless the graph has changed the message too.
+    """
+    own = {event["metadata"][FRAMEWORK]["digest"] for event in saves if FRAMEWORK in event["metadata"]}
+    if not shared.is_whole(FRAMEWORK, saves[-1]) and (not own or shared.digest(to_parts(message)) in own):
+        return {name: value for name, value in saves[-1].items() if name not in LOG_FIELDS}
+    event = to_event(message)
+    return {"parts": event.pop("content"), "sent_format": "ai-sdk", "sent_as": "content", **event}
+
+
 def is_copy(event: Json) -> bool:
     """Whether a switch has appended it. Only a read with `versions` tells."""
     return "copy_of" in event
@@ -432,7 +451,7 @@ def is_marked(event: Json, mark: Mark) -> bool:
 
 
 def is_tool_use(event: Json) -> bool:
-    return any(part["type"] in ("tool-call", "tool-result") for part in event.get("parts") or event["content"])
+    return has_calls(event) or has_results(event)
 
 
 def is_reply_text(event: Json) -> bool:

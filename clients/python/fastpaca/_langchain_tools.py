@@ -20,6 +20,7 @@ from ._http import Refused, log, present
 from ._langchain_messages import FRAMEWORK, call_ids, jsonable, original, to_event, to_parts
 from ._langchain_step import Step
 from ._locks import Claim, unlock_with
+from ._tool_parts import parts_of
 from ._types import Json
 
 T = TypeVar("T")
@@ -70,7 +71,7 @@ class ToolCall:
     def _replayed(self, event: Json) -> ToolResult:
         kept, message = event["metadata"].get(FRAMEWORK, {}), original(event)
         if not isinstance(message, ToolMessage):
-            words = event["parts"][0].get("output", {}).get("value", "erased")
+            words = next((part["text"] for part in parts_of(event) if part["type"] == "tool-result"), "erased")
             message = ToolMessage(words, id=self._id, tool_call_id=self._call["id"], name=self._call["name"])
         if COMMAND not in kept:
             return message

@@ -89,7 +89,7 @@ def to_messages(events: list[Json], conversation_id: str | None) -> list[m.Model
 
 
 def converted(events: list[Json]) -> list[m.ModelMessage]:
-    """One message for each event. Later reads share them, so the framework may only get clones."""
+    """One message for each step of an event. Later reads share them, so the framework may only get clones."""
     return list(filter(None, shared.converted(events, to_message)))
 
 

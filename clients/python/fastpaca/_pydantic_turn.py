@@ -18,6 +18,7 @@ from ._budget import is_note
 from ._conversation import AsyncConversation
 from ._http import Refused, log
 from ._pydantic_messages import FRAMEWORK, prompt_parts, time_of, to_messages
+from ._tool_parts import has_calls, has_results, parts_of
 from ._types import Json
 
 # In an event's metadata, next to the original: a run has returned after this event.
@@ -95,7 +96,7 @@ async def find_turn(
             raise moved_on(chat)
         log.warning("%r lacks the last response of `message_history`, so the run continues the log.", chat.id)
         return turn
-    results = list(takewhile(lambda event: event["role"] in ("tool", "system"), events[1:]))
+    results = list(takewhile(lambda event: has_results(event) or event["role"] == "system", events[1:]))
     later = events[1 + len(results) :]
     if awaits and later:
         raise moved_on(chat)
@@ -203,9 +204,8 @@ def is_finished(last: Json) -> bool:
         return True
     if last["role"] == "tool":
         # Earlier releases did not mark the end of a run with an output tool.
-        return any(part.get("output", {}).get("value") == FINAL_RESULT for part in last["parts"])
-    has_calls = any(part["type"] == "tool-call" for part in last["parts"])
-    return last["role"] == "assistant" and not has_calls and not has_failed(last)
+        return any(part.get("text") == FINAL_RESULT for part in parts_of(last))
+    return last["role"] == "assistant" and not has_calls(last) and not has_failed(last)
 
 
 def has_failed(event: Json) -> bool:
@@ -230,7 +230,7 @@ def asks(message: m.ModelMessage) -> bool:
 
 
 def is_user(event: Json) -> bool:
-    return bool(event["role"] == "user")
+    return event["role"] == "user" and not has_results(event)
 
 
 def ui_id(message: m.ModelMessage) -> str | None:

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import re
 import subprocess
 import sys
 
@@ -249,3 +250,57 @@ def test_a_run_that_holds_the_turn_leaves_queued_messages_due(fastpaca, async_fa
     assert [due["id"] for due in fastpaca.conversations(queue="due")] == ["chat"]
     agent.ask("And in blue?")
     assert agent.inputs[-1][-2:] == [("assistant", "Done."), ("user", "And in blue?")]
+
+
+def tool_round(format, id):
+    """A call of `look_up` for page 7, and its result."""
+    name, input = "look_up", {"page": 7}
+    function = {"name": name, "arguments": json.dumps(input)}
+    return {
+        "openai-chat": [
+            {"role": "assistant", "tool_calls": [{"id": id, "type": "function", "function": function}]},
+            {"role": "tool", "tool_call_id": id, "content": "edited"},
+        ],
+        "openai-responses": [
+            {"type": "function_call", "call_id": id, **function},
+            {"type": "function_call_output", "call_id": id, "output": "edited"},
+        ],
+        "anthropic": [
+            assistant([{"type": "tool_use", "id": id, "name": name, "input": input}]),
+            user([{"type": "tool_result", "tool_use_id": id, "content": [{"type": "text", "text": "edited"}]}]),
+        ],
+        "bedrock": [
+            assistant([{"toolUse": {"toolUseId": id, "name": name, "input": input}}]),
+            user([{"toolResult": {"toolUseId": id, "content": [{"text": "edited"}]}}]),
+        ],
+        "gemini": [
+            {"role": "model", "parts": [{"functionCall": {"name": name, "args": input}}]},
+            {"role": "user", "parts": [{"functionResponse": {"name": name, "response": {"result": "edited"}}}]},
+        ],
+    }[format]
+
+
+def test_a_call_and_its_result_stay_paired_when_edits_give_them_other_formats(create, fastpaca, chat):
+    agent = create()
+    agent.ask("First?", pages=1)
+    [id] = texts(agent.inputs[-1], "call")
+    for format, at in [("openai-chat", 1), ("anthropic", 0), ("openai-responses", 1), ("openai-chat", 0)]:
+        seq = list(chat.events(include_taken_back=False))[1 + at]["seq"]
+        fastpaca.conversation("chat", format).edit(seq, tool_round(format, id)[at])
+        agent.ask("Next?")
+        assert agent.inputs[-1][2:5] == [("call", id), ("result", f"{id} edited"), ("assistant", "Done.")]
+    assert re.search(r"page\W+7", str(agent.raw))
+
+
+def test_the_tool_rounds_of_an_import_reach_the_model(create, fastpaca):
+    part = {"type": "tool-look_up", "toolCallId": "c", "state": "output-available", "input": {}, "output": "edited"}
+    reply = {"id": "a", "role": "assistant", "parts": [part, {"type": "step-start"}, {"type": "text", "text": "So."}]}
+    fastpaca.conversation("chat", "ai-sdk").append(user("First?"), reply)
+    fastpaca.conversation("chat", "ai-sdk").append(user("Second?"))
+    for format in ("gemini", "bedrock", "anthropic", "openai-responses"):
+        fastpaca.conversation("chat", format).append(*tool_round(format, format))
+    agent = create()
+    agent.ask("Third?")
+    seen = agent.inputs[-1]
+    assert [role for role, _ in seen[1:]] == f"user call result assistant user {'call result ' * 4} user".split()
+    assert texts(seen, "result") == [f"{id} edited" for id in texts(seen, "call")]

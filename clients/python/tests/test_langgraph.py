@@ -321,3 +321,18 @@ def test_storage_grows_with_the_steps_and_a_warm_worker_reads_only_what_is_new(f
     fastpaca.url = proxy.url
     agent.get_state(config)
     assert 0 < len(proxy.received) < 5_000
+
+
+def test_another_clients_edits_outlast_a_change_of_the_state(fastpaca):
+    agent, chat = Agent(fastpaca), fastpaca.conversation("chat", "openai-chat")
+    first = agent.will("Hi.").ask("Hello.")[-1]
+    call = agent.will(calls("look_up"), "Found.").ask(f"I am {SECRET}.")[-2].tool_call_id
+    chat.edit(5, {"role": "tool", "tool_call_id": call, "content": "eve@example.com"})
+    chat.edit(3, {"role": "user", "content": "I am Eve."})
+    agent.will("Yes.").ask("Sure?")
+    before = agent.stored()
+    for reply in ("Hey.", "Ho."):
+        agent.will("Bye.").ask(AIMessage(reply, id=first.id), "Thanks.")
+        assert agent.seen()[2:8] == agent.stored()[2:8] == before[2:]
+        assert chat.request()["messages"][1]["content"] == [{"type": "text", "text": reply}]
+    assert "I am Eve." in str(before) and "eve@example.com" in str(before)

@@ -1,0 +1,136 @@
+"""Reads tool calls and results of any format as those of the AI SDK, in which the adapters store their own.
+
+An edit or an import can give a call and its result different formats, or put several tool rounds into one event.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+from ._types import Json
+
+CALLS = ("tool-call", "tool_use", "toolUse", "function", "function_call", "functionCall", "custom", "custom_tool_call")
+RESULTS = (
+    "tool-result",
+    "tool_result",
+    "toolResult",
+    "functionResponse",
+    "function_call_output",
+    "custom_tool_call_output",
+)
+# Most specific first. The `id` of a message is its own, but that of a part may be its call's.
+IDS = ("call_id", "tool_use_id", "tool_call_id", "toolCallId", "toolUseId")
+NAMES = ("name", "toolName", "tool_name")
+FINISHED = ("output-available", "output-error", "output-denied")
+TEXTS = ("text", "input_text", "output_text")
+DENIED = "The user has denied this call."
+
+
+def steps(event: Json) -> list[Json]:
+    """The event as messages that have either one result, or text and calls. Other parts stay as they are.
+
+    A result has `text` and `failed`. If its format has no IDs, its `toolCallId` is `None`.
+    """
+    is_reply = event["role"] in ("assistant", "model")
+    found: list[Json] = []
+    said: list[Json] = []
+    results: list[Json] = []
+    for part in [*parts_of(event), None]:
+        if part is None or (is_reply and results and part["type"] in ("step-start", *TEXTS)):
+            own = [event | {"parts": said}] if said or not (results or found) else []
+            answers = [event | {"role": "tool", "parts": [result]} for result in results]
+            found += own + answers if is_reply else answers + own
+            said, results = [], []
+        if part is not None and part["type"] != "step-start":
+            (results if part["type"] == "tool-result" else said).append(part)
+    # An ID names one message.
+    return [step | {"id": None} for step in found[:-1]] + found[-1:]
+
+
+def has_calls(event: Json) -> bool:
+    """Whether it has calls whose results belong in later events."""
+    return any(part["type"] in CALLS and "state" not in part for part in given_parts(event))
+
+
+def has_results(event: Json) -> bool:
+    """Whether it answers the calls of earlier events."""
+    is_users = event["role"] == "user" and any(part["type"] in RESULTS for part in given_parts(event))
+    return is_users or bool(event["role"] == "tool")
+
+
+def given_parts(event: Json) -> Any:
+    """Until an adapter's event is stored, they are its `content`."""
+    return event["parts"] if "parts" in event else event["content"]
+
+
+def parts_of(event: Json) -> Iterator[Json]:
+    parts: list[Json] = event["parts"]
+    if event["role"] == "tool" and not any(part["type"] in RESULTS for part in parts):
+        # The whole message is the result, as in OpenAI's chat format.
+        id = first(event, *IDS) or first(event["metadata"], *IDS)
+        if id or any(part["type"] in TEXTS for part in parts):
+            yield result(id, first(event, *NAMES), words(parts), has_failed(event))
+        return
+    for at, part in enumerate(parts):
+        kind = part["type"]
+        fields = part | part[kind] if isinstance(part.get(kind), dict) else part
+        id, name = first(fields, *IDS, "id"), first(fields, *NAMES)
+        if "state" in part and (kind == "dynamic-tool" or kind.startswith("tool-")):
+            # A `UIMessage` has the call and its result in one part.
+            if part["state"] in FINISHED:
+                name, failed = name or kind.removeprefix("tool-"), part["state"] != "output-available"
+                yield call(id, name, part.get("input"))
+                yield result(id, name, part.get("errorText", DENIED) if failed else part.get("output"), failed)
+        elif kind in CALLS and kind != "tool-call":
+            yield call(id or f"call_{event['seq']}_{at}", name, first(fields, "arguments", "input", "args"))
+        elif kind in RESULTS:
+            yield result(id, name, *outcome(kind, fields))
+        else:
+            yield part
+
+
+def outcome(kind: str, fields: Json) -> tuple[Any, bool]:
+    value = first(fields, "content", "output", "response", "result")
+    if kind == "tool-result" and isinstance(value, dict) and "type" in value:
+        failed = value["type"] in ("error-text", "error-json", "execution-denied")
+        given: Any = value.get("value", value.get("reason", DENIED))
+        return words(given) if value["type"] == "content" else given, failed
+    if kind == "functionResponse" and isinstance(value, dict):
+        text = first(value, "result", "output", "error") if len(value) == 1 else None
+        return text if isinstance(text, str) else value, "error" in value
+    if isinstance(value, list) and all(isinstance(item, dict) for item in value):
+        value = words(value)
+    return "" if value is None else value, has_failed(fields)
+
+
+def has_failed(fields: Json) -> bool:
+    return fields.get("is_error") is True or fields.get("status") in ("error", "failed")
+
+
+def words(content: list[Json]) -> str:
+    """The text of a result's blocks, without its files."""
+    return "\n".join(as_text(found) for block in content if (found := first(block, "text", "json")) is not None)
+
+
+def call(id: str, name: str | None, input: Any) -> Json:
+    if isinstance(input, str):
+        with suppress(ValueError):
+            input = json.loads(input or "{}")
+    # The frameworks accept only objects, and a call that is left out would strand its result.
+    input = input if isinstance(input, dict) else {} if input is None else {"input": input}
+    return {"type": "tool-call", "toolCallId": id, "toolName": name or "tool", "input": input}
+
+
+def result(id: str | None, name: str | None, value: Any, failed: bool) -> Json:
+    return {"type": "tool-result", "toolCallId": id, "toolName": name, "text": as_text(value), "failed": failed}
+
+
+def as_text(value: Any) -> str:
+    return value if isinstance(value, str) else json.dumps(value)
+
+
+def first(fields: Json, *names: str) -> Any:
+    return next((fields[name] for name in names if fields.get(name) is not None), None)
