@@ -21,10 +21,10 @@ from . import _adapters as shared
 from ._budget import is_note
 from ._conversation import AsyncConversation
 from ._http import ATTEMPTS_MAX, Refused
-from ._langchain_messages import FRAMEWORK, MARK, is_instruction, jsonable, role_of, to_event, to_parts
+from ._langchain_messages import FRAMEWORK, MARK, call_ids, is_instruction, jsonable, role_of, to_event, to_parts
 from ._links import inline_files
 from ._receipts import Receipt
-from ._run import Run
+from ._run import Run, overtaken, overtakes
 from ._tool_parts import has_calls, has_results
 from ._types import Json
 
@@ -82,6 +82,9 @@ class Step(Run):
         # Of two simultaneous replies, the one that is rejected must not leave its user message in the log.
         self._alone_since: int | None = None
         self._digests: dict[int, str] = {}
+        # Whether the model is called next, and the IDs of the messages that a user message has overtaken.
+        self.calls_model = False
+        self._outdated: set[str | None] = set()
 
     async def discard_text(self, text: str = "") -> None:
         # LangGraph streams a node's text before it starts the next node, so none is still to arrive.
@@ -105,6 +108,12 @@ class Step(Run):
     async def save_end(self) -> None:
         if not await self.save_response(is_end=True):
             await self.save(is_end=True)
+
+    async def save_pause(self) -> None:
+        """Saves the calls that wait for an approval, so that queued messages wait for their results."""
+        awaits = self._mark and self.messages and call_ids(self.messages[-1])
+        if awaits and not [event async for event in self.chat.events(id=self.messages[-1].id)]:
+            await self.save()
 
     async def save_response(self, *, is_end: bool = False) -> int | None:
         """Saves the model's response without reading the log, unless that has changed since the model was called.
@@ -189,7 +198,7 @@ class Step(Run):
         """Raises if the window has lost the newest user message or results. Earlier steps have checked the others."""
         asked = next((m for m in reversed(self.messages) if role_of(m) == "user" and m.id not in self.edits), None)
         results = itertools.takewhile(lambda message: isinstance(message, ToolMessage), reversed(self.messages))
-        calls = [cast(ToolMessage, result).tool_call_id for result in results]
+        calls = [cast(ToolMessage, result).tool_call_id for result in results if result.id not in self._outdated]
         await shared.check_turn(self.chat, FRAMEWORK, window, to_parts(asked) if asked else None, calls)
 
     async def read(self) -> list[Json]:
@@ -221,6 +230,8 @@ class Step(Run):
         last = max((at for at, message in enumerate(tail) if message.id in self.known), default=-1)
         # An unknown user message before a known message was blocked by a guard.
         new = [m for at, m in enumerate(tail) if m.id not in self.known and (at > last or role_of(m) == "tool")]
+        if mark and new and new[0] is tail[0] and any(overtakes(FRAMEWORK, event) for event in log[1:]):
+            new = self._without_outdated(new)
         if mark and self.known.get(log[0].get("id"), log[0]).get("taken_back"):
             # The application has rewound the marked turn, so its end must not follow.
             new = list(itertools.dropwhile(lambda message: role_of(message) != "user", new))
@@ -229,6 +240,17 @@ class Step(Run):
         if self._is_first and self._has_checkpointer:
             new = without_rejected(new)
         await self._add(new, version, is_end)
+
+    def _without_outdated(self, new: list[BaseMessage]) -> list[BaseMessage]:
+        """A response must not follow a user message that it has not seen. Raises unless the model gets another turn."""
+        # During a reply, only the application's own `if_replying` lets such a message in.
+        if role_of(new[0]) != "assistant" or (self.reply is not None and not self._is_first):
+            return new
+        outdated = list(itertools.takewhile(lambda message: role_of(message) != "user", new))
+        if len(outdated) == len(new) and not self.calls_model:
+            raise overtaken(self.chat)
+        self._outdated = {message.id for message in outdated}
+        return new[len(outdated) :]
 
     async def _begin_anew(self, is_end: bool) -> None:
         """After an erasure. Even the user message of a failed run may have been erased, so only the last is new."""
@@ -305,6 +327,9 @@ class Step(Run):
             # A sync would take it for instructions.
             await self.append(events)
             events = []
+        if self.reply is not None and events and all(event["role"] == "tool" for event in events):
+            # Otherwise the results, as of a rejected call, would let queued messages join before the reply begins.
+            await self.lock()
         has_input = any(event["role"] == "user" for event in events)
         await self.sync(events, alone_since=self._alone_since if has_input else None)
 

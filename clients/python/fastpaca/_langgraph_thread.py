@@ -18,7 +18,7 @@ from langgraph.checkpoint.base import (
     writes_sort_key,
 )
 from langgraph.checkpoint.serde.base import SerializerProtocol
-from langgraph.checkpoint.serde.types import _Transcript, _TranscriptRef, _TranscriptWrite
+from langgraph.checkpoint.serde.types import INTERRUPT, _Transcript, _TranscriptRef, _TranscriptWrite
 
 from ._conversation import AsyncConversation
 from ._http import ATTEMPTS_MAX, Refused
@@ -128,6 +128,11 @@ class Thread:
         saved = self._saved.get((namespace, id or ""))
         return saved if saved and saved.node else None
 
+    def _is_paused(self, place: Place) -> bool:
+        """Whether both a checkpoint and its interrupt are stored. They arrive in any order."""
+        saved = self._find(*place)
+        return saved is not None and any(channel == INTERRUPT for _, channel, _ in saved.pending())
+
     async def get(
         self, serde: Serde, thread_id: Any, namespace: str, id: str | None, *, refresh: bool = True
     ) -> CheckpointTuple | None:
@@ -201,8 +206,10 @@ class Thread:
         checkpoint: Checkpoint,
         metadata: CheckpointMetadata,
         new_versions: ChannelVersions,
-    ) -> None:
-        async def work(values: Values) -> None:
+    ) -> bool:
+        """Returns whether it has completed a pause."""
+
+        async def work(values: Values) -> bool:
             if parent_id:
                 self._check_not_erased()
             parent = self._find(namespace, parent_id) or Saved()
@@ -224,19 +231,23 @@ class Thread:
             detail = (namespace, checkpoint["id"], parent_id, tuple(channels))
             await self._send(values, Node(Kind.CHECKPOINT, detail, children))
             self._saved[namespace, checkpoint["id"]].is_loaded = True
+            return self._is_paused((namespace, checkpoint["id"]))
 
-        await self._run(serde, work)
+        return await self._run(serde, work)
 
     async def put_writes(
         self, serde: Serde, place: Place, writes: Sequence[tuple[str, Any]], task: str, path: str
-    ) -> None:
-        async def work(values: Values) -> None:
+    ) -> bool:
+        """Returns whether they have completed a pause."""
+
+        async def work(values: Values) -> bool:
             self._check_not_erased()
             targets = tuple((WRITES_IDX_MAP.get(channel, at), channel) for at, (channel, _) in enumerate(writes))
             children = tuple(values.encode(value, channel) for channel, value in writes)
             await self._send(values, Node(Kind.WRITES, (*place, task, path, targets), children))
+            return any(channel == INTERRUPT for channel, _ in writes) and self._is_paused(place)
 
-        await self._run(serde, work)
+        return await self._run(serde, work)
 
     def _check_not_erased(self) -> None:
         """The run has the whole state in memory, and would store it again."""

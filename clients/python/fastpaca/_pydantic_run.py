@@ -13,7 +13,7 @@ from pydantic_ai import messages as m
 
 from . import _adapters as shared
 from ._cache import clone
-from ._http import ATTEMPTS_MAX, Refused
+from ._http import ATTEMPTS_MAX, Refused, present
 from ._pydantic_loads import earlier_loads, preamble_id
 from ._pydantic_messages import (
     FRAMEWORK,
@@ -40,7 +40,7 @@ from ._pydantic_turn import (
     moved_on,
 )
 from ._receipts import CHANGED, Receipt, receipt_of
-from ._run import Run
+from ._run import Run, overtaken, overtakes
 from ._types import Json, ModelCall
 
 # In the conversation's metadata while approved tools run. If their process dies, nothing else shows that they began.
@@ -97,6 +97,9 @@ class Recorder:
             except Refused as rejection:
                 if rejection.code != "not_found":
                     raise
+        elif not has_prompt and self._run.reply is not None and self._run.reply._options.get("if_version"):
+            # With no input to store, the reply's own condition decides who has the turn.
+            await self._run.lock()
         self.turn = await find_turn(self._chat, self._id, history, has_prompt, has_answers)
         self._pending, self._has_prompt = list(self.turn.adopted), has_prompt
 
@@ -363,8 +366,26 @@ class Recorder:
         if not self._has_written:
             # Of two requests with the same results, only one may go on.
             await self._claim()
-        await self._run.append(events)
+        await self._append(events)
         self._has_written, self._version = True, None
+
+    async def _append(self, events: list[Json]) -> None:
+        """Without a reply, nothing keeps a user message from coming between a request and its response."""
+        version = self._version if self._run.reply is None and events[0]["role"] == "assistant" else None
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            try:
+                await self._run.append(events, **present(if_version=version if attempt < ATTEMPTS_MAX else None))
+                return
+            except Refused as rejection:
+                if rejection.code != "conflict" or version is None:
+                    raise
+            version = (await self._chat.get())["version"]
+            await self._check_not_overtaken()
+
+    async def _check_not_overtaken(self) -> None:
+        seen = max((event.get("to_seq") or event["seq"] for event in self._window), default=0)
+        if any([overtakes(FRAMEWORK, event) async for event in self._chat.events(seen + 1)]):
+            raise overtaken(self._chat)
 
     async def _begin_turn(self, events: list[Json]) -> None:
         """The run's first write, which may replace a turn or continue one."""
@@ -439,6 +460,8 @@ class Recorder:
             self._run.base = {"version": self._version, "digests": ""}
             unseen, self._run.base = (await self._run.sync([]))["unseen"], None
             if unseen:
+                if self._has_written:
+                    await self._check_not_overtaken()
                 raise moved_on(self._chat)
         self._is_claimed = True
 

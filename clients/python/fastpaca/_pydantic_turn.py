@@ -56,7 +56,9 @@ async def find_turn(
             raise moved_on(chat)
         return turn
     if not history:
-        return Turn([])
+        # Without a prompt, the run replies to the user message that the log ends with, such as a queued one.
+        last = [] if has_prompt else await since(chat, lambda _: True)
+        return resumed(last, id) if last and is_user(last[0]) else Turn([])
 
     # A stream that fails before its first token leaves an empty response, which is not stored.
     history = [

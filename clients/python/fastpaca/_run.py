@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from . import _locks, _reply
-from ._budget import is_models
+from ._budget import is_models, is_note
 from ._conversation import AsyncConversation
 from ._history import History
 from ._http import ATTEMPTS_MAX, Probe, Refused, path, present, probe
@@ -36,7 +36,7 @@ class Run:
         self.chat, self.base, self._metadata, self._format = chat, base, metadata or None, format
         reply = _reply.current.get()
         self.reply = reply if reply is not None and reply._chat.id == chat.id else None
-        self._is_lock = self._has_saved = False
+        self._is_lock = self._has_saved = self._has_appended = False
         # After this run's last append, or when it has locked.
         self._last_version: int | None = None
 
@@ -59,6 +59,7 @@ class Run:
                 if rejection.code != "conflict" or attempt == ATTEMPTS_MAX:
                     raise
         self.base, self._has_saved = synced["base"], True
+        self._has_appended |= bool(synced["appended"])
         await self._begin(synced["version"])
         return synced
 
@@ -82,7 +83,7 @@ class Run:
             given.update({"rewind_to": None, "if_version": None, "idempotency_key": None})
         if not events:
             return None
-        self._has_saved, self._last_version = True, appended["version"]
+        self._has_saved, self._has_appended, self._last_version = True, True, appended["version"]
         await self._begin(appended["version"])
         return appended
 
@@ -155,6 +156,9 @@ class Run:
         """Begins a reply that has waited for the run's input to be saved."""
         if (reply := self.reply) is None or reply._writer is not None:
             return
+        if version is not None and not self._has_appended:
+            # Of several workers that reply to a due message, a late one must not reply again.
+            version = reply._options.get("if_version") or version
 
         async def begin(version: int | None) -> None:
             async def once() -> None:
@@ -184,6 +188,20 @@ class Run:
         said = [event for event in new[turn + 1 :] if is_models(event)]
         if said or (self.reply is not None and self.reply._final):
             await self.discard_text("".join(map(text_of, said)))
+
+
+def overtakes(framework: str, event: Json) -> bool:
+    """Whether it is a user message that no run has stored as its input, so that none will reply to it."""
+    is_input = framework in event["metadata"]
+    return event["role"] == "user" and not (is_input or is_note(event) or event.get("taken_back"))
+
+
+def overtaken(chat: AsyncConversation[Any]) -> Refused:
+    message = (
+        f"a user message was appended to {chat.id!r} after the model was called, so its response was not stored. "
+        "Run the agent again without input. To have queued messages wait, run it with the adapter's `reply`"
+    )
+    return Refused(409, {"error": "moved_on", "message": message})
 
 
 def text_of(event: Json) -> str:

@@ -106,6 +106,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 self._store.run_blocking(text.discard())
 
         self._store.run_blocking(self._check_turn(id, options))
+        input = self._store.run_blocking(self._input(id, input))
         return self._store.reply_blocking(id, stream, options)
 
     async def areply(
@@ -135,6 +136,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 await self._store.run(text.discard())
 
         await self._store.run(self._check_turn(id, options))
+        input = await self._store.run(self._input(id, input))
         return await self._store.reply(id, stream, options)
 
     def messages(self, thread_id: object) -> list[BaseMessage]:
@@ -247,6 +249,11 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             check(self._prefix)
         return Step(self._store.conversation(id), state, given.get("conversation_metadata"), has_checkpointer)
 
+    async def _save_pause(self, thread: object, state: Mapping[str, Any]) -> None:
+        """For `FastpacaSaver`. No hook of a middleware runs when another one pauses the graph."""
+        if calling.get() != (id := self._id(thread)):
+            await Step(self._store.conversation(id), {**state, "fastpaca_running": True}, None, True).save_pause()
+
     async def _check_turn(self, id: str, options: ReplyOptions) -> None:
         """Rejects a run before the graph starts. A checkpointer would keep its input, and pass it to a later run."""
         if options.get("if_replying") not in (None, "reject"):
@@ -261,6 +268,18 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             return
         if replies:
             raise Refused(409, {"error": "replying", "message": f"{id!r} has an open reply", "replies": replies})
+
+    async def _input(self, id: str, input: Any) -> Any:
+        """`None` only resumes a graph, which would leave a due message without a reply."""
+        if input is None:
+            try:
+                if (await self._store.client._http.json("GET", path(id, "queue"))).get("queue") == "due":
+                    return {"messages": []}
+            except Refused as rejection:
+                # Older servers lack the route.
+                if rejection.status != 404:
+                    raise
+        return input
 
     async def _messages(self, thread: object) -> list[BaseMessage]:
         events = self._store.conversation(self._id(thread)).events(include_taken_back=False)
@@ -282,6 +301,7 @@ class Call:
 
     async def begin(self) -> ModelRequest[Any]:
         step = self._step
+        step.calls_model = True
         step.chat._count_for(self._described["model"])
         if step.reply is None and step.may_be_saved():
             # `save` tells why a conversation is gone.

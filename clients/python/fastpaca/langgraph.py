@@ -12,6 +12,7 @@ import threading
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from langchain_core.messages import BaseMessage
 from langchain_core.runnables import RunnableConfig
 from langgraph.checkpoint.base import (
     BaseCheckpointSaver,
@@ -59,12 +60,14 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         **settings: Unpack[ConversationOptions],
     ) -> None:
         super().__init__(serde=serde)
+        self._middleware: FastpacaMiddleware | None = None
         if isinstance(client, Fastpaca | AsyncFastpaca):
-            self._store, self._prefix, self._refers = Store(client, None, settings), prefix, False
+            self._store, self._prefix = Store(client, None, settings), prefix
         elif prefix or settings:
             raise ValueError("give `prefix` and the settings to the middleware: the saver has the same ones")
         else:
-            self._store, self._prefix, self._refers = client._store, client._prefix, True
+            self._store, self._prefix, self._middleware = client._store, client._prefix, client
+        self._refers = self._middleware is not None
         self._threads: dict[str, Thread] = {}
         self._lock = threading.Lock()
 
@@ -228,14 +231,25 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     ) -> RunnableConfig:
         thread_id, namespace, parent = place_of(config)
         metadata = get_serializable_checkpoint_metadata(config, metadata)
-        await self._thread(thread_id).put(self.serde, namespace, parent, checkpoint, metadata, versions)
-        return config_of(thread_id, namespace, checkpoint["id"])
+        saved = config_of(thread_id, namespace, checkpoint["id"])
+        if await self._thread(thread_id).put(self.serde, namespace, parent, checkpoint, metadata, versions):
+            await self._report_pause(saved)
+        return saved
 
-    def _put_writes(
+    async def _put_writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task: str, path: str
-    ) -> Work[None]:
+    ) -> None:
         thread_id, namespace, id = place_of(config)
-        return self._thread(thread_id).put_writes(self.serde, (namespace, str(id)), writes, task, path)
+        if await self._thread(thread_id).put_writes(self.serde, (namespace, str(id)), writes, task, path):
+            await self._report_pause(config)
+
+    async def _report_pause(self, config: RunnableConfig) -> None:
+        if self._middleware is not None and (paused := await self._get(config, refresh=False)):
+            state = paused.checkpoint["channel_values"]
+            # Only the graph can rebuild a channel that is stored as deltas.
+            messages = state.get("messages")
+            if isinstance(messages, builtins.list) and all(isinstance(each, BaseMessage) for each in messages):
+                await self._middleware._save_pause(place_of(config)[0], state)
 
     def _delta_history(self, config: RunnableConfig, channels: Sequence[str]) -> Work[dict[str, DeltaChannelHistory]]:
         thread_id, namespace, id = place_of(config)

@@ -35,11 +35,11 @@ from . import _recall
 from ._agents_input import Input, View
 from ._agents_run import AgentRun, OnResult, RunInput, is_final, is_inside_a_tool, saving
 from ._blocking import Fastpaca, Reply
-from ._budget import split
+from ._budget import is_models, is_note, split
 from ._cache import clone
 from ._client import AsyncFastpaca
 from ._conversation import Summarise
-from ._http import Refused
+from ._http import Refused, log
 from ._reply import AsyncReply
 from ._run import Run
 from ._types import ConversationOptions, Json, ReplyOptions
@@ -108,6 +108,8 @@ class FastpacaSession(SessionABC):
         self._saved: list[str] = []
         self._view: View | None = None
         self._has_filter = False
+        # The newest event that was read or saved.
+        self._last_seq: int | None = None
 
     async def run(self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]) -> RunResult:
         """Like `Runner.run`, but one run at a time, with each tool call in the log before its tool starts."""
@@ -214,7 +216,21 @@ class FastpacaSession(SessionABC):
         if is_last and is_final.get() and (version := await run.unlock_with(items)):
             self._store.client._cache.get(self.session_id).finished_at = version
         elif waiting or items:
-            await run.append(waiting + list(map(convert.to_event, items)))
+            appended = await run.append(waiting + list(map(convert.to_event, items))) or {}
+            known, self._last_seq = self._last_seq, appended.get("last_seq")
+            before = (self._last_seq or 0) - len(items)
+            if run.reply is None and known is not None and before > known and any(map(is_models, items)):
+                await self._warn_if_overtaken(known + 1, before)
+
+    async def _warn_if_overtaken(self, from_seq: int, to_seq: int) -> None:
+        """An error would lose the record of tools that have run, since a plain `Runner` saves them only afterwards."""
+        async for event in self._chat.events(from_seq, to_seq, include_taken_back=False):
+            if event["role"] == "user" and not is_note(event):
+                log.warning(
+                    "A response follows event %d of %r, which it has not seen. Queueing needs the session's `run`.",
+                    event["seq"],
+                    self._chat.id,
+                )
 
     async def _flush(self) -> None:
         """Appends the messages that wait for the end of the reply, because they were not its last after all."""
@@ -222,6 +238,7 @@ class FastpacaSession(SessionABC):
 
     async def _read(self, limit: int | None, view: View) -> list[Json]:
         await self._flush()
+        self._last_seq = None
         if limit is not None and limit >= 0:
             return (await convert.to_items(self._chat, await convert.newest(self._chat, limit)))[-limit:]
         finished_at = self._store.client._cache.get(self.session_id).finished_at
@@ -237,6 +254,7 @@ class FastpacaSession(SessionABC):
             if rejection.code != "not_found":
                 raise
             return []
+        self._last_seq = max((event.get("to_seq") or event["seq"] for event in window["messages"]), default=0)
         # The server cannot tell which encrypted items belong together, so they are in no window.
         is_current = window["messages"] and window["messages"][-1]["seq"] == window["version"]
         is_current = is_current or finished_at == window["version"]
