@@ -14,7 +14,7 @@ use support::process::{Node, Process, program, server};
 use support::rng::Rng;
 use support::{jwt, small_settings, until};
 
-use crate::harness::{CONVERSATIONS, Client};
+use crate::harness::{CONVERSATIONS, Client, fresh};
 
 const KEY: &str = "the-api-key-that-may-do-everything";
 const SECRET: &str = "the-secret-that-signs-share-tokens";
@@ -336,7 +336,8 @@ impl App {
 
     async fn share(&mut self, client: &Client) {
         let mut claims = client.get(&format!("{}/fingerprint", self.id)).await.expect(200).json;
-        (claims["aud"], claims["sub"]) = (json!("fastpaca-share"), json!("guest"));
+        // Each guest has a rate limit of their own.
+        (claims["aud"], claims["sub"]) = (json!("fastpaca-share"), json!(fresh("guest")));
         (claims["conversation"], claims["exp"]) = (json!(self.id), json!(jwt::after(900.0)));
         let token = jwt::sign(&json!({"alg": "HS256", "kid": "web"}), &claims, SECRET);
         self.history.push(format!("shared {claims}"));
