@@ -191,6 +191,7 @@ mod tests {
             "2 tool_links f54bc956ec2b8564",
             "3 taken_back c753c9d1291c067d",
             "4 event_metadata df46afb8e447cb60",
+            "5 queue dd0b86ed79a40ddb",
         ];
         assert_eq!(sums, released);
     }

@@ -295,7 +295,8 @@ mod tests {
     #[tokio::test]
     async fn an_export_ends_if_a_shorter_conversation_takes_the_id() {
         let edits = (200, r#"{"has_ids":false,"edits":[]}"#);
-        let (client, asked) = node_with(&[edits, NO_RESPONSE, (200, "{}\n"), (200, "")]);
+        let queue = (200, r#"{"version":3,"messages":[]}"#);
+        let (client, asked) = node_with(&[queue, edits, NO_RESPONSE, (200, "{}\n"), (200, "")]);
         let rescue = Rescue::after_outage(&client, Default::default());
         let described = r#"{"id":"a","status":"active","version":3,"last_seq":3,"token_budget":1,
             "policy":{"strategy":"manual"},"created_at":"1","updated_at":"2"}"#;
@@ -304,7 +305,7 @@ mod tests {
         assert!(matches!(exported, Err(Stopped::Erased)));
         let asked = asked.lock();
         assert!(
-            asked[2].contains("from_seq=1&to_seq=1") && asked[3].contains("from_seq=2&to_seq=3"),
+            asked[3].contains("from_seq=1&to_seq=1") && asked[4].contains("from_seq=2&to_seq=3"),
             "{asked:?}"
         );
     }
