@@ -105,7 +105,7 @@ export class App {
       load: { inputSchema, async *execute(_, call) { yield "loading"; yield run("load", call, "loaded"); } },
       query: {
         inputSchema,
-        execute: (_, call) => run("query", call, { count: this.ran.length, rows: ["FOR THE PAGE"] }),
+        execute: (_, call) => run("query", call, { count: this.ran.filter((name) => name === "query").length, rows: ["FOR THE PAGE"] }),
         toModelOutput: ({ output }) => ({ type: "text", value: `${output.count} rows` }),
       },
       photo: {
