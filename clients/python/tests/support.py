@@ -62,8 +62,9 @@ class Proxy(socketserver.ThreadingTCPServer):
                 while left != 0 and (data := far.recv(65536)):
                     data = data[:left]
                     left = left and left - len(data)
-                    near.sendall(data)
+                    # Recorded first: a test may read `received` as soon as its client has the response.
                     self.received += data
+                    near.sendall(data)
                 near.shutdown(socket.SHUT_RDWR)
 
         self.links.append(near)
