@@ -24,7 +24,7 @@ use crate::metrics::REJECTIONS;
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 /// The lowest and the highest protocol version that this build speaks. A build that raises the highest still
 /// speaks the one before, so that nodes can be upgraded one after the other.
-pub const PROTOCOLS: (u16, u16) = (OLDEST_PROTOCOL, 13);
+pub const PROTOCOLS: (u16, u16) = (OLDEST_PROTOCOL, 14);
 /// From this version on, a node applies the corrected rules for writes and replies, and understands the
 /// reports and signals of replies.
 pub const KNOWS_REPORTS: u16 = 8;
@@ -47,6 +47,8 @@ pub const KNOWS_CHECKPOINTS: u16 = 13;
 pub const KNOWS_CREATION_ORDER: u16 = 13;
 /// From this version on, a node understands queued messages.
 pub const KNOWS_QUEUES: u16 = 13;
+/// From this version on, a node serves the inventories that incremental backups compare.
+pub const KNOWS_INVENTORY: u16 = 14;
 
 const MAGIC: &[u8; 4] = b"FPCP";
 const FORMAT: u8 = 1;

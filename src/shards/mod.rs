@@ -55,7 +55,7 @@ pub use self::reads::search::{Hit, Resume, SearchPage, SearchQuery};
 pub use self::reads::watcher::Watcher;
 pub use self::replies::{Assembler, Begun, ClosedReply, Finished, ReplyError, ReplyNews, ReplyReader};
 pub use self::routing::placement::{self, Placement};
-pub use self::types::backup::{Cursor, DigestPage, Excerpt, RestoringCommand};
+pub use self::types::backup::{Cursor, DigestPage, Excerpt, InventoryPage, RestoringCommand};
 pub use self::types::control::{
     ClusterControl, ClusterStatus, ControlError, LinkStatus, NodeState, NodeStatus,
 };

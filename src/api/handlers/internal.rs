@@ -17,7 +17,9 @@ use crate::api::wire::query::{FromQuery, Query, whole_number};
 use crate::api::wire::response;
 use crate::conversation::{Action, CheckpointCursor, Command, ConversationId, FrameLocation, Outcome};
 use crate::shards::placement::GROUPS;
-use crate::shards::{Consistency, Cursor, DigestPage, Erased, ErasurePage, ErasuresQuery, ReadOptions};
+use crate::shards::{
+    Consistency, Cursor, DigestPage, Erased, ErasurePage, ErasuresQuery, ReadError, ReadOptions, Unavailable,
+};
 
 /// Digests of the replicas on this node.
 pub(crate) async fn replica_digests(
@@ -70,6 +72,20 @@ pub(crate) async fn conversations(
     let query = listing::query(&scope, &uri)?;
     let page = scope.app.shards.list_groups(current, stale, query).await?;
     listing::respond(&scope, &page)
+}
+
+/// A page of a group's conversations with the digests of their records, for incremental backups.
+pub(crate) async fn inventory(
+    State(scope): State<Scope>,
+    Params(InventoryFrom { group, after }): Params<InventoryFrom>,
+) -> Result<Response, ApiError> {
+    match scope.app.shards.inventory(group, after).await {
+        // Not a 503, which a backup would retry for half a minute. A full backup goes on without an inventory.
+        Err(ReadError::Unavailable(why @ Unavailable::OlderNode { .. })) => {
+            Err(ApiError::InvalidRequest(why.to_string()))
+        }
+        page => Ok(response::json(StatusCode::OK, &page?)),
+    }
 }
 
 /// What was erased in a group, for restores of what was saved before that.
@@ -162,12 +178,27 @@ pub(crate) struct ErasuresSince(ErasuresQuery);
 
 impl FromQuery for ErasuresSince {
     fn from_query(params: &Query<'_>) -> Result<ErasuresSince, ApiError> {
-        let group = params.number("group", 0..=GROUPS - 1)?;
-        let group = group.ok_or_else(|| ApiError::InvalidRequest("group is missing".into()))?;
+        let group = group(params)?;
         let (after, since_ms) = (number(params, "after")?, number(params, "since_ms")?);
         let is_local = ReadOptions::from_query(params)?.consistency == Consistency::Local;
         Ok(ErasuresSince(ErasuresQuery { group, after, since_ms, is_local }))
     }
+}
+
+/// `?group=&after=`.
+pub(crate) struct InventoryFrom {
+    group: u16,
+    after: Option<String>,
+}
+
+impl FromQuery for InventoryFrom {
+    fn from_query(params: &Query<'_>) -> Result<InventoryFrom, ApiError> {
+        Ok(InventoryFrom { group: group(params)?, after: params.text("after")?.map(str::to_owned) })
+    }
+}
+
+fn group(params: &Query<'_>) -> Result<u16, ApiError> {
+    params.number("group", 0..=GROUPS - 1)?.ok_or_else(|| ApiError::InvalidRequest("group is missing".into()))
 }
 
 /// A whole number; 0 if it is absent.

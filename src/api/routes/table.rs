@@ -106,6 +106,7 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/internal/history", Backup, Work, internal::history),
         route(GET, "/internal/conversations", Backup, Work, internal::conversations),
         route(GET, "/internal/erasures", Backup, Work, internal::erasures),
+        route(GET, "/internal/inventory", Backup, Work, internal::inventory),
         route(POST, "/internal/restore", Root, Work, internal::restore),
     ]
 }

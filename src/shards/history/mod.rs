@@ -3,6 +3,7 @@
 pub(super) mod archive;
 pub(super) mod backup;
 pub(super) mod digests;
+pub(super) mod inventory;
 pub(super) mod page;
 pub(super) mod restore_pieces;
 pub(super) mod version;

@@ -11,7 +11,7 @@ use super::fork::{bodies_from_source, fork};
 use super::window::{usage, window};
 use crate::conversation::{ConversationId, Due};
 use crate::shards::bodies::BodyReader;
-use crate::shards::history::{backup, page};
+use crate::shards::history::{backup, inventory, page};
 use crate::shards::routing::copy_wait::CopyWait;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{EventsQuery, ReadError, Shards, replies};
@@ -74,6 +74,9 @@ impl Shards {
             }
             ReadRequest::Excerpt(from) => {
                 backup::read_excerpt(bodies(), from).await?.map(ReadResponse::Excerpt)
+            }
+            ReadRequest::Inventory { ref after } => {
+                Some(ReadResponse::Inventory(inventory::read(store.clone(), after.clone()).await?))
             }
             ReadRequest::FindEvent { event_id } => {
                 find(store, id, event_id).await?.map(ReadResponse::FoundEvent)

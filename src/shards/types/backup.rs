@@ -67,6 +67,15 @@ pub struct DigestPage {
     pub digests: Vec<u128>,
 }
 
+/// Some conversations of a group in the order of their IDs, each with a digest of its record. Every change of a
+/// conversation changes that digest, and replicas agree on it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InventoryPage {
+    pub conversations: Vec<(String, u64)>,
+    /// The ID after which the next page begins. `None` after the last.
+    pub next: Option<String>,
+}
+
 impl Excerpt {
     pub fn encode(&self) -> Bytes {
         message_pack::encode(self)

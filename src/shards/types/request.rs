@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::backup::{Cursor, DigestPage, Excerpt};
+use super::backup::{Cursor, DigestPage, Excerpt, InventoryPage};
 use super::reads::{
     ChangePage, CompactionRead, CompactionStep, EventPage, EventsQuery, FoundEvent, Usage, Window, WindowRead,
 };
@@ -74,6 +74,10 @@ pub(in crate::shards) enum ReadRequest {
     Fingerprint {
         at_version: u64,
     },
+    /// The conversations after this ID. The conversation ID of the request only selects the group.
+    Inventory {
+        after: Option<String>,
+    },
 }
 
 impl ReadRequest {
@@ -111,6 +115,7 @@ pub(in crate::shards) enum ReadResponse {
     Queue(#[serde(with = "queue")] QueuePage),
     Compared(ComparedLog),
     Fingerprint(Fingerprint),
+    Inventory(InventoryPage),
 }
 
 /// Defines a module for `#[serde(with)]` that sends a value in its own binary encoding.

@@ -75,6 +75,7 @@ const ROWS: &[(&str, &[&str])] = &[
     ("GET /internal/history", &["backup"]),
     ("GET /internal/conversations", &["backup"]),
     ("GET /internal/erasures", &["backup"]),
+    ("GET /internal/inventory", &["backup"]),
     ("POST /internal/restore", &[]),
 ];
 

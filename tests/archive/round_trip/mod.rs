@@ -5,6 +5,7 @@
 //! and gets snapshots. `FASTPACA_SEED=N` runs other sequences, and `FASTPACA_TEST_CYCLES=N` runs N times as
 //! many.
 
+mod chains;
 mod steps;
 
 use std::collections::BTreeMap;
@@ -37,7 +38,7 @@ async fn random_commands_survive_snapshots_local_snapshots_backups_and_archives(
         World::over(postgres, url, |node| of_cluster(node, "first").with_env("FASTPACA_TAIL_KEEP", "20"));
     let client = world.client.clone();
     let families = (0..FAMILIES * cycles(1))
-        .map(|n| Family::new(&client, format!("family-{n}"), Rng::new(seed).split(n)).run(STEPS));
+        .map(async |n| Family::new(&client, format!("family-{n}"), Rng::new(seed).split(n)).run(STEPS).await);
     tokio::join!(join_all(families), crowd(&client), regenerated(&client), waiting(&client));
     world.caught_up().await;
     world

@@ -122,7 +122,7 @@ impl<'a> Family<'a> {
         Family { client, name, members: 1, rng }
     }
 
-    pub(super) async fn run(mut self, steps: usize) {
+    pub(super) async fn run(&mut self, steps: usize) {
         let all: Vec<Step> = WEIGHTS.iter().flat_map(|(step, weight)| vec![*step; *weight]).collect();
         for _ in 0..steps {
             let step = *self.rng.pick(&all);

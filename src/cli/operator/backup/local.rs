@@ -22,6 +22,7 @@ use serde_json::json;
 use super::earlier::Earlier;
 use super::erased::{Applied, applied_locally};
 use super::file::Header;
+use super::inventory::Inventory;
 use super::summary;
 use super::take::Backup;
 use crate::cli::client::{Client, ClientError};
@@ -138,11 +139,11 @@ async fn pass_over_older(rescue: &Rescue<'_>, earlier: &Applied) -> Result<Vec<u
 pub(super) async fn run(
     client: &Client,
     path: &Path,
-    fill_from: Option<&Path>,
+    fill_from: &[PathBuf],
     json: bool,
 ) -> Result<(), Failed> {
     let (cluster, rescue) = survey(client).await?;
-    let mut earlier = fill_from.map(|path| Earlier::open(path, &cluster)).transpose()?;
+    let mut earlier = if fill_from.is_empty() { None } else { Some(Earlier::open(fill_from, &cluster)?) };
     let mut uncompared_groups = Vec::new();
     if let Some(earlier) = &mut earlier {
         uncompared_groups = pass_over_older(&rescue, &earlier.applied).await?;
@@ -156,7 +157,8 @@ pub(super) async fn run(
     let partial = PathBuf::from(format!("{}.local.partial", path.display()));
     files::remove(&partial).map_err(|error| format!("{}: {error}", partial.display()))?;
     let header = Header { local: Some(gaps.clone()), ..Header::new(&cluster) };
-    let (walk, bytes) = Backup::open(&rescue, partial, &header, earlier)?.write(path).await?;
+    let (walk, bytes) =
+        Backup::open(&rescue, partial, &header, Inventory::default(), earlier)?.write(path, None).await?;
     let text = if json {
         let unreadable = Vec::from_iter(&walk.missing().conversations);
         summary(path, &walk, bytes, json!({"local": gaps, "unreadable": unreadable}))
@@ -171,7 +173,8 @@ pub(super) async fn run(
 mod tests {
     use super::*;
     use crate::cli::EXIT_INCOMPLETE;
-    use crate::cli::operator::backup::{Reader, Walk};
+    use crate::cli::operator::backup::Walk;
+    use crate::cli::operator::backup::file::Reader;
     use crate::cli::testing::node_with;
 
     const STATUS: &str = r#"{"cluster_id":"0a","leaders_by_group":{},"groups_without_replica":[]}"#;
@@ -199,7 +202,7 @@ mod tests {
         let path = dir.path().join("rescue");
         let (status, page) = ((200, STATUS), (200, PAGE));
         let (client, _) = node_with(&[status, page, page, BEING_COPIED, BEING_COPIED, status]);
-        let failed = run(&client, &path, None, false).await.err().unwrap();
+        let failed = run(&client, &path, &[], false).await.err().unwrap();
         assert_eq!(failed.code, EXIT_INCOMPLETE, "{}", failed.why);
         let (mut reader, mut walk) = (Reader::open(&path).unwrap(), Walk::default());
         while reader.next(&mut walk).unwrap().is_some() {}

@@ -3,11 +3,14 @@
 //!
 //! Reading order: `file` is the format on disk, `walk` checks that the contents are complete and in order,
 //! `take` writes a backup, `restore` reads one. `erased` keeps a restore from bringing back what was erased.
+//! An incremental backup compares an `inventory` with the previous one, and is read as part of a `chain`.
 //! `local` writes a backup of a cluster that has lost its quorum, with the help of an `earlier` one.
 
+mod chain;
 mod earlier;
 pub(crate) mod erased;
 mod file;
+mod inventory;
 mod local;
 mod restore;
 mod survey;
@@ -19,8 +22,8 @@ use std::path::{Path, PathBuf};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 
+use self::chain::Chain;
 use self::erased::Erased;
-use self::file::Reader;
 use self::survey::Survey;
 use self::walk::{Sum, Walk};
 use super::restoring::Expiries;
@@ -37,12 +40,16 @@ pub(crate) struct BackupArgs {
     /// The file to write. It is named PATH.partial until complete, and the same command resumes it.
     #[arg(required = true)]
     path: Option<PathBuf>,
+    /// Save only what has changed since this backup, which may itself be incremental.
+    #[arg(long, value_name = "PREVIOUS", conflicts_with = "local")]
+    since: Option<PathBuf>,
     /// After a lost majority: save what the reachable nodes still have, and report what may be missing.
     #[arg(long)]
     local: bool,
-    /// Take a group from this earlier backup if it has no readable replica, or only an older one.
+    /// Take a group from this earlier backup if it has no readable replica, or only an older one. Repeat it
+    /// for a chain.
     #[arg(long, value_name = "BACKUP", requires = "local")]
-    fill_from: Option<PathBuf>,
+    fill_from: Vec<PathBuf>,
     #[command(subcommand)]
     command: Option<BackupCommand>,
     /// Print a summary in JSON.
@@ -55,8 +62,9 @@ enum BackupCommand {
     /// Check a backup, and restore each conversation in memory to prove that a restore will succeed. Needs no
     /// server.
     Verify {
-        /// The backup to check.
-        path: PathBuf,
+        /// The backup to check, or all files of a chain.
+        #[arg(required = true, value_name = "PATH")]
+        paths: Vec<PathBuf>,
     },
 }
 
@@ -65,9 +73,9 @@ enum BackupCommand {
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// From this file, which `fastpaca backup` wrote.
-    #[arg(long, value_name = "PATH")]
-    from_backup: Option<PathBuf>,
+    /// From this file, which `fastpaca backup` wrote, or from all files of a chain.
+    #[arg(long, value_name = "PATH", num_args = 1..)]
+    from_backup: Vec<PathBuf>,
     /// From the archive in FASTPACA_POSTGRES_URL.
     #[arg(long)]
     from_postgres: bool,
@@ -85,7 +93,7 @@ pub(crate) struct RestoreArgs {
 /// Prints its result itself, since an incomplete backup has both a result and an error.
 pub(crate) async fn run(args: &BackupArgs, config: &Config) -> Result<String, Failed> {
     match (&args.command, &args.path) {
-        (Some(BackupCommand::Verify { path }), _) => verify(path, args.json)?,
+        (Some(BackupCommand::Verify { paths }), _) => verify(paths, args.json)?,
         (None, None) => return Err("PATH is missing".to_owned().into()),
         (None, Some(path)) => {
             let client = args.node.client(config)?;
@@ -93,9 +101,9 @@ pub(crate) async fn run(args: &BackupArgs, config: &Config) -> Result<String, Fa
                 return Err(format!("{}: exists already, and is left as it is", path.display()).into());
             }
             if args.local {
-                local::run(&client, path, args.fill_from.as_deref(), args.json).await?;
+                local::run(&client, path, &args.fill_from, args.json).await?;
             } else {
-                take::run(&client, path, args.json).await?;
+                take::run(&client, path, args.since.as_deref(), args.json).await?;
             }
         }
     }
@@ -107,34 +115,36 @@ pub(crate) async fn restore(args: &RestoreArgs, config: &Config) -> Result<Strin
     let client = args.node.client(config)?;
     let erased = Erased::gather(&client, &args.erasures).await?;
     let expiries = Expiries { restart: args.restart_expiry };
-    Ok(match &args.from_backup {
-        Some(path) => restore::run(client, path, erased, expiries).await?,
-        None => super::archive::restore(client, args.cluster, erased, expiries, config).await?,
+    Ok(match &args.from_backup[..] {
+        [] => super::archive::restore(client, args.cluster, erased, expiries, config).await?,
+        paths => restore::run(client, paths, erased, expiries).await?,
     })
 }
 
-fn verify(path: &Path, json: bool) -> Result<(), Failed> {
-    let mut reader = Reader::open(path)?;
-    let bar = progress::bytes("verifying", reader.size());
-    let (mut walk, mut survey) = (Walk::default(), Survey::new(Expiries { restart: false }));
-    while let Some(excerpts) = reader.next(&mut walk)? {
-        excerpts.iter().for_each(|excerpt| survey.take(excerpt));
-        bar.set_position(reader.offset());
+fn verify(paths: &[PathBuf], json: bool) -> Result<(), Failed> {
+    let mut chain = Chain::open(paths)?;
+    let bar = progress::bytes("verifying", chain.size());
+    let mut survey = Survey::new(Expiries { restart: false });
+    while let Some(excerpt) = chain.next()? {
+        survey.take(&excerpt);
+        bar.set_position(chain.offset());
     }
     bar.finish_and_clear();
+    let (path, walk) = (chain.path(), chain.walk());
     if !survey.rejected.is_empty() {
         survey.rejected.iter().for_each(|(id, why)| remark(&on_one_line(&format!("{id}: {why}"))));
         let count = survey.rejected.len();
         return Err(format!("{}: {count} of its conversations cannot be restored", path.display()).into());
     }
-    let header = reader.header();
+    let header = chain.header();
     let text = if json {
         let more =
             json!({"cluster_id": header.cluster_id, "begun_at": header.begun_at, "local": header.local});
-        summary(path, &walk, reader.size(), more)
+        summary(path, &walk, chain.size(), more)
     } else {
         format!(
-            "{} is {}: {}, of cluster {}, begun at {}\n{}",
+            "{}{} is {}: {}, of cluster {}, begun at {}\n{}",
+            if paths.len() > 1 { "the chain up to " } else { "" },
             path.display(),
             if walk.missing().is_empty() { "whole" } else { "undamaged but incomplete" },
             walk.saved(),

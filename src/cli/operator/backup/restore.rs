@@ -5,16 +5,17 @@
 //! messages are redacted again, once their conversation is there.
 //! A conversation that cannot be restored does not stop the others.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
 
+use super::chain::Chain;
 use super::erased::Erased;
 use super::file::Reader;
 use super::survey::{Survey, edited};
-use super::walk::{Sum, Walk};
+use super::walk::Sum;
 use crate::archive::RestoreError;
 use crate::cli::client::Client;
 use crate::cli::listing::Listing;
@@ -77,63 +78,61 @@ impl Selection<'_> {
 /// Returns the text to print. `erased` is what was erased after the backup had ended.
 pub(super) async fn run(
     client: Client,
-    path: &Path,
+    paths: &[PathBuf],
     mut erased: Erased,
     expiries: Expiries,
 ) -> Result<String, String> {
-    erased.extend(Reader::open(path)?.erased());
+    let chain = Chain::open(paths)?;
+    erased.extend(Reader::open(chain.path())?.erased());
     let target = Arc::new(Target { client, erased });
     // A damaged backup, or a cluster with other contents, is rejected before anything is written.
     let mut survey = Survey::new(expiries);
-    let (is_empty, missing) = check_contents(&target, path, &mut survey).await?;
+    let (is_empty, missing) = check_contents(&target, chain, &mut survey).await?;
     let (mut senders, mut workers) = (Vec::new(), JoinSet::new());
     for _ in 0..WORKERS {
         let (sender, receiver) = mpsc::channel(WAITING);
         senders.push(sender);
         workers.spawn(work(target.clone(), receiver, is_empty));
     }
-    let mut reader = Reader::open(path)?;
-    let bar = progress::bytes("restoring", reader.size());
-    let mut walk = Walk::default();
+    let mut chain = Chain::open(paths)?;
+    let bar = progress::bytes("restoring", chain.size());
     let mut selection = Selection { erased: &target.erased, is_erased: false };
     let (mut omitted, mut replay) = (Omitted::default(), Replay::default());
-    'all: while let Some(excerpts) = reader.next(&mut walk)? {
-        for mut excerpt in excerpts {
-            let id = ConversationId::parse(&excerpt.id).map_err(|error| error.to_string())?;
-            let is_last = excerpt.next.is_none();
-            if selection.leaves_out(&id, &excerpt) {
-                omitted.erased += u64::from(is_last);
-                continue;
+    'all: while let Some(mut excerpt) = chain.next()? {
+        bar.set_position(chain.offset());
+        let id = ConversationId::parse(&excerpt.id).map_err(|error| error.to_string())?;
+        let is_last = excerpt.next.is_none();
+        if selection.leaves_out(&id, &excerpt) {
+            omitted.erased += u64::from(is_last);
+            continue;
+        }
+        if missing.conversations.contains_key(&excerpt.id) {
+            continue;
+        }
+        if let Some(why) = survey.rejected.get(&excerpt.id) {
+            omitted.failed.extend(is_last.then(|| format!("{id}: {why}")));
+            continue;
+        }
+        if survey.expired.contains(&excerpt.id) {
+            omitted.expired += u64::from(is_last);
+            continue;
+        }
+        for stored in &mut excerpt.commands {
+            if stored.after.is_none() {
+                replay = survey.replays.remove(&excerpt.id).unwrap_or_default();
             }
-            if missing.conversations.contains_key(&excerpt.id) {
-                continue;
-            }
-            if let Some(why) = survey.rejected.get(&excerpt.id) {
-                omitted.failed.extend(is_last.then(|| format!("{id}: {why}")));
-                continue;
-            }
-            if survey.expired.contains(&excerpt.id) {
-                omitted.expired += u64::from(is_last);
-                continue;
-            }
-            for stored in &mut excerpt.commands {
-                if stored.after.is_none() {
-                    replay = survey.replays.remove(&excerpt.id).unwrap_or_default();
-                }
-                stored.command = edited(stored, |_, piece| {
-                    replay.complete(piece, &stored.links);
-                    piece.expiry = piece.expiry.map(|expiry| expiries.renew(expiry));
-                })?;
-            }
-            let sender = &senders[usize::from(group_of(&id)) % WORKERS];
-            for job in jobs(id, excerpt) {
-                if sender.send(job).await.is_err() {
-                    // The worker has ended with an error, which is reported below.
-                    break 'all;
-                }
+            stored.command = edited(stored, |_, piece| {
+                replay.complete(piece, &stored.links);
+                piece.expiry = piece.expiry.map(|expiry| expiries.renew(expiry));
+            })?;
+        }
+        let sender = &senders[usize::from(group_of(&id)) % WORKERS];
+        for job in jobs(id, excerpt) {
+            if sender.send(job).await.is_err() {
+                // The worker has ended with an error, which is reported below.
+                break 'all;
             }
         }
-        bar.set_position(reader.offset());
     }
     drop(senders);
     let mut restored = Sum::default();
@@ -154,11 +153,10 @@ pub(super) async fn run(
 /// backup, or other versions of those that are.
 async fn check_contents(
     target: &Arc<Target>,
-    path: &Path,
+    mut chain: Chain,
     survey: &mut Survey,
 ) -> Result<(bool, Missing), String> {
-    let mut reader = Reader::open(path)?;
-    let bar = progress::bytes("verifying", reader.size());
+    let bar = progress::bytes("verifying", chain.size());
     let mut selection = Selection { erased: &target.erased, is_erased: false };
     let mut listing = Listing::of(&target.client);
     let mut there = listing.next().await?.unwrap_or_default().into_iter();
@@ -166,41 +164,38 @@ async fn check_contents(
     let mut expected = id_of(there.next());
     let (mut present, mut comparing) = (None, JoinSet::new());
     let mut differs: Result<(), String> = Ok(());
-    let mut walk = Walk::default();
-    while let Some(excerpts) = reader.next(&mut walk)? {
-        for excerpt in excerpts {
-            survey.take(&excerpt);
-            // Both are ordered by id.
-            if expected.as_ref() == Some(&excerpt.id) {
-                let mut next = there.next();
-                if next.is_none() {
-                    there = listing.next().await?.unwrap_or_default().into_iter();
-                    next = there.next();
-                }
-                expected = id_of(next);
-                present = Some(excerpt.id.clone());
+    while let Some(excerpt) = chain.next()? {
+        bar.set_position(chain.offset());
+        survey.take(&excerpt);
+        // Both are ordered by id.
+        if expected.as_ref() == Some(&excerpt.id) {
+            let mut next = there.next();
+            if next.is_none() {
+                there = listing.next().await?.unwrap_or_default().into_iter();
+                next = there.next();
             }
-            if present.as_ref() != Some(&excerpt.id) {
-                continue;
-            }
-            // An interrupted restore has begun it. It gets its expiry only with the last piece.
-            survey.expired.remove(&excerpt.id);
-            let id = ConversationId::parse(&excerpt.id).map_err(|error| error.to_string())?;
-            if selection.leaves_out(&id, &excerpt) {
-                let instead = "erase it there, or restore into an empty one";
-                return Err(format!("{id} was erased after the backup, but the cluster holds it: {instead}"));
-            }
-            for job in jobs(id, excerpt) {
-                if comparing.len() == WORKERS
-                    && let Some(compared) = comparing.join_next().await
-                {
-                    differs = differs.and(ended(compared));
-                }
-                let target = target.clone();
-                comparing.spawn(async move { is_there(&target, &job).await.map(drop) });
-            }
+            expected = id_of(next);
+            present = Some(excerpt.id.clone());
         }
-        bar.set_position(reader.offset());
+        if present.as_ref() != Some(&excerpt.id) {
+            continue;
+        }
+        // An interrupted restore has begun it. It gets its expiry only with the last piece.
+        survey.expired.remove(&excerpt.id);
+        let id = ConversationId::parse(&excerpt.id).map_err(|error| error.to_string())?;
+        if selection.leaves_out(&id, &excerpt) {
+            let instead = "erase it there, or restore into an empty one";
+            return Err(format!("{id} was erased after the backup, but the cluster holds it: {instead}"));
+        }
+        for job in jobs(id, excerpt) {
+            if comparing.len() == WORKERS
+                && let Some(compared) = comparing.join_next().await
+            {
+                differs = differs.and(ended(compared));
+            }
+            let target = target.clone();
+            comparing.spawn(async move { is_there(&target, &job).await.map(drop) });
+        }
     }
     while let Some(compared) = comparing.join_next().await {
         differs = differs.and(ended(compared));
@@ -210,7 +205,7 @@ async fn check_contents(
         Some(id) => {
             Err(format!("the cluster holds {id}, which the backup does not: restore into an empty one"))
         }
-        None => differs.map(|()| (is_empty, walk.missing().clone())),
+        None => differs.map(|()| (is_empty, chain.walk().missing().clone())),
     }
 }
 

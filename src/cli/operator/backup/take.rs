@@ -1,16 +1,20 @@
 //! Takes a backup: every conversation in the order of the listing, up to the version that it has when it is
 //! read. One that is erased meanwhile breaks off, and the end of the backup says that it was erased. One that
 //! cannot be read is left out or breaks off, and the backup names it as missing.
+//!
+//! An incremental backup reads only the conversations that have changed, each of them whole. Appending to an
+//! earlier copy would not do: redactions change old messages, and keys and checkpoints are removed.
 
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 
-use futures_util::{TryStreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 
 use super::earlier::Earlier;
 use super::erased;
-use super::file::{End, Header, Writer};
+use super::file::{End, Header, Reader, Writer};
+use super::inventory::Inventory;
 use super::summary;
 use super::walk::Walk;
 use crate::cli::client::{Client, ClientError, encoded};
@@ -18,30 +22,69 @@ use crate::cli::listing::{Amount, Listing};
 use crate::cli::missing::Missing;
 use crate::cli::quorum::STATUS_PATH;
 use crate::cli::rescue::Rescue;
-use crate::cli::responses::Described;
-use crate::cli::{Failed, progress, show};
+use crate::cli::{Failed, progress, remark, show};
 use crate::files;
 use crate::shards::{Cursor, Excerpt};
 
 /// Number of conversations whose first excerpts are fetched concurrently. Each excerpt is held in memory.
 const CONCURRENCY: usize = 8;
 
-pub(super) async fn run(client: &Client, path: &Path, json: bool) -> Result<(), Failed> {
+pub(super) async fn run(
+    client: &Client,
+    path: &Path,
+    since: Option<&Path>,
+    json: bool,
+) -> Result<(), Failed> {
     let rescue = Rescue::begin(client).await?;
     let status: Value = client.read(STATUS_PATH).await?;
     let cluster = status["cluster_id"].as_str().ok_or("the node belongs to no cluster yet".to_owned())?;
+    let mut header = Header::new(cluster);
+    let previous = since.map(|previous| follow(previous, &mut header)).transpose()?;
+    let (inventory, changed) = match Inventory::take(&rescue, previous).await {
+        Ok((inventory, changed)) => {
+            header.inventory = Some(inventory.0.len());
+            (inventory, changed)
+        }
+        // The node or another one is of an older version.
+        Err(ClientError::Rejected { status: status @ (400 | 404), said, .. }) => {
+            let why = if status == 404 { "the node is of an older version: upgrade it" } else { &said };
+            if since.is_some() {
+                return Err(format!("no incremental backup can be taken: {why}").into());
+            }
+            remark(&format!("note: no incremental backup can follow this one: {why}"));
+            Default::default()
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let unchanged = inventory.0.len() - changed.len();
     let partial = PathBuf::from(format!("{}.partial", path.display()));
-    let backup = Backup::open(&rescue, partial, &Header::new(cluster), None)?;
+    let backup = Backup::open(&rescue, partial, &header, inventory, None)?;
     let resumed = backup.walk.sum().versions > 0;
-    let (walk, bytes) = backup.write(path).await?;
-    let went_on = if resumed { ", going on with what was there" } else { "" };
+    let (walk, bytes) = backup.write(path, since.and(Some(changed))).await?;
+    let (note, more) = match since.map(Path::display) {
+        Some(since) => (
+            format!("; {unchanged} more are unchanged since {since}"),
+            json!({"resumed": false, "since": since.to_string(), "unchanged": unchanged}),
+        ),
+        None if resumed => (", going on with what was there".to_owned(), json!({"resumed": true})),
+        None => (String::new(), json!({"resumed": false})),
+    };
     let text = if json {
-        summary(path, &walk, bytes, json!({"resumed": resumed}))
+        summary(path, &walk, bytes, more)
     } else {
-        format!("{}: {}, {bytes} bytes{went_on}\n", path.display(), walk.saved())
+        format!("{}: {}, {bytes} bytes{note}\n", path.display(), walk.saved())
     };
     show::put(text.as_bytes())?;
     walk.missing().check(path.display())
+}
+
+/// Makes `header` that of a backup that follows the one at `path`. Returns the inventory of that one.
+fn follow(path: &Path, header: &mut Header) -> Result<Inventory, String> {
+    let mut previous = Reader::open(path)?;
+    header.follow(&previous);
+    let checked = previous.check_cluster(&header.cluster_id).and_then(|()| previous.inventory());
+    let checked = checked.and_then(|inventory| previous.check_complete().map(|()| inventory));
+    checked.map_err(|why| format!("{why}. Name another backup with --since, or take a full one"))
 }
 
 /// A backup that is being written.
@@ -60,16 +103,22 @@ impl<'a> Backup<'a> {
         rescue: &'a Rescue<'a>,
         partial: PathBuf,
         header: &Header,
+        inventory: Inventory,
         earlier: Option<Earlier>,
     ) -> Result<Backup<'a>, String> {
         let mut walk = Walk::default();
-        let writer = Writer::open(&partial, header, &mut walk)?;
+        let writer = Writer::open(&partial, header, &inventory.0, &mut walk)?;
         Ok(Backup { rescue, partial, walk, writer, earlier })
     }
 
     /// Writes the rest of the backup, and moves it to `path`. Returns what it holds, and its size in bytes.
-    pub(super) async fn write(mut self, path: &Path) -> Result<(Walk, u64), String> {
-        self.fetch().await?;
+    /// `only` has the sorted IDs of the conversations to read, unless the backup is full.
+    pub(super) async fn write(
+        mut self,
+        path: &Path,
+        only: Option<Vec<String>>,
+    ) -> Result<(Walk, u64), String> {
+        self.fetch(only).await?;
         let begun_at = self.writer.begun_at().parse().map_err(|error: jiff::Error| error.to_string())?;
         // After all else was read, so that the backup has nothing beyond `applied`.
         let (mut erasures, applied) = erased::since(self.rescue, begun_at).await?;
@@ -91,10 +140,14 @@ impl<'a> Backup<'a> {
         Ok((walk, bytes))
     }
 
-    async fn fetch(&mut self) -> Result<(), String> {
+    async fn fetch(&mut self, only: Option<Vec<String>>) -> Result<(), String> {
         let rescue = self.rescue;
         let listing = || Listing::of_readable(rescue);
-        let total = if progress::is_seen() { Some(Amount::of(listing()).await?.versions) } else { None };
+        let total = if progress::is_seen() && only.is_none() {
+            Some(Amount::of(listing()).await?.versions)
+        } else {
+            None
+        };
         let bar = progress::counting("backing up", total);
         bar.set_position(self.walk.sum().versions);
         let (last_id, next) = self.walk.position();
@@ -105,10 +158,14 @@ impl<'a> Backup<'a> {
         let pages = stream::try_unfold(listing().after(last_id.as_deref()), async |mut listing| {
             Ok::<_, ClientError>(listing.next().await?.map(|page| (page, listing)))
         });
-        let ids = pages.map_ok(|page| stream::iter(page.into_iter().map(Ok))).try_flatten();
-        let beginnings = ids.map_ok(async |Described { conversation, .. }| {
-            let beginning = excerpt(rescue, &conversation.id, Cursor::default()).await?;
-            Ok::<_, ClientError>((conversation.id, beginning))
+        let listed = pages.map_ok(|page| stream::iter(page.into_iter().map(|one| Ok(one.conversation.id))));
+        let ids = match only {
+            Some(ids) => stream::iter(ids).map(Ok::<_, ClientError>).left_stream(),
+            None => listed.try_flatten().right_stream(),
+        };
+        let beginnings = ids.map_ok(async |id: String| {
+            let beginning = excerpt(rescue, &id, Cursor::default()).await?;
+            Ok::<_, ClientError>((id, beginning))
         });
         let mut beginnings = pin!(beginnings.try_buffered(CONCURRENCY));
         while let Some((id, beginning)) = beginnings.try_next().await? {

@@ -145,6 +145,11 @@ impl Walk {
         self.erased.add(erasures)
     }
 
+    /// Adds to the totals what another backup holds.
+    pub(super) fn count(&mut self, more: Sum) {
+        self.sum += more;
+    }
+
     /// The totals so far.
     pub(super) fn sum(&self) -> Sum {
         self.sum

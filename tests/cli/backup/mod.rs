@@ -1,5 +1,7 @@
 //! Backups: taken under load, interrupted, damaged, and restored.
 
+mod chains;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

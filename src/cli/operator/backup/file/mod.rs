@@ -3,6 +3,7 @@
 //! ```text
 //! "fastpaca backup\n"
 //! start block     the header, as JSON
+//! data block*     the inventory, if the header has its length: entries in a skippable frame of zstd
 //! data block*     length-prefixed excerpts, compressed
 //! missing block*  what could not be read, as JSON; among the other blocks, before the data that lacks it
 //! erased block*   what was erased since the backup began, as lines of JSON
@@ -18,7 +19,8 @@
 //! encrypt the location where the file is stored. Only the user who makes a backup can read it.
 //!
 //! Format 1 has no erased blocks. Versions that know no missing blocks reject an incomplete backup, so they
-//! never take it for a complete one.
+//! never take it for a complete one. To versions that know no inventory, its blocks are empty. Format 3 is that
+//! of incremental backups, so that those versions reject them.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
@@ -28,6 +30,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::erased::{self, Applied, Erased, Erasure};
+use super::inventory::{Entry, Inventory};
 use super::local::Gaps;
 use super::walk::{Sum, Walk};
 use crate::cli::missing::Missing;
@@ -37,7 +40,11 @@ use crate::version;
 
 const MAGIC: &[u8; 16] = b"fastpaca backup\n";
 const FORMAT: u32 = 2;
+const FORMAT_INCREMENTAL: u32 = 3;
 const HEAD_BYTES: usize = 32;
+/// Where the two lengths are in the head of a block.
+const STORED: usize = 4;
+const RAW: usize = 8;
 /// A block is written when it holds this many uncompressed bytes.
 const BLOCK_BYTES: usize = 4 << 20;
 /// A block of these is of about the same size.
@@ -45,12 +52,20 @@ const ERASURES_PER_BLOCK: usize = 32_768;
 const MISSING_PER_BLOCK: usize = 4_096;
 /// The default level of zstd.
 const LEVEL: i32 = 3;
+/// Begins a frame that zstd skips. The length of its contents follows.
+const SKIPPABLE: [u8; 4] = 0x184D_2A50_u32.to_le_bytes();
+/// The data of a previous backup is checked only up to this file size. Checking more could take longer than the
+/// incremental backup itself.
+const CHECKED_BYTES_MAX: u64 = 64 << 20;
 
 const START: u8 = 1;
 const DATA: u8 = 2;
 const END: u8 = 3;
 const ERASED: u8 = 4;
 const MISSING: u8 = 5;
+
+const AFTER_THE_END: &str = "something follows the end of the backup";
+const CUT_OFF: &str = "the file ends in the middle of a block";
 
 /// The header: describes the backup at the beginning of its file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -63,6 +78,21 @@ pub(super) struct Header {
     /// What a backup made with `--local` may lack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) local: Option<Gaps>,
+    /// Number of entries in the inventory, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) inventory: Option<usize>,
+    /// Set if the backup is incremental.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) previous: Option<Previous>,
+}
+
+/// The backup that an incremental one follows.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Previous {
+    pub(super) id: uuid::Uuid,
+    /// These two only help people to find the file.
+    pub(super) name: String,
+    pub(super) begun_at: String,
 }
 
 impl Header {
@@ -74,7 +104,16 @@ impl Header {
             begun_at: jiff::Timestamp::now().strftime("%FT%TZ").to_string(),
             written_by: format!("fastpaca {}", version::text()),
             local: None,
+            inventory: None,
+            previous: None,
         }
+    }
+
+    /// Makes it the header of an incremental backup.
+    pub(super) fn follow(&mut self, previous: &Reader) {
+        let name = previous.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let (id, begun_at) = (previous.header.id, previous.header.begun_at.clone());
+        (self.format, self.previous) = (FORMAT_INCREMENTAL, Some(Previous { id, name, begun_at }));
     }
 }
 
@@ -105,8 +144,13 @@ pub(super) struct Writer {
 
 impl Writer {
     /// Begins a backup, or resumes the one in the file. When it resumes, `walk` continues after the last
-    /// complete block.
-    pub(super) fn open(path: &Path, header: &Header, walk: &mut Walk) -> Result<Writer, String> {
+    /// complete block, and the file keeps its own header and inventory.
+    pub(super) fn open(
+        path: &Path,
+        header: &Header,
+        inventory: &[Entry],
+        walk: &mut Walk,
+    ) -> Result<Writer, String> {
         let failed = |error: io::Error| format!("{}: {error}", path.display());
         let file = files::private().read(true).truncate(false).open(path);
         let file = file.map_err(failed)?;
@@ -117,10 +161,11 @@ impl Writer {
             }
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
-        let (id, begun_at, offset) = match file.metadata().map_err(failed)?.len() {
-            0 => (0, header.begun_at.clone(), 0),
+        let resumed = match file.metadata().map_err(failed)?.len() {
+            0 => None,
             _ => resume(path, header, walk)?,
         };
+        let (id, begun_at, offset) = resumed.unwrap_or_else(|| (0, header.begun_at.clone(), 0));
         file.set_len(offset).map_err(failed)?;
         let (waiting, missing) = Default::default();
         let mut writer = Writer { file, path: path.to_owned(), id, begun_at, offset, waiting, missing };
@@ -130,6 +175,10 @@ impl Writer {
             // The header block contains the id, so its digest is computed with id 0.
             writer.block(START, &serde_json::to_vec(header).expect("plain values become JSON"))?;
             writer.id = header.id.as_u128();
+            for entries in inventory.chunks(BLOCK_BYTES / size_of::<Entry>()).map(<[Entry]>::as_flattened) {
+                let frame = [&SKIPPABLE, &(entries.len() as u32).to_le_bytes(), entries].concat();
+                writer.stored_block(DATA, &frame, 0)?;
+            }
         }
         Ok(writer)
     }
@@ -181,17 +230,20 @@ impl Writer {
 
     fn block(&mut self, kind: u8, raw: &[u8]) -> Result<(), String> {
         let payload = zstd::bulk::compress(raw, LEVEL).map_err(|error| self.failed(&error))?;
+        self.stored_block(kind, &payload, raw.len())
+    }
+
+    fn stored_block(&mut self, kind: u8, payload: &[u8], raw_len: usize) -> Result<(), String> {
         let mut head = [0; HEAD_BYTES];
         head[0] = kind;
-        let [stored, raw_len] =
-            [payload.len(), raw.len()].map(|len| u32::try_from(len).map(u32::to_le_bytes));
+        let [stored, raw_len] = [payload.len(), raw_len].map(|len| u32::try_from(len).map(u32::to_le_bytes));
         let too_long = |_| "a block is too long".to_owned();
         head[4..8].copy_from_slice(&stored.map_err(too_long)?);
         head[8..12].copy_from_slice(&raw_len.map_err(too_long)?);
-        let digest = digest(self.id, self.offset, &head[..16], &payload);
+        let digest = digest(self.id, self.offset, &head[..16], payload);
         head[16..].copy_from_slice(&digest.to_le_bytes());
         self.write(&head)?;
-        self.write(&payload)
+        self.write(payload)
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
@@ -215,12 +267,21 @@ fn digest(id: u128, offset: u64, head: &[u8], payload: &[u8]) -> u128 {
 }
 
 /// Reads an interrupted backup. Returns its id, when it was begun, and the offset where writing continues.
-fn resume(path: &Path, ours: &Header, walk: &mut Walk) -> Result<(u128, String, u64), String> {
+/// `None` if it must begin again.
+fn resume(path: &Path, ours: &Header, walk: &mut Walk) -> Result<Option<(u128, String, u64)>, String> {
     let begun = Reader::open(path);
     let mut reader = begun.map_err(|why| format!("{why}; it is left as it is: move it away"))?;
+    let is_incremental = ours.previous.is_some();
     let (theirs, ours) = (&reader.header.cluster_id, &ours.cluster_id);
     if theirs != ours {
         return Err(format!("{}: begun of cluster {theirs}, not of {ours}", path.display()));
+    }
+    // An inventory has no IDs, so it does not tell what an incremental backup has left to read.
+    if reader.header.previous.is_some() || reader.header.inventory.is_some() && reader.inventory().is_err() {
+        return Ok(None);
+    }
+    if is_incremental {
+        return Err(format!("{}: a full backup was begun there: resume it, or move it away", path.display()));
     }
     let (mut offset, mut reading) = (reader.offset, Walk::default());
     // The last block may be incomplete, because the backup was interrupted while writing it. If a
@@ -233,7 +294,7 @@ fn resume(path: &Path, ours: &Header, walk: &mut Walk) -> Result<(u128, String, 
             (offset, *walk) = (reader.offset, reading.clone());
         }
     }
-    Ok((reader.id, reader.header.begun_at, offset))
+    Ok(Some((reader.id, reader.header.begun_at, offset)))
 }
 
 /// Reads a backup from its header to its end block.
@@ -262,10 +323,10 @@ impl Reader {
             return Err(format!("{}: this is no backup", path.display()));
         }
         reader.offset = MAGIC.len() as u64;
-        let (kind, raw) = reader.block()?;
+        let (kind, raw) = reader.checked_block().map_err(|why| reader.damaged(MAGIC.len() as u64, &why))?;
         let header: Option<Header> = serde_json::from_slice(&raw).ok();
         match header {
-            Some(header) if kind == START && (1..=FORMAT).contains(&header.format) => {
+            Some(header) if kind == START && (1..=FORMAT_INCREMENTAL).contains(&header.format) => {
                 (reader.id, reader.header) = (header.id.as_u128(), header);
                 Ok(reader)
             }
@@ -275,12 +336,68 @@ impl Reader {
                 header.written_by,
                 header.format
             )),
-            _ => Err(reader.damaged("the header cannot be read")),
+            _ => Err(reader.damaged(MAGIC.len() as u64, "the header cannot be read")),
         }
     }
 
     pub(super) fn header(&self) -> &Header {
         &self.header
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(super) fn check_cluster(&self, cluster: &str) -> Result<(), String> {
+        match &self.header.cluster_id {
+            other if other == cluster => Ok(()),
+            other => Err(format!("{}: a backup of cluster {other}, not of {cluster}", self.path.display())),
+        }
+    }
+
+    /// Reads the inventory, which follows the header.
+    pub(super) fn inventory(&mut self) -> Result<Inventory, String> {
+        let Some(count) = self.header.inventory else {
+            let why = match self.header.local {
+                Some(_) => "it was taken with --local",
+                None => "an older version wrote it, or ran on a node of the cluster",
+            };
+            return Err(format!("{}: no backup can follow it, because {why}", self.path.display()));
+        };
+        let mut entries = Vec::new();
+        while entries.len() < count {
+            let begin = self.offset;
+            let frame = self.head().and_then(|head| self.payload(&head));
+            let frame = frame.map_err(|why| self.damaged(begin, &why))?;
+            let contents = frame.strip_prefix(&SKIPPABLE).and_then(|rest| rest.get(size_of::<u32>()..));
+            let contents = contents.ok_or_else(|| self.damaged(begin, "the inventory is cut off"))?;
+            entries.extend_from_slice(contents.as_chunks().0);
+        }
+        Ok(Inventory(entries))
+    }
+
+    /// Checks that the backup has ended and lacks nothing. Skips the data of a large one.
+    pub(super) fn check_complete(mut self) -> Result<(), String> {
+        loop {
+            let begin = self.offset;
+            let kind = self.pass_block().map_err(|why| self.damaged(begin, &why))?;
+            match kind {
+                MISSING => return Err(format!("{}: it is incomplete", self.path.display())),
+                END if self.offset == self.size => return Ok(()),
+                END => return Err(self.damaged(begin, AFTER_THE_END)),
+                _ => {}
+            }
+        }
+    }
+
+    fn pass_block(&mut self) -> Result<u8, String> {
+        let head = self.head()?;
+        if head[0] == DATA && self.size > CHECKED_BYTES_MAX {
+            self.skip_payload(&head)?;
+        } else {
+            self.payload(&head)?;
+        }
+        Ok(head[0])
     }
 
     /// Number of bytes read so far.
@@ -311,20 +428,14 @@ impl Reader {
 
     /// Skips other blocks, and stops before the end block.
     pub(super) fn next_erased(&mut self) -> Result<Option<Vec<Erasure>>, String> {
-        let failed = |error: io::Error| error.to_string();
         loop {
-            let mut head = [0; HEAD_BYTES];
-            self.file.read_exact(&mut head).map_err(failed)?;
-            let stored = u32::from_le_bytes([head[4], head[5], head[6], head[7]]);
-            match head[0] {
-                END => return self.file.seek_relative(-(HEAD_BYTES as i64)).map(|()| None).map_err(failed),
-                ERASED => {
-                    self.file.seek_relative(-(HEAD_BYTES as i64)).map_err(failed)?;
-                    return erasures(&self.checked_block()?.1).map(Some);
-                }
-                _ => self.file.seek_relative(stored.into()).map_err(failed)?,
+            let head = self.head()?;
+            if ![END, ERASED].contains(&head[0]) {
+                self.skip_payload(&head)?;
+                continue;
             }
-            self.offset += HEAD_BYTES as u64 + u64::from(stored);
+            self.file.seek_relative(-(HEAD_BYTES as i64)).map_err(|error| error.to_string())?;
+            return if head[0] == END { Ok(None) } else { erasures(&self.checked_block()?.1).map(Some) };
         }
     }
 
@@ -341,7 +452,7 @@ impl Reader {
         if !matches!(read, Ok(Some(_))) {
             self.offset = begin;
         }
-        read.map_err(|why| format!("{}: at offset {begin}: {why}", self.path.display()))
+        read.map_err(|why| self.damaged(begin, &why))
     }
 
     fn contents(&mut self, walk: &mut Walk) -> Result<Option<Vec<Excerpt>>, String> {
@@ -367,7 +478,7 @@ impl Reader {
                 let end: End = serde_json::from_slice(&raw).map_err(|error| error.to_string())?;
                 walk.check_end(end.sum)?;
                 if self.offset != self.size {
-                    return Err("something follows the end of the backup".to_owned());
+                    return Err(AFTER_THE_END.to_owned());
                 }
                 Ok(None)
             }
@@ -375,39 +486,51 @@ impl Reader {
         }
     }
 
-    fn block(&mut self) -> Result<(u8, Vec<u8>), String> {
-        let begin = self.offset;
-        self.checked_block().map_err(|why| format!("{}: at offset {begin}: {why}", self.path.display()))
+    fn checked_block(&mut self) -> Result<(u8, Vec<u8>), String> {
+        let head = self.head()?;
+        let raw = zstd::bulk::decompress(&self.payload(&head)?, length(&head, RAW) as usize);
+        Ok((head[0], raw.map_err(|error| error.to_string())?))
     }
 
-    fn checked_block(&mut self) -> Result<(u8, Vec<u8>), String> {
-        let begin = self.offset;
-        let left = self.size.saturating_sub(begin);
+    /// Reads the head of the next block. `offset` moves on only with its payload.
+    fn head(&mut self) -> Result<[u8; HEAD_BYTES], String> {
+        let left = self.size.saturating_sub(self.offset);
         if left == 0 {
             return Err("the file ends without the end of the backup".to_owned());
         }
-        let cut_off = |_| "the file ends in the middle of a block".to_owned();
         let mut head = [0; HEAD_BYTES];
-        self.file.read_exact(&mut head).map_err(cut_off)?;
-        let number = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-        let (stored, raw) = (number(4) as usize, number(8) as usize);
+        self.file.read_exact(&mut head).map_err(|_| CUT_OFF)?;
         // The digest has not been checked yet, so the length is trusted only up to the end of the file.
-        if stored as u64 > left - HEAD_BYTES as u64 {
-            return Err("the file ends in the middle of a block, or the block is damaged".to_owned());
+        if HEAD_BYTES as u64 + u64::from(length(&head, STORED)) > left {
+            return Err(format!("{CUT_OFF}, or the block is damaged"));
         }
-        let mut payload = vec![0; stored];
-        self.file.read_exact(&mut payload).map_err(cut_off)?;
-        if digest(self.id, begin, &head[..16], &payload).to_le_bytes() != head[16..] {
-            return Err("the block is damaged".to_owned());
-        }
-        let raw = zstd::bulk::decompress(&payload, raw).map_err(|error| error.to_string())?;
-        self.offset = begin + (HEAD_BYTES + stored) as u64;
-        Ok((head[0], raw))
+        Ok(head)
     }
 
-    fn damaged(&self, why: &str) -> String {
-        format!("{}: at offset {}: {why}", self.path.display(), MAGIC.len())
+    /// Reads the stored bytes of a block, and checks its digest.
+    fn payload(&mut self, head: &[u8; HEAD_BYTES]) -> Result<Vec<u8>, String> {
+        let mut payload = vec![0; length(head, STORED) as usize];
+        self.file.read_exact(&mut payload).map_err(|_| CUT_OFF)?;
+        if digest(self.id, self.offset, &head[..16], &payload).to_le_bytes() != head[16..] {
+            return Err("the block is damaged".to_owned());
+        }
+        self.offset += (HEAD_BYTES + payload.len()) as u64;
+        Ok(payload)
     }
+
+    fn skip_payload(&mut self, head: &[u8; HEAD_BYTES]) -> Result<(), String> {
+        let stored = length(head, STORED);
+        self.offset += HEAD_BYTES as u64 + u64::from(stored);
+        self.file.seek_relative(stored.into()).map_err(|error| error.to_string())
+    }
+
+    fn damaged(&self, offset: u64, why: &str) -> String {
+        format!("{}: at offset {offset}: {why}", self.path.display())
+    }
+}
+
+fn length(head: &[u8; HEAD_BYTES], at: usize) -> u32 {
+    u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]])
 }
 
 fn erasures(raw: &[u8]) -> Result<Vec<Erasure>, String> {
@@ -426,147 +549,4 @@ fn excerpts(mut raw: &[u8]) -> Result<Vec<Excerpt>, String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::fs;
-    use std::sync::Arc;
-
-    use super::*;
-    use crate::conversation::{
-        Action, ChangeKind, Command, ConversationId, IdempotencyRecord, Restore, RestoredKeys,
-        RestoredVersion,
-    };
-    use crate::shards::{Cursor, RestoringCommand};
-
-    /// An excerpt of a conversation without events: its creation if `after` is `None`, then these keys.
-    fn excerpt(id: &str, after: Option<u64>, keys: &[u8], next: Option<Cursor>) -> Excerpt {
-        let (body, at_ms) = ([1; 16], 5);
-        let record = IdempotencyRecord {
-            first_seq: 1,
-            count: 1,
-            version: 1,
-            body,
-            at_ms,
-            created: false,
-            rewound: None,
-        };
-        let restored = keys.iter().map(|key| ([*key; 16], record)).collect();
-        let versions = if after.is_none() {
-            vec![RestoredVersion::Change(ChangeKind::Created(Arc::default()))]
-        } else {
-            vec![]
-        };
-        let restored = RestoredKeys { after: 0, keys: restored };
-        let restore = Restore { after, versions, keys: Some(restored), ..Restore::default() };
-        let id = ConversationId::parse(id).unwrap();
-        let command = Command::new(id.clone(), 5, Action::Restore(restore)).encode();
-        let (digest, keys, first_version) = ((0, 0), keys.len() as u64, 0);
-        let command =
-            RestoringCommand { after, upto: 0, digest, keys, command, first_version, links: Vec::new() };
-        Excerpt { id: id.as_str().to_owned(), commands: vec![command], next }
-    }
-
-    fn keep(excerpt: &Excerpt, walk: &mut Walk, writer: &mut Writer) {
-        walk.take(excerpt).unwrap();
-        writer.add(&excerpt.encode()).unwrap();
-        writer.flush().unwrap();
-    }
-
-    #[test]
-    fn a_backup_interrupted_within_keys_resumes_before_them() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("b.partial");
-        let mut walk = Walk::default();
-        let header = Header::new("cluster");
-        let mut writer = Writer::open(&path, &header, &mut walk).unwrap();
-        let amid = Cursor { version: 1, key: 2, keys: 2, ..Cursor::default() };
-        keep(&excerpt("a", None, &[1, 2], None), &mut walk, &mut writer);
-        let whole = fs::metadata(&path).unwrap().len();
-        keep(&excerpt("b", None, &[1, 2], Some(amid)), &mut walk, &mut writer);
-        drop(writer);
-
-        let mut walk = Walk::default();
-        let mut writer = Writer::open(&path, &header, &mut walk).unwrap();
-        assert_eq!((walk.position(), walk.sum().keys), ((Some("a"), None), 2));
-        assert_eq!(fs::metadata(&path).unwrap().len(), whole);
-        keep(&excerpt("b", None, &[2, 3], Some(amid)), &mut walk, &mut writer);
-        let again = walk.take(&excerpt("b", Some(0), &[4, 2], None)).unwrap_err();
-        assert!(again.contains("forgotten and used again"), "{again}");
-    }
-
-    #[test]
-    fn an_interrupted_backup_resumes_before_what_was_missing() {
-        let dir = tempfile::tempdir().unwrap();
-        let (path, header, mut walk) =
-            (dir.path().join("b.partial"), Header::new("cluster"), Walk::default());
-        let mut writer = Writer::open(&path, &header, &mut walk).unwrap();
-        keep(&excerpt("a", None, &[], None), &mut walk, &mut writer);
-        let conversations = [("b".to_owned(), "damaged".to_owned())].into();
-        writer.add_missing(Missing { conversations, ..Missing::default() }).unwrap();
-        keep(&excerpt("c", None, &[], None), &mut walk, &mut writer);
-        drop(writer);
-
-        let mut walk = Walk::default();
-        Writer::open(&path, &header, &mut walk).unwrap();
-        assert_eq!((walk.position(), walk.missing().len()), ((Some("a"), None), 0));
-    }
-
-    /// A backup that ends with these erasures. Conversation `a` breaks off after its creation.
-    fn broken_off(path: &Path, erasures: &str) -> Result<Sum, String> {
-        let mut walk = Walk::default();
-        let mut writer = Writer::open(path, &Header::new("cluster"), &mut walk).unwrap();
-        let next = Some(Cursor { version: 1, ..Cursor::default() });
-        keep(&excerpt("a", None, &[], next), &mut walk, &mut writer);
-        keep(&Excerpt { id: "a".to_owned(), commands: Vec::new(), next: None }, &mut walk, &mut writer);
-        keep(&excerpt("b", None, &[], None), &mut walk, &mut writer);
-        let erasures = erased::parse(erasures).unwrap();
-        walk.take_erased(&erasures).unwrap();
-        writer.add_erased(&erasures).unwrap();
-        writer.finish(End { sum: walk.sum(), ..End::default() }).unwrap();
-
-        let (mut reader, mut walk) = (Reader::open(path).unwrap(), Walk::default());
-        while reader.next(&mut walk)?.is_some() {}
-        Ok(walk.sum())
-    }
-
-    #[test]
-    fn only_an_erased_conversation_may_break_off() {
-        let dir = tempfile::tempdir().unwrap();
-        let [a, b] = ["a", "b"].map(|id| ConversationId::parse(id).unwrap());
-        let digest = |id: &ConversationId| u128::from_be_bytes(id.digest());
-        let erasure = |id| format!(r#"{{"digest":"{:032x}","below_version":2,"erased_at":""}}"#, digest(id));
-        let path = dir.path().join("whole");
-        let sum = Sum { conversations: 2, versions: 2, keys: 0, erasures: 1 };
-        assert_eq!(broken_off(&path, &erasure(&a)), Ok(sum));
-        let erased = Reader::open(&path).unwrap().erased();
-        assert!(erased.has(&a, 0) && !erased.has(&a, 2) && !erased.has(&b, 0));
-        let rejected = broken_off(&dir.path().join("other"), &erasure(&b)).unwrap_err();
-        assert!(rejected.contains("a is not whole"), "{rejected}");
-    }
-
-    #[test]
-    fn end_blocks_with_and_without_log_positions_are_read() {
-        let older = r#"{"conversations":1,"versions":2,"keys":3,"erasures":4}"#;
-        let mut end: End = serde_json::from_str(older).unwrap();
-        assert_eq!((end.sum.keys, end.applied.len()), (3, 0));
-        end.applied.insert(7, 9);
-        let newer = serde_json::to_string(&end).unwrap();
-        assert_eq!(newer, r#"{"conversations":1,"versions":2,"keys":3,"erasures":4,"applied":{"7":9}}"#);
-        assert_eq!(serde_json::from_str::<Sum>(&newer).unwrap(), end.sum, "as older versions read it");
-    }
-
-    #[test]
-    fn a_file_that_is_no_backup_is_not_changed() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("b.partial");
-        let header = Header::new("cluster");
-        for theirs in ["mine", &"mine ".repeat(100), "fastpaca backup\n and more"] {
-            fs::write(&path, theirs).unwrap();
-            let rejected = Writer::open(&path, &header, &mut Walk::default()).err().unwrap();
-            assert!(rejected.contains("it is left as it is"), "{rejected}");
-            assert_eq!(fs::read(&path).unwrap(), theirs.as_bytes());
-        }
-        fs::write(&path, "").unwrap();
-        Writer::open(&path, &header, &mut Walk::default()).map(drop).unwrap();
-        assert_eq!(Reader::open(&path).unwrap().header(), &header);
-    }
-}
+mod tests;
