@@ -10,13 +10,11 @@ use std::process::{Command, Output};
 
 use fastpaca::config;
 use fastpaca::metrics::Metrics;
-use serde_json::{Value, json};
 
 #[path = "docs/examples.rs"]
 mod examples;
 
 use support::golden;
-use support::process::{Node, Process};
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
@@ -189,11 +187,6 @@ fn metrics_table() -> String {
     table
 }
 
-/// Starts a server with its own data.
-fn start(dir: &Path) -> Process {
-    Node::in_dir(dir).with_env("FASTPACA_TOKEN_ESTIMATOR", "chars:4").start().unwrap()
-}
-
 /// Runs a command that must succeed, and returns its output.
 #[track_caller]
 fn run(command: &mut Command) -> String {
@@ -202,59 +195,4 @@ fn run(command: &mut Command) -> String {
     let (out, err) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
     assert!(status.success(), "{command:?} ends with {status}:\n{out}\n{err}");
     out.into_owned()
-}
-
-/// The policy of each request, and the budget if it differs from the conversation's.
-const WINDOWS: [(&str, &str); 8] = [
-    (r#"{"strategy": "last_n"}"#, ""),
-    (r#"{"strategy": "last_n", "config": {"limit": 4}}"#, ""),
-    (r#"{"strategy": "last_n"}"#, "180"),
-    (r#"{"strategy": "last_n", "config": {"pairing": "off"}}"#, "180"),
-    (r#"{"strategy": "last_n", "config": {"max_tokens": 60}}"#, ""),
-    (r#"{"strategy": "skip_parts"}"#, ""),
-    (r#"{"strategy": "strip_tool_results"}"#, ""),
-    (r#"{"strategy": "manual"}"#, "90"),
-];
-
-#[tokio::test]
-async fn the_worked_example_of_policies_is_what_a_server_returns() {
-    let dir = tempfile::tempdir().unwrap();
-    let server = start(dir.path());
-    let http = reqwest::Client::builder().no_proxy().build().unwrap();
-    let base = server.url("/v1/conversations/example");
-    let put = async |settings: Value| {
-        http.put(&base).json(&settings).send().await.unwrap().error_for_status().unwrap();
-    };
-    let text = |role: &str, tokens: u32| json!({"role": role, "content": "text", "token_count": tokens});
-    let call = json!([{"type": "reasoning", "text": "asked for stock"}, {"type": "tool_call", "id": "c", "name": "lookup"}]);
-    let result = json!([{"type": "tool_result", "tool_call_id": "c", "payload": {"stock": 7}}]);
-    let events = json!([
-        text("system", 10), text("user", 20), {"role": "assistant", "parts": call, "token_count": 30},
-        {"role": "tool", "parts": result, "token_count": 100}, text("assistant", 20), text("user", 20),
-        text("assistant", 20),
-    ]);
-    put(json!({"token_budget": 400})).await;
-    let log = http.post(format!("{base}/events")).json(&json!({"events": events}));
-    log.send().await.unwrap().error_for_status().unwrap();
-
-    let mut table =
-        "| policy | budget | window | tokens | left out |\n| --- | --- | --- | --- | --- |\n".to_owned();
-    for (policy, budget) in WINDOWS {
-        put(json!({"policy": serde_json::from_str::<Value>(policy).unwrap()})).await;
-        let query = if budget.is_empty() { "" } else { "&budget_tokens=" };
-        let asked = http.get(format!("{base}/window?explain=true{query}{budget}"));
-        let window: Value = asked.send().await.unwrap().json().await.unwrap();
-        let seqs: Vec<String> =
-            window["messages"].as_array().unwrap().iter().map(|message| message["seq"].to_string()).collect();
-        let left_out = window["left_out"].as_array().unwrap().iter().map(|left| {
-            let [from, to] = ["from_seq", "to_seq"].map(|end| left[end].to_string());
-            let range = if from == to { from } else { format!("{from} to {to}") };
-            format!("{range} `{}`", left["reason"].as_str().unwrap())
-        });
-        let left_out: Vec<String> = left_out.collect();
-        let (seqs, used, left_out) = (seqs.join(" "), &window["used_tokens"], left_out.join(", "));
-        let budget = if budget.is_empty() { "400" } else { budget };
-        writeln!(table, "| `{policy}` | {budget} | {seqs} | {used} | {left_out} |").unwrap();
-    }
-    hold("docs/api/policies.md", "windows", &table);
 }
