@@ -75,7 +75,7 @@ impl Endpoints {
         Ok(used.iter().map(|used| used.div_duration_f64(length)).collect())
     }
 
-    fn cpu_since(&self, before: &[Duration]) -> Result<Vec<Duration>, Error> {
+    pub(crate) fn cpu_since(&self, before: &[Duration]) -> Result<Vec<Duration>, Error> {
         Ok(self.cpu_times()?.iter().zip(before).map(|(after, before)| *after - *before).collect())
     }
 }

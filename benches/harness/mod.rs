@@ -13,6 +13,7 @@ pub(crate) mod nodes;
 pub(crate) mod reference;
 pub(crate) mod report;
 pub(crate) mod run;
+pub(crate) mod search;
 
 use arguments::Start;
 pub(crate) use fastpaca::advise::trial::text;

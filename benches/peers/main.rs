@@ -8,11 +8,13 @@
 //! `-- replies` measures streaming replies instead; with `--quick` it runs one round in place of three.
 //! `-- capacity` measures only how many replies three nodes carry.
 //! `-- retention` measures what finished replies leave behind.
+//! `-- idle --text DIR` measures what idle conversations cost, with the real text below `DIR`.
 
 #![allow(clippy::print_stdout, clippy::print_stderr)] // A bench reports on its standard output.
 
 #[path = "../harness/mod.rs"]
 mod harness;
+mod idle;
 mod protocols;
 mod replies;
 mod servers;
@@ -24,7 +26,9 @@ use harness::*;
 use std::process::ExitCode;
 
 #[derive(Parser)]
-#[command(about = "Turns, durable appends and streaming replies, compared with those of other systems")]
+#[command(
+    about = "Turns, durable appends, streaming replies and idle conversations, compared with those of other systems"
+)]
 struct Arguments {
     #[arg(value_enum, default_value = "appends")]
     scenario: Scenario,
@@ -32,6 +36,8 @@ struct Arguments {
     common: arguments::Common,
     #[command(flatten)]
     filters: turn::Filters,
+    #[command(flatten)]
+    idle: idle::Options,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
@@ -41,10 +47,11 @@ enum Scenario {
     Replies,
     Capacity,
     Retention,
+    Idle,
 }
 
 fn main() -> ExitCode {
-    let Arguments { scenario, common, filters } = Arguments::parse();
+    let Arguments { scenario, common, filters, idle } = Arguments::parse();
     run_or_assist(
         &common.start,
         || run::assist(protocols::generate),
@@ -54,6 +61,7 @@ fn main() -> ExitCode {
             Scenario::Replies => replies::run(&common),
             Scenario::Capacity => replies::capacity(&common),
             Scenario::Retention => replies::retention(&common),
+            Scenario::Idle => idle::run(&common, &idle),
         },
     )
 }

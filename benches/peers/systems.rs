@@ -9,6 +9,7 @@ use crate::report::Report;
 use crate::run::{Measured, Reference, Role, median_by};
 use crate::servers::Servers;
 use crate::{Error, machine};
+use fastpaca::shards::placement::GROUPS;
 use support::postgres::Postgres;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,29 +25,30 @@ pub(crate) enum System {
     Etcd {
         nodes: usize,
     },
+    /// The conversations are spread over the streams. Each stream with replicas is a Raft group.
     JetStream {
         nodes: usize,
+        streams: u64,
     },
 }
 
-/// Streams over which JetStream spreads the conversations: the faster of 1 and 16. With `sync_interval:
-/// always`, a stream without replicas syncs each message by itself, and one with replicas all that have
-/// queued.
-fn jetstream_streams(nodes: usize) -> u64 {
-    if nodes == 1 { 16 } else { 1 }
-}
+/// With `sync_interval: always`, a stream with replicas syncs all messages that have queued, so one stream is
+/// fastest. A stream without replicas syncs each message by itself, so a single node gets 16.
+pub(crate) const JETSTREAM_CLUSTER: System = System::JetStream { nodes: NODES, streams: 1 };
 
-const SYSTEMS: [System; 10] = [
+const SYSTEMS: [System; 11] = [
     System::Floor,
     System::Fastpaca { nodes: 1 },
     System::Redis,
     System::Postgres,
     System::Etcd { nodes: 1 },
-    System::JetStream { nodes: 1 },
+    System::JetStream { nodes: 1, streams: 16 },
     System::Fastpaca { nodes: NODES },
     System::FastpacaAtLeaders,
     System::Etcd { nodes: NODES },
-    System::JetStream { nodes: NODES },
+    JETSTREAM_CLUSTER,
+    // As many Raft groups as Fastpaca has.
+    System::JetStream { nodes: NODES, streams: GROUPS as u64 },
 ];
 
 const MESSAGES: &str = "CREATE TABLE messages (
@@ -84,7 +86,7 @@ impl System {
             System::Redis => "Redis Streams".into(),
             System::Postgres => "Postgres".into(),
             System::Etcd { nodes } => format!("etcd, nodes: {nodes}"),
-            System::JetStream { nodes } => format!("JetStream, nodes: {nodes}"),
+            System::JetStream { nodes, streams } => format!("JetStream, nodes: {nodes}, streams: {streams}"),
         }
     }
 }
@@ -145,8 +147,8 @@ fn report(medians: &[(System, Measured)], conversations: u64) {
     for (what, ours, theirs, least) in [
         ("append rate, tokens counted, × floor", one, System::Floor, 0.65),
         ("append rate, tokens counted, × Redis", one, System::Redis, 0.55),
-        ("append rate of 3 nodes, × JetStream", three, System::JetStream { nodes: NODES }, 1.1),
-        ("the same at the leaders", System::FastpacaAtLeaders, System::JetStream { nodes: NODES }, 1.1),
+        ("append rate of 3 nodes, × JetStream", three, JETSTREAM_CLUSTER, 1.1),
+        ("the same at the leaders", System::FastpacaAtLeaders, JETSTREAM_CLUSTER, 1.1),
     ] {
         if let (Some(ours), Some(theirs)) = (rate(ours), rate(theirs)) {
             report.at_least(what, ours / theirs, least);
@@ -182,8 +184,8 @@ fn appended(common: &Common, system: System) -> Result<Measured, Error> {
             other(Protocol::Postgres { url: postgres.url() }, at)
         }
         System::Etcd { nodes } => other(Protocol::Etcd, Servers::etcd(dir.path(), nodes)?.at()),
-        System::JetStream { nodes } => {
-            let (streams, nats) = (jetstream_streams(nodes), Servers::nats(dir.path(), nodes)?);
+        System::JetStream { nodes, streams } => {
+            let nats = Servers::nats(dir.path(), nodes)?;
             jetstream::create_streams(nats.addresses[0], streams, nodes)?;
             other(Protocol::JetStream { streams }, nats.at())
         }

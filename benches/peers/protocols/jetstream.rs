@@ -52,7 +52,7 @@ impl Client {
             let response = self.receive().await?;
             // An error comes before the name of the stream.
             if !response.starts_with(br#"{"stream":"#) {
-                return Err(format!("JetStream said {}", String::from_utf8_lossy(response)).into());
+                return Err(format!("JetStream responded with {}", String::from_utf8_lossy(response)).into());
             }
         }
         Ok(())
@@ -76,7 +76,7 @@ impl Client {
                 Some("MSG") => break,
                 Some("PING") => self.stream.write_all(b"PONG\r\n").await?,
                 Some("INFO") => {}
-                _ => return Err(format!("NATS said {:?}", self.line).into()),
+                _ => return Err(format!("NATS sent {:?}", self.line).into()),
             }
         }
         let len: usize = self.line.split_whitespace().next_back().unwrap_or_default().parse()?;
@@ -105,9 +105,9 @@ pub(crate) async fn consume(
 
 /// Creates the streams. Their servers may still be starting.
 pub(crate) fn create_streams(address: SocketAddr, streams: u64, replicas: usize) -> Result<(), Error> {
-    let begin = Instant::now();
     block_on(async {
         for stream in 0..streams {
+            let begin = Instant::now();
             while let Err(error) = create(address, stream, replicas).await {
                 if begin.elapsed() > CREATE_MAX {
                     return Err(error);

@@ -17,7 +17,7 @@ use crate::nodes::{Cluster, NODES, Single, bytes_below, with_settings};
 use crate::protocols::jetstream;
 use crate::report::{Report, Verdict, megabytes};
 use crate::servers::Servers;
-use crate::systems::System;
+use crate::systems::{JETSTREAM_CLUSTER, System};
 use crate::{Error, machine};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::fs::Metadata;
@@ -56,7 +56,7 @@ pub(crate) fn run(common: &Common) -> Result<(), Error> {
     let ours = bench.fastpaca(&cluster.at())?;
     bench.capacity(&cluster.at());
     drop(cluster);
-    bench.compare(&ours, System::JetStream { nodes: NODES }, Protocol::JetStream, |dir| {
+    bench.compare(&ours, JETSTREAM_CLUSTER, Protocol::JetStream, |dir| {
         let nats = Servers::nats(dir, NODES)?;
         jetstream::create_streams(nats.addresses[0], 1, NODES)?;
         Ok(nats)

@@ -3,13 +3,12 @@
 use super::{Bench, PREPARING_CONNECTIONS};
 use crate::Error;
 use crate::load::{APPEND, CONNECTIONS, Conversations, Endpoints, LISTED, Request};
-use crate::nodes::get_json;
 use crate::run::{Measured, median_by};
+use crate::search::{median_ms, query_ms, search_ms};
 use crate::text::{Random, prose};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
 use support::postgres::Postgres;
 
 /// They take turns to create conversations. The first one searches.
@@ -42,14 +41,14 @@ impl Bench {
 
         let megabytes = chats as usize * MESSAGES * TEXT_BYTES / 1_000_000;
         self.report.title(&format!("A search of {chats} chats with {megabytes} MB of text, among {all}"));
-        let absent = median_ms(|| search_ms(&at, ABSENT, 0))?;
-        let common = median_ms(|| search_ms(&at, COMMON, LISTED))?;
+        let absent = median_ms(|_| search_ms(&at, 0, ABSENT, 0))?;
+        let common = median_ms(|_| search_ms(&at, 0, COMMON, LISTED))?;
         self.report.value("finds nothing", format_args!("{absent:.1} ms"));
         self.report.value("first page for a common word", format_args!("{common:.1} ms"));
         self.report.at_most("a common word, × a search that finds nothing", common / absent, COMMON_MAX);
         if let Some(postgres) = Postgres::start() {
             fill(&postgres, all)?;
-            let [unicode, ascii] = ["C.utf8", "C"].map(|it| median_ms(|| ilike_ms(&postgres, it)));
+            let [unicode, ascii] = ["C.utf8", "C"].map(|it| median_ms(|_| ilike_ms(&postgres, it)));
             let (unicode, ascii) = (unicode?, ascii?);
             self.report.value("ILIKE", format_args!("{unicode:.1} ms"));
             self.report.value("ILIKE that folds only ASCII", format_args!("{ascii:.1} ms"));
@@ -63,9 +62,9 @@ impl Bench {
             rustix::fs::fadvise(File::open(path)?, 0, None, rustix::fs::Advice::DontNeed)?;
         }
         let at = server.at();
-        self.report.value("with a cold page cache", format_args!("{:.1} ms", search_ms(&at, ABSENT, 0)?));
+        self.report.value("with a cold page cache", format_args!("{:.1} ms", search_ms(&at, 0, ABSENT, 0)?));
         at.load(append(MESSAGES), own, CONNECTIONS).requests(9 * chats).send()?;
-        let tenfold = median_ms(|| search_ms(&at, ABSENT, 0))?;
+        let tenfold = median_ms(|_| search_ms(&at, 0, ABSENT, 0))?;
         self.report.value("with ten times the text", format_args!("{tenfold:.1} ms"));
         Ok(())
     }
@@ -80,7 +79,7 @@ impl Bench {
             std::thread::scope(|scope| {
                 let searches = scope.spawn(|| {
                     while !is_over.load(Ordering::Relaxed) {
-                        search_ms(at, ABSENT, 0)?;
+                        search_ms(at, 0, ABSENT, 0)?;
                     }
                     Ok::<_, Error>(())
                 });
@@ -96,24 +95,6 @@ impl Bench {
         self.report.rows(["without", "during"], &median);
         self.report.at_most("p99 of appends during searches, × without", ratio(&median), P99_MAX);
         Ok(())
-    }
-}
-
-fn median_ms(measure: impl Fn() -> Result<f64, Error>) -> Result<f64, Error> {
-    Ok(median_by((0..7).map(|_| measure()).collect::<Result<_, _>>()?, |ms| *ms))
-}
-
-/// Follows the cursor until a page has conversations, which must be as many as `expected`.
-fn search_ms(at: &Endpoints, word: &str, expected: u64) -> Result<f64, Error> {
-    let (begin, mut cursor) = (Instant::now(), String::new());
-    loop {
-        let path = format!("/v1/conversations?metadata.user=u0&limit={LISTED}&q={word}{cursor}");
-        let page = get_json(at.addresses[0], &path)?;
-        match (page["conversations"].as_array().map_or(0, Vec::len) as u64, page["next_cursor"].as_str()) {
-            (0, Some(next)) => cursor = format!("&cursor={next}"),
-            (found, _) if found == expected => return Ok(begin.elapsed().as_secs_f64() * 1e3),
-            (found, _) => return Err(format!("{word:?} was found in {found} conversations").into()),
-        }
     }
 }
 
@@ -136,12 +117,7 @@ fn fill(postgres: &Postgres, conversations: u64) -> Result<(), Error> {
     Ok(())
 }
 
-/// The time inside the server, without connecting and planning.
 fn ilike_ms(postgres: &Postgres, collation: &str) -> Result<f64, Error> {
-    let plan = postgres.sql(&format!(
-        "EXPLAIN (ANALYZE, TIMING OFF, FORMAT JSON) SELECT DISTINCT chat FROM messages
-         WHERE owner = 0 AND text COLLATE \"{collation}\" ILIKE '%{ABSENT}%'"
-    ));
-    let plan: serde_json::Value = serde_json::from_str(&plan)?;
-    Ok(plan[0]["Execution Time"].as_f64().ok_or("Postgres reports no time")?)
+    let condition = format!("owner = 0 AND text COLLATE \"{collation}\" ILIKE '%{ABSENT}%'");
+    query_ms(postgres, &format!("SELECT DISTINCT chat FROM messages WHERE {condition}"))
 }

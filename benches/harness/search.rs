@@ -1,0 +1,35 @@
+//! Times a search of one user's chats, in Fastpaca and in Postgres.
+
+use crate::Error;
+use crate::load::{Endpoints, LISTED};
+use crate::nodes::get_json;
+use crate::run::median_by;
+use std::time::Instant;
+use support::postgres::Postgres;
+
+/// The median of seven measurements. `measure` gets the number of each.
+pub(crate) fn median_ms(measure: impl Fn(u64) -> Result<f64, Error>) -> Result<f64, Error> {
+    Ok(median_by((0..7).map(measure).collect::<Result<_, _>>()?, |ms| *ms))
+}
+
+/// Follows the cursor until a page has conversations, which must be as many as `expected`. `q` may be
+/// followed by more parameters.
+pub(crate) fn search_ms(at: &Endpoints, user: u64, q: &str, expected: u64) -> Result<f64, Error> {
+    let (begin, mut cursor) = (Instant::now(), String::new());
+    loop {
+        let path = format!("/v1/conversations?metadata.user=u{user}&limit={LISTED}&q={q}{cursor}");
+        let page = get_json(at.addresses[0], &path)?;
+        match (page["conversations"].as_array().map_or(0, Vec::len) as u64, page["next_cursor"].as_str()) {
+            (0, Some(next)) => cursor = format!("&cursor={next}"),
+            (found, _) if found == expected => return Ok(begin.elapsed().as_secs_f64() * 1e3),
+            (found, _) => return Err(format!("{q:?} was found in {found} conversations").into()),
+        }
+    }
+}
+
+/// The time of a query inside Postgres, without connecting and planning.
+pub(crate) fn query_ms(postgres: &Postgres, query: &str) -> Result<f64, Error> {
+    let plan = postgres.sql(&format!("EXPLAIN (ANALYZE, TIMING OFF, FORMAT JSON) {query}"));
+    let plan: serde_json::Value = serde_json::from_str(&plan)?;
+    Ok(plan[0]["Execution Time"].as_f64().ok_or("Postgres reports no time")?)
+}
