@@ -1,4 +1,4 @@
-//! Conversations with replies, replaced messages, copies and redactions, for `keep.rs`.
+//! Conversations with replies, replaced messages, copies, redactions, edits, queues and checkpoints, for `keep.rs`.
 //!
 //! Some of these requests collide, and a version may reject them or get them wrong. Either way, later
 //! versions must apply its log to the same result. So only a failure of the server fails here.
@@ -11,6 +11,10 @@ use support::client::Client;
 pub(crate) const MESSAGE: &str = "m";
 /// The text of the reply `r` that [`leave_open`] leaves open.
 pub(crate) const UNFINISHED: &str = "Half an answer";
+/// The text of the message that [`leave_open`] leaves queued.
+pub(crate) const QUEUED: &str = "One more thing";
+/// The key of the lazy entry among the checkpoints.
+pub(crate) const LAZY_KEY: &str = "00000000000000b1";
 
 struct Chat<'a> {
     client: &'a Client,
@@ -71,6 +75,32 @@ impl Chat<'_> {
 
     async fn reply(&self, reply: &str, text: &str, continues: Value) {
         self.post(&self.stream(reply, text, continues).await, json!({})).await;
+    }
+
+    async fn edit(&self, event: &str, message: Value) {
+        let body = json!({"format": "ai-sdk", "event": message});
+        let edited = self.send(Method::PUT, &format!("events/{event}"), body).await;
+        assert_eq!(edited["changed"], true, "{edited}");
+    }
+
+    /// Queues a user message, and returns its number.
+    async fn queue(&self, id: &str, text: &str) -> u64 {
+        let body = json!({"format": "ai-sdk", "event": ui(id, "user", text), "if_replying": "queue"});
+        let response = self.post("events", body).await;
+        response["queued"].as_u64().unwrap_or_else(|| panic!("{response}"))
+    }
+
+    async fn call_tool(&self) {
+        let function = json!({"name": "stock", "arguments": "{}"});
+        let calls = json!([{"id": "c", "type": "function", "function": function}]);
+        self.post("events", json!({"event": {"role": "assistant", "tool_calls": calls}})).await;
+    }
+
+    /// Removes and adds entries of the checkpoints, at their current cursor.
+    async fn write_checkpoints(&self, mut change: Value) {
+        let path = format!("/v1/conversations/{}/checkpoints", self.id);
+        change["cursor"] = self.client.get(&path).await.expect(200).json["cursor"].take();
+        self.client.post(&path, &change).await.expect(200);
     }
 }
 
@@ -136,6 +166,51 @@ pub(crate) async fn finished(client: &Client, prefix: &str) -> Vec<String> {
     let receipt = chat.post("window?format=anthropic", call).await["receipt"].take();
     chat.post("overflow", json!({"receipt": receipt})).await;
 
+    let chat = new("edited-in-place").await;
+    chat.save("assistant", "Helo.", plain()).await;
+    chat.say("user", "a later turn").await;
+    chat.send(Method::PATCH, "events/2/metadata", json!({"rating": 1})).await;
+    chat.post("compact", json!({"from_seq": 1, "to_seq": 2, "summary": "A greeting."})).await;
+    chat.edit(MESSAGE, ui(MESSAGE, "assistant", "Hello.")).await;
+    chat.post("compact", json!({"from_seq": 1, "to_seq": 1, "replacement": [], "whole_rounds": true})).await;
+
+    let chat = new("edited-in-place-and-redacted").await;
+    chat.save("user", "secret", plain()).await;
+    chat.say("assistant", "answer").await;
+    chat.edit("2", ui(MESSAGE, "user", "another secret")).await;
+    chat.post("switch", json!({"to_seq": 2})).await;
+    chat.redact(MESSAGE).await;
+
+    let chat = new("queue-joined").await;
+    let end = chat.stream("r", "answer", Value::Null).await;
+    chat.queue("first", "first").await;
+    let withdrawn = chat.queue("withdrawn", "withdrawn").await;
+    chat.queue("second", "second").await;
+    chat.send(Method::DELETE, &format!("queue/{withdrawn}"), plain()).await;
+    chat.post(&end, plain()).await;
+
+    let chat = new("queue-awaiting-results").await;
+    chat.call_tool().await;
+    chat.queue(MESSAGE, "waiting").await;
+
+    let chat = new("queue-taken").await;
+    chat.call_tool().await;
+    chat.queue(MESSAGE, "taken").await;
+    assert_eq!(chat.post("queue/take?interrupt=true", plain()).await["seqs"], json!([3]));
+
+    let chat = new("checkpointed").await;
+    chat.save("assistant", "secret", plain()).await;
+    let entries = json!([
+        {"key": "00000000000000a1", "data": "cmVtb3ZlZA=="},
+        {"key": "00000000000000a2", "data": "cmVwbGFjZWQ="},
+        {"key": "00000000000000a3", "data": "c2VjcmV0", "copy_of": MESSAGE},
+        {"key": LAZY_KEY, "data": "bGF6eQ==", "lazy": true},
+    ]);
+    chat.write_checkpoints(json!({"add": entries})).await;
+    chat.write_checkpoints(json!({"add": [{"key": "00000000000000a2", "data": "a2VwdA=="}]})).await;
+    chat.write_checkpoints(json!({"remove": ["00000000000000a1"]})).await;
+    chat.redact(MESSAGE).await;
+
     // The rest collide.
     let chat = new("edit-after-a-redacted-save").await;
     chat.save("user", "secret", plain()).await;
@@ -191,9 +266,12 @@ pub(crate) async fn finished(client: &Client, prefix: &str) -> Vec<String> {
     ids
 }
 
-/// Creates `{prefix}-new` and `{prefix}-continuing`, each with an open reply.
+/// Creates `{prefix}-new`, `{prefix}-continuing` and `{prefix}-queued`, each with an open reply.
 pub(crate) async fn leave_open(client: &Client, prefix: &str) {
     Chat::new(client, format!("{prefix}-new")).await.stream("r", UNFINISHED, Value::Null).await;
     let chat = Chat::new(client, format!("{prefix}-continuing")).await;
     chat.stream("r", UNFINISHED, chat.save("assistant", "May I pay?", json!({})).await).await;
+    let chat = Chat::new(client, format!("{prefix}-queued")).await;
+    chat.stream("r", UNFINISHED, Value::Null).await;
+    chat.queue("queued", QUEUED).await;
 }

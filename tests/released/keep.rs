@@ -142,7 +142,16 @@ async fn keep_this_version() {
         paths.extend(READS.map(|read| format!("/v1/conversations/{id}{read}")));
         paths.push(format!("/v1/contexts/{id}/context"));
     }
-    paths.extend(with_ids.iter().map(|id| format!("/v1/conversations/{id}/events/{}", chats::MESSAGE)));
+    for id in with_ids {
+        let reads = [
+            format!("events/{}", chats::MESSAGE),
+            "events?include_taken_back=false&versions=true".to_owned(),
+            "queue".to_owned(),
+            "checkpoints".to_owned(),
+            format!("checkpoints?keys={}", chats::LAZY_KEY),
+        ];
+        paths.extend(reads.map(|read| format!("/v1/conversations/{id}/{read}")));
+    }
     let responses = File::create(kept.join("answers.jsonl.zst")).unwrap();
     let mut responses = zstd::Encoder::new(responses, 19).unwrap();
     for path in paths {

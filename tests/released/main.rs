@@ -41,6 +41,16 @@ fn unpack(archive: &Path, dir: &Path) {
     assert!(tar.wait().unwrap().success());
 }
 
+/// Starts a node on the data of that version. Without its index, it applies the whole log again.
+fn start_from(version: &Path, dir: &Path, is_rebuilt: bool) -> Process {
+    unpack(&version.join("node.tar.zst"), dir);
+    let data = dir.join("one");
+    if is_rebuilt {
+        fs::remove_dir_all(data.join("index")).unwrap();
+    }
+    Node::in_dir(dir).with_data_dir(&data).start().unwrap()
+}
+
 /// Describes the first path at which the new response lacks or changes something.
 fn difference(old: &Value, new: &Value, at: &str) -> Option<String> {
     match (old, new) {
@@ -56,7 +66,26 @@ fn difference(old: &Value, new: &Value, at: &str) -> Option<String> {
     }
 }
 
+/// Removes what a backup does not keep: that a reply is due to messages that have joined from the queue, and the
+/// cursor of checkpoints, which is opaque.
+fn remove_unrestored(response: &mut Value) {
+    let Some(fields) = response.as_object_mut() else { return };
+    if fields.get("queue").is_some_and(|queue| queue == "due") {
+        fields.remove("queue");
+    }
+    if fields.contains_key("entries") {
+        fields.remove("cursor");
+    }
+    if let Some(Value::Array(conversations)) = fields.get_mut("conversations") {
+        conversations.iter_mut().for_each(remove_unrestored);
+    }
+}
+
 async fn check_recorded_responses(server: &Process, version: &Path) {
+    check_responses(server, version, |_| ()).await;
+}
+
+async fn check_responses(server: &Process, version: &Path, adjust: fn(&mut Value)) {
     let responses = File::open(version.join("answers.jsonl.zst")).unwrap();
     let responses = BufReader::new(zstd::Decoder::new(responses).unwrap());
     let (mut held, mut differing) = (0, Vec::new());
@@ -69,6 +98,7 @@ async fn check_recorded_responses(server: &Process, version: &Path) {
         let response = reqwest::get(server.url(&path)).await.unwrap();
         assert_eq!(u64::from(response.status().as_u16()), asked["status"].as_u64().unwrap_or(200), "{path}");
         let response: Value = response.json().await.unwrap();
+        adjust(&mut asked["answer"]);
         differing.extend(difference(&asked["answer"].take(), &response, &path));
         held += 1;
     }
@@ -86,18 +116,12 @@ async fn the_data_of_a_killed_node_opens() {
     }
 }
 
-/// Without its index, a node applies the whole log of that version again.
 #[tokio::test]
 async fn the_log_of_92a75b47_applies_as_it_did_and_its_open_replies_end() {
     let version = folder().join("92a75b47");
     for is_rebuilt in [false, true] {
         let dir = tempfile::tempdir().unwrap();
-        unpack(&version.join("node.tar.zst"), dir.path());
-        let data = dir.path().join("one");
-        if is_rebuilt {
-            fs::remove_dir_all(data.join("index")).unwrap();
-        }
-        let server = Node::in_dir(dir.path()).with_data_dir(&data).start().unwrap();
+        let server = start_from(&version, dir.path(), is_rebuilt);
         if is_rebuilt {
             check_recorded_responses(&server, &version).await;
         }
@@ -109,6 +133,27 @@ async fn the_log_of_92a75b47_applies_as_it_did_and_its_open_replies_end() {
             let [_, reply] = window["messages"].as_array().unwrap().as_slice() else { panic!("{window}") };
             assert!(reply.to_string().contains(chats::UNFINISHED), "{id}: {reply}");
             assert_eq!(reply.to_string().contains("May I pay?"), id.ends_with("continuing"), "{id}: {reply}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_log_of_bca511c8_applies_as_it_did_and_its_queued_messages_join() {
+    let version = folder().join("bca511c8");
+    for is_rebuilt in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let server = start_from(&version, dir.path(), is_rebuilt);
+        if is_rebuilt {
+            check_recorded_responses(&server, &version).await;
+        }
+        let client = Client::of(&server);
+        for id in ["open-saved-queued", "open-logged-queued"] {
+            let path = format!("/v1/conversations/{id}");
+            client.post(&format!("{path}/replies/r/stop"), &json!({})).await.expect(200);
+            let log = client.log(id).await;
+            let [_, reply, queued] = log.as_slice() else { panic!("{log:?}") };
+            assert!(reply.to_string().contains(chats::UNFINISHED), "{id}: {reply}");
+            assert!(queued.to_string().contains(chats::QUEUED), "{id}: {queued}");
         }
     }
 }
@@ -137,6 +182,6 @@ async fn a_backup_is_restored() {
             .output()
             .unwrap();
         assert!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
-        check_recorded_responses(&server, &version).await;
+        check_responses(&server, &version, remove_unrestored).await;
     }
 }
