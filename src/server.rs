@@ -339,6 +339,7 @@ async fn start_node(
             bytes_per_second: config.reclaim_bytes_per_second,
             dead_percent: config.reclaim_dead_percent as u64,
             interval: config.reclaim_interval,
+            seal_after: config.seal_after,
             erase_within: config.erase_within,
             group_of,
         },
@@ -378,6 +379,7 @@ impl ClusterView for ArchivedCluster {
 
 fn cluster_settings(config: &Config, node_id: u128, address: SocketAddr) -> ClusterSettings {
     ClusterSettings {
+        final_after: config.seal_after,
         node_id,
         name: config.node_name.clone(),
         seeds: config.cluster_seeds.clone(),

@@ -1,10 +1,7 @@
 //! Helpers that unit tests of several layers share: a seeded random number generator, a runner for tests over
-//! many seeds, a search through files, and bytes as hexadecimal text.
+//! many seeds, and bytes as hexadecimal text.
 
-use std::fs;
-use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::available_parallelism;
 
@@ -75,33 +72,6 @@ pub(crate) fn for_seeds(count: u64, run: impl Fn(u64) -> String + Sync) {
             threads.spawn(run_seeds);
         }
     });
-}
-
-/// Whether any file below a directory has these bytes. If a running node removes a file meanwhile, this looks
-/// again.
-pub(crate) fn is_in_a_file(dir: &Path, word: &str) -> bool {
-    loop {
-        assert!(dir.is_dir(), "{} is no directory", dir.display());
-        match search(dir, word) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            found => return found.expect("files that can be read"),
-        }
-    }
-}
-
-fn search(dir: &Path, word: &str) -> io::Result<bool> {
-    for entry in fs::read_dir(dir)? {
-        let path = entry?.path();
-        let is_found = if path.is_dir() {
-            search(&path, word)?
-        } else {
-            memchr::memmem::find(&fs::read(&path)?, word.as_bytes()).is_some()
-        };
-        if is_found {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// Lower-case hexadecimal, two digits per byte.

@@ -16,7 +16,7 @@ use super::last_seen::LastSeen;
 use super::own::markers;
 use super::settings::NodeParts;
 use super::state::{ClusterState, META_GROUP, NodeId, NodeState};
-use crate::peer::KNOWS_COPIES;
+use crate::peer::{KNOWS_COPIES, KNOWS_SEALING};
 use crate::shards::Placement;
 
 /// Time between two checks for a newer state, if no replica here reports one.
@@ -172,6 +172,9 @@ impl KnownState {
         self.parts.shards.protocol_is_required(document.state.needs);
         if document.state.needs >= KNOWS_COPIES {
             self.parts.node.send_bodies_once();
+        }
+        if document.state.needs >= KNOWS_SEALING {
+            self.parts.node.allow_sealing();
         }
         self.parts.peers.set_markers(markers::of(&document.state));
         self.last_seen.expect_members(&document.state);

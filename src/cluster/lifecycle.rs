@@ -70,7 +70,8 @@ impl Cluster {
         // The shards must not keep alive what holds them.
         let (weak, node) = (Arc::downgrade(&cluster.known), parts.node.clone());
         parts.shards.require_share(move || share::lacking(me, &node, &*weak.upgrade()?));
-        parts.shards.require_protocol_by(Arc::new(Requirement::new(&cluster.known, &writer)));
+        let requirement = Arc::new(Requirement::new(&cluster.known, &writer));
+        parts.shards.require_protocol_by(requirement.clone());
         parts.shards.ask_members_by(Arc::new(AskAll(Arc::downgrade(&wiped))));
         parts.peers.serve(calls::METHODS, Arc::new(service));
 
@@ -79,6 +80,7 @@ impl Cluster {
         cluster.run(cluster.known.clone().follow());
         cluster.run(cluster.keeper.clone().keep());
         cluster.run(leading.run());
+        cluster.run(requirement.finalise_upgrade(file, settings.final_after));
         cluster
     }
 

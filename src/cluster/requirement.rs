@@ -1,14 +1,23 @@
-//! Has the cluster state require a version of the peer protocol, for commands that older nodes cannot read.
+//! Has the cluster state require a version of the peer protocol, for commands and files that older nodes cannot
+//! read.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use tracing::info;
 
 use super::calls;
 use super::change::StateChange;
 use super::known_state::KnownState;
 use super::leading::state_writer::StateWriter;
+use super::own::file::DurableFile;
+use crate::clock::now_ms;
+use crate::peer::KNOWS_SEALING;
 use crate::shards::{RequireProtocol, Unavailable};
+
+/// How often it is checked whether an upgrade can become final.
+const POLL: Duration = Duration::from_secs(1);
 
 /// The shards hold this, and what it refers to holds the shards. So it keeps nothing alive.
 pub(super) struct Requirement {
@@ -19,6 +28,31 @@ pub(super) struct Requirement {
 impl Requirement {
     pub(super) fn new(known: &Arc<KnownState>, writer: &Arc<StateWriter>) -> Requirement {
         Requirement { known: Arc::downgrade(known), writer: Arc::downgrade(writer) }
+    }
+
+    /// Requires the version that knows sealing, once all members have spoken it for the time `after`. No
+    /// request would do that, and until then an operator can roll back. `file` keeps the time across restarts.
+    pub(super) async fn finalise_upgrade(self: Arc<Self>, file: Arc<DurableFile>, after: Duration) {
+        loop {
+            tokio::time::sleep(POLL).await;
+            let Some(document) = self.known.upgrade().and_then(|known| known.document()) else { continue };
+            if document.state.needs >= KNOWS_SEALING {
+                return;
+            }
+            let (saved, now) = (file.upgraded_ms(), now_ms());
+            let is_upgraded = document.state.older_than(KNOWS_SEALING).is_none();
+            let upgraded_ms = is_upgraded.then(|| saved.unwrap_or(now));
+            if upgraded_ms != saved {
+                // After a failure the time is not saved, and the next round tries again.
+                let file = file.clone();
+                let _ = tokio::task::spawn_blocking(move || file.set_upgraded_ms(upgraded_ms)).await;
+            }
+            let is_due = upgraded_ms.is_some_and(|ms| Duration::from_millis(now.saturating_sub(ms)) >= after);
+            if is_due && self.require(KNOWS_SEALING).await.is_ok() {
+                info!(event = "upgrade_final", "older versions can no longer join, and sealing begins");
+                return;
+            }
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! What a node's membership in its cluster starts with.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::peer::Peers;
 use crate::raft::Node;
@@ -20,6 +21,8 @@ pub struct ClusterSettings {
     pub advertise: Option<String>,
     /// Listen address. Used until another node has reported the address it sees.
     pub listen: String,
+    /// How long after the last node was upgraded the upgrade becomes final, so that nodes can seal.
+    pub final_after: Duration,
 }
 
 /// The parts of the node that the cluster works with.

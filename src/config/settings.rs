@@ -474,7 +474,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "reclaim_interval_ms",
         default: Some("60000"),
         example: "",
-        doc: "How often the node looks for journal segments to reclaim, if anything was appended. After a \
+        doc: "How often the node looks for journal segments to reclaim. After a \
               slow scan, it waits nine times as long as the scan took.",
         field: |c| Field::Millis(&mut c.reclaim_interval, 100..=86_400_000),
     },
@@ -483,9 +483,9 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "reclaim_dead_percent",
         default: Some("50"),
         example: "",
-        doc: "Share of the oldest segments' space that removing them must free, after their live messages \
+        doc: "Share of the oldest segments' space that removing them must free, after their recent messages \
               and all records are written again. A lower value uses less disk and writes more. On a nearly \
-              full disk, 20 is enough. 100 turns reclaiming off.",
+              full disk, 20 is enough. 100 turns reclaiming off, and only wipes seal.",
         field: |c| Field::Count(&mut c.reclaim_dead_percent, 10..=100),
     },
     Setting {
@@ -493,8 +493,17 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "reclaim_bytes_per_second",
         default: Some("32MiB"),
         example: "",
-        doc: "How many bytes per second reclaiming may read from the index and write to the journal.",
+        doc: "How many bytes per second reclaiming may read from the index, seal, and write to the journal.",
         field: |c| Field::Size(&mut c.reclaim_bytes_per_second, 64 * KIB..=64 * GIB),
+    },
+    Setting {
+        section: STORAGE,
+        key: "seal_after_ms",
+        default: Some("86400000"),
+        example: "",
+        doc: "Reclaiming compresses the messages of a conversation that has not changed for this long. It is \
+              also the time for which an upgrade to this feature can be rolled back.",
+        field: |c| Field::Millis(&mut c.seal_after, 0..=315_360_000_000),
     },
     Setting {
         section: STORAGE,
@@ -502,8 +511,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         default: Some("86400000"),
         example: "",
         doc: "Deadline for removing erased data from data_dir, even if reclaiming is off. The node \
-              rewrites all live data halfway to the deadline after an erasure, or after a replica has \
-              moved away. A shorter time writes more.",
+              rewrites the index and all unsealed messages halfway to the deadline after an erasure, or \
+              after a replica has moved away. A shorter time writes more.",
         field: |c| Field::Millis(&mut c.erase_within, 1_000..=2_592_000_000),
     },
     Setting {

@@ -25,10 +25,14 @@ use std::fmt;
 pub(super) const BLOCK_BYTES: u32 = 4096;
 pub(super) const BATCH_HEADER_BYTES: usize = 32;
 pub(crate) const FRAME_HEADER_BYTES: usize = 16;
-/// The newest format version. New files are written with it.
+/// The format version of segments. The next one is 3, since the [`marker`] has 2.
 pub(super) const FORMAT_VERSION: u16 = 1;
 /// Segment numbers start here, so that 0 can mean "none".
 pub const FIRST_SEGMENT: u32 = 1;
+/// From this number on, a [`Position`] is in a [sealed file](super::sealed) instead of a segment.
+pub const FIRST_SEALED: u32 = 1 << 31;
+/// The number in the name of the [`marker`].
+pub(super) const MARKER_SEGMENT: u32 = 0;
 
 const SEGMENT_MAGIC: [u8; 8] = *b"FPJOURNL";
 /// Contains bytes that never occur in JSON text, so a client's message cannot look like a batch.
@@ -371,9 +375,20 @@ impl FrameHeader {
     }
 }
 
-/// The name of a segment's file.
+/// The content of the file that marks a journal with sealed files: a segment header of format version 2.
+/// Releases without sealing read it as the oldest segment, and reject the journal as too new.
+pub(super) fn marker() -> Vec<u8> {
+    let mut block = vec![0; BLOCK_BYTES as usize];
+    block[0..8].copy_from_slice(&SEGMENT_MAGIC);
+    block[8..10].copy_from_slice(&2_u16.to_le_bytes());
+    let crc = crc32c::crc32c(&block[..SEGMENT_CRC_AT]);
+    block[SEGMENT_CRC_AT..].copy_from_slice(&crc.to_le_bytes());
+    block
+}
+
+/// The name of a segment's file, or of a sealed file.
 pub(crate) fn segment_file(number: u32) -> String {
-    format!("{number:010}.segment")
+    format!("{number:010}.{}", if number < FIRST_SEALED { "segment" } else { "sealed" })
 }
 
 /// The name of a segment's file until it is full of zeros and synced.
@@ -384,6 +399,12 @@ pub(super) fn unfinished_file(number: u32) -> String {
 /// The segment number in a name that [`segment_file`] made.
 pub(super) fn parse_segment_file(name: &str) -> Option<u32> {
     let number = name.strip_suffix(".segment")?.parse().ok()?;
+    (segment_file(number) == name && number != MARKER_SEGMENT).then_some(number)
+}
+
+/// The number of a sealed file in a name that [`segment_file`] made.
+pub(super) fn parse_sealed_file(name: &str) -> Option<u32> {
+    let number = name.strip_suffix(".sealed")?.parse().ok()?;
     (segment_file(number) == name).then_some(number)
 }
 

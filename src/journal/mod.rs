@@ -13,8 +13,9 @@
 //!   last batch before a crash looks like a torn write, so that batch is cut off. To close this gap, a
 //!   journal that is idle for [`Options::idle_delay`] writes a watermark, which proves the last batch.
 //!
-//! The journal does not interpret payloads and does not compress. It never decides to remove a segment: its
-//! owner knows which ones are still needed, and calls [`Journal::remove_segments_before`].
+//! The journal does not interpret payloads. It never decides to remove a segment: its owner knows which ones
+//! are still needed, and calls [`Journal::remove_segments_before`]. Before that, the owner may move what it
+//! needs of them into compressed [`sealed`] files.
 //!
 //! Reading order: [`format`] (bytes), [`batch`], [`queue`] and [`shared`] (memory), [`writer`] and
 //! [`preparer`] (the two threads), [`gather`] (when a batch waits for more appends), [`recovery`] (opening),
@@ -30,6 +31,7 @@ mod preparer;
 mod queue;
 mod recovery;
 mod scan;
+pub mod sealed;
 mod segments;
 mod shared;
 #[cfg(test)]
@@ -53,7 +55,7 @@ pub use disk::{Disk, DiskFile, RealDisk};
 pub use error::{AppendError, OpenError, VisitError};
 pub(crate) use format::FRAME_HEADER_BYTES;
 pub(crate) use format::segment_file;
-pub use format::{FIRST_SEGMENT, FrameKind, Position};
+pub use format::{FIRST_SEALED, FIRST_SEGMENT, FrameKind, Position};
 pub use options::{BatchReport, OnBatch, OnPoison, Options};
 pub use queue::Space;
 pub use recovery::{Recovery, ScanFrom, TornTail};
@@ -65,6 +67,7 @@ use format::FrameHeader;
 use gather::Gather;
 use preparer::Preparer;
 use queue::Request;
+use sealed::{SEALED_FILE_BYTES, SealedFiles};
 use segments::Segments;
 use shared::{JournalState, poison_error};
 use writer::Writer;
@@ -78,6 +81,7 @@ pub struct Journal {
 struct OpenJournal {
     shared: Arc<JournalState>,
     segments: Arc<Segments>,
+    sealed: SealedFiles,
     disk: Arc<dyn Disk>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// Held while segments are removed, so that only one removal runs at a time.
@@ -178,8 +182,16 @@ fn assemble(
     };
     let mut preparer = Preparer { shared: Arc::clone(&shared), disk: Arc::clone(&disk), exhausted: false };
     preparer.look_at_space();
-    let inner =
-        OpenJournal { shared, segments, disk, threads: Mutex::new(Vec::new()), removing: Mutex::new(()) };
+    let sealed = SealedFiles::open(Arc::clone(&disk), Arc::clone(&shared));
+    let sealed = sealed.during(|| "listing the sealed files".to_owned())?;
+    let inner = OpenJournal {
+        shared,
+        segments,
+        sealed,
+        disk,
+        threads: Mutex::new(Vec::new()),
+        removing: Mutex::new(()),
+    };
     Ok(JournalParts { inner, writer, preparer, recovery: recovered.recovery })
 }
 
@@ -422,6 +434,18 @@ impl Journal {
         let options = &self.inner.shared.options;
         let (_, space, free_bytes) = self.inner.shared.levels();
         space != Space::Exhausted && free_bytes >= (options.reserve_bytes / 2).min(RESERVE_KEPT_MAX)
+    }
+
+    /// The sealed files.
+    pub fn sealed(&self) -> &SealedFiles {
+        &self.inner.sealed
+    }
+
+    /// Whether there is room for sealed files. They may use part of the reserve, since they lead to free
+    /// space, but they cannot use the room in prepared segments.
+    pub fn can_seal(&self) -> bool {
+        let (_, _, free_bytes) = self.inner.shared.levels();
+        self.can_spare_reserve() && free_bytes >= 2 * SEALED_FILE_BYTES as u64
     }
 
     /// Every segment, oldest first.

@@ -266,9 +266,13 @@ metrics! {
     /// Bytes of messages and records in the journal that are still needed, as of the last scan for
     /// reclaiming. On a large node it is mostly estimated from a sample.
     journal_live_bytes: Gauge() = "fastpaca_journal_live_bytes",
-    /// Bytes of segment files that were removed.
+    /// Bytes of the sealed files, as of the last scan for reclaiming.
+    sealed_disk_bytes: Gauge() = "fastpaca_sealed_disk_bytes",
+    /// Bytes of messages that were sealed, before compression. Those that were sealed again count again.
+    sealed_message_bytes_total: Counter() = "fastpaca_sealed_message_bytes_total",
+    /// Bytes of segments and of unused parts of sealed files that were removed.
     reclaimed_bytes_total: Counter() = "fastpaca_reclaimed_bytes_total",
-    /// Bytes that were written again so that segments could be removed.
+    /// Bytes that were written again so that files could be removed.
     reclaim_written_bytes_total: Counter() = "fastpaca_reclaim_written_bytes_total",
     /// Reclaiming passes that failed.
     reclaim_failures_total: Counter() = "fastpaca_reclaim_failures_total",

@@ -49,6 +49,8 @@ pub const KNOWS_CREATION_ORDER: u16 = 13;
 pub const KNOWS_QUEUES: u16 = 13;
 /// From this version on, a node serves the inventories that incremental backups compare.
 pub const KNOWS_INVENTORY: u16 = 14;
+/// From this version on, a node reads sealed files.
+pub const KNOWS_SEALING: u16 = 14;
 
 const MAGIC: &[u8; 4] = b"FPCP";
 const FORMAT: u8 = 1;

@@ -47,7 +47,7 @@ use crate::tls::{Dialler, TlsError};
 pub(crate) use beats::Beats;
 pub use hello::{
     KNOWS_AUTO, KNOWS_CHECKPOINTS, KNOWS_COPIES, KNOWS_CREATION_ORDER, KNOWS_INVENTORY, KNOWS_QUEUES,
-    KNOWS_RECEIPTS, KNOWS_REPORTS, KNOWS_SYNC, KNOWS_TREES, PROTOCOLS,
+    KNOWS_RECEIPTS, KNOWS_REPORTS, KNOWS_SEALING, KNOWS_SYNC, KNOWS_TREES, PROTOCOLS,
 };
 pub use hello::{Reason, Rejection};
 pub use links::{LinkInfo, LinkState};

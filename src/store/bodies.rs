@@ -1,7 +1,7 @@
-//! Message bodies: read from the journal, verified and cached.
+//! Message bodies: read from segments and sealed files, verified and cached.
 
 use std::io;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use quick_cache::Weighter;
@@ -9,7 +9,8 @@ use quick_cache::sync::Cache;
 
 use super::StoreError;
 use crate::conversation::Location;
-use crate::journal::{Journal, Position};
+use crate::journal::sealed::block_of;
+use crate::journal::{FIRST_SEALED, Journal, Position};
 use crate::metrics::Metrics;
 
 /// The message bodies that this node's journal holds, of all groups.
@@ -18,6 +19,8 @@ pub(super) struct Bodies {
     journal: OnceLock<Journal>,
     /// By segment and offset.
     cache: Cache<(u32, u32), Bytes, BodyWeight>,
+    /// The sealed blocks that were read last. Searches, pages and copies read a block in several portions.
+    blocks: Cache<Position, Arc<[Bytes]>, BodyWeight>,
     metrics: Metrics,
 }
 
@@ -25,7 +28,8 @@ impl Bodies {
     /// Creates a cache for about `cache_bytes`.
     pub(super) fn new(cache_bytes: usize, metrics: Metrics) -> Self {
         let cache = Cache::with_weighter(cache_bytes / 1024 + 16, cache_bytes as u64, BodyWeight);
-        Self { journal: OnceLock::new(), cache, metrics }
+        let blocks = Cache::with_weighter(BLOCK_CACHE_BLOCKS, BLOCK_CACHE_BYTES, BodyWeight);
+        Self { journal: OnceLock::new(), cache, blocks, metrics }
     }
 
     /// Sets the journal, after which bodies can be read.
@@ -76,6 +80,10 @@ impl Bodies {
     ) -> Result<(), StoreError> {
         while let Some(Location { segment, offset, .. }) = rest.first().copied() {
             let journal = self.open_journal()?;
+            if segment >= FIRST_SEALED {
+                rest = &rest[self.read_sealed(journal, rest, &mut take)?..];
+                continue;
+            }
             let (near, len) = neighbours(rest, journal.synced());
             let bytes = journal.read(segment, offset, len)?;
             if near == 1 {
@@ -89,6 +97,28 @@ impl Bodies {
             rest = &rest[near..];
         }
         Ok(())
+    }
+
+    /// Reads the first bodies, as far as they are in one sealed block. Returns how many these are.
+    fn read_sealed(
+        &self,
+        journal: &Journal,
+        locations: &[Location],
+        take: &mut impl FnMut(Location, Bytes, bool),
+    ) -> Result<usize, StoreError> {
+        let locate = |at: &Location| block_of(Position { segment: at.segment, offset: at.offset });
+        let (block, _) = locate(&locations[0]);
+        let damaged = || StoreError::Damaged { segment: block.segment, offset: block.offset };
+        let bodies = self.blocks.get_or_insert_with(&block, || {
+            journal.sealed().read_block(block)?.map(Arc::from).ok_or_else(damaged)
+        })?;
+        let count = locations.iter().take_while(|at| locate(at).0 == block).count();
+        for at in &locations[..count] {
+            let body = bodies.get(locate(at).1).filter(|body| at.is_of(body)).ok_or_else(damaged)?;
+            // A slice would keep the whole block in memory, which no limit counts.
+            take(*at, Bytes::copy_from_slice(body), true);
+        }
+        Ok(count)
     }
 
     /// Returns bodies from the cache only, or `None` if one is not cached.
@@ -106,9 +136,10 @@ impl Bodies {
         self.cache.insert((at.segment, at.offset), Bytes::copy_from_slice(body));
     }
 
-    /// Drops the bodies that were cached from segments before this one.
+    /// Drops the bodies that were cached from sealed files, and from segments before this one.
     pub(super) fn forget_before(&self, segment: u32) {
-        self.cache.retain(|(from, _), _| *from >= segment);
+        self.cache.retain(|(from, _), _| (segment..FIRST_SEALED).contains(from));
+        self.blocks.clear();
     }
 
     /// Returns how many bodies the cache held.
@@ -156,6 +187,10 @@ const GAP_BYTES_MAX: u32 = 1 << 10;
 /// Most bytes to read in one call, unless a single message has more.
 const READ_BYTES_MAX: u32 = 256 << 10;
 
+/// The size of the cache of blocks, and about how many it holds.
+const BLOCK_CACHE_BYTES: u64 = 2 << 20;
+const BLOCK_CACHE_BLOCKS: usize = 32;
+
 /// What the cache needs for each body in addition to its bytes: key, handle, bookkeeping and allocator
 /// overhead.
 const BODY_OVERHEAD_BYTES: u64 = 160;
@@ -169,10 +204,14 @@ impl Weighter<(u32, u32), Bytes> for BodyWeight {
     }
 }
 
+impl Weighter<Position, Arc<[Bytes]>> for BodyWeight {
+    fn weight(&self, _: &Position, bodies: &Arc<[Bytes]>) -> u64 {
+        bodies.iter().map(|body| (body.len() + size_of::<Bytes>()) as u64).sum()
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::journal::sim::SimDisk;
     use crate::journal::{FrameKind, NewFrame, Options, ScanFrom};

@@ -29,8 +29,8 @@ pub enum StoreError {
     Broken { group: u16 },
     #[error("group {group}: a block of a snapshot is malformed")]
     Block { group: u16 },
-    #[error("group {group}: messages are still located before segment {floor}")]
-    BelowFloor { group: u16, floor: u32 },
+    #[error("group {group}: messages are still located in files that should be removed")]
+    NotMoved { group: u16 },
     #[error("the lists of conversations are not complete yet after the start")]
     IncompleteLists,
     #[error("journal: {0}")]

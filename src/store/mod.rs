@@ -4,7 +4,7 @@
 //! bodies. Deleting it loses nothing. Apply waits for the index only to load what is not in memory.
 //!
 //! From top to bottom:
-//! - `snapshots` copies the state of a whole group.
+//! - `snapshots` copies the state of a whole group, and moves its bodies out of files that will be removed.
 //! - `group` applies, reads and saves it. Only this folder takes a group's locks.
 //! - `state` is what a group has in memory.
 //! - `shared` is what all groups share: the index, the lists of conversations, caches, and `wipes`.
@@ -41,6 +41,9 @@ pub use self::shared::CacheSizes;
 pub(crate) use self::shared::SharedStore;
 pub(crate) use self::snapshots::block::{Block, completes};
 pub(crate) use self::snapshots::export::Resume;
+pub(crate) use self::snapshots::moves::Vacated;
+#[cfg(test)]
+pub(crate) use self::snapshots::survey::SealedUse;
 pub(crate) use self::snapshots::survey::Survey;
 pub(crate) use self::state::watchers::{ERASED, Topic};
 #[cfg(test)]

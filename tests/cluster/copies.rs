@@ -3,13 +3,12 @@
 use std::path::Path;
 
 use memchr::memmem;
-use reqwest::Method;
 use serde_json::json;
 use support::client::{Client, message};
 use support::cluster::{Cluster, Shape};
-use support::files::files;
+use support::files::contents;
 use support::process::{Node, program, server};
-use support::{small_settings, test_dir, until};
+use support::{sealing, small_settings, test_dir, until};
 
 use crate::ONE_AT_A_TIME;
 
@@ -20,8 +19,8 @@ const TEXTS: [&str; 3] = ["first-question", "first-reply", "second-question"];
 #[tokio::test(flavor = "multi_thread")]
 async fn switches_wipes_forks_snapshots_and_restores_keep_each_body_once() {
     let _alone = ONE_AT_A_TIME.lock().await;
-    let mut cluster = Cluster::prepare(Shape::of(3), 0).expect("loopback needs nothing special");
-    (0..3).for_each(|node| cluster.set(node, "FASTPACA_ERASE_WITHIN_MS", "1000"));
+    let mut cluster =
+        Cluster::prepare(Shape { seals: true, ..Shape::of(3) }, 0).expect("loopback needs nothing special");
     cluster.start_all();
     cluster.wait_ready();
     let client = cluster.client(0);
@@ -34,7 +33,7 @@ async fn switches_wipes_forks_snapshots_and_restores_keep_each_body_once() {
     for to_seq in [2, 3].repeat(500) {
         assert!(client.post(&format!("{CHAT}/switch"), &json!({"to_seq": to_seq})).await.is_success());
     }
-    wipe(&client).await;
+    client.wipe().await;
     assert_eq!(counts(cluster.members[0].node.data_dir()), [1; 3]);
 
     let at_seq = client.get(CHAT).await.expect(200).json["last_seq"].take();
@@ -59,7 +58,7 @@ async fn switches_wipes_forks_snapshots_and_restores_keep_each_body_once() {
 
     // A backup has a body for each copy. They become one when the journal is next reclaimed.
     let dir = test_dir();
-    let node = small_settings(Node::in_dir(dir.path())).with_env("FASTPACA_ERASE_WITHIN_MS", "1000");
+    let node = sealing(small_settings(Node::in_dir(dir.path())));
     let (restored, backup) = (node.start().unwrap(), dir.path().join("backup"));
     let url = format!("http://{}", cluster.addresses().all()[0]);
     for (arguments, url) in [(&["backup"][..], url), (&["restore", "--from-backup"], restored.url(""))] {
@@ -68,21 +67,13 @@ async fn switches_wipes_forks_snapshots_and_restores_keep_each_body_once() {
         assert!(output.status.success(), "{output:?}");
     }
     let there = Client::of(&restored);
-    wipe(&there).await;
+    there.wipe().await;
     assert_eq!(counts(node.data_dir()), [2; 3]);
     assert_eq!(there.log("chat").await, client.log("chat").await);
 }
 
-/// Erases another conversation, and waits until all nodes have rewritten their journals.
-async fn wipe(client: &Client) {
-    client.create("other").await;
-    let erased = client.request(Method::DELETE, "/v1/conversations/other?erase=true", None).await.unwrap();
-    let path = format!("/v1/erasures/{}", erased.expect(202).json["erasure"]);
-    until("the wipe", async || client.get(&path).await.expect(200).json["done_at"].is_string()).await;
-}
-
 /// How often each text is in the files of a node.
 fn counts(dir: &Path) -> [usize; 3] {
-    let contents: Vec<Vec<u8>> = files(dir).iter().filter_map(|file| std::fs::read(file).ok()).collect();
+    let contents = contents(dir);
     TEXTS.map(|text| contents.iter().map(|bytes| memmem::find_iter(bytes, text).count()).sum())
 }

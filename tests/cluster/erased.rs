@@ -50,8 +50,8 @@ pub(crate) async fn erase(client: &Client, path: &str) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_left_on_any_node_also_not_on_one_that_was_away() {
     let _alone = ONE_AT_A_TIME.lock().await;
-    let mut cluster = Cluster::prepare(Shape::of(NODES), 0).expect("loopback needs nothing special");
-    (0..NODES).for_each(|node| cluster.set(node, "FASTPACA_ERASE_WITHIN_MS", "1000"));
+    let mut cluster = Cluster::prepare(Shape { seals: true, ..Shape::of(NODES) }, 0)
+        .expect("loopback needs nothing special");
     cluster.start_all();
     cluster.wait_ready();
     let client = cluster.client(0);

@@ -89,6 +89,10 @@ pub(crate) async fn run(seed: u64, plan: Plan) {
         eprintln!("  {fault:?} at node {}: ready again after {:?}", node + 1, began.elapsed());
         load.ended_more(share, PROGRESS_MAX, true).await;
     }
+    if plan.shape.seals {
+        let has_sealed = async || client.metric("fastpaca_sealed_disk_bytes").await > 0.0;
+        support::until("the node has sealed files", has_sealed).await;
+    }
     load.finish(&mut nemesis.cluster, plan.name, seed, graceful).await;
 }
 

@@ -23,8 +23,15 @@ pub(crate) async fn scenario(name: &'static str, shape: Shape, faults: &[Fault])
     run(seed(), Plan { name, shape, faults, operations }).await;
 }
 
-const ON_LOOPBACK: Shape =
-    Shape { size: NODES, hosts: false, clocks: false, disks: false, more_disk_bytes: 0, slow_syncs: false };
+const ON_LOOPBACK: Shape = Shape {
+    size: NODES,
+    hosts: false,
+    clocks: false,
+    disks: false,
+    more_disk_bytes: 0,
+    slow_syncs: false,
+    seals: false,
+};
 const ON_HOSTS: Shape = Shape { hosts: true, ..ON_LOOPBACK };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -36,6 +43,13 @@ async fn kills_of_each_role_and_of_all_together() {
         Fault::KillAll,
     ];
     scenario("kills", ON_LOOPBACK, &faults).await;
+}
+
+/// The clients' erasures make every node seal and seal again all the time.
+#[tokio::test(flavor = "multi_thread")]
+async fn kills_while_sealing() {
+    let faults = [Fault::Kill(Target::Leader), Fault::Kill(Target::Follower), Fault::KillAll];
+    scenario("sealing", Shape { seals: true, ..ON_LOOPBACK }, &faults).await;
 }
 
 /// A node stops for longer than its lease, or is starved. With a starved leader, followers may have applied

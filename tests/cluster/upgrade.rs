@@ -241,6 +241,33 @@ async fn edits_and_the_order_by_creation_wait_for_all_nodes() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_sealed_until_the_upgrade_is_final() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let shape = Shape { seals: true, ..Shape::of(NODES) };
+    let mut cluster = Cluster::prepare(shape, 0).expect("loopback needs nothing special");
+    let older = (PROTOCOLS.0, fastpaca::peer::KNOWS_SEALING - 1);
+    speak(&mut cluster, 2, older);
+    cluster.start_all();
+    cluster.wait_ready();
+    let client = cluster.client(0);
+    client.create("kept").await;
+    client.append("kept", "Hello.").await.expect(201);
+    client.wipe().await;
+    assert_eq!(client.metric("fastpaca_sealed_message_bytes_total").await, 0.0);
+
+    cluster.terminate(2);
+    speak(&mut cluster, 2, PROTOCOLS);
+    cluster.spawn(2);
+    cluster.wait_ready();
+    client.wipe_until_sealed().await;
+    cluster.terminate(2);
+    cluster.wipe(2);
+    speak(&mut cluster, 2, older);
+    cluster.spawn(2);
+    cluster.wait_logged(2, &["join_refused", "node-3", &format!("speaks protocol {}", older.1)]).await;
+}
+
 /// Clients of the other nodes do not notice it. The way back stays open, since they ask for nothing that the
 /// last release lacks.
 #[tokio::test(flavor = "multi_thread")]

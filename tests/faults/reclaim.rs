@@ -70,6 +70,27 @@ fn lose_index(data_dir: &Path) {
     fs::remove_dir_all(data_dir.join("index")).unwrap();
 }
 
+/// Nothing is appended or erased by then, and all of the data is live.
+#[tokio::test(flavor = "multi_thread")]
+async fn conversations_are_sealed_once_they_are_idle() {
+    let dir = test_dir();
+    let node = reclaiming_node(&dir).with_env("FASTPACA_SEAL_AFTER_MS", "3000");
+    let mut process = node.start().unwrap();
+    let client = Client::of(&process);
+    let conversations = create_conversations(&client, "idle", CONVERSATIONS).await;
+    for (number, id) in conversations.iter().cycle().take(100).enumerate() {
+        client.append(id, &format!("Hello {number}. ").repeat(5_000)).await.expect(201);
+    }
+    let before = client.everything(&conversations[0]).await;
+    reclaims(&client, &mut process, RECLAIMED_MIN).await;
+    assert!(client.metric("fastpaca_sealed_message_bytes_total").await > 2e6);
+    assert!((1.0..1e5).contains(&client.metric("fastpaca_sealed_disk_bytes").await));
+    process.kill();
+
+    lose_index(node.data_dir());
+    assert_eq!(Client::of(&node.start().unwrap()).everything(&conversations[0]).await, before);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn disk_space_is_freed_and_nothing_is_lost() {
     let dir = test_dir();

@@ -11,7 +11,7 @@ use support::files::words_in;
 use support::ledger::Ledger;
 use support::process::{Node, Process, START_MAX};
 use support::recording::{Recording, Unsynced, strace_to};
-use support::{create_conversations, cycles, small_node, test_dir};
+use support::{create_conversations, cycles, sealing, small_node, test_dir};
 use tempfile::TempDir;
 
 const WORDS: [&str; 2] = ["quince", "medlar"];
@@ -24,7 +24,7 @@ const WIPES_MAX: Duration = Duration::from_secs(300);
 const CUTS_IN_CI: u64 = 9;
 
 fn wiping_node(dir: &TempDir) -> Node {
-    small_node(dir).with_env("FASTPACA_ERASE_WITHIN_MS", "1000")
+    sealing(small_node(dir))
 }
 
 /// Leaves a wipe pending for the next start.

@@ -117,6 +117,20 @@ async fn the_data_of_a_killed_node_opens() {
 }
 
 #[tokio::test]
+async fn the_data_is_sealed_and_needs_no_index() {
+    for version in versions() {
+        let dir = tempfile::tempdir().unwrap();
+        unpack(&version.join("node.tar.zst"), dir.path());
+        let node = support::sealing(Node::in_dir(dir.path()).with_data_dir(&dir.path().join("one")));
+        let mut server = node.start().unwrap();
+        Client::of(&server).wipe_until_sealed().await;
+        server.kill();
+        fs::write(node.data_dir().join("index.rebuild"), "").unwrap();
+        check_recorded_responses(&node.start().unwrap(), &version).await;
+    }
+}
+
+#[tokio::test]
 async fn the_log_of_92a75b47_applies_as_it_did_and_its_open_replies_end() {
     let version = folder().join("92a75b47");
     for is_rebuilt in [false, true] {

@@ -233,6 +233,26 @@ impl Client {
         line.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("no metric {name} in\n{text}"))
     }
 
+    /// Erases a new conversation, and waits until all of its nodes have wiped their files.
+    pub async fn wipe(&self) {
+        let id = crate::word();
+        self.create(&id).await;
+        let path = format!("/v1/conversations/{id}?erase=true");
+        let erased = self.request(Method::DELETE, &path, None).await.expect("the server runs");
+        let path = format!("/v1/erasures/{}", erased.expect(202).json["erasure"]);
+        crate::until("the wipe", async || self.get(&path).await.expect(200).json["done_at"].is_string())
+            .await;
+    }
+
+    /// Wipes until the server has sealed something, which it does only once its upgrade is final.
+    pub async fn wipe_until_sealed(&self) {
+        let has_sealed = async || {
+            self.wipe().await;
+            self.metric("fastpaca_sealed_message_bytes_total").await > 0.0
+        };
+        crate::until("sealing", has_sealed).await;
+    }
+
     /// Everything that a client can see of a conversation: its description, its whole log and its window.
     pub async fn everything(&self, id: &str) -> Value {
         let conversation = self.get(&format!("/v1/conversations/{id}")).await.expect(200).json;

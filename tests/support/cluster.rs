@@ -10,7 +10,7 @@ use super::files::copy_dir;
 use super::netns::{self, Network};
 use super::ports::free_port;
 use super::process::{Node, Process, START_MAX};
-use super::{small_settings, test_dir};
+use super::{sealing, small_settings, test_dir};
 use reqwest::Method;
 use serde_json::Value;
 use std::collections::HashMap;
@@ -61,6 +61,8 @@ pub struct Shape {
     pub more_disk_bytes: u64,
     /// Each sync takes [`SLOW_SYNC`]. Not possible together with `hosts`.
     pub slow_syncs: bool,
+    /// Erasures are soon followed by a wipe, which seals all conversations.
+    pub seals: bool,
 }
 
 impl Shape {
@@ -154,6 +156,9 @@ impl Cluster {
                 return None;
             }
             node = node.with_program(delayed(calls::SYNC, SLOW_SYNC));
+        }
+        if self.shape.seals {
+            node = sealing(node);
         }
         let mut clock = None;
         if self.shape.clocks {

@@ -67,6 +67,11 @@ pub fn small_settings(node: Node) -> Node {
         .with_env("FASTPACA_TOKEN_ESTIMATOR", "chars:4")
 }
 
+/// Settings with which a wipe soon follows each erasure, and seals all conversations.
+pub fn sealing(node: Node) -> Node {
+    node.with_env("FASTPACA_ERASE_WITHIN_MS", "1000").with_env("FASTPACA_SEAL_AFTER_MS", "0")
+}
+
 /// The number of cycles of a test: `FASTPACA_TEST_CYCLES`, or else the number for CI.
 pub fn cycles(in_ci: u64) -> u64 {
     match std::env::var("FASTPACA_TEST_CYCLES") {

@@ -15,7 +15,7 @@ use crate::cluster::own::record::OwnRecord;
 use crate::cluster::placement::initial_placement;
 use crate::cluster::settings::NodeParts;
 use crate::cluster::state::{ClusterId, ClusterState, META_GROUP, NodeId, NodeRecord, NodeState};
-use crate::peer::Peers;
+use crate::peer::{KNOWS_SEALING, Peers};
 use crate::raft::Node;
 use crate::shards::Shards;
 
@@ -66,7 +66,11 @@ impl NewCluster {
         if records.len() < members.len() {
             return;
         }
-        match document::save(&self.shards, None, &ClusterState::initial(cluster, records)).await {
+        let mut state = ClusterState::initial(cluster, records);
+        // A new cluster has no release to roll back to, and must seal while a backup is restored into it. This
+        // is rejected if an older node takes part.
+        let _ = state.require(KNOWS_SEALING);
+        match document::save(&self.shards, None, &state).await {
             Ok(_) => info!(event = "cluster_founded", %cluster, nodes = members.len()),
             Err(SaveError::Conflict) => {}
             Err(error) => warn!(event = "cluster_founding_failed", %error),

@@ -23,6 +23,10 @@ struct Saved {
     /// See [`super::markers`]. The newest is last.
     #[serde(default, rename = "marks")]
     markers: Vec<u64>,
+    /// Since when this node has seen only members that know sealing. An older version drops the field, so the
+    /// time begins again after a rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    upgraded_ms: Option<u64>,
 }
 
 /// The membership file of a node. A save returns once the file is on disk.
@@ -39,9 +43,13 @@ impl DurableFile {
         let path = data_dir.join(FILE);
         let mut saved = match fs::read(&path) {
             Ok(bytes) => decode(&bytes).map_err(|why| invalid(&path, &why))?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Saved { format: FORMAT, incarnation: 0, membership: Durable::Nothing, markers: Vec::new() }
-            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Saved {
+                format: FORMAT,
+                incarnation: 0,
+                membership: Durable::Nothing,
+                markers: Vec::new(),
+                upgraded_ms: None,
+            },
             Err(error) => return Err(error),
         };
         saved.incarnation += 1;
@@ -72,6 +80,14 @@ impl DurableFile {
             saved.markers.push(RestoreMarker::value_after(saved.markers.last().copied(), random));
         });
         saved.map(|saved| saved.markers)
+    }
+
+    pub fn upgraded_ms(&self) -> Option<u64> {
+        self.saved.lock().upgraded_ms
+    }
+
+    pub fn set_upgraded_ms(&self, upgraded_ms: Option<u64>) -> io::Result<()> {
+        self.change(|saved| saved.upgraded_ms = upgraded_ms).map(drop)
     }
 
     fn change(&self, change: impl FnOnce(&mut Saved)) -> io::Result<Saved> {

@@ -47,6 +47,7 @@ impl LoneNode {
         let parts = NodeParts { node, peers, shards, failure };
 
         let settings = ClusterSettings {
+            final_after: Duration::MAX,
             node_id: me.0,
             name: "a".into(),
             seeds: Vec::new(),
@@ -78,6 +79,7 @@ async fn start_node(me: NodeId, dir: &Path, failure: Failure) -> Node {
             bytes_per_second: 1 << 30,
             dead_percent: 50,
             interval: hour,
+            seal_after: 24 * hour,
             erase_within: 24 * hour,
             group_of: placement::group_of,
         },

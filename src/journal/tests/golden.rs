@@ -129,7 +129,7 @@ fn segment_bytes() {
 #[test]
 fn file_names() {
     assert_eq!(segment_file(1), "0000000001.segment");
-    assert_eq!(segment_file(u32::MAX), "4294967295.segment");
+    assert_eq!(segment_file(u32::MAX), "4294967295.sealed");
     assert_eq!(parse_segment_file("0000000042.segment"), Some(42));
     for other in ["42.segment", "0000000042", "0000000042.segment.old", "+000000042.segment", "LOCK"] {
         assert_eq!(parse_segment_file(other), None, "{other}");

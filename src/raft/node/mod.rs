@@ -103,6 +103,11 @@ impl Node {
         self.shared.sends_bodies_once.store(true, std::sync::atomic::Ordering::Relaxed);
     }
 
+    /// Lets this node seal idle conversations, once it can no longer be rolled back to a release without that.
+    pub fn allow_sealing(&self) {
+        self.reclaimer.allow_sealing();
+    }
+
     /// Recovers the node's files and starts the replicas that they contain. Returns once this node leads
     /// every group in which it has the only voter.
     pub async fn start(

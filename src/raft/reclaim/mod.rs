@@ -1,24 +1,25 @@
-//! Frees disk space: removes the oldest segments of the journal when they contain little live data.
+//! Frees disk space: removes the oldest segments of the journal when their data is mostly dead or idle.
 //!
 //! A pass finds out how far reclaiming pays, and goes there in turns, since each turn needs room on the disk
-//! before it gains any (see [`plan`]). One turn:
+//! before it gains any (see [`plan`]). One [`turn`]:
 //!
-//! 1. Survey in which segments the live data lies, and choose a *floor*: the first segment to keep.
-//! 2. Write a local snapshot of every group into the journal. The local snapshots need no segment before the
-//!    floor.
+//! 1. Survey in which files the live data lies. Choose a *floor*, the first segment to keep, and the [`sealed`]
+//!    files to remove.
+//! 2. For each group, move the idle bodies from those files into new sealed files. Then write a local snapshot
+//!    into the journal, with the other bodies. It needs none of the files that will be removed.
 //! 3. Write a checkpoint. It makes the local snapshots and the new locations of messages durable.
 //! 4. Wait until no reader is left that looked up a location before that.
-//! 5. Remove the segments before the floor, oldest first.
+//! 5. Remove the sealed files, and then the segments before the floor, oldest first.
 //!
 //! A turn may be cut short at any point, by a crash too. Until its last local snapshot is durable, the node
-//! can be rebuilt from the local snapshots of the turn before. After that, it leaves segments that are not
-//! needed, and a later pass finds them.
+//! can be rebuilt from the local snapshots of the turn before. It may leave files that are not needed, and a
+//! later pass finds them.
 //!
 //! A survey reads the whole index, and mostly finds that nothing pays. So a pass first estimates that from a
 //! few groups, which are a fair sample: conversations are spread over them by a hash.
 //!
-//! Reading and writing are throttled, and there is no pass while nothing was appended. If there is no room
-//! for a single turn, the log, a metric and the node's health say how much is missing.
+//! Reading and writing are throttled, and passes are rare while nothing is appended. If there is no room for
+//! a single turn, the log, a metric and the node's health say how much is missing.
 //!
 //! Nothing is reclaimed while a group is halted: it has neither a local snapshot nor a checkpoint of its
 //! newest state.
@@ -26,33 +27,34 @@
 //! A [`wipe`] goes further, whatever that gains: to where nothing is left that may hold erased data.
 
 mod plan;
+mod sealed;
 #[cfg(test)]
 mod tests;
+mod turn;
 mod wipe;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
-use super::log::codec;
 use super::pace::Pace;
 use super::recovery::checkpoint::Checkpointer;
-use super::recovery::local_snapshot::{self, LocalSnapshotGuard};
 use super::slots::{Slot, Slots};
-use super::snapshots::snapshot;
+use crate::clock::now_ms;
 use crate::conversation::ConversationId;
-use crate::journal::{FrameKind, Journal, Position};
+use crate::journal::{FIRST_SEALED, Journal, Position};
 use crate::logging::Retried;
-use crate::store::{Failure, GroupStore, SharedStore, StoreError, Survey};
+use crate::store::{Failure, SharedStore, StoreError, Survey};
 use plan::{Aim, Plan};
+use sealed::Obsolete;
 
 /// Passes take at most about one part in `PAUSE_FACTOR` of the time, however large the index is. Only a disk
 /// that runs short may take more, as long as passes gain something.
@@ -68,8 +70,8 @@ const SURVEY_STEP_BYTES: usize = 256 << 10;
 const SAMPLE_BYTES: u64 = 4 << 20;
 /// While passes fail, the pause between them doubles up to this many times: from a minute to about 17 hours.
 const BACKOFF_DOUBLINGS_MAX: u32 = 10;
-/// How often the reclaimer checks whether the last earlier reader has finished.
-const READERS_POLL: Duration = Duration::from_millis(20);
+/// While nothing is appended, there are this many passes in the time after which a conversation is idle.
+const PASSES_UNTIL_IDLE: u32 = 8;
 
 /// What to do if there is no room for a turn.
 const LACKS_ROOM: &str = "what is live in the oldest segments must be written again before they can go: \
@@ -85,6 +87,8 @@ pub struct ReclaimSettings {
     pub dead_percent: u64,
     /// Time between two passes.
     pub interval: Duration,
+    /// A conversation that has not changed for this long is sealed.
+    pub seal_after: Duration,
     /// Within this time, what was erased must be gone from all files.
     pub erase_within: Duration,
     /// The group that has a conversation. A wipe asks it whether the lists may still name the conversation.
@@ -130,8 +134,12 @@ pub(crate) struct Reclaimer {
     failure: Failure,
     stop: CancellationToken,
     passing: Mutex<()>,
-    /// The oldest segment with a message that could not be read. [`u32::MAX`] if there is none.
-    damaged: AtomicU32,
+    /// Whether no node of a release without sealing can join the cluster any more.
+    may_seal: AtomicBool,
+    /// The floor of the last wipe that has begun. It is under way while there are segments before it.
+    wipe_floor: AtomicU32,
+    /// The segments and sealed files with a message that could not be read.
+    damaged: parking_lot::Mutex<BTreeSet<u32>>,
     /// Whether the disk ran short at the last check.
     is_short: AtomicBool,
     /// With this many free bytes there would have been room for the last pass. 0 if it did not lack any.
@@ -139,15 +147,6 @@ pub(crate) struct Reclaimer {
     lacking: Retried,
     /// How many groups were surveyed so far. Each sample continues where the last one ended.
     surveyed: AtomicUsize,
-}
-
-/// The bounds of a turn.
-#[derive(Debug, Clone, Copy)]
-struct Turn {
-    /// The first segment to keep.
-    floor: u32,
-    /// The turn is given up if less room than this is left on the disk.
-    least_room: u64,
 }
 
 impl Reclaimer {
@@ -170,12 +169,19 @@ impl Reclaimer {
             failure,
             stop,
             passing: Mutex::default(),
-            damaged: AtomicU32::new(u32::MAX),
+            may_seal: AtomicBool::new(false),
+            wipe_floor: AtomicU32::new(0),
+            damaged: parking_lot::Mutex::default(),
             is_short: AtomicBool::new(false),
             wanted_bytes: AtomicU64::new(0),
             lacking: Retried::default(),
             surveyed: AtomicUsize::new(0),
         }
+    }
+
+    /// Lets passes and wipes seal idle conversations from now on.
+    pub(crate) fn allow_sealing(&self) {
+        self.may_seal.store(true, Ordering::Relaxed);
     }
 
     /// Runs passes regularly.
@@ -185,17 +191,20 @@ impl Reclaimer {
         }
         let mut pause = self.interval();
         let mut seen = Position::ZERO;
+        let mut begun = Instant::now();
         let mut failures = 0;
         while self.unless_stopped(self.rest(pause)).await.is_ok() {
             pause = self.interval();
             let end = self.journal.end();
             // Data only becomes dead when something is appended. A pass that lacked room waits for that, too.
-            let has_news = end != seen || self.has_room_again();
+            // But conversations become idle with time alone.
+            let is_time = begun.elapsed() >= self.settings.seal_after / PASSES_UNTIL_IDLE;
+            let has_news = end != seen || self.has_room_again() || (is_time && self.can_seal());
             if !has_news || !self.has_candidates() {
                 continue;
             }
             seen = end;
-            let begun = Instant::now();
+            begun = Instant::now();
             let passed = self.pass().await;
             pause = self.interval().max(begun.elapsed() * (PAUSE_FACTOR - 1));
             failures = match passed {
@@ -228,6 +237,10 @@ impl Reclaimer {
         }
     }
 
+    fn can_seal(&self) -> bool {
+        self.may_seal.load(Ordering::Relaxed) && self.journal.can_seal()
+    }
+
     fn interval(&self) -> Duration {
         let usual = self.settings.interval;
         if self.is_short() { usual.min(SHORT_INTERVAL) } else { usual }
@@ -247,7 +260,7 @@ impl Reclaimer {
     }
 
     /// Logs and counts a failed pass. If the index is wrong, the node stops. Damaged messages only keep their
-    /// segment from being removed.
+    /// file from being removed.
     fn report(&self, error: &ReclaimError) {
         warn!(event = "reclaim_failed", %error);
         self.shared.metrics.reclaim_failures_total.inc();
@@ -315,14 +328,14 @@ impl Reclaimer {
         aim: Aim,
         seen: plan::Journal,
     ) -> Result<Option<Reclaimed>, ReclaimError> {
-        let Some(Plan { floor, turns, frees, writes }) = seen.goal(aim) else {
+        let Some(Plan { floor, turns, frees, writes, seals }) = seen.goal(aim) else {
             return match seen.missing_bytes(aim) {
                 Some(missing_bytes) => Err(ReclaimError::NoRoom { missing_bytes }),
                 None => Ok(None),
             };
         };
         let begun = Instant::now();
-        info!(event = "reclaim_started", floor, turns, frees, writes);
+        info!(event = "reclaim_started", floor, turns, frees, writes, seals);
         let reclaimed = self.reclaim_before(floor, seen).await?;
         let elapsed_ms = begun.elapsed().as_millis() as u64;
         info!(event = "reclaim_finished", segments = reclaimed.segments, bytes = reclaimed.bytes, elapsed_ms);
@@ -338,7 +351,7 @@ impl Reclaimer {
     ) -> Result<Reclaimed, ReclaimError> {
         let mut reclaimed = Reclaimed::default();
         while let Some(turn) = seen.turn(goal) {
-            reclaimed.segments += self.take_turn(turn).await?;
+            reclaimed.segments += self.take_turn(turn, &seen).await?;
             reclaimed.bytes += turn.frees;
             if turn.floor == goal {
                 break;
@@ -348,43 +361,15 @@ impl Reclaimer {
         Ok(reclaimed)
     }
 
-    /// Takes one turn. Returns how many segments were removed.
-    async fn take_turn(self: &Arc<Self>, plan: Plan) -> Result<usize, ReclaimError> {
-        let (room, reserve) = (self.room(), self.journal.stats().reserve_bytes);
-        // Clients may take all but the reserve meanwhile. That is no reason to give up a turn that fits
-        // there.
-        let counts_on = if plan.writes <= reserve / 2 { room.min(reserve) } else { room };
-        let least_room = counts_on.saturating_sub(plan.writes) / 2;
-        let turn = Turn { floor: plan.floor, least_room };
-        for slot in self.slots.iter() {
-            self.local_snapshot(slot, turn).await.inspect_err(|error| self.note_damage(error))?;
-        }
-        let journal = self.journal.clone();
-        self.blocking(move || Ok(journal.block_until_synced(journal.end())?)).await?;
-        self.checkpointer.checkpoint(&self.failure).await;
-        if self.failure.is_raised() {
-            return Err(ReclaimError::Stopped);
-        }
-        // The checkpoint leaves out a group that has failed since its local snapshot was written. The index
-        // then still points into the segments before the floor.
-        self.check_none_halted()?;
-        self.earlier_readers_gone().await?;
-        let journal = self.journal.clone();
-        let removed = tokio::task::spawn_blocking(move || journal.remove_segments_before(turn.floor)).await;
-        let segments = removed.map_err(io::Error::other)??;
-        self.shared.metrics.reclaimed_bytes_total.inc_by(plan.frees);
-        Ok(segments)
-    }
-
     fn check_none_halted(&self) -> Result<(), ReclaimError> {
         let halted = self.slots.iter().find(|slot| slot.store.is_broken());
         halted.map_or(Ok(()), |slot| Err(ReclaimError::Halted(slot.store.group())))
     }
 
-    /// Remembers which segment must stay because a message in it cannot be read.
+    /// Remembers which file must stay because a message in it cannot be read.
     fn note_damage(&self, error: &ReclaimError) {
         if let ReclaimError::Store(StoreError::Damaged { segment, .. }) = error {
-            self.damaged.fetch_min(*segment, Ordering::Relaxed);
+            self.damaged.lock().insert(*segment);
         }
     }
 
@@ -397,17 +382,32 @@ impl Reclaimer {
     async fn look_at_sample(self: &Arc<Self>, sample_bytes: u64) -> Result<plan::Journal, ReclaimError> {
         self.check_none_halted()?;
         // Without a checkpoint, recovery needs all segments.
-        let needed_from = self.journal.stats().checkpoint.map_or(0, |scan_from| scan_from.segment);
+        let mut needed_from = self.journal.stats().checkpoint.map_or(0, |scan_from| scan_from.segment);
         // This must be read before the survey. Frames that are appended later then lie in segments that are
         // kept.
         let segments = self.journal.segments();
         let this = self.clone();
-        let survey = self.blocking(move || this.survey(sample_bytes)).await?;
+        let (files, survey) =
+            self.blocking(move || Ok((this.sealed_files()?, this.survey(sample_bytes)?))).await?;
+        if let Some(&segment) = survey.sealed.keys().find(|number| !files.contains_key(number)) {
+            error!(event = "message_damaged", error = %StoreError::Damaged { segment, offset: 0 });
+        }
+        let wipe_floor = self.wipe_floor.load(Ordering::Relaxed);
+        let is_wiping = segments.first().is_some_and(|oldest| oldest.segment < wipe_floor);
+        let mut obsolete =
+            Obsolete::choose(&files, &survey, if is_wiping { 0 } else { self.settings.dead_percent });
+        let damaged = self.damaged.lock().clone();
+        needed_from = damaged.range(..FIRST_SEALED).fold(needed_from, |from, segment| from.min(*segment));
+        if obsolete.spare(&damaged) && is_wiping {
+            // Otherwise the wipe would count as finished.
+            needed_from = needed_from.min(wipe_floor - 1);
+        }
         let disk = self.journal.stats();
         let seen = plan::Journal {
             segments,
             survey,
-            needed_from: needed_from.min(self.damaged.load(Ordering::Relaxed)),
+            obsolete,
+            needed_from,
             prepared_bytes: disk.prepared_bytes,
             free_bytes: disk.free_bytes,
             reserve_bytes: disk.reserve_bytes,
@@ -420,7 +420,10 @@ impl Reclaimer {
     }
 
     fn survey(&self, sample_bytes: u64) -> Result<Survey, StoreError> {
-        let (mut survey, mut unpaid) = (Survey::default(), 0);
+        let idle_before_ms = now_ms().saturating_sub(self.settings.seal_after.as_millis() as u64);
+        let mut survey =
+            Survey { idle_before_ms: self.can_seal().then_some(idle_before_ms), ..Survey::default() };
+        let mut unpaid = 0;
         let handle = Handle::current();
         // Groups that are hosted elsewhere would distort the estimate.
         let mut slots: Vec<&Slot> = self.slots.iter().filter(|slot| slot.store.applied().is_some()).collect();
@@ -443,60 +446,6 @@ impl Reclaimer {
         Ok(survey)
     }
 
-    /// Writes the local snapshot of one group, if this node has state of it.
-    async fn local_snapshot(self: &Arc<Self>, slot: &Slot, turn: Turn) -> Result<(), ReclaimError> {
-        // While this lock is held, the replica is neither removed nor replaced.
-        let _alone = slot.turn.lock().await;
-        let group = slot.store.group();
-        if slot.log.with(|log| log.replica) == 0 {
-            return Ok(());
-        }
-        let guard = LocalSnapshotGuard::begin(&slot.log).ok_or(ReclaimError::Installing(group))?;
-        // This must be read after `LocalSnapshotGuard::begin`, which stops the log from being purged. So
-        // every entry after this one stays.
-        let (Some(at), membership) = slot.store.applied_state() else { return Ok(()) };
-        let commit = snapshot::encode_commit(at, &codec::membership_of(&membership)?);
-        guard.write(FrameKind::ImportBegin, &local_snapshot::encode_begin(turn.floor)).await?;
-        let (this, store) = (self.clone(), slot.store.clone());
-        let written = self.blocking(move || this.write_blocks(&store, turn, guard)).await?;
-        let guard = written.ok_or(ReclaimError::Installing(group))?;
-        if guard.commit(&commit).await? { Ok(()) } else { Err(ReclaimError::Installing(group)) }
-    }
-
-    /// Writes the blocks of a local snapshot. `None` if a snapshot is being installed by now, because that
-    /// deletes the state that is being read.
-    fn write_blocks(
-        &self,
-        store: &GroupStore,
-        turn: Turn,
-        guard: LocalSnapshotGuard,
-    ) -> Result<Option<LocalSnapshotGuard>, StoreError> {
-        let handle = Handle::current();
-        let written = store.write_local_snapshot(turn.floor, &mut |block: Bytes| {
-            self.go_on()?;
-            self.has_room(turn)?;
-            self.shared.metrics.reclaim_written_bytes_total.inc_by(block.len() as u64);
-            let at = handle.block_on(async {
-                self.pace.take(block.len()).await;
-                guard.write(FrameKind::Import, &block).await
-            })?;
-            Ok(at.into())
-        });
-        if guard.is_overtaken() {
-            return Ok(None);
-        }
-        written.map(|()| Some(guard))
-    }
-
-    /// Waits until no reader is left that looked up a location before this call.
-    async fn earlier_readers_gone(&self) -> Result<(), ReclaimError> {
-        let earlier = self.shared.readers.so_far();
-        while !earlier.are_gone() {
-            self.unless_stopped(sleep(READERS_POLL)).await?;
-        }
-        Ok(())
-    }
-
     /// Waits for something, or fails once the node stops.
     async fn unless_stopped<T>(&self, event: impl Future<Output = T>) -> Result<T, ReclaimError> {
         tokio::select! {
@@ -517,21 +466,6 @@ impl Reclaimer {
 
     fn is_stopping(&self) -> bool {
         self.stop.is_cancelled() || self.failure.is_raised()
-    }
-
-    /// How many bytes can be written before the disk is full.
-    fn room(&self) -> u64 {
-        let stats = self.journal.stats();
-        stats.prepared_bytes + stats.free_bytes
-    }
-
-    /// Without room the journal would block, and the turn with it: then nothing would free any.
-    fn has_room(&self, turn: Turn) -> Result<(), StoreError> {
-        if self.room() >= turn.least_room {
-            return Ok(());
-        }
-        let text = "the disk fills up before the turn has freed any";
-        Err(io::Error::new(io::ErrorKind::StorageFull, text).into())
     }
 
     fn go_on(&self) -> Result<(), StoreError> {

@@ -8,7 +8,11 @@
 //! All turns together must gain a certain share of the space that they free, so what reclaiming writes is
 //! bounded by what it frees. A journal that is mostly dead shrinks wherever its dead bytes are, since
 //! reclaiming may go over all old segments. Only a wipe has to go up to a given segment, whatever that gains.
+//!
+//! Idle bodies count as gained, since they are sealed and then leave the segments for good. They still need
+//! room, at their full size: how well they compress is not known yet.
 
+use super::sealed::Obsolete;
 use crate::journal::SegmentStats;
 use crate::store::Survey;
 
@@ -44,6 +48,8 @@ pub(super) struct Journal {
     /// All segments, oldest first.
     pub(super) segments: Vec<SegmentStats>,
     pub(super) survey: Survey,
+    /// The sealed files that the next turn removes.
+    pub(super) obsolete: Obsolete,
     /// Recovery needs this segment and all after it.
     pub(super) needed_from: u32,
     /// How many bytes fit into the files that exist.
@@ -63,14 +69,8 @@ pub(super) struct Plan {
     pub(super) frees: u64,
     /// About how many bytes must be written for that.
     pub(super) writes: u64,
-}
-
-impl Plan {
-    /// What is gained beyond this percentage of the freed space.
-    fn surplus(&self, dead_percent: u64) -> i128 {
-        let may_write_percent = i128::from(100 - dead_percent.min(100));
-        i128::from(self.frees) * may_write_percent - i128::from(self.writes) * 100
-    }
+    /// The part of `writes` that is sealed.
+    pub(super) seals: u64,
 }
 
 impl Journal {
@@ -105,6 +105,13 @@ impl Journal {
         self.goal_with(self.free_bytes, aim)
     }
 
+    /// What a plan gains beyond this percentage of the freed space.
+    fn surplus(&self, plan: &Plan, dead_percent: u64) -> i128 {
+        let may_write_percent = i128::from(100 - dead_percent.min(100));
+        let frees = plan.frees + self.obsolete.dead_bytes;
+        i128::from(frees) * may_write_percent - i128::from(plan.writes - plan.seals) * 100
+    }
+
     /// Whether there is a goal, or would be with more room.
     pub(super) fn would_pay(&self, dead_percent: u64) -> bool {
         let aim = Aim::Gain(dead_percent);
@@ -115,9 +122,9 @@ impl Journal {
         let mut plans = self.plans(free_bytes).into_iter();
         match aim {
             Aim::Gain(dead_percent) => {
-                let gainful = plans.filter(|plan| plan.surplus(dead_percent) > 0);
+                let gainful = plans.filter(|plan| self.surplus(plan, dead_percent) > 0);
                 // The last of equal plans would be taken, and the shortest one writes least.
-                gainful.rev().max_by_key(|plan| plan.surplus(dead_percent))
+                gainful.rev().max_by_key(|plan| self.surplus(plan, dead_percent))
             }
             Aim::Floor(floor) => plans.find(|plan| plan.floor == floor),
         }
@@ -156,7 +163,7 @@ impl Journal {
         let local_snapshot = self.local_snapshot_bytes();
         let mut room = self.room(free_bytes);
         let mut budget = may_write(self.room_of_turn(room));
-        let mut all = Plan { floor: 0, turns: 1, frees: 0, writes: local_snapshot };
+        let mut all = Plan { floor: 0, turns: 1, frees: 0, writes: local_snapshot, seals: 0 };
         let mut turn = all;
         let mut plans = Vec::new();
         for segment in self.segments.iter().filter(|segment| segment.segment < self.needed_from) {
@@ -175,6 +182,7 @@ impl Journal {
                 plan.frees += u64::from(segment.file_bytes);
                 plan.writes += live;
             }
+            all.seals += self.survey.idle.get(&segment.segment).copied().unwrap_or(0);
             plans.push(all);
         }
         plans
@@ -226,8 +234,9 @@ mod tests {
             survey: Survey {
                 live: (5..).zip(live.iter().copied()).collect(),
                 record_bytes,
-                is_estimate: false,
+                ..Survey::default()
             },
+            obsolete: Obsolete::default(),
             needed_from,
             prepared_bytes: 0,
             free_bytes,
@@ -251,11 +260,23 @@ mod tests {
     }
 
     #[test]
+    fn idle_bodies_and_dead_sealed_files_count_as_gained() {
+        let mut all_live = journal(&[90, 90, 90], 0, 99, 1_000);
+        assert_eq!(all_live.goal(Gain(50)), None);
+        all_live.survey.idle = [(5, 90), (6, 80)].into();
+        let plan = Plan { floor: 7, turns: 1, frees: 200, writes: 180, seals: 170 };
+        assert_eq!(all_live.goal(Gain(50)), Some(plan));
+        all_live.survey.idle.clear();
+        all_live.obsolete.dead_bytes = 500;
+        assert_eq!(all_live.goal(Gain(50)).map(|plan| plan.floor), Some(6), "as few segments as possible");
+    }
+
+    #[test]
     fn never_for_nothing() {
         let live = journal(&[100, 0], 0, 6, 1_000);
         assert_eq!(live.goal(Gain(0)), None, "all of it is live");
         let half = Journal { needed_from: 7, ..live };
-        assert_eq!(half.goal(Gain(0)), Some(Plan { floor: 7, turns: 1, frees: 200, writes: 100 }));
+        assert_eq!(half.goal(Gain(0)), Some(Plan { floor: 7, turns: 1, frees: 200, writes: 100, seals: 0 }));
         assert_eq!((half.goal(Gain(50)), half.goal(Gain(100))), (None, None));
     }
 
@@ -264,10 +285,13 @@ mod tests {
         // Messages that are all live, and dead bytes after them. A local snapshot takes 23 bytes.
         let live = [80, 80, 80, 0, 0, 0, 0, 0, 0, 0];
         let in_one_turn = journal(&live, 20, 99, 1_000).goal(Gain(50));
-        assert_eq!(in_one_turn, Some(Plan { floor: 15, turns: 1, frees: 1_000, writes: 263 }));
+        assert_eq!(in_one_turn, Some(Plan { floor: 15, turns: 1, frees: 1_000, writes: 263, seals: 0 }));
         let small = journal(&live, 20, 99, 300);
-        assert_eq!(small.goal(Gain(50)), Some(Plan { floor: 15, turns: 3, frees: 1_000, writes: 309 }));
-        assert_eq!(small.turn(15), Some(Plan { floor: 6, turns: 1, frees: 100, writes: 103 }));
+        assert_eq!(
+            small.goal(Gain(50)),
+            Some(Plan { floor: 15, turns: 3, frees: 1_000, writes: 309, seals: 0 })
+        );
+        assert_eq!(small.turn(15), Some(Plan { floor: 6, turns: 1, frees: 100, writes: 103, seals: 0 }));
         assert_eq!(small.turn(5), None, "it is reached");
     }
 

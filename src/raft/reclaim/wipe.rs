@@ -10,8 +10,8 @@
 //! 2. Purge the logs before the floor, also what replicas that have fallen behind would need: they get a
 //!    snapshot. Only applied entries can be purged. So when recovery no longer needs a segment before the
 //!    floor, the groups' state has all that is live there. A crash changes nothing.
-//! 3. Reclaim all segments before the floor, in turns as always, but whatever that gains. A crash leaves
-//!    some of the segments.
+//! 3. Reclaim all segments before the floor, in turns as always, but whatever that gains. These turns also
+//!    remove every sealed file that has an unused body. A crash leaves some of the files.
 //! 4. Write the lists of conversations again without stale entries, and move the index to new files
 //!    (`store/index/engines.rs`). A crash leaves one whole index.
 //! 5. Empty the caches, and save what is wiped. A crash before that makes the next start wipe again.
@@ -142,6 +142,7 @@ impl Reclaimer {
         let rolled = self.unless_stopped(timeout(ROLL_MAX, self.journal.roll())).await?;
         let no_room = |_| ReclaimError::HeldUp("there is no room on the disk for another segment".into());
         let floor = rolled.map_err(no_room)?.map_err(io::Error::other)?;
+        self.wipe_floor.store(floor, Ordering::Relaxed);
         Ok(Wipe { floor, wiped, covered })
     }
 
@@ -182,7 +183,7 @@ impl Reclaimer {
         })
     }
 
-    /// Writes all live data again: first what lies in segments before the floor, then the index.
+    /// Moves the live data out of all files that may have something erased: the journal's, then the index's.
     async fn rewrite(self: &Arc<Self>, floor: u32) -> Result<(), ReclaimError> {
         let _one_at_a_time = self.passing.lock().await;
         self.remove_before(floor).await?;
@@ -213,18 +214,19 @@ impl Reclaimer {
         &self,
         step: impl Future<Output = Result<T, ReclaimError>>,
     ) -> Result<T, ReclaimError> {
-        self.hurry();
+        self.hurry(0);
         let done = step.await;
         self.pace.set(self.settings.bytes_per_second);
         self.shared.metrics.wipe_bytes_per_second.set(0);
         done
     }
 
-    /// Sets a pace at which a quarter of the promised time is enough, even if all of the journal is live.
-    fn hurry(&self) {
+    /// Sets a pace at which a quarter of the promised time is enough, even if all segments are live.
+    /// `sealed_bytes` must be sealed again.
+    fn hurry(&self, sealed_bytes: u64) {
         let journal: u64 = self.journal.segments().iter().map(|segment| u64::from(segment.file_bytes)).sum();
         // The index is surveyed, written to the journal as local snapshots, and copied.
-        let bytes = journal + 3 * self.shared.index.disk_bytes();
+        let bytes = journal + sealed_bytes + 3 * self.shared.index.disk_bytes();
         let needed = bytes as f64 / (self.settings.erase_within / 4).as_secs_f64();
         let pace = self.settings.bytes_per_second.max(needed as u64);
         self.pace.set(pace);
@@ -235,10 +237,11 @@ impl Reclaimer {
     async fn remove_before(self: &Arc<Self>, floor: u32) -> Result<(), ReclaimError> {
         while self.journal.stats().oldest_segment < floor {
             let seen = self.look().await?;
+            self.hurry(seen.obsolete.live_text_bytes);
             if self.reclaim(Aim::Floor(floor), seen).await?.is_none() {
                 // Recovery needs nothing before the floor any more, so only damage can keep a segment.
-                let file = segment_file(self.damaged.load(Ordering::Relaxed));
-                return Err(ReclaimError::HeldUp(format!("{file} has a damaged message, and cannot go")));
+                let files = Vec::from_iter(self.damaged.lock().iter().copied().map(segment_file)).join(", ");
+                return Err(ReclaimError::HeldUp(format!("{files} has a damaged message, and cannot go")));
             }
         }
         Ok(())

@@ -9,7 +9,8 @@
 //!
 //! If the journal's oldest segments were removed, a rebuild cannot begin with a group's first entry. The
 //! group then waits for a local snapshot (see [`super::local_snapshot`]) that needs none of the missing
-//! segments, and continues from there.
+//! segments, and continues from there. It also installs each later one, because only the newest is sure to
+//! refer to no sealed file that was removed since.
 //!
 //! A group that halts on an entry applies nothing more, but its log is still restored. So the checkpoints of
 //! this run keep the entries for a version that can apply them.
@@ -311,15 +312,18 @@ impl Replay {
         Ok(())
     }
 
-    /// Reads a frame of a local snapshot. Only a group that waits for its state needs it, and only if the
-    /// local snapshot needs none of the missing segments.
+    /// Reads a frame of a local snapshot. Only a rebuild needs it, and only if the local snapshot needs none
+    /// of the missing segments.
     fn local_snapshot_frame(
         &mut self,
         at: usize,
         frame: &Frame,
         bad: impl Fn(RecordError) -> ReplayError + Copy,
     ) -> Result<(), ReplayError> {
-        let Some(group) = self.groups.get_mut(at).filter(|group| group.is_waiting) else { return Ok(()) };
+        let Some(group) = self.groups.get_mut(at) else { return Ok(()) };
+        if !self.rebuilding || group.store.is_halted() {
+            return Ok(());
+        }
         match frame.kind {
             FrameKind::ImportBegin => {
                 let floor = local_snapshot::decode_begin(&frame.payload).map_err(bad)?;
@@ -336,6 +340,8 @@ impl Replay {
                     group.local_snapshot.take().filter(|local_snapshot| local_snapshot.floor >= self.oldest)
                 {
                     group.install_local_snapshot(local_snapshot, applied, membership, &self.payloads)?;
+                    // Entries after it may have been committed while it was written.
+                    self.commit(at, None)?;
                 }
             }
             _ => {}

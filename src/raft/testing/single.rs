@@ -46,6 +46,7 @@ pub(crate) async fn start_on(
         bytes_per_second: 1 << 30,
         dead_percent: 50,
         interval,
+        seal_after: Duration::from_secs(24 * 3_600),
         erase_within: Duration::from_secs(24 * 3_600),
         group_of: |id| id.as_str().rsplit('-').next().unwrap().parse::<u16>().unwrap() % GROUPS,
     };

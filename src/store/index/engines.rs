@@ -271,8 +271,10 @@ mod tests {
     use std::collections::BTreeMap;
     use std::fs;
 
+    use support::files::is_in_a_file;
+
     use super::*;
-    use crate::testing::{Rng, for_seeds, is_in_a_file};
+    use crate::testing::{Rng, for_seeds};
 
     type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 

@@ -34,6 +34,8 @@ pub(in crate::store) trait SealedRun: Clone + 'static {
     fn decode(bytes: Bytes) -> Result<Self, CodecError>;
     /// Calls `visit` with each location, which it may change.
     fn visit_locations(&mut self, visit: &mut dyn FnMut(&mut Location));
+    /// The time of its newest message.
+    fn newest_ms(&self) -> u64;
 
     /// The runs of this kind among all unsaved ones.
     fn unsaved(runs: &UnsavedRuns) -> &RunMap<Self>;
@@ -63,6 +65,10 @@ impl SealedRun for EventRun {
 
     fn visit_locations(&mut self, visit: &mut dyn FnMut(&mut Location)) {
         EventRun::visit_locations(self, visit);
+    }
+
+    fn newest_ms(&self) -> u64 {
+        self.metas().iter().map(|meta| meta.inserted_at_ms).max().unwrap_or(0)
     }
 
     fn unsaved(runs: &UnsavedRuns) -> &RunMap<Self> {
@@ -99,6 +105,11 @@ impl SealedRun for ChangeRun {
 
     fn visit_locations(&mut self, visit: &mut dyn FnMut(&mut Location)) {
         ChangeRun::visit_locations(self, visit);
+    }
+
+    /// Changes have no times. The summaries of a full run are hardly read, so they count as old.
+    fn newest_ms(&self) -> u64 {
+        0
     }
 
     fn unsaved(runs: &UnsavedRuns) -> &RunMap<Self> {

@@ -5,6 +5,8 @@ mod erasures;
 pub(super) mod export;
 mod install;
 mod local_snapshot;
+pub(super) mod moves;
+mod seal;
 pub(super) mod survey;
 #[cfg(test)]
 mod tests;

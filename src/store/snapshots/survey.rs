@@ -1,23 +1,45 @@
-//! Surveys how much of each segment the index still refers to, and how large a local snapshot of the index
-//! would be. This decides whether reclaiming is worthwhile. It is an estimate, since the state changes
-//! meanwhile.
+//! Surveys how much of each file the index still refers to, and how large a local snapshot of the index would
+//! be. This decides whether reclaiming is worthwhile. It is an estimate, since the state changes meanwhile.
+//!
+//! The estimate for a sealed file is never too high, because each body counts once. A wipe relies on that: a
+//! file whose text is all in use has nothing that was erased before the last checkpoint.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::conversation::{ChangeRun, Conversation, EventRun, Location};
+use bytes::Bytes;
+
+use crate::conversation::{ChangeRun, CodecError, Conversation, EventRun, Location};
+use crate::journal::FIRST_SEALED;
+use crate::journal::sealed::text_bytes;
 use crate::store::index::keys::Kind;
+use crate::store::index::runs::SealedRun;
 use crate::store::index::value;
-use crate::store::{GroupStore, StoreError};
+use crate::store::{CONVERSATION_GROUPS, GroupStore, StoreError};
 
 /// What the survey has found so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Survey {
+    /// What has not changed since this time is idle, and [can be sealed](super::seal). `None` if nothing can.
+    pub(crate) idle_before_ms: Option<u64>,
     /// Bytes of message bodies by segment. A segment without any may be missing.
     pub(crate) live: BTreeMap<u32, u64>,
+    /// The part of `live` that is idle.
+    pub(crate) idle: BTreeMap<u32, u64>,
+    /// The groups that have idle bodies in segments.
+    pub(crate) idle_groups: BTreeSet<u16>,
+    /// The sealed files that are in use, by number.
+    pub(crate) sealed: BTreeMap<u32, SealedUse>,
     /// Bytes of the index records, which is about the size of a local snapshot.
     pub(crate) record_bytes: u64,
     /// Whether only some groups were read.
     pub(crate) is_estimate: bool,
+}
+
+/// Which group uses a sealed file, and how much of its text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct SealedUse {
+    pub(crate) group: u16,
+    pub(crate) text_bytes: u64,
 }
 
 impl GroupStore {
@@ -28,7 +50,8 @@ impl GroupStore {
         survey: &mut Survey,
         read: &mut dyn FnMut(usize) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let mut whole = Vec::new();
+        let group = self.group();
+        let (mut whole, mut sealed) = (Vec::new(), Vec::new());
         for record in self.physical_records() {
             let (physical, record) = record?;
             read(physical.len() + record.len())?;
@@ -39,23 +62,29 @@ impl GroupStore {
             }
             whole.extend_from_slice(payload);
             if chunk + 1 == chunks {
-                survey.add(key, std::mem::take(&mut whole));
+                sealed.extend(survey.add(group, key, std::mem::take(&mut whole)));
             }
+        }
+        // The documents of a conversation may share bodies.
+        for body in distinct(sealed) {
+            let used = survey.sealed.entry(body.segment).or_insert(SealedUse { group, text_bytes: 0 });
+            used.text_bytes += text_bytes(body.len);
         }
         Ok(())
     }
 }
 
 impl Survey {
-    /// What `groups` hold, if this is what `sampled` of them do.
+    /// What `groups` hold, if this is what `sampled` of them do. The sealed files stay those of the sample.
     pub(crate) fn extrapolated(mut self, sampled: u64, groups: u64) -> Self {
-        for bytes in self.live.values_mut().chain([&mut self.record_bytes]) {
+        for bytes in self.live.values_mut().chain(self.idle.values_mut()).chain([&mut self.record_bytes]) {
             *bytes = *bytes * groups / sampled;
         }
         Self { is_estimate: true, ..self }
     }
 
-    fn add(&mut self, key: &[u8], document: Vec<u8>) {
+    /// Adds a record of the index, and returns its sealed bodies.
+    fn add(&mut self, group: u16, key: &[u8], document: Vec<u8>) -> Vec<Location> {
         let is = |kind: Kind| key.get(2) == Some(&(kind as u8));
         if !is(Kind::Meta) {
             self.record_bytes += (key.len() + document.len()) as u64;
@@ -67,25 +96,43 @@ impl Survey {
             }
         };
         let document = document.into();
-        let seen = if is(Kind::Head) {
-            Conversation::decode(document).map(|mut state| state.visit_locations(&mut collect))
+        let newest_ms = if is(Kind::Head) {
+            Conversation::decode(document).map(|mut state| {
+                state.visit_locations(&mut collect);
+                state.updated_at_ms()
+            })
         } else if is(Kind::EventRun) {
-            EventRun::decode(document).map(|mut run| run.visit_locations(&mut collect))
+            visit_run::<EventRun>(document, &mut collect)
         } else if is(Kind::ChangeRun) {
-            ChangeRun::decode(document).map(|mut run| run.visit_locations(&mut collect))
+            visit_run::<ChangeRun>(document, &mut collect)
         } else {
-            Ok(())
+            return Vec::new();
         };
-        if seen.is_err() {
-            // The chunks are from before and after a checkpoint. Skip the record: writing a local snapshot
-            // verifies all records anyway.
-            return;
+        // After an error, the chunks are from before and after a checkpoint. Skip the record: writing a local
+        // snapshot verifies all records anyway.
+        let Ok(newest_ms) = newest_ms else { return Vec::new() };
+        let is_idle = group < CONVERSATION_GROUPS && self.idle_before_ms.is_some_and(|ms| newest_ms <= ms);
+        let (sealed, in_segments) = found.into_iter().partition(|body| body.segment >= FIRST_SEALED);
+        for body in distinct(in_segments) {
+            *self.live.entry(body.segment).or_default() += u64::from(body.len);
+            if is_idle {
+                *self.idle.entry(body.segment).or_default() += u64::from(body.len);
+                self.idle_groups.insert(group);
+            }
         }
-        // A record may hold the same location several times.
-        found.sort_unstable_by_key(|location| (location.segment, location.offset));
-        found.dedup();
-        for location in found {
-            *self.live.entry(location.segment).or_default() += u64::from(location.len);
-        }
+        sealed
     }
+}
+
+/// Visits the locations of an encoded run, and returns the time of its newest message.
+fn visit_run<R: SealedRun>(run: Bytes, visit: &mut dyn FnMut(&mut Location)) -> Result<u64, CodecError> {
+    let mut run = R::decode(run)?;
+    run.visit_locations(visit);
+    Ok(run.newest_ms())
+}
+
+fn distinct(mut bodies: Vec<Location>) -> Vec<Location> {
+    bodies.sort_unstable_by_key(|body| (body.segment, body.offset));
+    bodies.dedup();
+    bodies
 }

@@ -88,7 +88,7 @@ async fn rebuild_from_local_snapshots(world: &mut World) {
     let erased = world.client.request(Method::DELETE, "/v1/conversations/erased?erase=true", None).await;
     let erasure = format!("/v1/erasures/{}", erased.unwrap().expect(202).json["erasure"]);
     world.process.kill();
-    world.node = world.node.clone().with_env("FASTPACA_ERASE_WITHIN_MS", "1000");
+    world.node = support::sealing(world.node.clone());
     world.restart();
     world
         .until("the wipe is done", async || world.client.get(&erasure).await.json["done_at"].is_string())

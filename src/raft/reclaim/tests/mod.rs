@@ -1,6 +1,7 @@
 //! Reclaiming on real files: what is removed, what stays, and which readers it waits for.
 
 mod halted;
+mod seal;
 mod sim;
 mod wipe;
 
@@ -9,14 +10,19 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use bytes::Bytes;
+
+use super::turn::Turn;
 use super::*;
 use crate::conversation::{Action, Command, CompactRange, Location, Outcome, Switch};
-use crate::journal::segment_file;
+use crate::journal::{FrameKind, segment_file};
 use crate::raft::node::Node;
+use crate::raft::recovery::local_snapshot::LocalSnapshotGuard;
 use crate::raft::testing::{
     GROUPS, append, compact, crash, dump_all, fill, group_of, id, locations, lose_index, numbered, put,
     start, write,
 };
+use crate::store::Vacated;
 
 const CONVERSATIONS: usize = 9;
 
@@ -45,6 +51,10 @@ pub(super) fn damage(dir: &Path, location: &Location) {
     let mut byte = [0];
     file.read_exact_at(&mut byte, location.offset.into()).unwrap();
     file.write_all_at(&[byte[0] ^ 1], location.offset.into()).unwrap();
+}
+
+fn before(floor: u32) -> Vacated {
+    Vacated { floor, ..Vacated::default() }
 }
 
 fn digests(node: &Node) -> Vec<(u64, u128)> {
@@ -286,8 +296,8 @@ async fn state_that_a_snapshot_deletes_during_a_local_snapshot_is_not_damage() {
     let guard = LocalSnapshotGuard::begin(&group.log).unwrap();
     let write = async |guard: LocalSnapshotGuard| {
         let (reclaimer, store) = (node.reclaimer.clone(), group.store.clone());
-        let turn = Turn { floor: 2, least_room: 0 };
-        tokio::task::spawn_blocking(move || reclaimer.write_blocks(&store, turn, guard)).await.unwrap()
+        let turn = Turn { vacated: before(2), ..Turn::default() };
+        tokio::task::spawn_blocking(move || reclaimer.write_blocks(&store, &turn, guard)).await.unwrap()
     };
     let guard = write(guard).await.unwrap().expect("nothing came in between");
 
@@ -330,7 +340,7 @@ async fn a_summary_that_stands_again_during_a_turn_is_kept() {
     let mut rewind = Some(Command::new(id(2), 1_000, Action::Rewind { to_seq: 100 }).encode());
     let snapshotted = tokio::task::spawn_blocking(move || {
         let handle = Handle::current();
-        let written = group.store.write_local_snapshot(floor, &mut |block: Bytes| {
+        let written = group.store.write_local_snapshot(&before(floor), &mut |block: Bytes| {
             // The first run of messages comes after the record was read, and before any run of changes.
             let is_event_run = block[1] == 3;
             if let Some(rewind) = rewind.take_if(|_| is_event_run) {
@@ -369,7 +379,7 @@ async fn the_copies_of_a_switch_during_a_turn_are_kept() {
     let mut switch = Some(Command::new(id(2), 1_000, switch).encode());
     let snapshotted = tokio::task::spawn_blocking(move || {
         let handle = Handle::current();
-        let written = group.store.write_local_snapshot(floor, &mut |block: Bytes| {
+        let written = group.store.write_local_snapshot(&before(floor), &mut |block: Bytes| {
             let is_event_run = block[1] == 3;
             if let Some(switch) = switch.take_if(|_| is_event_run) {
                 handle.block_on(group.write(switch)).unwrap();

@@ -136,7 +136,11 @@ impl World {
         self.enlarge_disk(RESERVE_BYTES / 2);
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let options = if self.capacity.is_some() { small_options() } else { options() };
-        start_on(disk, dir, options, Failure::default(), 1).await
+        let node = start_on(disk, dir, options, Failure::default(), 1).await;
+        if self.rng.chance(60) {
+            node.allow_sealing();
+        }
+        node
     }
 
     /// Makes a small disk larger if it has fewer free bytes than this.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use support::files::is_in_a_file;
 use tokio::time::timeout;
 
 use super::super::ReclaimError;
@@ -19,7 +20,6 @@ use crate::raft::testing::{
 };
 use crate::raft::types::Proposal;
 use crate::store::{StoreError, WipeReport};
-use crate::testing::is_in_a_file;
 
 const CONVERSATIONS: usize = 9;
 

@@ -1,0 +1,184 @@
+//! One turn of reclaiming: moves what is live out of the oldest segments and of obsolete sealed files, and
+//! removes those files. [`super`] lists the steps.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+
+use super::plan::{self, Plan};
+use super::{ReclaimError, Reclaimer};
+use crate::journal::FrameKind;
+use crate::journal::sealed::SealedStats;
+use crate::raft::log::codec;
+use crate::raft::recovery::local_snapshot::{self, LocalSnapshotGuard};
+use crate::raft::slots::Slot;
+use crate::raft::snapshots::snapshot;
+use crate::store::{GroupStore, StoreError, Vacated};
+
+/// How often the reclaimer checks whether the last earlier reader has finished.
+const READERS_POLL: Duration = Duration::from_millis(20);
+/// Once this many sealed files are vacated, they are removed before the next group's turn. So rewriting needs
+/// little room, however many files have something erased.
+const VACATED_FILES_MAX: usize = if cfg!(test) { 2 } else { 32 };
+
+/// The bounds of a turn.
+#[derive(Debug, Default)]
+pub(super) struct Turn {
+    pub(super) vacated: Vacated,
+    /// What has not changed since this time is sealed. `None` if nothing is.
+    pub(super) idle_before_ms: Option<u64>,
+    /// The groups that have something to seal.
+    pub(super) sealing: BTreeSet<u16>,
+    /// The turn is given up if less room than this is left on the disk.
+    pub(super) least_room: u64,
+}
+
+impl Reclaimer {
+    /// Takes one turn. Returns how many segments were removed.
+    pub(super) async fn take_turn(
+        self: &Arc<Self>,
+        plan: Plan,
+        seen: &plan::Journal,
+    ) -> Result<usize, ReclaimError> {
+        let (room, reserve) = (self.room(), self.journal.stats().reserve_bytes);
+        // Clients may take all but the reserve meanwhile. That is no reason to give up a turn that fits
+        // there.
+        let counts_on = if plan.writes <= reserve / 2 { room.min(reserve) } else { room };
+        let obsolete = &seen.obsolete.files;
+        let turn = Arc::new(Turn {
+            vacated: Vacated { floor: plan.floor, sealed: seen.obsolete.numbers().collect() },
+            idle_before_ms: seen.survey.idle_before_ms,
+            sealing: seen.survey.idle_groups.iter().chain(obsolete.keys().flatten()).copied().collect(),
+            least_room: counts_on.saturating_sub(plan.writes) / 2,
+        });
+        let mut vacated = Vec::new();
+        for slot in self.slots.iter() {
+            self.local_snapshot(slot, &turn).await.inspect_err(|error| self.note_damage(error))?;
+            vacated.extend(obsolete.get(&Some(slot.store.group())).into_iter().flatten());
+            if vacated.len() >= VACATED_FILES_MAX {
+                self.release(std::mem::take(&mut vacated)).await?;
+            }
+        }
+        vacated.extend(obsolete.get(&None).into_iter().flatten());
+        // Sealed files go first, because a wipe is finished once its segments are gone.
+        self.release(vacated).await?;
+        let journal = self.journal.clone();
+        let removed = tokio::task::spawn_blocking(move || journal.remove_segments_before(plan.floor)).await;
+        let segments = removed.map_err(io::Error::other)??;
+        self.shared.metrics.reclaimed_bytes_total.inc_by(plan.frees + seen.obsolete.dead_bytes);
+        Ok(segments)
+    }
+
+    /// Makes the local snapshots so far and their locations durable, waits for the readers of the old
+    /// locations, and removes these sealed files.
+    async fn release(self: &Arc<Self>, sealed: Vec<u32>) -> Result<(), ReclaimError> {
+        let journal = self.journal.clone();
+        self.blocking(move || Ok(journal.block_until_synced(journal.end())?)).await?;
+        self.checkpointer.checkpoint(&self.failure).await;
+        if self.failure.is_raised() {
+            return Err(ReclaimError::Stopped);
+        }
+        // The checkpoint leaves out a group that has failed since its local snapshot was written. The index
+        // then still has the old locations.
+        self.check_none_halted()?;
+        let earlier = self.shared.readers.so_far();
+        while !earlier.are_gone() {
+            self.unless_stopped(sleep(READERS_POLL)).await?;
+        }
+        if !sealed.is_empty() {
+            let this = self.clone();
+            self.blocking(move || {
+                this.journal.sealed().remove(sealed)?;
+                this.sealed_files().map(drop)
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Lists the sealed files, and updates their metric.
+    pub(super) fn sealed_files(&self) -> Result<BTreeMap<u32, SealedStats>, StoreError> {
+        let files = self.journal.sealed().stats()?;
+        let bytes: u64 = files.values().map(|file| file.file_bytes).sum();
+        self.shared.metrics.sealed_disk_bytes.set(bytes as i64);
+        Ok(files)
+    }
+
+    /// Writes the local snapshot of one group, if this node has state of it.
+    async fn local_snapshot(self: &Arc<Self>, slot: &Slot, turn: &Arc<Turn>) -> Result<(), ReclaimError> {
+        // While this lock is held, the replica is neither removed nor replaced.
+        let _alone = slot.turn.lock().await;
+        let group = slot.store.group();
+        if slot.log.with(|log| log.replica) == 0 {
+            return Ok(());
+        }
+        let guard = LocalSnapshotGuard::begin(&slot.log).ok_or(ReclaimError::Installing(group))?;
+        // This must be read after `LocalSnapshotGuard::begin`, which stops the log from being purged. So
+        // every entry after this one stays.
+        let (Some(at), membership) = slot.store.applied_state() else { return Ok(()) };
+        let commit = snapshot::encode_commit(at, &codec::membership_of(&membership)?);
+        guard.write(FrameKind::ImportBegin, &local_snapshot::encode_begin(turn.vacated.floor)).await?;
+        let (this, store, turn) = (self.clone(), slot.store.clone(), turn.clone());
+        let written = self.blocking(move || this.write_blocks(&store, &turn, guard)).await?;
+        let guard = written.ok_or(ReclaimError::Installing(group))?;
+        if guard.commit(&commit).await? { Ok(()) } else { Err(ReclaimError::Installing(group)) }
+    }
+
+    /// Seals what is idle, and writes the blocks of a local snapshot. `None` if a snapshot is being installed
+    /// by now, because that deletes the state that is being read.
+    pub(super) fn write_blocks(
+        &self,
+        store: &GroupStore,
+        turn: &Turn,
+        guard: LocalSnapshotGuard,
+    ) -> Result<Option<LocalSnapshotGuard>, StoreError> {
+        let handle = Handle::current();
+        let written = self.seal(store, turn).and_then(|()| {
+            store.write_local_snapshot(&turn.vacated, &mut |block: Bytes| {
+                self.keep_pace(turn, block.len())?;
+                self.shared.metrics.reclaim_written_bytes_total.inc_by(block.len() as u64);
+                Ok(handle.block_on(guard.write(FrameKind::Import, &block))?.into())
+            })
+        });
+        if guard.is_overtaken() {
+            return Ok(None);
+        }
+        written.map(|()| Some(guard))
+    }
+
+    fn seal(&self, store: &GroupStore, turn: &Turn) -> Result<(), StoreError> {
+        let Some(idle_before_ms) = turn.idle_before_ms else { return Ok(()) };
+        if !turn.sealing.contains(&store.group()) {
+            return Ok(());
+        }
+        store.seal(self.journal.sealed(), &turn.vacated, idle_before_ms, &mut |bytes| {
+            if self.journal.can_seal() { self.keep_pace(turn, bytes) } else { Err(disk_full()) }
+        })
+    }
+
+    /// Waits until so many bytes may be moved. Fails if the turn must be given up.
+    fn keep_pace(&self, turn: &Turn, bytes: usize) -> Result<(), StoreError> {
+        self.go_on()?;
+        // Without room the journal would block, and the turn with it: then nothing would free any.
+        if self.room() < turn.least_room {
+            return Err(disk_full());
+        }
+        Handle::current().block_on(self.pace.take(bytes));
+        Ok(())
+    }
+
+    /// How many bytes can be written before the disk is full.
+    fn room(&self) -> u64 {
+        let stats = self.journal.stats();
+        stats.prepared_bytes + stats.free_bytes
+    }
+}
+
+fn disk_full() -> StoreError {
+    io::Error::new(io::ErrorKind::StorageFull, "the disk fills up before the turn has freed any").into()
+}
