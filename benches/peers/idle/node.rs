@@ -185,18 +185,23 @@ impl IdleNode {
     }
 
     /// Waits until the node is quiet, because it prepares segments in the background. Returns the bytes that
-    /// it has written to the disk since its start.
+    /// it has passed to `write` since its start. The kernel's `write_bytes` would be many times too high: it
+    /// counts a whole folio of up to 2 MiB after each sync, though only the changed blocks reach the disk.
     fn written_when_quiet(&self) -> Result<u64, Error> {
         let (begin, mut last) = (Instant::now(), None);
         while begin.elapsed() < WAIT_MAX {
-            let io = std::fs::read_to_string(format!("/proc/{}/io", self.0.process.pid()))?;
-            let written = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
-            let written: u64 = written.ok_or("the kernel does not count written bytes")?.parse()?;
-            if last.replace(written) == Some(written) {
-                return Ok(written);
+            let dirtied = self.io("write_bytes")?;
+            if last.replace(dirtied) == Some(dirtied) {
+                return self.io("wchar");
             }
             std::thread::sleep(QUIET);
         }
         Err("the node does not stop writing".into())
+    }
+
+    fn io(&self, counter: &str) -> Result<u64, Error> {
+        let io = std::fs::read_to_string(format!("/proc/{}/io", self.0.process.pid()))?;
+        let value = io.lines().find_map(|line| line.strip_prefix(counter)?.strip_prefix(": "));
+        Ok(value.ok_or_else(|| format!("the kernel does not count {counter}"))?.parse()?)
     }
 }
