@@ -131,16 +131,17 @@ async fn prove(
     Ok(rows)
 }
 
-/// The largest size that the data reaches on disk, including the copies that reclaiming writes.
+/// The largest size that the data reaches on disk, including the copies that reclaiming writes. No
+/// conversation is idle for long enough to be sealed: `cargo bench --bench peers -- idle` measures that.
 fn disk_when_fullest(workload: &Workload, conversations: f64, messages: f64) -> f64 {
     let factors = Factors::built_in();
     let live = messages * (workload.message_bytes as f64 + factors.live_bytes_per_message)
         + conversations * factors.live_bytes_per_conversation;
     let journal =
-        Disk { written_bytes: f64::INFINITY, live_bytes: live, ..Disk::default() }.fullest(1, 1, None);
+        Disk { written_bytes: f64::INFINITY, live_bytes: live, ..Disk::default() }.fullest(&factors, 1, 1);
     let index =
         conversations * factors.index_bytes_per_conversation + messages * factors.index_bytes_per_message;
-    journal.journal_bytes + journal.reclaim_bytes + index + PREPARED_BYTES
+    journal.journal_bytes + journal.unsealed_bytes + index + PREPARED_BYTES
 }
 
 fn rows(workload: &Workload, load: &Load, parts: &[Part], after: &Sample) -> Vec<Row> {

@@ -10,8 +10,8 @@ use fastpaca::advise::trial::Traffic;
 
 /// Message bytes that the server holds, at least, before messages come one by one.
 const TOGETHER_BYTES: u64 = 60_000_000;
-/// Appends between two looks at the disk.
-const LOOK_EVERY: u64 = 100;
+/// Appends between two samples of the disk.
+const SAMPLE_EVERY: u64 = 100;
 /// Disk use falls by at least this much when segments are removed, and by less when a file of the index is.
 const REMOVED_BYTES_MIN: f64 = 30e6;
 /// By then half of any such journal is dead.
@@ -52,7 +52,7 @@ pub(crate) async fn fullest(server: &Server, traffic: Traffic, messages: f64) ->
     for number in 0..APPENDS_MAX {
         let id = Id(number * 7 % traffic.conversations);
         connection.call(format_args!("POST /v1/conversations/{id}/events"), "", &body).await?;
-        if number % LOOK_EVERY == 0 {
+        if number % SAMPLE_EVERY == 0 {
             let disk_bytes = server.disk_bytes();
             if disk_bytes < before.disk_bytes - REMOVED_BYTES_MIN {
                 return Ok(before);

@@ -1,4 +1,4 @@
-# Made by `fastpaca advise plan --write` for 50 users (15 active at once), 3 nodes.
+# Made by `fastpaca advise plan --write` for 50 users (15 active concurrently), 3 nodes.
 # kubectl apply -f kubernetes.yaml
 apiVersion: v1
 kind: Secret

@@ -111,7 +111,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: append latency, 95th percentile above 100 ms"
-          description: "Is {{ $value | humanize }}. look for the cause: a machine that others keep busy, a slow disk, a busy CPU, or too many requests at once."
+          description: "Is {{ $value | humanize }}. look for the cause: a machine that others keep busy, a slow disk, a busy CPU, or too many concurrent requests."
           runbook_url: "docs/operations.md#append_latency"
       - alert: FastpacaAppendLatencyCritical
         expr: "(histogram_quantile(0.95, rate(fastpaca_append_latency_ms_bucket[5m]))) > 1000"
@@ -120,7 +120,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: append latency, 95th percentile above 1,000 ms"
-          description: "Is {{ $value | humanize }}. look for the cause: a machine that others keep busy, a slow disk, a busy CPU, or too many requests at once."
+          description: "Is {{ $value | humanize }}. look for the cause: a machine that others keep busy, a slow disk, a busy CPU, or too many concurrent requests."
           runbook_url: "docs/operations.md#append_latency"
       - alert: FastpacaWindowLatency
         expr: "(histogram_quantile(0.95, rate(fastpaca_window_latency_ms_bucket[5m]))) > 100"

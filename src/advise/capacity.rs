@@ -53,11 +53,16 @@ impl Need {
             let workload = Workload { users: users.max(1.0) as u64, ..workload.clone() };
             self.crossed_by(&Demand::of(&workload, factors, nodes))
         };
-        let (mut low, mut high, mut limited_by) = (0.0, USERS_MAX, CPU);
+        let mut low = 0.0;
+        let mut high = USERS_MAX;
+        let mut limited_by = CPU;
         for _ in 0..HALVINGS {
             let middle = (low + high) / 2.0;
             match crossed(middle) {
-                Some(limit) => (high, limited_by) = (middle, limit),
+                Some(limit) => {
+                    high = middle;
+                    limited_by = limit;
+                }
                 None => low = middle,
             }
         }

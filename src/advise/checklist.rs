@@ -10,10 +10,10 @@ pub(super) const BACKUP: Rule = Rule {
         "without an archive, `fastpaca backup` on a schedule, kept elsewhere, and one of them restored for a try; with one, the backups of its database",
     ),
     inputs: "--postgres",
-    source: "three nodes survive the loss of one, not a mistake or a fire that takes all of them (docs/backup.md, docs/archive.md)",
-    departs: "a snapshot of one node's volume is no backup of a cluster: it has forgotten votes and entries that its node promised to others since, so that it is rejected, and where \
-              it is too young to be told apart it may lose acknowledged writes (docs/cluster.md). What can be gone back to are copies of all nodes' volumes, made while all were \
-              stopped, and of a node that is alone one atomic snapshot (docs/backup.md).",
+    source: "three nodes survive the loss of one, not a mistake or a fire that takes all of them (docs/backup.md, docs/archive.md). How long a backup takes: disk.backup",
+    departs: "a snapshot of one node's volume is no backup of a cluster: it lacks the node's later votes and entries, so the cluster rejects it. \
+              If it is too recent to be detected, it may lose acknowledged writes (docs/cluster.md). You can restore copies of all nodes' volumes that were made while all were \
+              stopped, or an atomic snapshot of a single node (docs/backup.md).",
 };
 
 pub(super) const COMPLIANCE: Rule = Rule {

@@ -112,7 +112,8 @@ impl Provider {
         if node.unpriced_gb > 0 {
             without.push(format!("{} GB of disk a node", node.unpriced_gb));
         }
-        let (mut database_low, mut database_high) = (0.0, 0.0);
+        let mut database_low = 0.0;
+        let mut database_high = 0.0;
         if let Some(need) = database {
             let managed = self.databases();
             let own =
@@ -120,7 +121,8 @@ impl Provider {
             let managed = cheapest(&managed, need, self.database_disk_gb_month).map(|machine| (machine, ""));
             match managed.or_else(own) {
                 Some((database, what_for)) => {
-                    (database_low, database_high) = (database.low(), database.high());
+                    database_low = database.low();
+                    database_high = database.high();
                     of.push_str(&format!(", {}{what_for}", database.name()));
                     if database.unpriced_gb > 0 {
                         without.push(format!("{} GB of disk of the database", database.unpriced_gb));
@@ -157,7 +159,8 @@ pub fn preferred(costs: &[Cost]) -> Option<&Cost> {
 impl Cost {
     /// Sets `low` and `high` from the prices of the parts.
     pub(super) fn summed(self, nodes: u64) -> Cost {
-        let (mut cost, nodes) = (self, nodes as f64);
+        let mut cost = self;
+        let nodes = nodes as f64;
         formula! { COST:
             cost.low = nodes * (cost.machine_low + cost.volume_gb as f64 * cost.volume_gb_month)
                 + cost.database_low;

@@ -96,7 +96,8 @@ impl Cpu {
         };
         let stream_frames_per_second_peak =
             load.stream_frames_per_second_peak * appends_per_second_peak / load.appends_per_second_peak;
-        let (nodes, lost) = (nodes as f64, if at == At::PeakOneLost { 1.0 } else { 0.0 });
+        let nodes = nodes as f64;
+        let lost = if at == At::PeakOneLost { 1.0 } else { 0.0 };
         formula! { IDLE:
             "cpu_peak_one_lost." idle_cores =
                 if nodes > 1.0 { factors.cluster_idle_cores } else { factors.idle_cores };

@@ -96,7 +96,8 @@ fn plain(text: &str) -> String {
 fn escaped(text: &str) -> String {
     let text = plain(text);
     let mut out = String::with_capacity(text.len());
-    let (mut before, mut in_code) = (' ', false);
+    let mut before = ' ';
+    let mut in_code = false;
     let mut rest = text.chars();
     while let Some(c) = rest.next() {
         let after = rest.as_str();

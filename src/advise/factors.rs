@@ -57,6 +57,16 @@ pub struct Factors {
     pub live_bytes_per_message: f64,
     pub index_bytes_per_conversation: f64,
     pub index_bytes_per_message: f64,
+    /// Days until a message is sealed: its conversation must fall idle, and then stay idle for
+    /// FASTPACA_SEAL_AFTER_MS.
+    pub unsealed_days: f64,
+    /// Bytes of sealed files for each byte of the messages in them.
+    pub sealed_bytes_per_byte: f64,
+    /// Bytes that reach the disk for each byte that a wipe copies. Segments are filled with zeros first.
+    pub wipe_writes_per_byte: f64,
+    pub wipe_bytes_per_second: f64,
+    /// CPU of the nodes and the command together, for a full backup of 1 GB of messages.
+    pub backup_seconds_per_gb: f64,
     pub fsync_p50_ms: f64,
     pub fsync_p99_ms: f64,
 
@@ -92,7 +102,7 @@ pub const FACTORS: Rule = Rule {
     inputs: "--calibration",
     source: "`cargo bench --bench advise -- points`, held to the server by `make advise-proof` (docs/advise-reference.md), on two cores of an AMD EPYC or an Intel Xeon. \
               Of a cluster: docs/benchmarks.md, on two cores of an Intel Xeon; its reads: docs/benchmarks.md, brought to that machine by what an append took on either. \
-              Estimates, not measured: stream_bytes, connection_bytes, work_bytes, checkpoint_bytes_per_append_second, and fsync_p50_ms and fsync_p99_ms until a calibration",
+              Estimates, not measured: unsealed_days, stream_bytes, connection_bytes, work_bytes, checkpoint_bytes_per_append_second, and fsync_p50_ms and fsync_p99_ms until a calibration",
     departs: "an append at 20 a second costs ten times what it costs at 20,000: measurements of a server under full load, which is what benchmarks usually give, \
               are too small for a calm one. How a cluster's costs fall with its rate has not been measured; they are taken to fall as one node's do.",
 };
@@ -131,6 +141,14 @@ impl Factors {
             live_bytes_per_message: 28.0,
             index_bytes_per_conversation: 800.0,
             index_bytes_per_message: 35.0,
+            // An estimate: a day of use, and the default day of idleness.
+            unsealed_days: 2.0,
+            // `cargo bench --bench peers -- idle` shows the next two.
+            sealed_bytes_per_byte: 0.33,
+            wipe_writes_per_byte: 2.0,
+            // The default of FASTPACA_RECLAIM_BYTES_PER_SECOND.
+            wipe_bytes_per_second: (32 * MIB) as f64,
+            backup_seconds_per_gb: 44.0,
             // Estimates, until a calibration.
             fsync_p50_ms: 0.15,
             fsync_p99_ms: 0.5,
@@ -169,7 +187,8 @@ impl Factors {
         self.window_repeat_us = 1e6 / by.repeated_windows_per_core_second;
         self.tokens_per_core_second = by.tokens_per_core_second;
         // `frame_bytes` is equal on every machine, so it needs no calibration.
-        (self.fsync_p50_ms, self.fsync_p99_ms) = (by.fsync_p50_ms, by.fsync_p99_ms);
+        self.fsync_p50_ms = by.fsync_p50_ms;
+        self.fsync_p99_ms = by.fsync_p99_ms;
         self
     }
 }

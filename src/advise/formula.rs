@@ -148,7 +148,8 @@ impl Formulas {
 
     /// `None` if the rule is in words, or if the plan lacks one of its inputs.
     pub fn worked(&self, rule: &Rule) -> Option<Worked<'_>> {
-        let (steps, mut inputs) = (self.steps(rule), BTreeMap::new());
+        let steps = self.steps(rule);
+        let mut inputs = BTreeMap::new();
         for (at, step) in steps.iter().enumerate() {
             for (word, sign) in
                 words(&step.expression).filter(|(word, _)| word.starts_with(char::is_alphabetic))

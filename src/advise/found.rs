@@ -15,7 +15,8 @@ pub(super) fn found(rule: &Rule, plan: &Plan) -> Vec<String> {
         fewer.into_iter().chain([plan.nodes]).map(|nodes| size_of_each(plan, nodes)).collect()
     } else if *rule == CAPACITY {
         let line = |option: &super::Topology| {
-            let (users, limit) = (count(option.capacity_users), option.limited_by);
+            let users = count(option.capacity_users);
+            let limit = option.limited_by;
             format!("{}: {users} users; with more, the {limit} is beyond its threshold", option.name)
         };
         plan.topologies.iter().map(line).collect()
@@ -31,7 +32,8 @@ pub(super) fn found(rule: &Rule, plan: &Plan) -> Vec<String> {
 
 fn size_of_each(plan: &Plan, nodes: u64) -> String {
     let tier = tiers(&plan.workload, &plan.factors, nodes).swap_remove(1);
-    let (users, disk_gb) = (count(plan.workload.users), count(tier.disk_gb));
+    let users = count(plan.workload.users);
+    let disk_gb = count(tier.disk_gb);
     let each = if nodes == 1 { "one node needs".to_owned() } else { format!("each of {nodes} nodes needs") };
     format!("for {users} users, {each} {} vCPU and {disk_gb} GB", tier.vcpu)
 }

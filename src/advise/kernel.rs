@@ -79,7 +79,8 @@ pub struct Container {
 
 impl Kernel {
     pub fn of(workload: &Workload, load: &Load, nodes: u64, limits: &NodeLimits) -> Kernel {
-        let (mut kernel, nodes) = (Kernel::default(), nodes as f64);
+        let mut kernel = Kernel::default();
+        let nodes = nodes as f64;
         formula! { OPEN_FILES, RESERVED_FILES:
             kernel.open_files =
                 doubling(2.0 * (limits.max_connections as f64 + RESERVED_FILES as f64), 65536.0);

@@ -85,7 +85,8 @@ pub const SYSTEM: Rule = Rule {
 impl Memory {
     /// The memory of one of `nodes`, once its disk holds `disk`.
     pub fn of(workload: &Workload, load: &Load, factors: &Factors, nodes: u64, disk: &Disk) -> Memory {
-        let (limits, nodes) = (NodeLimits::of(workload, load, nodes), nodes as f64);
+        let limits = NodeLimits::of(workload, load, nodes);
+        let nodes = nodes as f64;
         formula! { BASE:
             "memory." process_and_its_groups = factors.base_bytes;
             "memory." tokenizers_vocabulary =

@@ -128,6 +128,7 @@ pub const RULES: &[&Rule] = &[
     &disk::INDEX,
     &disk::PROJECTION,
     &disk::ERASING,
+    &disk::BACKUP,
     &network::NETWORK,
     &tiers::NEEDS,
     &tiers::MINIMUM,

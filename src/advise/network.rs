@@ -30,7 +30,8 @@ pub const NETWORK: Rule = Rule {
 
 impl Network {
     pub fn of(workload: &Workload, load: &Load, factors: &Factors, nodes: u64) -> Network {
-        let (mut network, nodes) = (Network::default(), nodes as f64);
+        let mut network = Network::default();
+        let nodes = nodes as f64;
         let message_bytes = workload.message_bytes as f64;
         formula! { NETWORK:
             serving = f64::max(nodes - 1.0, 1.0);

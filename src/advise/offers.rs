@@ -43,7 +43,7 @@ pub fn offers(
             let need = Need { vcpu: plan.vcpu, memory_gib: plan.memory_gib, disk_gb: tier.disk_gb };
             let alone = Provider { plans: vec![plan.clone()], ..provider.clone() };
             let cost = alone.cost(nodes, need, None)?;
-            let own_gb = plan.disk_gb.filter(|_| cost.volume_gb == 0);
+            let own_gb = if cost.volume_gb == 0 { plan.disk_gb } else { None };
             let disk_gb = own_gb.unwrap_or(tier.disk_gb);
             let Capacity { users, limited_by } = Need { disk_gb, ..need }.capacity(workload, factors, nodes);
             (users >= workload.users).then(|| Offer {

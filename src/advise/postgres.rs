@@ -51,8 +51,8 @@ pub const WHEN: Rule = Rule {
               nodes' disks (--tail-keep); a copy outside of the cluster shall lag by seconds, not by the hours of a backup",
     ),
     inputs: "what the messages are for, --messages-per-conversation, --tail-keep",
-    source: "appends never wait for it, so it makes nothing faster, and nothing slower. It costs a database, its backups and somebody who looks after both. A GB of messages that was \
-             trimmed saves up to 9 GB on three nodes, each of which keeps it up to twice and needs room to reclaim it; in Postgres it takes about 3",
+    source: "appends never wait for it, so it makes nothing faster, and nothing slower. It costs a database, its backups and somebody who maintains both. A GB of messages that was \
+             trimmed saves about 1 GB on three nodes, which keep it compressed; in Postgres it takes about 3",
     departs: "against the loss of a node three nodes are enough, and against the loss of all of them `fastpaca backup`: neither needs Postgres. Conversations of fewer than 128 messages \
               beyond their window are never trimmed.",
 };
@@ -78,7 +78,7 @@ pub const POOL: Rule = Rule {
     inputs: "nodes, FASTPACA_POSTGRES_POOL_SIZE (20)",
     source: "each node has one pool, and writing takes up to four of its connections, so this is the most there can be. 15 are left for administrators, backups and \
              analytics, and a fifth for what was not foreseen. 100 is Postgres' default",
-    departs: "beyond 200 PgBouncer stands in front, and Postgres keeps its default.",
+    departs: "beyond 200 PgBouncer pools the connections, and Postgres keeps its default.",
 };
 
 pub const PGBOUNCER: Rule = Rule {
@@ -102,18 +102,18 @@ pub const DATABASE: Rule = Rule {
 
 pub const FLUSH: Rule = Rule {
     id: "postgres.flush",
-    title: "messages that arrive between two looks, and the batches they fill",
+    title: "messages that arrive between two flushes, and the batches they fill",
     words: None,
     inputs: "load.appends, nodes, FASTPACA_FLUSH_INTERVAL_MS (5 s), FASTPACA_FLUSH_BATCH_SIZE (5,000)",
-    source: "a node looks every 5 s for what the archive lacks, and writes up to 5,000 rows in a transaction",
+    source: "a node checks every 5 s for what the archive lacks, and writes up to 5,000 rows in a transaction",
     departs: "neither setting needs to grow with the load: up to four batches are written concurrently, the next ones follow without a wait, and a batch reads \
               about 4 MiB of messages whatever its rows.",
 };
 
 impl Postgres {
     pub fn of(load: &Load, nodes: u64) -> Postgres {
-        let (mut postgres, nodes) =
-            (Postgres { pool_per_node: POOL_SIZE, ..Postgres::default() }, nodes as f64);
+        let mut postgres = Postgres { pool_per_node: POOL_SIZE, ..Postgres::default() };
+        let nodes = nodes as f64;
         formula! { POOL, POOL_SIZE, DIRECT_MAX:
             postgres.connections_of_all_nodes = nodes * POOL_SIZE as f64;
             direct = 100.0 * f64::ceil(f64::max(postgres.connections_of_all_nodes as f64 / 0.8,

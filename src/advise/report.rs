@@ -1,6 +1,7 @@
 //! Formats a plan as a report: the summary first, then the reasons. Further details are in the JSON form, in
 //! the files of `--write`, and in `explain`.
 
+use super::check::span;
 use super::cost::amount;
 use super::document::{Document, Section};
 use super::offers::shortlist;
@@ -39,13 +40,15 @@ pub fn report(plan: &Plan) -> Document {
 
 /// Names the preset only if the number of users is the preset's.
 fn title(plan: &Plan) -> String {
-    let (users, preset) = (count(plan.total_users), &plan.workload.preset);
+    let users = count(plan.total_users);
+    let preset = &plan.workload.preset;
     let is_as_preset = Workload::preset(preset).is_some_and(|preset| preset.users == plan.total_users);
     if is_as_preset { format!("{users} users ({preset})") } else { format!("{users} users") }
 }
 
 fn load_section(plan: &Plan) -> Section {
-    let (w, l) = (&plan.workload, &plan.load);
+    let w = &plan.workload;
+    let l = &plan.load;
     let read = match w.windows_per_message {
         0.0 => "no window".to_owned(),
         1.0 => "a window".to_owned(),
@@ -60,7 +63,7 @@ fn load_section(plan: &Plan) -> Section {
         )
     });
     Section::new("The load").paragraph(format!(
-        "{} of the users are active at once. They write {} messages a second in the busy hours and {} at the peak, {} bytes each, \
+        "{} of the users are active concurrently. They write {} messages a second in the busy hours and {} at the peak, {} bytes each, \
          read {read} for each, and keep {} streams open. A day adds {} messages, and {} to {} disk.{}",
         count(l.active_users.ceil() as u64),
         number(l.appends_per_second_mean),
@@ -76,7 +79,8 @@ fn load_section(plan: &Plan) -> Section {
 
 /// A row for each resource: what the load takes, and the three sizes.
 fn size_section(plan: &Plan) -> Section {
-    let (needs, tiers) = (&plan.node.needs, &plan.tiers);
+    let needs = &plan.node.needs;
+    let tiers = &plan.tiers;
     let row = |what: &str, takes: String, size: fn(&Tier) -> String, used: f64, rule: Rule| {
         let [minimum, recommended, high] = [0, 1, 2].map(|at| size(&tiers[at]));
         [what.to_owned(), takes, minimum, recommended, high, percent(used), rule.id.to_owned()]
@@ -85,7 +89,8 @@ fn size_section(plan: &Plan) -> Section {
     let gib = |tier: &Tier| format!("{} GiB", tier.memory_gib);
     let gb = |tier: &Tier| format!("{} GB", count(tier.disk_gb));
     let link = |tier: &Tier| bits_per_second(tier.network_mbit as f64 * 125_000.0);
-    let (tier, traffic) = (plan.recommended(), bits_per_second(needs.network_mbit * 125_000.0));
+    let tier = plan.recommended();
+    let traffic = bits_per_second(needs.network_mbit * 125_000.0);
     let rows = vec![
         row("CPU", format!("{} cores", number(needs.cores_one_lost)), vcpu, tier.cpu_share, cpu::APPEND),
         row("memory", memory(needs.memory_bytes), gib, tier.memory_share, memory::CACHES),
@@ -94,14 +99,17 @@ fn size_section(plan: &Plan) -> Section {
     ];
     let section = Section::new(if plan.nodes == 1 { "Size of the node" } else { "Size of each node" })
         .table(["", "takes", "minimum", "recommended", "for twice", "used", "explain"], rows);
-    let reclaim = plan.node.disk.reclaim_bytes;
+    let disk = &plan.node.disk;
     let days = plan.workload.retention_days;
     let lost = if plan.nodes > 1 { "with one node lost" } else { "at the peak" };
-    let section = section.paragraph(if reclaim > 0.0 {
-        format!("CPU is {lost}. Disk is after {days} days; {} more must be free now and then, while dead space is reclaimed.", bytes(reclaim))
-    } else {
-        format!("CPU is {lost}. Disk is after {days} days.")
-    });
+    let section = section.paragraph(format!(
+        "CPU is {lost}. Disk is after {days} days; reclaiming and erasing need {} more. An erasure then \
+         writes {} in {}, and a full backup takes {} of one core.",
+        bytes(disk.reclaim_bytes),
+        bytes(disk.erase_bytes),
+        span(disk.erase_seconds.ceil()),
+        span(disk.backup_seconds.ceil()),
+    ));
     if is_too_large(tier) {
         section.paragraph(
             "Each node is larger than it should be: `--nodes auto` takes more of them (advise explain topology.nodes).",
@@ -137,7 +145,8 @@ fn offer_section(plan: &Plan) -> Section {
 }
 
 fn topology_section(plan: &Plan) -> Section {
-    let (provider, size) = (plan.cost().map(|cost| cost.provider.clone()), plan.bought());
+    let provider = plan.cost().map(|cost| cost.provider.clone());
+    let size = plan.bought();
     let rows = plan.topologies.iter().map(|option| {
         let cost = option.costs.iter().find(|cost| Some(&cost.provider) == provider.as_ref());
         [
@@ -195,8 +204,8 @@ fn postgres_section(plan: &Plan) -> Section {
         setting_size(postgres.shared_buffers_bytes),
     ));
     let Some(cost) = plan.cost() else { return section };
-    let (provider, database) =
-        (&cost.provider, amount(&cost.currency, cost.database_low, cost.database_high));
+    let provider = &cost.provider;
+    let database = amount(&cost.currency, cost.database_low, cost.database_high);
     section.paragraph(if cost.database_high > 0.0 {
         format!("The price is for {}. The database takes {database} of it.", cost.of)
     } else {

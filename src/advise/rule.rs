@@ -90,7 +90,7 @@ fn section(rule: &Rule, formulas: &Formulas, plan: &Plan) -> Section {
     }
     items.push(format!("Why: {}", rule.source));
     if !rule.departs.is_empty() {
-        items.push(format!("Mind: {}", rule.departs));
+        items.push(format!("Caveat: {}", rule.departs));
     }
     let section = section.list(items);
     match scaling::steps(rule.id) {

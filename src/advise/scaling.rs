@@ -70,10 +70,10 @@ pub const FEWER_NODES: Rule = Rule {
     departs: "never go below three: two nodes survive less than one.",
 };
 
-const STATUS_COMPOSE: &str = "On the old machine, look until every node has its groups and none is without a leader: `docker compose exec fastpaca-1 fastpaca cluster status`";
+const STATUS_COMPOSE: &str = "On the old machine, wait until every node has its groups and none is without a leader: `docker compose exec fastpaca-1 fastpaca cluster status`";
 const STATUS_SYSTEMD: &str =
-    "Look until every node has its groups and none is without a leader: `fastpaca cluster status`";
-const STATUS_KUBERNETES: &str = "Look until every node has its groups and none is without a leader: `kubectl exec fastpaca-0 -- fastpaca cluster status`";
+    "Wait until every node has its groups and none is without a leader: `fastpaca cluster status`";
+const STATUS_KUBERNETES: &str = "Wait until every node has its groups and none is without a leader: `kubectl exec fastpaca-0 -- fastpaca cluster status`";
 
 const SEEDS_COMPOSE: &str = "So that any node can be replaced later, put FASTPACA_CLUSTER_SEED=ALL_MACHINES, comma-separated with ports, into every `.env`, and restart one node at a time: `docker compose up -d`";
 const SEEDS_SYSTEMD: &str = "So that any node can be replaced later, set FASTPACA_CLUSTER_SEED=ALL_MACHINES, comma-separated with ports, on every machine, and restart one node at a time: `systemctl restart fastpaca`";
@@ -116,12 +116,12 @@ pub const ALL: [Steps; 6] = [
         rule: &DISK,
         compose: &[
             "Make the volume larger at the provider",
-            "Tell the file system, ext4 by `resize2fs /dev/DISK`, XFS by `xfs_growfs /MOUNT_POINT`",
+            "Grow the file system, ext4 by `resize2fs /dev/DISK`, XFS by `xfs_growfs /MOUNT_POINT`",
             "The node sees it immediately: `docker compose exec fastpaca-1 fastpaca advise check`",
         ],
         systemd: &[
             "Make the volume larger at the provider",
-            "Tell the file system, ext4 by `resize2fs /dev/DISK`, XFS by `xfs_growfs /MOUNT_POINT`",
+            "Grow the file system, ext4 by `resize2fs /dev/DISK`, XFS by `xfs_growfs /MOUNT_POINT`",
             "The node sees it immediately: `fastpaca advise check`",
         ],
         kubernetes: &[

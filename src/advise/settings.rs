@@ -111,8 +111,8 @@ pub const BODY_OVERHEAD_BYTES: f64 = 160.0;
 impl NodeLimits {
     /// The limits that each of `nodes` needs.
     pub fn of(workload: &Workload, load: &Load, nodes: u64) -> NodeLimits {
-        let (mut limits, nodes) =
-            (NodeLimits { index_cache_bytes: 32 * MIB, ..NodeLimits::default() }, nodes as f64);
+        let mut limits = NodeLimits { index_cache_bytes: 32 * MIB, ..NodeLimits::default() };
+        let nodes = nodes as f64;
         formula! { STREAM_LIMIT:
             limits.streams =
                 f64::min(doubling(load.open_streams / f64::max(nodes - 1.0, 1.0) / 0.8, 512.0), 1e6);
@@ -266,7 +266,8 @@ impl Advised<'_> {
 
     /// Adds a setting, unless the value is its default or this build lacks it.
     fn add(&mut self, name: &'static str, value: impl ToString, why: impl Into<String>) {
-        let (value, why) = (value.to_string(), why.into());
+        let value = value.to_string();
+        let why = why.into();
         let default = self.known.default(name);
         if self.known.knows(name) && default != Some(value.as_str()) {
             let default = default.unwrap_or("unset").to_owned();

@@ -89,7 +89,8 @@ fn cost(plan: &Plan) -> String {
 
 /// Names the resource that most exceeds the smallest recommended size.
 fn decided_by(plan: &Plan) -> String {
-    let (tier, needs) = (plan.recommended(), &plan.node.needs);
+    let tier = plan.recommended();
+    let needs = &plan.node.needs;
     let days = plan.workload.retention_days;
     let disk = format!("the disk: {days} days of messages take {} on a node", bytes(needs.disk_bytes));
     let cpu = format!("the CPU: the peak takes {} cores of a node", number(needs.cores_one_lost));

@@ -162,6 +162,8 @@ pub fn tiers(workload: &Workload, factors: &Factors, nodes: u64) -> Vec<Tier> {
         "tiers." minimum.network_mbit = doubling(2.0 * needs.network_mbit, 100.0);
     }
     // `growth` is the factor by which new users multiply the stored messages, within six months at most.
+    // Recent messages grow more, because the last month's users write them. They are on disk up to three times:
+    // twice in the journal, and in a wipe's copy.
     formula! { RECOMMENDED, CPU_SHARE_MAX, MEMORY_SHARE_MAX, DISK_SHARE_MAX, GIB:
         months = f64::min(workload.retention_days as f64 / 30.0, 6.0);
         monthly = f64::max(workload.growth_per_month, 0.000001);
@@ -170,7 +172,9 @@ pub fn tiers(workload: &Workload, factors: &Factors, nodes: u64) -> Vec<Tier> {
         "tiers." recommended.memory_gib =
             f64::max(machine_size(needs.memory_bytes / MEMORY_SHARE_MAX / GIB as f64), 4.0);
         disk_bytes = f64::max(needs.disk_bytes / DISK_SHARE_MAX, needs.disk_bytes + disk.reclaim_bytes);
-        "tiers." recommended.disk_gb = f64::max(disk_size(growth * disk_bytes / 1e9), 40.0);
+        last_growth = f64::max((1.0 + monthly).powf(months) / (1.0 + monthly), growth);
+        grown_disk_bytes = growth * disk_bytes + (last_growth - growth) * 3.0 * disk.recent_bytes;
+        "tiers." recommended.disk_gb = f64::max(disk_size(grown_disk_bytes / 1e9), 40.0);
         "tiers." recommended.network_mbit = doubling(4.0 * needs.network_mbit, 1000.0);
     }
     formula! { HIGH:

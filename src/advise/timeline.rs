@@ -40,7 +40,7 @@ pub const TIMELINE: Rule = Rule {
     title: "when growth crosses a limit",
     words: Some(
         "users × (1 + growth_per_month)^month, and the load of that many; on the disk, which begins empty, 30 days of messages for every month, by the users at its \
-              beginning, less what has expired, and what reclaiming leaves of them; a limit is crossed in the first month at whose end CPU (one node lost) is above 70 %, memory or disk \
+              beginning, less what has expired, and what reclaiming and sealing leave of them; a limit is crossed in the first month at whose end CPU (one node lost) is above 70 %, memory or disk \
               above 80 % of the machine that is priced, reclaiming has no room left, or streams are above 80 % of their setting",
     ),
     inputs: "--growth-per-month, --expires-in, load.day, disk.reclaiming, disk.index, topology.cost, settings.streams",
@@ -89,13 +89,16 @@ fn disk_after(months: u32, workload: &Workload, factors: &Factors, nodes: u64) -
         let disk = Disk::of(&month, &Load::of(&month), factors, nodes);
         stored.written_bytes += disk.written_bytes;
         stored.live_bytes += disk.live_bytes;
+        stored.body_bytes += disk.body_bytes;
+        // Only the newest month has recent messages, and no earlier month had more.
+        stored.recent_bytes = stored.recent_bytes.max(disk.recent_bytes);
         stored.index_bytes += disk.index_bytes;
         days_left -= month.retention_days;
         if days_left == 0 {
             break;
         }
     }
-    stored.fullest(nodes, u64::from(months) * DAYS, workload.expires_in_days)
+    stored.fullest(factors, nodes, u64::from(months) * DAYS)
 }
 
 const STREAMS: &str = "streams";
@@ -109,8 +112,10 @@ fn crossed(
     tier: &Tier,
     limits: &NodeLimits,
 ) -> Vec<(&'static str, String)> {
-    let (disk, workload) = (disk_after(months, workload, factors, nodes), &after(workload, months));
-    let (demand, load) = (Demand::of(workload, factors, nodes), Load::of(workload));
+    let disk = disk_after(months, workload, factors, nodes);
+    let workload = &after(workload, months);
+    let demand = Demand::of(workload, factors, nodes);
+    let load = Load::of(workload);
     let memory = Memory::of(workload, &load, factors, nodes, &disk);
     let left = nodes.saturating_sub(1).max(1) as f64;
     let shares = [
@@ -174,8 +179,9 @@ fn action(
 mod tests {
     use super::*;
 
-    /// A message of 750 bytes takes 1,000 of the journal and none of the index. 1,000 users who send one a
-    /// minute for 10 hours send 600,000 a day: 18 GB in a month of 30 days. The reserve is 384 MiB, 0.403 GB.
+    /// A message of 750 bytes takes 300 once it is sealed, and none of the index. 1,000 users who send one a
+    /// minute for 10 hours send 13.5 GB in a month of 30 days, which take 5.4 GB. The last two days' 0.9 GB take
+    /// twice their size instead, which adds 1.44 GB. The reserve is 384 MiB, 0.403 GB.
     fn disk_of_100_gb(change: impl FnOnce(&mut Workload)) -> Vec<Crossing> {
         let factors = Factors {
             frame_bytes: 250.0,
@@ -185,6 +191,8 @@ mod tests {
             index_bytes_per_message: 0.0,
             live_bytes_per_conversation: 0.0,
             live_bytes_per_message: 0.0,
+            unsealed_days: 2.0,
+            sealed_bytes_per_byte: 0.4,
             ..Factors::built_in()
         };
         let mut workload = Workload {
@@ -214,29 +222,24 @@ mod tests {
 
     #[test]
     fn what_is_written_gathers_on_the_disk() {
-        // 4 × 18 + 0.403 = 72.4 GB are not yet 80 %; 5 × 18 + 0.403 = 90.4 are.
-        let value = "90.4 GB of 100 GB";
-        assert_only(&disk_of_100_gb(|_| {}), 5, 1_000, value);
+        // 14 × 5.4 + 1.44 + 0.403 = 77.4 GB are not yet 80 %, but a month later 82.8 are.
+        let value = "82.8 GB of 100 GB";
+        assert_only(&disk_of_100_gb(|_| {}), 15, 1_000, value);
         // `retention_days` sizes the disk, but deletes nothing.
-        assert_only(&disk_of_100_gb(|workload| workload.retention_days = 1), 5, 1_000, value);
-        // 18 + 19.8 + 21.78 = 59.58 GB; + 23.958, of 1,331 users, + 0.403 = 83.9. By the end of that month
-        // there are 1,464.
-        let value = "83.9 GB of 100 GB";
-        assert_only(&disk_of_100_gb(|workload| workload.growth_per_month = 0.1), 4, 1_464, value);
+        assert_only(&disk_of_100_gb(|workload| workload.retention_days = 1), 15, 1_000, value);
+        // With twice the users each month: (1 + 2 + 4 + 8) × 5.4 + 8 × 1.44 + 0.403 = 92.9 GB. A wipe needs
+        // 8 × 0.9 GB and a segment more, which do not fit.
+        let doubling = disk_of_100_gb(|workload| workload.growth_per_month = 1.0);
+        assert_only(&doubling[..1], 4, 16_000, "100 GB of 100 GB, reclaiming");
     }
 
     #[test]
     fn expiry_bounds_the_disk() {
         assert!(disk_of_100_gb(|_| {})[0].action.contains("or expiry (--expires-in)"));
-        // 60 days are 36 GB, and a wipe copies 27 of them.
-        assert_eq!(disk_of_100_gb(|workload| workload.expires_in_days = Some(59)), []);
-        // 120 days are 72 GB, and a wipe copies 54.
-        assert_only(
-            &disk_of_100_gb(|workload| workload.expires_in_days = Some(119)),
-            4,
-            1_000,
-            "126 GB of 100 GB, reclaiming",
-        );
+        // Messages stay a day longer, so these are 14 and 15 months.
+        assert_eq!(disk_of_100_gb(|workload| workload.expires_in_days = Some(419)), []);
+        let later = disk_of_100_gb(|workload| workload.expires_in_days = Some(449));
+        assert_only(&later, 15, 1_000, "82.8 GB of 100 GB");
     }
 
     #[test]
@@ -251,16 +254,14 @@ mod tests {
         assert!(!action(50, None).contains("FASTPACA_TAIL_KEEP"), "what is this short is never trimmed");
         assert!(action(512, None).ends_with(", or FASTPACA_TAIL_KEEP with an archive (--tail-keep)"));
         assert!(action(512, Some(256)).ends_with(", or a smaller FASTPACA_TAIL_KEEP"));
-        // Of 512 messages 128 stay: 3.375 GB are live of a month, twice as much is there, and the live is
-        // copied when the rest goes. That is 3 × 3.375 a month, + 0.403: 91.5 GB after nine months, 101.7
-        // after ten.
+        // Half of the messages stay: 30 × 2.7 + 0.72 + 0.403 = 82.1 GB.
         assert_only(
             &disk_of_100_gb(|workload| {
-                (workload.messages_per_conversation, workload.tail_keep) = (512, Some(128));
+                (workload.messages_per_conversation, workload.tail_keep) = (512, Some(256));
             }),
-            10,
+            30,
             1_000,
-            "102 GB of 100 GB, reclaiming",
+            "82.1 GB of 100 GB",
         );
     }
 }

@@ -5,7 +5,7 @@
 
 use serde::Serialize;
 
-use super::check::{NodeLook, span};
+use super::check::{NodeSamples, span};
 use super::topology::SINGLE_NODE_USERS_MAX;
 use super::units::{SECONDS_PER_DAY, SECONDS_PER_HOUR, count, number};
 use super::workload::{BadInput, Workload};
@@ -21,16 +21,16 @@ const ROUNDING_MAX: f64 = 0.01;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Today {
     /// Samples of every node that was named.
-    pub looks: Vec<NodeLook>,
+    pub sampled: Vec<NodeSamples>,
     /// Nodes that the cluster has.
     pub members: u64,
-    pub sample: Option<Sample>,
+    pub sizes: Option<ConversationSizes>,
     pub history: Option<History>,
 }
 
-/// A sample of the conversations.
+/// The mean size of some conversations.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Sample {
+pub struct ConversationSizes {
     pub conversations: u64,
     /// Mean number of messages.
     pub messages: f64,
@@ -55,18 +55,18 @@ pub struct Input {
 }
 
 /// Mean tokens of the messages since the nodes started. If there were none, uses the value of `base`.
-pub fn message_tokens(looks: &[NodeLook], base: &Workload) -> f64 {
-    let messages = total(looks, "fastpaca_appended_events_total");
+pub fn message_tokens(sampled: &[NodeSamples], base: &Workload) -> f64 {
+    let messages = total(sampled, "fastpaca_appended_events_total");
     let bytes = match messages > 0.0 {
-        true => total(looks, "fastpaca_appended_bytes_total") / messages,
+        true => total(sampled, "fastpaca_appended_bytes_total") / messages,
         false => base.message_bytes as f64,
     };
     (bytes / BYTES_PER_TOKEN).max(1.0)
 }
 
 /// The sum over all nodes.
-fn total(looks: &[NodeLook], series: &str) -> f64 {
-    looks.iter().filter_map(|look| look.after.get(series).ok()).sum()
+fn total(sampled: &[NodeSamples], series: &str) -> f64 {
+    sampled.iter().filter_map(|samples| samples.after.get(series).ok()).sum()
 }
 
 /// The options that a file sets. They take precedence over observed values.
@@ -89,18 +89,18 @@ impl Today {
     }
 
     fn up_seconds(&self) -> f64 {
-        self.looks.iter().filter_map(|look| look.up_seconds().ok()).fold(1.0, f64::max)
+        self.sampled.iter().filter_map(|samples| samples.up_seconds().ok()).fold(1.0, f64::max)
     }
 
-    /// Options for a plan. `base` is the preset with the user's options, which `said` names.
-    pub fn inputs(&self, base: &Workload, said: &[String]) -> Result<Vec<Input>, BadInput> {
-        let is_said = |option: &str| said.iter().any(|name| name == option);
-        let total = |series: &str| total(&self.looks, series);
+    /// Options for a plan. `base` is the preset with the user's options, which `given` names.
+    pub fn inputs(&self, base: &Workload, given: &[String]) -> Result<Vec<Input>, BadInput> {
+        let is_given = |option: &str| given.iter().any(|name| name == option);
+        let total = |series: &str| total(&self.sampled, series);
         let messages = total("fastpaca_appended_events_total");
         let rates = self.rates(base)?;
         let mut inputs = Vec::new();
         let mut read = |option, value: String, from: String| {
-            if !is_said(option) {
+            if !is_given(option) {
                 inputs.push(Input { option, value, from });
             }
         };
@@ -113,7 +113,7 @@ impl Today {
             let each = number(base.messages_per_user_minute);
             format!("{}: as many as send that, at {each} a minute each", rates.from)
         };
-        let users = if is_said("users") {
+        let users = if is_given("users") {
             base.users
         } else {
             (writing.max(streams) / base.peak_share).ceil().max(1.0) as u64
@@ -147,10 +147,10 @@ impl Today {
                 format!("{} open streams", count(streams as u64)),
             );
         }
-        if let Some(sample) = self.sample {
-            let from = format!("{} of the conversations", count(sample.conversations));
-            read("messages-per-conversation", plain(sample.messages.round().max(1.0)), from.clone());
-            read("window-messages", plain(sample.window_messages.round().max(1.0)), from);
+        if let Some(sizes) = self.sizes {
+            let from = format!("{} of the conversations", count(sizes.conversations));
+            read("messages-per-conversation", plain(sizes.messages.round().max(1.0)), from.clone());
+            read("window-messages", plain(sizes.window_messages.round().max(1.0)), from);
         }
         if total("fastpaca_archive_rows_attempted_total") > 0.0 {
             read("postgres", "true".to_owned(), "it writes to an archive".to_owned());
@@ -177,12 +177,12 @@ impl Today {
             return Ok(Rates { mean, peak: Some((history.peak_per_second.max(mean), peak_from)), from });
         }
         let appended = "fastpaca_appended_events_total";
-        let messages = total(&self.looks, appended);
+        let messages = total(&self.sampled, appended);
         if messages == 0.0 {
-            let why = "no messages have come since its start, so that there is no load to plan for: say --users instead";
+            let why = "no messages have come since its start, so that there is no load to plan for: give --users instead";
             return Err(BadInput::Impossible { option: "node", why: why.to_owned() });
         }
-        let now: f64 = self.looks.iter().filter_map(|look| look.rate(appended).ok()).sum();
+        let now: f64 = self.sampled.iter().filter_map(|samples| samples.rate(appended).ok()).sum();
         let up_seconds = self.up_seconds();
         let overall = messages / up_seconds;
         let (mean, from) = if up_seconds >= WHOLE_DAY_SECONDS {
@@ -220,29 +220,29 @@ fn plain(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::advise::check::Look;
+    use crate::advise::check::Sample;
     use crate::advise::load::Load;
-    use crate::advise::workload::{Nodes, Said};
+    use crate::advise::workload::{Given, Nodes};
 
     /// A node that has run for ten days and taken 432,000 messages of 1,000 bytes a day.
     fn today() -> Today {
         let text = "process_start_time_seconds 136000\nfastpaca_appended_events_total 4320000\nfastpaca_appended_bytes_total 4320000000\n\
                     fastpaca_window_latency_ms_count 2160000\nfastpaca_streams 75\n";
-        let after = Look::parse(text);
-        let look =
-            NodeLook { name: "n".into(), before: after.clone(), after, seconds: 10.0, at: 1_000_000.0 };
-        Today { looks: vec![look], members: 1, ..Today::default() }
+        let after = Sample::parse(text);
+        let samples =
+            NodeSamples { name: "n".into(), before: after.clone(), after, seconds: 10.0, at: 1_000_000.0 };
+        Today { sampled: vec![samples], members: 1, ..Today::default() }
     }
 
     fn planned(today: &Today, options: &[(&'static str, &str)]) -> Workload {
-        let mut said = Said { preset: Some("1k-users".into()), ..Said::default() };
+        let mut given = Given { preset: Some("1k-users".into()), ..Given::default() };
         let own: Vec<_> = options.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        said.options = own.clone();
+        given.options = own.clone();
         let names: Vec<String> = own.iter().map(|(name, _)| (*name).to_owned()).collect();
-        let inputs = today.inputs(&said.workload().unwrap(), &names).unwrap();
+        let inputs = today.inputs(&given.workload().unwrap(), &names).unwrap();
         assert!(inputs.iter().all(|input| !names.iter().any(|name| name == input.option)), "{inputs:?}");
-        said.options = inputs.into_iter().map(|input| (input.option, input.value)).chain(own).collect();
-        said.workload().unwrap()
+        given.options = inputs.into_iter().map(|input| (input.option, input.value)).chain(own).collect();
+        given.workload().unwrap()
     }
 
     #[test]
@@ -281,8 +281,8 @@ mod tests {
     #[test]
     fn a_restart_leaves_what_prometheus_knows() {
         let history = History { messages_per_day: 432_000.0, peak_per_second: 50.0, growth_per_month: None };
-        let looks = Vec::new();
-        let workload = planned(&Today { history: Some(history), looks, ..today() }, &[]);
+        let sampled = Vec::new();
+        let workload = planned(&Today { history: Some(history), sampled, ..today() }, &[]);
         assert!((Load::of(&workload).messages_per_day / 432_000.0 - 1.0).abs() < 0.01);
         let preset = Workload::preset("1k-users").unwrap();
         assert_eq!(
@@ -290,7 +290,7 @@ mod tests {
             (preset.message_bytes, preset.tokens_per_message, preset.windows_per_message)
         );
         assert_eq!(message_tokens(&[], &preset), preset.tokens_per_message as f64);
-        assert_eq!(message_tokens(&today().looks, &preset), 200.0);
+        assert_eq!(message_tokens(&today().sampled, &preset), 200.0);
     }
 
     /// People who try Fastpaca out have few messages, plan for one user or for many, and read far more than
@@ -303,10 +303,10 @@ mod tests {
                  fastpaca_appended_bytes_total {}\nfastpaca_window_latency_ms_count {windows}\n",
                 appended * 300
             );
-            let after = Look::parse(&text);
-            let before = Look::default();
-            let look = NodeLook { name: "n".into(), before, after, seconds: 10.0, at: 1_000_000.0 };
-            Today { looks: vec![look], members: 1, ..Today::default() }
+            let after = Sample::parse(&text);
+            let before = Sample::default();
+            let samples = NodeSamples { name: "n".into(), before, after, seconds: 10.0, at: 1_000_000.0 };
+            Today { sampled: vec![samples], members: 1, ..Today::default() }
         };
         // All traffic came within the last ten seconds of ten days.
         assert_eq!(planned(&of(500, 1_000_000), &[]).windows_per_message, 2_000.0);
@@ -322,7 +322,7 @@ mod tests {
     #[test]
     fn the_streams_of_today_have_room() {
         let mut quiet = today();
-        quiet.looks[0].after = Look::parse("fastpaca_streams 900\n").or(quiet.looks[0].after.clone());
+        quiet.sampled[0].after = Sample::parse("fastpaca_streams 900\n").or(quiet.sampled[0].after.clone());
         let load = Load::of(&planned(&quiet, &[]));
         assert!((load.open_streams / 900.0 - 1.0).abs() < 0.01, "{}", load.open_streams);
         assert!((load.messages_per_day / 432_000.0 - 1.0).abs() < 0.01, "{}", load.messages_per_day);
@@ -336,8 +336,8 @@ mod tests {
     }
 
     #[test]
-    fn an_unused_system_tells_nothing() {
-        let idle = Today { looks: Vec::new(), ..today() };
+    fn an_unused_system_gives_no_plan() {
+        let idle = Today { sampled: Vec::new(), ..today() };
         let line = idle.inputs(&Workload::preset("medium").unwrap(), &[]).unwrap_err().to_string();
         assert!(line.starts_with("--node: no messages"), "{line}");
         assert_eq!(options_in("message_bytes = 5\nusers = 3"), ["message-bytes", "users"]);

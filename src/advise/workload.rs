@@ -84,7 +84,7 @@ pub const PRESETS: [&str; 5] = ["development", "small-team", "medium", "large", 
 
 pub const SIZES: Rule = Rule {
     id: "workload.presets",
-    title: "what a preset stands for",
+    title: "the values of each preset",
     words: Some(
         "users: development 5, all of them active and none added; small-team 50, 1k-users 1,000, medium 5,000 and large 50,000, of whom 30 % are active concurrently, and \
               5 % more every month; disks are sized for 90 days, of development and large for 30; machines and nodes follow from that (tier.*, topology.nodes)",
@@ -265,7 +265,7 @@ impl Workload {
 
 /// The user's description of a workload, before it is parsed.
 #[derive(Debug, Clone, Default)]
-pub struct Said {
+pub struct Given {
     pub preset: Option<String>,
     /// The file's name and text.
     pub file: Option<(String, String)>,
@@ -273,7 +273,7 @@ pub struct Said {
     pub options: Vec<(&'static str, String)>,
 }
 
-impl Said {
+impl Given {
     /// Combines the preset, the file and the options.
     pub fn workload(&self) -> Result<Workload, BadInput> {
         let file = self.file.as_ref().map(|(name, text)| read_file(name, text)).transpose()?;
@@ -315,7 +315,7 @@ fn read_file(name: &str, text: &str) -> Result<Vec<(&'static str, String)>, BadI
         let why = format!("{}: expected TOML, `users = 1000`", toml_fault(text, &error));
         BadInput::File { file: file.clone(), why }
     })?;
-    let mut said = Vec::new();
+    let mut options = Vec::new();
     for (key, value) in &table {
         let names = OPTIONS.iter().map(|(name, _)| *name).chain(["preset"]);
         let Some(option) = names.into_iter().find(|name| name.eq_ignore_ascii_case(&key.replace('_', "-")))
@@ -327,9 +327,9 @@ fn read_file(name: &str, text: &str) -> Result<Vec<(&'static str, String)>, BadI
             toml::Value::String(text) => text.clone(),
             other => other.to_string(),
         };
-        said.push((option, value));
+        options.push((option, value));
     }
-    Ok(said)
+    Ok(options)
 }
 
 /// Parses `0.3`, `30%` or `1,500`.
@@ -403,9 +403,9 @@ fn parse_flag(option: &'static str, value: &str) -> Result<bool, BadInput> {
 mod tests {
     use super::*;
 
-    fn said(options: &[(&'static str, &str)]) -> Result<Workload, BadInput> {
+    fn given(options: &[(&'static str, &str)]) -> Result<Workload, BadInput> {
         let options = options.iter().map(|(option, value)| (*option, (*value).to_owned())).collect();
-        Said { options, ..Said::default() }.workload()
+        Given { options, ..Given::default() }.workload()
     }
 
     #[test]
@@ -413,18 +413,18 @@ mod tests {
         for name in PRESETS {
             Workload::preset(name).unwrap().check().unwrap();
         }
-        assert_eq!(said(&[]).unwrap(), Workload::preset(DEFAULT_PRESET).unwrap());
+        assert_eq!(given(&[]).unwrap(), Workload::preset(DEFAULT_PRESET).unwrap());
     }
 
     #[test]
     fn options_win_over_the_file_and_the_file_over_the_preset() {
         let file = "preset = \"1k-users\"\nusers = 2_000\nmessage_bytes = 900\nnodes = 3\npostgres = false\n";
-        let said = Said {
+        let given = Given {
             preset: None,
             file: Some(("w.toml".into(), file.into())),
             options: vec![("message-bytes", "1000".into())],
         };
-        let workload = said.workload().unwrap();
+        let workload = given.workload().unwrap();
         assert_eq!((workload.users, workload.message_bytes, workload.nodes), (2_000, 1_000, Nodes::Three));
         assert_eq!(workload.preset, "1k-users");
     }
@@ -432,7 +432,7 @@ mod tests {
     #[test]
     fn values_are_read_as_people_type_them() {
         let file =
-            |text: &str| Said { file: Some(("w.toml".into(), text.into())), ..Said::default() }.workload();
+            |text: &str| Given { file: Some(("w.toml".into(), text.into())), ..Given::default() }.workload();
         let typed = "Preset = 'Medium'\nusers = '50,000'\nwindow_messages = 40.0\npeak-share = '25%'\n\
                      message-bytes = '2KB'\nretention-days = '2w'\nnodes = 'AUTO'\npostgres = 'Yes'";
         let clean = "preset = 'medium'\nusers = 50000\nwindow-messages = 40\npeak-share = 0.25\n\
@@ -455,14 +455,14 @@ mod tests {
             let text = per_day.to_string();
             let options: Vec<_> =
                 [(PER_DAY, text.as_str()), ("users", users)].into_iter().chain(more).collect();
-            let workload = said(&options).unwrap();
+            let workload = given(&options).unwrap();
             let load = crate::advise::load::Load::of(&workload);
             for value in [load.messages_per_day / workload.users as f64, workload.messages_per_user_day()] {
                 assert!((value / per_day - 1.0).abs() < 1e-9 && workload.peak_share <= 1.0, "{workload:?}");
             }
             assert_eq!(workload.peak_share == 0.5, more == Some(("peak-share", "0.5")));
         }
-        let all_three = said(&[(PER_DAY, "20"), ("peak-share", "0.5"), ("messages-per-user-minute", "1")]);
+        let all_three = given(&[(PER_DAY, "20"), ("peak-share", "0.5"), ("messages-per-user-minute", "1")]);
         assert!(all_three.unwrap_err().to_string().contains("give two of the three"));
     }
 
@@ -501,7 +501,7 @@ mod tests {
             ("messages-per-conversation", "0"),
         ];
         for (option, value) in cases {
-            let line = said(&[(option, value)]).unwrap_err().to_string();
+            let line = given(&[(option, value)]).unwrap_err().to_string();
             assert!(
                 line.starts_with(&format!("--{option} {value}: expected")) && line.lines().count() == 1,
                 "{line}"
@@ -512,7 +512,7 @@ mod tests {
     #[test]
     fn files_are_held_to_the_same() {
         let file = |text: &str| {
-            Said { file: Some(("w.toml".into(), text.into())), ..Said::default() }
+            Given { file: Some(("w.toml".into(), text.into())), ..Given::default() }
                 .workload()
                 .unwrap_err()
                 .to_string()

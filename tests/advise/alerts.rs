@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
-use super::{has, passes, said};
+use super::{has, passes, printed};
 
 /// Series of three nodes that are fine, in promtool's notation. Counters grow by the minute.
 const FINE: &[(&str, &str)] = &[
@@ -155,7 +155,7 @@ fn prometheus_takes_the_rules_and_every_alert_fires_when_it_should() {
     }
     let dir = tempfile::tempdir().unwrap();
     let (rules, tests) = (dir.path().join("rules.yml"), dir.path().join("tests.yml"));
-    let text = said(&["alerts"]);
+    let text = printed(&["alerts"]);
     fs::write(&rules, &text).unwrap();
     let checked = passes(Command::new("promtool").args(["check", "rules"]).arg(&rules));
     let all: BTreeSet<String> =
@@ -199,7 +199,7 @@ fn prometheus_takes_the_rules_and_every_alert_fires_when_it_should() {
 /// instance.
 #[test]
 fn summaries_name_a_label_that_is_there() {
-    let rules = said(&["alerts"]);
+    let rules = printed(&["alerts"]);
     for alert in rules.split("      - alert: ").skip(1) {
         let is_of_the_cluster = alert.contains("by (job, ") && !alert.contains("group_right");
         let label =
@@ -212,6 +212,6 @@ fn summaries_name_a_label_that_is_there() {
 
 #[test]
 fn the_job_is_a_parameter() {
-    let rules = said(&["alerts", "--job", "chat"]);
+    let rules = printed(&["alerts", "--job", "chat"]);
     assert!(rules.contains(r#"up{job=\"chat\"} == 0"#), "{rules}");
 }

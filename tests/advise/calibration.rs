@@ -5,7 +5,7 @@ use std::fs;
 use fastpaca::advise::factors::Calibration;
 use serde_json::Value;
 
-use super::{advise, said};
+use super::{advise, printed};
 use support::test_dir;
 
 #[test]
@@ -14,7 +14,7 @@ fn a_calibration_is_taken_by_plans() {
     let (file, work) = (dir.path().join("calibration.toml"), dir.path().join("work"));
     fs::create_dir(&work).unwrap();
     let (file, work) = (file.to_str().unwrap(), work.to_str().unwrap());
-    let text = said(&["calibrate", "--seconds", "5", "--dir", work, "--output", file]);
+    let text = printed(&["calibrate", "--seconds", "5", "--dir", work, "--output", file]);
     assert!(text.contains("appends_per_core_second = ") && text.contains(file), "{text}");
     assert_eq!(fs::read_dir(work).unwrap().count(), 0, "what was measured on is removed");
 
@@ -28,11 +28,12 @@ fn a_calibration_is_taken_by_plans() {
     );
 
     let plan: Value =
-        serde_json::from_str(&said(&["plan", "--nodes", "3", "--calibration", file, "--format", "json"]))
+        serde_json::from_str(&printed(&["plan", "--nodes", "3", "--calibration", file, "--format", "json"]))
             .unwrap();
     assert_eq!(plan["figures"]["measured_on"], measured.measured_on);
     // The padding of blocks is not sent between nodes, and is a value of its own.
-    let built_in: Value = serde_json::from_str(&said(&["plan", "--nodes", "3", "--format", "json"])).unwrap();
+    let built_in: Value =
+        serde_json::from_str(&printed(&["plan", "--nodes", "3", "--format", "json"])).unwrap();
     for part in ["network", "disk"] {
         assert_eq!(plan["node"][part], built_in["node"][part], "{part}");
     }

@@ -23,8 +23,8 @@ fn check(server: &Process, arguments: &[&str], environment: &[(&str, &str)]) -> 
 
 #[track_caller]
 fn verdict(output: &Output, code: i32) -> Value {
-    let (text, said) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert_eq!(output.status.code(), Some(code), "{text}{said}");
+    let (text, printed) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert_eq!(output.status.code(), Some(code), "{text}{printed}");
     serde_json::from_str::<Value>(&text).unwrap()["verdict"].clone()
 }
 

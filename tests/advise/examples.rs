@@ -4,7 +4,7 @@
 use std::fs;
 
 use fastpaca::advise::check::{
-    Asked, Look, NodeLook, Observed, cluster_values, judge, machine_of, node_values, report,
+    Asked, NodeSamples, Observed, Sample, cluster_values, judge, machine_of, node_values, report,
 };
 use serde_json::{Value, json};
 
@@ -30,19 +30,19 @@ fn recorded(name: &str) -> String {
 }
 
 /// The two recorded readings of a node.
-fn look(address: &str, recording: &str) -> NodeLook {
+fn samples(address: &str, recording: &str) -> NodeSamples {
     let [before, after] = [("before", QUIET[0]), ("after", QUIET[1])].map(|(when, quiet)| {
         let changed = if recording == "busy" { String::new() } else { format!("{quiet}{PAST}") };
-        Look::parse(&changed).or(Look::parse(&recorded(&format!("{recording}-{when}.prom"))))
+        Sample::parse(&changed).or(Sample::parse(&recorded(&format!("{recording}-{when}.prom"))))
     });
     let at = after.get("recorded_at_seconds").unwrap();
-    NodeLook { name: address.into(), before, after, seconds: SECONDS, at }
+    NodeSamples { name: address.into(), before, after, seconds: SECONDS, at }
 }
 
 /// What the command says about these nodes and this status of the cluster. `None`: the node does not respond.
-fn said(nodes: &[(&str, Option<&str>)], cluster: &Value) -> String {
-    let looks: Vec<NodeLook> =
-        nodes.iter().filter_map(|(address, recording)| Some(look(address, (*recording)?))).collect();
+fn printed(nodes: &[(&str, Option<&str>)], cluster: &Value) -> String {
+    let sampled: Vec<NodeSamples> =
+        nodes.iter().filter_map(|(address, recording)| Some(samples(address, (*recording)?))).collect();
     let ask = |(address, recording): &(&str, Option<&str>)| {
         let rejected = || "Connection refused (os error 111)".to_owned();
         Asked {
@@ -52,8 +52,8 @@ fn said(nodes: &[(&str, Option<&str>)], cluster: &Value) -> String {
         }
     };
     let of_cluster = cluster_values(&nodes.iter().map(ask).collect::<Vec<_>>());
-    let values = looks.iter().flat_map(node_values).chain(of_cluster.values.clone()).collect();
-    let observed = Observed { values, machines: looks.iter().map(machine_of).collect(), ..of_cluster };
+    let values = sampled.iter().flat_map(node_values).chain(of_cluster.values.clone()).collect();
+    let observed = Observed { values, machines: sampled.iter().map(machine_of).collect(), ..of_cluster };
     report(&judge(&observed)).text(false)
 }
 
@@ -70,32 +70,32 @@ fn cluster(nodes: &[Value]) -> Value {
 
 /// Checks an example on the page, with its command.
 #[track_caller]
-fn example(page: &str, name: &str, command: &str, said: &str) {
-    let text = format!("```\n$ {command}\n{}\n```\n", said.trim_end());
+fn example(page: &str, name: &str, command: &str, printed: &str) {
+    let text = format!("```\n$ {command}\n{}\n```\n", printed.trim_end());
     part_of_the_page(page, &format!("example: {name}"), "example", &text);
 }
 
 /// The part before the headroom.
-fn what_to_do(said: &str) -> &str {
-    said.split_once("\nHeadroom\n").expect("some of it is fine").0
+fn what_to_do(printed: &str) -> &str {
+    printed.split_once("\nHeadroom\n").expect("some of it is fine").0
 }
 
 #[test]
-fn the_examples_of_the_documentation_are_what_is_said() {
+fn the_examples_of_the_documentation_are_the_real_output() {
     let alone = cluster(&[node(1, "up")]);
-    let busy = said(&[("node-1:4000", Some("busy"))], &alone);
+    let busy = printed(&[("node-1:4000", Some("busy"))], &alone);
     assert!(busy.contains("Because: CPU of all processes on the machine"), "{busy}");
     example(GUIDE, "operator", "fastpaca advise check --url http://node-1:4000", what_to_do(&busy));
 
     let two_of_three = cluster(&[node(1, "up"), node(2, "up"), node(3, "down")]);
     let nodes = [("node-1:4000", Some("idle")), ("node-2:4000", Some("idle")), ("node-3:4000", None)];
-    let lost = said(&nodes, &two_of_three);
+    let lost = printed(&nodes, &two_of_three);
     assert!(lost.starts_with("Act now\n") && lost.matches("Connection refused").count() == 1, "{lost}");
     let command =
         "fastpaca advise check --url http://node-1:4000 --url http://node-2:4000 --url http://node-3:4000";
     example(REFERENCE, "lost", command, what_to_do(&lost));
 
-    let idle = said(&[("node-1:4000", Some("idle"))], &alone);
+    let idle = printed(&[("node-1:4000", Some("idle"))], &alone);
     for part in ["No scaling needed\n", "is full in 33.8 days", "no traffic: cannot tell"] {
         assert!(idle.contains(part), "{idle}");
     }

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use super::{advise, has, passes, path, said};
+use super::{advise, has, passes, path, printed};
 
 /// Files for one node and for three, the latter with an archive.
 pub(super) fn written(nodes: &str) -> tempfile::TempDir {
@@ -21,7 +21,7 @@ pub(super) fn written(nodes: &str) -> tempfile::TempDir {
     let path = dir.path().to_str().unwrap();
     let archive: &[&str] = if nodes == "3" { &["--postgres", "true", "--tail-keep", "200"] } else { &[] };
     let listed =
-        said(&[&["plan", "--preset", "1k-users", "--write", path], &arguments[..], archive].concat());
+        printed(&[&["plan", "--preset", "1k-users", "--write", path], &arguments[..], archive].concat());
     assert_eq!(listed.lines().count(), 6, "{listed}");
     dir
 }
@@ -117,10 +117,10 @@ fn systemd_takes_the_unit() {
         return;
     }
     each(|dir, _| {
-        let said = passes(
+        let printed = passes(
             Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(dir.join("fastpaca.service")),
         );
-        let about_it: Vec<&str> = said.lines().filter(|line| line.contains("fastpaca")).collect();
+        let about_it: Vec<&str> = printed.lines().filter(|line| line.contains("fastpaca")).collect();
         assert!(about_it.is_empty(), "{about_it:?}");
     });
 }
@@ -132,7 +132,7 @@ fn nginx_takes_the_configuration() {
     }
     each(|dir, _| {
         let pid = format!("pid {};", dir.join("nginx.pid").display());
-        let said = passes(
+        let printed = passes(
             Command::new("nginx")
                 .env("PATH", path())
                 .args(["-t", "-q", "-g", &pid, "-p"])
@@ -140,7 +140,7 @@ fn nginx_takes_the_configuration() {
                 .arg("-c")
                 .arg(dir.join("nginx.conf")),
         );
-        assert!(!said.contains("[emerg]") && !said.contains("[warn]"), "{said}");
+        assert!(!printed.contains("[emerg]") && !printed.contains("[warn]"), "{printed}");
     });
 }
 

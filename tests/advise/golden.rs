@@ -9,7 +9,7 @@ use fastpaca::advise::workload::PRESETS;
 use fastpaca::advise::{SCHEMA_VERSION, thresholds};
 use serde_json::Value;
 
-use super::said;
+use super::printed;
 
 pub(super) const GUIDE: &str = "docs/advise.md";
 pub(super) const REFERENCE: &str = "docs/advise-reference.md";
@@ -17,16 +17,16 @@ pub(super) const REFERENCE: &str = "docs/advise-reference.md";
 #[test]
 fn the_presets_give_these_plans() {
     for preset in PRESETS {
-        let text = said(&["plan", "--preset", preset]);
+        let text = printed(&["plan", "--preset", preset]);
         assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
         assert!(!text.contains('\x1b'), "no colours but on a terminal");
         check(&format!("tests/advise/golden/{preset}.txt"), |_| text);
     }
     check("tests/advise/golden/1k-users.md", |_| {
-        said(&["plan", "--preset", "1k-users", "--format", "markdown"])
+        printed(&["plan", "--preset", "1k-users", "--format", "markdown"])
     });
     check("tests/advise/golden/1k-users.json", |_| {
-        said(&["plan", "--preset", "1k-users", "--format", "json"])
+        printed(&["plan", "--preset", "1k-users", "--format", "json"])
     });
 }
 
@@ -34,7 +34,7 @@ fn the_presets_give_these_plans() {
 /// lists.
 #[test]
 fn the_json_form_is_documented() {
-    let plan: Value = serde_json::from_str(&said(&["plan", "--format", "json"])).unwrap();
+    let plan: Value = serde_json::from_str(&printed(&["plan", "--format", "json"])).unwrap();
     assert_eq!(plan["schema_version"], SCHEMA_VERSION);
     let page = fs::read_to_string(root(REFERENCE)).unwrap();
     for field in plan.as_object().unwrap().keys() {
@@ -47,15 +47,16 @@ fn a_workload_may_come_from_a_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("workload.toml");
     fs::write(&file, "preset = \"1k-users\"\nusers = 2_000\n").unwrap();
-    let from_file = said(&["plan", "--from", file.to_str().unwrap()]);
-    assert_eq!(from_file, said(&["plan", "--preset", "1k-users", "--users", "2000"]));
+    let from_file = printed(&["plan", "--from", file.to_str().unwrap()]);
+    assert_eq!(from_file, printed(&["plan", "--preset", "1k-users", "--users", "2000"]));
 }
 
 /// However an archive is requested, the plan has the settings for it.
 #[test]
 fn an_archive_is_part_of_the_settings() {
-    let plan =
-        |archive: &[&str]| said(&[&["plan"], archive, &["--tail-keep", "200", "--format", "json"]].concat());
+    let plan = |archive: &[&str]| {
+        printed(&[&["plan"], archive, &["--tail-keep", "200", "--format", "json"]].concat())
+    };
     let text = plan(&["--postgres", "true"]);
     assert_eq!(text, plan(&["--postgres"]));
     assert_eq!(text, plan(&["--postgres=true"]));
@@ -68,25 +69,25 @@ fn an_archive_is_part_of_the_settings() {
 
 #[test]
 fn every_rule_explains_itself() {
-    let all: Value = serde_json::from_str(&said(&["explain", "--format", "json"])).unwrap();
+    let all: Value = serde_json::from_str(&printed(&["explain", "--format", "json"])).unwrap();
     for rule in all.as_array().unwrap() {
         let id = rule["id"].as_str().unwrap();
-        let text = said(&["explain", id]);
+        let text = printed(&["explain", id]);
         assert!(text.contains(rule["title"].as_str().unwrap()) && text.contains("Why: "), "{text}");
         assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
-        assert!(said(&["explain"]).contains(id));
+        assert!(printed(&["explain"]).contains(id));
     }
-    assert!(said(&["explain", "memory"]).matches("Why: ").count() >= 5);
-    assert!(said(&["explain", "compliance"]).contains("FASTPACA_ERASE_WITHIN_MS"));
+    assert!(printed(&["explain", "memory"]).matches("Why: ").count() >= 5);
+    assert!(printed(&["explain", "compliance"]).contains("FASTPACA_ERASE_WITHIN_MS"));
 }
 
 /// It takes the options of a plan, and gives the same value as the plan.
 #[test]
 fn a_rule_is_worked_out_for_ones_own_workload() {
     let options = ["--users", "2000", "--message-bytes", "1200", "--format", "json"];
-    let plan: Value = serde_json::from_str(&said(&[&["plan"], &options[..]].concat())).unwrap();
+    let plan: Value = serde_json::from_str(&printed(&[&["plan"], &options[..]].concat())).unwrap();
     let rule: Value =
-        serde_json::from_str(&said(&[&["explain", "disk.reclaiming"], &options[..]].concat())).unwrap();
+        serde_json::from_str(&printed(&[&["explain", "disk.reclaiming"], &options[..]].concat())).unwrap();
     let values = rule[0]["figures"].as_array().unwrap();
     let live = values.iter().find(|step| step["name"] == "disk.live_bytes").unwrap();
     let (worked, planned) =
@@ -95,8 +96,8 @@ fn a_rule_is_worked_out_for_ones_own_workload() {
 }
 
 #[test]
-fn all_workloads_stand_side_by_side() {
-    let text = said(&["plan", "--all", "--message-bytes", "900"]);
+fn all_workloads_are_shown_side_by_side() {
+    let text = printed(&["plan", "--all", "--message-bytes", "900"]);
     assert!(PRESETS.iter().all(|preset| text.lines().any(|line| line.starts_with(preset))), "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
     let large = text.lines().find(|line| line.starts_with("large ")).unwrap();
@@ -104,9 +105,9 @@ fn all_workloads_stand_side_by_side() {
         text.contains("  days  ") && large.contains("    30  "),
         "disks are not all for the same time: {text}"
     );
-    let all: Value = serde_json::from_str(&said(&["plan", "--all", "--format", "json"])).unwrap();
+    let all: Value = serde_json::from_str(&printed(&["plan", "--all", "--format", "json"])).unwrap();
     let alone: Value =
-        serde_json::from_str(&said(&["plan", "--preset", "medium", "--format", "json"])).unwrap();
+        serde_json::from_str(&printed(&["plan", "--preset", "medium", "--format", "json"])).unwrap();
     assert!(all["plans"].as_array().unwrap().contains(&alone));
 }
 
@@ -122,7 +123,7 @@ fn the_documentation_of_thresholds_is_made_from_the_table() {
 
 /// The examples of the documentation are commands with their real output.
 #[test]
-fn the_examples_of_the_documentation_are_what_is_said() {
+fn the_examples_of_the_documentation_are_the_real_output() {
     example(GUIDE, "founder", &["plan", "--users", "300", "--messages-per-day", "40"], SUMMARY_LINES);
     let expiring = ["plan", "--users", "1,000,000", "--messages-per-day", "20", "--expires-in", "30d"];
     example(GUIDE, "engineer", &expiring, SUMMARY_LINES);
@@ -135,8 +136,8 @@ const SUMMARY_LINES: usize = 8;
 
 /// Checks a command and the first lines of its output on the page.
 fn example(page: &str, name: &str, arguments: &[&str], lines_max: usize) {
-    let said = said(arguments);
-    let shown: Vec<&str> = said.trim_matches('\n').lines().take(lines_max).collect();
+    let printed = printed(arguments);
+    let shown: Vec<&str> = printed.trim_matches('\n').lines().take(lines_max).collect();
     let text = format!("```\n$ fastpaca advise {}\n{}\n```\n", arguments.join(" "), shown.join("\n"));
     part_of_the_page(page, &format!("example: {name}"), "example", &text);
 }

@@ -109,8 +109,8 @@ fn a_node_with_a_rate_limit_can_be_tested() {
     let server = small_node(&dir).with_env("FASTPACA_RATE_LIMIT_PER_SECOND", "40").start().unwrap();
     let output = load(&server, &["--users", "200", "--window-messages", "1", "--format", "json"]);
     assert!(trial(&output)["reached"]["appends"]["due"].as_u64() > Some(0));
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.contains("are erased"), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(printed.contains("are erased"), "{printed}");
 }
 
 /// A window shows no more messages than a conversation has, in the plan and in the test.

@@ -38,7 +38,7 @@ fn advise_with(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
 
 /// What a successful run prints.
 #[track_caller]
-fn said(arguments: &[&str]) -> String {
+fn printed(arguments: &[&str]) -> String {
     let output = advise(arguments);
     assert_eq!(output.status.code(), Some(0), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use super::files::compose;
 use super::golden::{check, root};
-use super::{has, passes, said};
+use super::{has, passes, printed};
 
 /// Replaces a secret.
 const PLACEHOLDER: &str = "replace-by-the-output-of-openssl-rand-hex-32";
@@ -15,7 +15,7 @@ const PLACEHOLDER: &str = "replace-by-the-output-of-openssl-rand-hex-32";
 fn written(name: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();
-    said(&["plan", "--preset", "small-team", "--nodes", "3", "--image", "fastpaca", "--write", path]);
+    printed(&["plan", "--preset", "small-team", "--nodes", "3", "--image", "fastpaca", "--write", path]);
     let text = fs::read_to_string(dir.path().join(name)).unwrap();
     text.lines().map(without_secret).collect::<Vec<_>>().join("\n") + "\n"
 }
@@ -41,7 +41,7 @@ fn the_unit_is_that_of_a_plan() {
 
 #[test]
 fn the_alert_rules_are_the_thresholds() {
-    check("docker/prometheus/alerts.yml", |_| said(&["alerts"]));
+    check("docker/prometheus/alerts.yml", |_| printed(&["alerts"]));
     if has("promtool") {
         passes(
             Command::new("promtool").args(["check", "config"]).arg(root("docker/prometheus/prometheus.yml")),
@@ -80,7 +80,7 @@ fn compose_takes_the_files() {
 /// The link of every alert leads to a section that says what to do, and every section belongs to an alert.
 #[test]
 fn every_alert_has_its_runbook() {
-    let linked: BTreeSet<String> = said(&["alerts"])
+    let linked: BTreeSet<String> = printed(&["alerts"])
         .lines()
         .filter_map(|line| line.trim().strip_prefix("runbook_url: \"docs/operations.md#"))
         .map(|anchor| anchor.trim_end_matches('"').to_owned())
@@ -92,7 +92,7 @@ fn every_alert_has_its_runbook() {
         runbooks.lines().filter_map(|line| line.strip_prefix("### ")).map(str::to_owned).collect();
     assert!(linked.len() > 10, "{linked:?}");
     assert_eq!(linked, written);
-    let elsewhere = said(&["alerts", "--runbooks", "https://example.org/ops"]);
+    let elsewhere = printed(&["alerts", "--runbooks", "https://example.org/ops"]);
     assert!(elsewhere.contains("runbook_url: \"https://example.org/ops#memory\""), "{elsewhere}");
 }
 

@@ -4,11 +4,11 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::{has, passes, said};
+use super::{has, passes, printed};
 
 /// The commands in backquotes in the steps.
 fn commands() -> Vec<String> {
-    let rules: Value = serde_json::from_str(&said(&["explain", "scaling", "--format", "json"])).unwrap();
+    let rules: Value = serde_json::from_str(&printed(&["explain", "scaling", "--format", "json"])).unwrap();
     let mut commands = Vec::new();
     for rule in rules.as_array().unwrap() {
         for way in ["compose", "systemd", "kubernetes"] {

@@ -5,12 +5,12 @@ use std::time::SystemTime;
 use serde_json::{Value, json};
 
 use super::mock::Mock;
-use super::{advise_with, said};
+use super::{advise_with, printed};
 use support::client::{Client, message};
 use support::{small_node, test_dir};
 
 fn plan(arguments: &[&str]) -> Value {
-    serde_json::from_str(&said(&[&["plan", "--interval", "1", "--format", "json"], arguments].concat()))
+    serde_json::from_str(&printed(&[&["plan", "--interval", "1", "--format", "json"], arguments].concat()))
         .unwrap()
 }
 
@@ -46,7 +46,7 @@ fn the_plan_is_for_what_comes_today() {
     );
     let per_day = said_so["load"]["messages_per_day"].as_f64().unwrap();
     assert!((per_day / 432_000.0 - 1.0).abs() < 0.01, "{per_day}");
-    let text = said(&["plan", "--interval", "1", "--node", &url]);
+    let text = printed(&["plan", "--interval", "1", "--node", &url]);
     assert!(text.contains("Read from the running system") && text.contains("10 days ago"), "{text}");
 }
 

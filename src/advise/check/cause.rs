@@ -48,15 +48,15 @@ fn beyond(signal: Signal, node: &str, observed: &Observed) -> Option<(&'static T
 
 fn because(node: &str, observed: &Observed) -> String {
     let found: Vec<_> = CAUSES.iter().filter_map(|cause| beyond(*cause, node, observed)).collect();
-    let said =
+    let describe =
         |(threshold, value): &(&Threshold, f64)| format!("{} is {}", threshold.title, threshold.show(*value));
     match found.as_slice() {
         [] => "neither disk, CPU, memory nor limits explain it: look at the requests (size of windows, budgets, batches) and at the links between nodes".to_owned(),
         [first, rest @ ..] => {
             // A lack of CPU explains the other symptoms, so leave them out.
             let rest = if STARVING.contains(&first.0.signal) { &[] } else { rest };
-            let rest: String = rest.iter().map(|cause| format!("; {}", said(cause))).collect();
-            format!("because: {}: {}{rest}", said(first), action(first.0.signal, node, observed))
+            let rest: String = rest.iter().map(|cause| format!("; {}", describe(cause))).collect();
+            format!("because: {}: {}{rest}", describe(first), action(first.0.signal, node, observed))
         }
     }
 }
@@ -64,7 +64,8 @@ fn because(node: &str, observed: &Observed) -> String {
 /// Describes how the machine's CPU divides between the node and other processes.
 fn cpu(machine: &Machine) -> Option<String> {
     let all = machine.all_cpu?;
-    let (own, stolen) = (machine.own_cpu?, machine.stolen_cpu.unwrap_or(0.0));
+    let own = machine.own_cpu?;
+    let stolen = machine.stolen_cpu.unwrap_or(0.0);
     let others = (all - own - stolen).max(0.0);
     let shares = format!("this node uses {}, other processes {}", percent(own), percent(others));
     Some(if stolen > others.max(own) {
@@ -81,7 +82,8 @@ fn cpu(machine: &Machine) -> Option<String> {
 
 /// Describes how the machine's memory divides between the node and other processes.
 fn memory(machine: &Machine) -> Option<String> {
-    let (all, own) = (machine.all_memory?, machine.own_memory?);
+    let all = machine.all_memory?;
+    let own = machine.own_memory?;
     let others = (all - own).max(0.0);
     let shares = format!("this node has {}, other processes {}", percent(own), percent(others));
     Some(if others > own {

@@ -58,7 +58,8 @@ fn members<'a>(views: &[&'a Value]) -> BTreeMap<&'a str, Member<'a>> {
         let text = |name: &str| node[name].as_str();
         let id = text("id").or(text("name")).unwrap_or_default();
         let member = members.entry(id).or_default();
-        (member.name, member.address) = (text("name").unwrap_or(id), text("address").unwrap_or_default());
+        member.name = text("name").unwrap_or(id);
+        member.address = text("address").unwrap_or_default();
         member.seen_by += usize::from(node["link"] != "down");
         member.seconds = member.seconds.max(node["link_seconds"].as_u64());
         member.why = member.why.or(text("link_error"));

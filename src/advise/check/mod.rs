@@ -5,16 +5,16 @@
 
 mod cause;
 mod disk;
-mod look;
 mod members;
 mod report;
+mod sample;
 mod values;
 mod verdict;
 
 pub use disk::{DAYS_MAX, span};
-pub use look::{Look, NodeLook};
 pub use members::{Asked, cluster_values};
 pub use report::{WHAT_TO_DO, report};
+pub use sample::{NodeSamples, Sample};
 pub use values::{machine_of, node_values};
 pub use verdict::{Verdict, judge};
 
@@ -102,7 +102,7 @@ impl Seen {
 
 pub const TREE: Rule = Rule {
     id: "check.tree",
-    title: "what is looked at first, and what explains what",
+    title: "the order of the checks, and which value explains which",
     words: Some(
         "nodes that do not respond; memory, the node's and the machine's; latency, and its cause: a machine that others keep busy, a CPU quota, fsync and who else \
               writes to that disk, the node's own CPU, memory, what is turned away, the way between nodes, else the requests themselves; errors; disk, and when it is full; \
@@ -116,9 +116,9 @@ pub const TREE: Rule = Rule {
 
 pub const LASTING: Rule = Rule {
     id: "check.lasting",
-    title: "what is said of a value that was seen only once",
+    title: "how a value counts that was sampled only once",
     words: Some(
-        "with --prometheus, a value counts if it was beyond its limit for all of the minutes of its threshold; without, between two looks, and what must last \
+        "with --prometheus, a value counts if it was beyond its limit for all of the minutes of its threshold; without, between two samples, and what must last \
               then counts as \"act soon\" at most",
     ),
     inputs: "--prometheus, --interval, check.thresholds",

@@ -39,7 +39,7 @@ fn finding(finding: &Finding) -> [String; 4] {
     let level = if finding.level == Level::Now { "now" } else { "soon" };
     let by = finding.by.as_ref().map_or(String::new(), |by| format!(", by {by}"));
     let lasting =
-        if finding.sustained { "" } else { " (between two looks: --prometheus knows whether it lasts)" };
+        if finding.sustained { "" } else { " (between two samples: --prometheus knows whether it lasts)" };
     let what = format!("{}{by}{lasting}. {}.", finding.what, capitalised(&finding.action));
     [level.to_owned(), finding.threshold.to_owned(), finding.of.clone(), what]
 }
@@ -56,7 +56,10 @@ fn headroom(room: &Headroom) -> [String; 5] {
 
 /// Says when the first disk will be full, and the source of that prediction.
 fn full_disk(room: &Headroom) -> Option<String> {
-    let by = room.by.as_ref().filter(|_| room.threshold == of(Signal::DiskDays).id)?;
+    if room.threshold != of(Signal::DiskDays).id {
+        return None;
+    }
+    let by = room.by.as_ref()?;
     Some(format!("The disk of {} is full in {}, by {by}.", room.of, room.shown))
 }
 

@@ -1,6 +1,6 @@
 //! Derives the values of a node and its machine from two samples.
 
-use super::{Machine, NodeLook, Seen, Unseen, disk};
+use super::{Machine, NodeSamples, Seen, Unseen, disk};
 use crate::advise::thresholds::{Signal, THRESHOLDS};
 
 /// CPU time of the node.
@@ -10,7 +10,7 @@ const STOLEN_SECONDS: &str = "fastpaca_host_stolen_cpu_seconds_total";
 const HOST_CORES: &str = "fastpaca_host_cores";
 
 /// Every value of a node that two samples yield.
-pub fn node_values(node: &NodeLook) -> Vec<Seen> {
+pub fn node_values(node: &NodeSamples) -> Vec<Seen> {
     let seen = |signal: Signal| {
         if signal == Signal::DiskDays {
             return Some(disk::days_left(node));
@@ -21,7 +21,7 @@ pub fn node_values(node: &NodeLook) -> Vec<Seen> {
 }
 
 /// `None` if the signal describes the cluster.
-fn value(node: &NodeLook, signal: Signal) -> Option<Result<f64, Unseen>> {
+fn value(node: &NodeSamples, signal: Signal) -> Option<Result<f64, Unseen>> {
     let after = &node.after;
     Some(match signal {
         Signal::Memory => node.ratio("process_resident_memory_bytes", "fastpaca_available_memory_bytes"),
@@ -60,42 +60,42 @@ fn value(node: &NodeLook, signal: Signal) -> Option<Result<f64, Unseen>> {
 }
 
 /// The CPU time of the series `seconds`, as a share of the cores in the series `cores`.
-fn cpu(node: &NodeLook, seconds: &str, cores: &str) -> Result<f64, Unseen> {
+fn cpu(node: &NodeSamples, seconds: &str, cores: &str) -> Result<f64, Unseen> {
     Ok(node.rate(seconds)? / node.after.known(cores)?)
 }
 
-fn host_cpu(node: &NodeLook) -> Result<f64, Unseen> {
+fn host_cpu(node: &NodeSamples) -> Result<f64, Unseen> {
     let used = cpu(node, "fastpaca_host_cpu_seconds_total", HOST_CORES)?;
     // The kernel counts in ticks, so a busy machine can appear to exceed 100%.
     Ok((used + cpu(node, STOLEN_SECONDS, HOST_CORES)?).min(1.0))
 }
 
 /// Memory that can be freed immediately, such as the page cache, does not count as used.
-fn host_memory(node: &NodeLook) -> Result<f64, Unseen> {
+fn host_memory(node: &NodeSamples) -> Result<f64, Unseen> {
     let free = node.ratio("fastpaca_host_memory_available_bytes", "fastpaca_host_memory_bytes")?;
     Ok(1.0 - free)
 }
 
 /// Without a quota, nothing is throttled.
-fn throttled(node: &NodeLook) -> Result<f64, Unseen> {
+fn throttled(node: &NodeSamples) -> Result<f64, Unseen> {
     let periods = node.grown("fastpaca_cpu_periods_total")?;
     Ok(if periods > 0.0 { node.grown("fastpaca_throttled_cpu_periods_total")? / periods } else { 0.0 })
 }
 
-fn errors(node: &NodeLook) -> Result<f64, Unseen> {
+fn errors(node: &NodeSamples) -> Result<f64, Unseen> {
     let of = |class: &str| node.grown(&format!("fastpaca_http_requests_total{{status=\"{class}\"}}"));
     let all = of("2xx")? + of("3xx")? + of("4xx")? + of("5xx")?;
     if all > 0.0 { Ok(of("5xx")? / all) } else { Err(Unseen::NoTraffic) }
 }
 
-fn overload(node: &NodeLook) -> Result<f64, Unseen> {
+fn overload(node: &NodeSamples) -> Result<f64, Unseen> {
     Ok(node.rate("fastpaca_overloaded_total")?
         + node.rate("fastpaca_rate_limited_total")?
         + node.rate("fastpaca_connections_refused_total")?)
 }
 
 /// The machine's usage by the node and by all processes.
-pub fn machine_of(node: &NodeLook) -> Machine {
+pub fn machine_of(node: &NodeSamples) -> Machine {
     let written = |series: &str| node.after.known(series).and_then(|_| node.rate(series)).ok();
     Machine {
         of: node.name.clone(),
@@ -112,16 +112,16 @@ pub fn machine_of(node: &NodeLook) -> Machine {
 
 #[cfg(test)]
 mod tests {
-    use super::super::look::tests::looks;
+    use super::super::sample::tests::sampled;
     use super::*;
 
-    fn of(node: &NodeLook, signal: Signal) -> Result<f64, Unseen> {
+    fn of(node: &NodeSamples, signal: Signal) -> Result<f64, Unseen> {
         value(node, signal).unwrap()
     }
 
     #[test]
     fn rates_and_ratios() {
-        let node = looks(
+        let node = sampled(
             "process_cpu_seconds_total 1\nfastpaca_overloaded_total 0\nfastpaca_rate_limited_total 0\nfastpaca_connections_refused_total 5\n",
             "# HELP x y\nprocess_cpu_seconds_total 11\nfastpaca_available_cores 2\nfastpaca_streams 5\nfastpaca_stream_limit 10\n\
              fastpaca_disk_free_bytes 25\nfastpaca_disk_size_bytes 100\nfastpaca_overloaded_total 20\nfastpaca_rate_limited_total 0\n\
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn a_machine_is_more_than_its_node() {
-        let node = looks(
+        let node = sampled(
             "process_cpu_seconds_total 0\nfastpaca_host_cpu_seconds_total 100\nfastpaca_host_stolen_cpu_seconds_total 0\n\
              fastpaca_cpu_periods_total 100\nfastpaca_throttled_cpu_periods_total 0\n\
              fastpaca_written_bytes_total 10\nfastpaca_disk_written_bytes_total 1000\nfastpaca_reclaim_written_bytes_total 5\n",

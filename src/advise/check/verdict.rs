@@ -100,7 +100,7 @@ fn judge_one(threshold: &Threshold, observed: &Observed, verdict: &mut Verdict) 
     }
     let of = if threshold.scope == Scope::Cluster { "cluster" } else { "every node" };
     if values.is_empty() {
-        verdict.unknown.push(unknown(threshold, of, "it was not looked at"));
+        verdict.unknown.push(unknown(threshold, of, "it was not sampled"));
     } else if values.iter().all(|seen| seen.value == Err(Unseen::NoTraffic)) {
         let of = if let [only] = values.as_slice() { &only.of } else { of };
         let idle = unknown(threshold, of, &Unseen::NoTraffic.to_string());
@@ -141,7 +141,8 @@ fn finding(threshold: &Threshold, seen: &Seen, value: f64, observed: &Observed) 
         Level::Now => threshold.now.unwrap_or_default(),
         _ => threshold.soon.unwrap_or_default(),
     };
-    let (title, beyond) = (threshold.title, threshold.worse.beyond());
+    let title = threshold.title;
+    let beyond = threshold.worse.beyond();
     Finding {
         threshold: threshold.id,
         of: seen.of.clone(),
@@ -159,7 +160,8 @@ fn finding(threshold: &Threshold, seen: &Seen, value: f64, observed: &Observed) 
 fn lost(down: &Down, all_down: usize) -> Finding {
     let since = down.seconds.map_or(String::new(), |seconds| format!(" for {seconds} s"));
     let named = down.name.as_ref().map_or(String::new(), |name| format!(" ({name})"));
-    let (members, left) = (down.members, down.members.saturating_sub(all_down));
+    let members = down.members;
+    let left = down.members.saturating_sub(all_down);
     let others = match (members, all_down) {
         (0 | 1, _) => String::new(),
         (_, 1) => format!("; the cluster's other {left} may lose no further one meanwhile"),

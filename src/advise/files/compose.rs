@@ -29,7 +29,8 @@ fn name(number: u64) -> String {
 }
 
 fn service(plan: &Plan, site: &Site, number: u64) -> String {
-    let (container, name_here) = (&plan.container, name(number));
+    let container = &plan.container;
+    let name_here = name(number);
     let mut environment = format!("      FASTPACA_NODE_NAME: {name_here}\n      FASTPACA_DATA_DIR: /data\n");
     if plan.nodes > 1 {
         let names: Vec<String> = (1..=plan.nodes).map(name).collect();

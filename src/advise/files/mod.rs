@@ -61,7 +61,7 @@ pub fn files(plan: &Plan, site: &Site) -> Vec<File> {
 /// The first line of each file.
 fn made_for(plan: &Plan) -> String {
     format!(
-        "# Made by `fastpaca advise plan --write` for {} users ({} active at once), {} node{}.\n",
+        "# Made by `fastpaca advise plan --write` for {} users ({} active concurrently), {} node{}.\n",
         plan.workload.users,
         plan.load.active_users.ceil(),
         plan.nodes,

@@ -22,7 +22,7 @@ fn plans() -> Vec<Plan> {
     workloads.push(Workload { tail_keep: Some(200), postgres: true, ..long.clone() });
     workloads.push(Workload { message_bytes: 2_500, tokens_per_message: 0, growth_per_month: 0.3, ..long });
     workloads.push(Workload { expires_in_days: Some(30), retention_days: 31, ..preset("large") });
-    let huge = Workload { users: 400_000, postgres: true, ..preset("large") };
+    let huge = Workload { users: 400_000, retention_days: 120, postgres: true, ..preset("large") };
     assert!(plan(huge.clone()).unwrap().nodes >= 9);
     workloads.push(huge);
     workloads.into_iter().map(|workload| plan(workload).unwrap()).collect()
@@ -78,7 +78,7 @@ fn people_read_the_value_too() {
 #[test]
 fn presets_are_what_their_rule_says() {
     let rule = RULES.iter().find(|rule| rule.id == "workload.presets").unwrap();
-    for (name, said) in [
+    for (name, words) in [
         ("development", "development 5,"),
         ("small-team", "small-team 50,"),
         ("1k-users", "1k-users 1,000,"),
@@ -87,7 +87,8 @@ fn presets_are_what_their_rule_says() {
     ] {
         let workload = Workload::preset(name).unwrap();
         assert!(
-            said.contains(&super::super::units::count(workload.users)) && rule.words.unwrap().contains(said),
+            words.contains(&super::super::units::count(workload.users))
+                && rule.words.unwrap().contains(words),
             "{name}"
         );
         assert_eq!(workload.retention_days, if matches!(name, "development" | "large") { 30 } else { 90 });

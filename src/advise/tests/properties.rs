@@ -113,8 +113,8 @@ proptest! {
         let Ok(plan) = plan(workload) else { return Ok(()) };
         let text = report::report(&plan).text(false);
         // With a fixed number of nodes, sizes can be unrealistically large, and too wide for the table.
-        for line in text.lines().filter(|_| plan.recommended().vcpu <= 1_000) {
-            prop_assert!(line.chars().count() <= COLUMNS, "{}", line);
+        if plan.recommended().vcpu <= 1_000 {
+            prop_assert!(text.lines().all(|line| line.chars().count() <= COLUMNS), "{}", text);
         }
         prop_assert!(!text.contains("NaN") && !text.contains("inf"), "{}", text);
     }

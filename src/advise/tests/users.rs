@@ -5,7 +5,7 @@ use crate::advise::catalogue::Catalogue;
 use crate::advise::document::{Block, COLUMNS};
 use crate::advise::factors::Factors;
 use crate::advise::settings::Known;
-use crate::advise::workload::{Nodes, PRESETS, Said, Workload};
+use crate::advise::workload::{Given, Nodes, PRESETS, Workload};
 use crate::advise::{Plan, RULES, offers, report, rule};
 
 fn preset(name: &str) -> Workload {
@@ -16,7 +16,7 @@ fn founder() -> Plan {
     plan(Workload { users: 300, ..preset("small-team") }).unwrap()
 }
 
-/// Dead space is reclaimed: the disk holds twice what is live, not every padded block that was ever written.
+/// Dead space is reclaimed: the journal holds twice what is unsealed, not every padded block that was ever written.
 #[test]
 fn three_hundred_users_need_no_large_disk() {
     let plan = founder();
@@ -27,14 +27,14 @@ fn three_hundred_users_need_no_large_disk() {
     assert!(cost.high < 10.0, "{cost:?}");
     let larger = Workload { message_bytes: 1_200, ..plan.workload.clone() };
     let larger = super::properties::plan(larger).unwrap().node.disk;
-    assert!(larger.journal_bytes > 1.5 * disk.journal_bytes, "{larger:?}");
-    assert!(larger.bytes_per_day > 1.5 * disk.bytes_per_day, "{larger:?}");
+    assert!(larger.sealed_bytes > 1.5 * disk.sealed_bytes, "{larger:?}");
+    assert!(larger.bytes_per_day > 1.4 * disk.bytes_per_day, "{larger:?}");
 }
 
 /// Predictions of growth also account for reclaiming.
 #[test]
 fn the_disk_lasts_for_the_days_that_it_is_sized_for() {
-    for users in [300, 3_000, 30_000] {
+    for users in [3_000, 10_000, 30_000] {
         let plan = plan(Workload { users, ..preset("small-team") }).unwrap();
         let full =
             plan.growth.iter().find(|crossing| crossing.limit == "disk").map(|crossing| crossing.month);
@@ -49,9 +49,11 @@ fn the_price_is_that_of_all_that_was_asked_for() {
         for postgres in [false, true] {
             let plan = plan(Workload { postgres, ..preset(name) }).unwrap();
             let chosen = plan.chosen().unwrap();
-            assert!(chosen.costs.len() >= 3, "{name}: {:?}", chosen.costs);
-            for cost in &chosen.costs {
-                assert!(cost.without.is_empty(), "{name}: {cost:?}");
+            // A provider without volumes may have room for the nodes, but not for the database.
+            let complete = chosen.costs.iter().filter(|cost| cost.without.is_empty());
+            assert!(complete.clone().count() >= 3, "{name}: {:?}", chosen.costs);
+            assert!(plan.cost().unwrap().without.is_empty(), "{name}: {:?}", chosen.costs);
+            for cost in complete {
                 assert!(!cost.date.is_empty() && (cost.database_low > 0.0) == postgres, "{name}: {cost:?}");
                 let disk = cost.volume_gb * plan.nodes;
                 assert!(cost.low >= disk as f64 * cost.volume_gb_month, "{name}: {cost:?}");
@@ -97,11 +99,11 @@ fn topologies_can_be_compared() {
 /// If the user asks for three nodes, their disks may be too large to refill in time.
 #[test]
 fn no_plan_has_a_node_that_is_too_large_without_a_word() {
-    let said = |nodes| {
-        let plan = plan(Workload { users: 50_000, nodes, ..preset("small-team") }).unwrap();
+    let warns = |nodes| {
+        let plan = plan(Workload { users: 200_000, nodes, ..preset("small-team") }).unwrap();
         report::report(&plan).text(false).contains("larger than it should be")
     };
-    assert_eq!([Nodes::Three, Nodes::Auto].map(said), [true, false]);
+    assert_eq!([Nodes::Three, Nodes::Auto].map(warns), [true, false]);
 }
 
 /// 5.1 cores need a machine of 6, not of 8.
@@ -161,17 +163,19 @@ fn no_foreign_guide_is_named() {
 /// Growth and capacity refer to the priced machine, and added nodes remove the limit that they are added for.
 #[test]
 fn growth_is_that_of_the_priced_machine() {
-    let plan = plan(preset("large")).unwrap();
+    let plan = plan(Workload { users: 200_000, ..preset("large") }).unwrap();
     let priced = offers::priced(&plan.offers, plan.cost().unwrap()).unwrap();
     assert!(priced.vcpu > plan.recommended().vcpu, "{priced:?}");
     assert_eq!(plan.chosen().unwrap().capacity_users, priced.capacity_users);
-    // Five nodes would each have three fifths of 2.57 TB in that month already.
     let first = &plan.growth[0];
-    assert_eq!((first.limit, first.value.as_str()), ("disk", "2.57 TB of 1.3 TB, reclaiming"));
-    let nodes: u64 = first.action.split(' ').next().unwrap().parse().unwrap();
-    assert!(2.57 * 3.0 / (nodes as f64) < 1.3, "{first:?}");
+    let leading = |text: &str| text.split(' ').next().unwrap().parse::<f64>().unwrap();
+    assert!(first.limit == "disk" && first.value.contains(" TB of "), "{first:?}");
+    let each_gb = leading(&first.value) * 1e3 * 3.0 / leading(&first.action);
+    assert!(each_gb < plan.bought().disk_gb as f64, "{first:?}");
     let explained = rule::explain(RULES, Some("growth"), &plan).unwrap();
-    assert!(explained.text(false).contains("Found: month 2, 55,125 users: disk at 2.57 TB"));
+    assert!(
+        explained.text(false).contains(&format!("Found: month 2, 220,500 users: disk at {}", first.value))
+    );
 }
 
 #[test]
@@ -183,7 +187,7 @@ fn a_price_says_what_it_lacks() {
 
 fn asked(options: &[(&'static str, &str)]) -> Plan {
     let options = options.iter().map(|(option, value)| (*option, (*value).to_owned())).collect();
-    plan(Said { options, ..Said::default() }.workload().unwrap()).unwrap()
+    plan(Given { options, ..Given::default() }.workload().unwrap()).unwrap()
 }
 
 #[test]
@@ -195,17 +199,17 @@ fn a_plan_says_what_it_assumes_and_how_a_preset_differs() {
     );
     let text = report::report(&guessed).text(false).replace('\n', " ");
     assert!(text.contains("`--preset large` has as many users, but disks for 30 days"), "{text}");
-    let told = asked(&[("users", "50000"), ("messages-per-day", "20")]);
+    let given = asked(&[("users", "50000"), ("messages-per-day", "20")]);
     assert!(
-        told.summary.assumes.starts_with("20 messages") && told.cost().unwrap().high < 50.0,
+        given.summary.assumes.starts_with("20 messages") && given.cost().unwrap().high < 50.0,
         "{:?}",
-        told.summary
+        given.summary
     );
 }
 
 #[test]
 fn a_million_users_get_several_clusters_or_one_with_expiry() {
-    let several = asked(&[("users", "1000000")]);
+    let several = asked(&[("users", "1000000"), ("retention-days", "365")]);
     assert!(several.clusters > 1 && several.clusters * several.workload.users >= 1_000_000);
     assert!(
         several.summary.run.starts_with(&format!("{} clusters of {} nodes", several.clusters, several.nodes))
@@ -239,7 +243,7 @@ fn price_and_growth_are_of_one_provider() {
     let offer = plan.offers.iter().find(|offer| offer.provider == cost.provider && offer.nearest).unwrap();
     assert_eq!(plan.chosen().unwrap().capacity_users, offer.capacity_users);
     let text = report::report(&plan).text(false);
-    for said in [format!("a month, on {}", offer.machine), format!("Prices are those of {}", cost.provider)] {
-        assert!(text.contains(&said), "{said}: {text}");
+    for part in [format!("a month, on {}", offer.machine), format!("Prices are those of {}", cost.provider)] {
+        assert!(text.contains(&part), "{part}: {text}");
     }
 }

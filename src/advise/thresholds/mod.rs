@@ -172,7 +172,8 @@ pub fn markdown_table() -> String {
             limit.map_or("-".to_owned(), |limit| format!("{} {}", row.worse.operator(), row.show(limit)))
         };
         let lasting = if row.minutes == 0 { "-".to_owned() } else { format!("{} min", row.minutes) };
-        let (soon, now) = (limit(row.soon), limit(row.now));
+        let soon = limit(row.soon);
+        let now = limit(row.now);
         text.push_str(&format!(
             "| `{}` | {} | {soon} | {now} | {lasting} | {} |\n",
             row.id, row.title, row.source
@@ -186,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_row_can_be_crossed_and_told_from_the_others() {
+    fn every_row_can_be_crossed_and_differs_from_the_others() {
         for row in THRESHOLDS {
             let limit = row.first_limit();
             assert_eq!(row.level(limit), Level::Fine, "{}", row.id);

@@ -126,7 +126,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         soon: Some(100.0),
         now: Some(1_000.0),
         minutes: 5,
-        action: "look for the cause: a machine that others keep busy, a slow disk, a busy CPU, or too many requests at once",
+        action: "look for the cause: a machine that others keep busy, a slow disk, a busy CPU, or too many concurrent requests",
         source: "100 ms is several times the p99 of a saturated server, and people notice a second",
         ..DEFAULTS
     },

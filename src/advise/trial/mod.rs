@@ -11,7 +11,7 @@ pub use latencies::Latencies;
 pub use report::report;
 pub use traffic::{Arrival, Arrivals, BODIES, Traffic};
 
-use super::check::{NodeLook, Verdict};
+use super::check::{NodeSamples, Verdict};
 use super::factors::Factors;
 use super::rule::Rule;
 use super::thresholds::{Signal, Threshold, of};
@@ -97,11 +97,11 @@ impl Trial {
         share: f64,
         nodes: u64,
         reached: Reached,
-        looks: &[&NodeLook],
+        sampled: &[&NodeSamples],
         verdict: Verdict,
     ) -> Trial {
         let reasons = reasons(&reached);
-        let comparisons = comparisons(workload, nodes, &reached, looks);
+        let comparisons = comparisons(workload, nodes, &reached, sampled);
         Trial { holds: reasons.is_empty(), reasons, share, reached, comparisons, verdict }
     }
 }
@@ -153,14 +153,22 @@ fn too_slow(what: &str, requests: &Requests, latency: &Threshold) -> Option<Stri
     })
 }
 
-fn comparisons(workload: &Workload, nodes: u64, reached: &Reached, looks: &[&NodeLook]) -> Vec<Comparison> {
+fn comparisons(
+    workload: &Workload,
+    nodes: u64,
+    reached: &Reached,
+    sampled: &[&NodeSamples],
+) -> Vec<Comparison> {
     let factors = Factors::built_in();
-    let (node, alone) = (Demand::of(workload, &factors, nodes), Demand::of(workload, &factors, 1));
-    let highest = |series: &str| looks.iter().filter_map(|look| look.rate(series).ok()).fold(0.0, f64::max);
+    let node = Demand::of(workload, &factors, nodes);
+    let alone = Demand::of(workload, &factors, 1);
+    let highest =
+        |series: &str| sampled.iter().filter_map(|samples| samples.rate(series).ok()).fold(0.0, f64::max);
     let mbit = |bytes: u64| bytes as f64 * 8e-6 / reached.seconds;
     let network = &alone.network;
     let out = network.clients_out_bytes_per_second + network.streams_out_bytes_per_second;
-    let (cores, journal) = (node.cpu_peak.total_cores(), node.disk.write_bytes_per_second_peak / 1e6);
+    let cores = node.cpu_peak.total_cores();
+    let journal = node.disk.write_bytes_per_second_peak / 1e6;
     let rows = [
         ("CPU of the busiest node", "cores", cores, highest("process_cpu_seconds_total")),
         ("journal of the busiest node", "MB/s", journal, highest("fastpaca_journal_bytes_total") / 1e6),

@@ -125,10 +125,10 @@ fn fsyncs(dir: &Path, length: Duration) -> Result<(f64, f64), Error> {
         appends = appends.wrapping_add(1);
         let draft = [NewFrame { kind: FrameKind::Entry, group: appends % 256, payload: &[&payload] }];
         runtime.block_on(async {
-            let (tell, told) = tokio::sync::oneshot::channel();
-            let done = Box::new(move |result| drop(tell.send(result)));
+            let (sender, synced) = tokio::sync::oneshot::channel();
+            let done = Box::new(move |result| drop(sender.send(result)));
             journal.append(&draft, Some(done)).await?;
-            told.await??;
+            synced.await??;
             Ok::<_, Error>(())
         })?;
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::nodes::{Nodes, look};
+use super::nodes::{Nodes, sample};
 use super::{Failed, Format, Outcome, history, written};
 use crate::advise::check::{Lasting, Observed, Seen, Unseen, judge, report};
 use crate::advise::thresholds::{Level, Scope, Signal, of};
@@ -58,7 +58,7 @@ pub(super) fn run(args: &CheckArgs, config: &Config) -> Result<Outcome, Failed> 
 }
 
 async fn observe(nodes: &Nodes, prometheus: Option<&Client>, interval: Duration) -> Observed {
-    let mut observed = look(nodes, interval).await.observed();
+    let mut observed = sample(nodes, interval).await.observed();
     if let Some(prometheus) = prometheus {
         add_history(&mut observed.values, prometheus).await;
     }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::{EXIT_USAGE, Failed};
 use crate::advise::check::{
-    Asked, Look, NodeLook, Observed, Seen, Unseen, cluster_values, machine_of, node_values,
+    Asked, NodeSamples, Observed, Sample, Seen, Unseen, cluster_values, machine_of, node_values,
 };
 use crate::cli::client::{Client, ClientError};
 use crate::config::Config;
@@ -24,9 +24,9 @@ const NODES_MAX: usize = 64;
 pub(super) struct Nodes(Vec<Arc<Client>>);
 
 /// The responses of the nodes.
-pub(super) struct Looked {
+pub(super) struct Responses {
     /// Each node with its values, or with the reason why it gave none.
-    pub(super) nodes: Vec<(String, Result<NodeLook, ClientError>)>,
+    pub(super) nodes: Vec<(String, Result<NodeSamples, ClientError>)>,
     pub(super) asked: Vec<Asked>,
 }
 
@@ -65,21 +65,22 @@ fn client(option: &str, url: Option<&str>, ca: Option<&Path>, config: &Config) -
 
 /// Reads the values of all nodes, and then the status of the cluster. By then it knows which nodes were lost
 /// meanwhile.
-pub(super) async fn look(nodes: &Nodes, interval: Duration) -> Looked {
-    let looks = join_all(nodes.0.iter().map(|node| look_twice(node, interval))).await;
+pub(super) async fn sample(nodes: &Nodes, interval: Duration) -> Responses {
+    let sampled = join_all(nodes.0.iter().map(|node| sample_twice(node, interval))).await;
     let names = nodes.0.iter().map(|node| node.name());
-    let looks: Vec<(String, Result<NodeLook, ClientError>)> = names.zip(looks).collect();
+    let sampled: Vec<(String, Result<NodeSamples, ClientError>)> = names.zip(sampled).collect();
     let asked =
-        join_all(nodes.0.iter().zip(&looks).map(|(node, (_, look))| ask(node, look.as_ref().err()))).await;
-    Looked { nodes: looks, asked }
+        join_all(nodes.0.iter().zip(&sampled).map(|(node, (_, samples))| ask(node, samples.as_ref().err())))
+            .await;
+    Responses { nodes: sampled, asked }
 }
 
-async fn look_twice(node: &Client, interval: Duration) -> Result<NodeLook, ClientError> {
+async fn sample_twice(node: &Client, interval: Duration) -> Result<NodeSamples, ClientError> {
     let before = read_metrics(node).await?;
     let begin = Instant::now();
     tokio::time::sleep(interval).await;
     let after = read_metrics(node).await?;
-    Ok(NodeLook {
+    Ok(NodeSamples {
         name: node.name(),
         before,
         after,
@@ -88,12 +89,12 @@ async fn look_twice(node: &Client, interval: Duration) -> Result<NodeLook, Clien
     })
 }
 
-/// The values of a node. A node of an older version does not tell those of its machine. If that is this
+/// The values of a node. A node of an older version does not report those of its machine. If that is this
 /// machine, they are measured here.
-pub(super) async fn read_metrics(node: &Client) -> Result<Look, ClientError> {
-    let told = Look::parse(&node.ask_text("/metrics").await?);
+pub(super) async fn read_metrics(node: &Client) -> Result<Sample, ClientError> {
+    let reported = Sample::parse(&node.ask_text("/metrics").await?);
     let is_here = node.is_to_this_machine();
-    Ok(if is_here { told.or(Look::parse(&metrics::of_this_machine())) } else { told })
+    Ok(if is_here { reported.or(Sample::parse(&metrics::of_this_machine())) } else { reported })
 }
 
 pub(super) fn unix_seconds() -> f64 {
@@ -110,8 +111,8 @@ async fn ask(node: &Client, why_no_values: Option<&ClientError>) -> Asked {
     Asked { address: node.name(), unreached, view: view.map_err(|error| error.to_string()) }
 }
 
-impl Looked {
-    /// Number of nodes in the cluster. If none of them tells, the number of nodes that were asked.
+impl Responses {
+    /// Number of nodes in the cluster. If none of them reports it, the number of nodes that were asked.
     pub(super) fn members(&self) -> u64 {
         let views = self.asked.iter().filter_map(|asked| asked.view.as_ref().ok());
         let most = views.filter_map(|view| view["nodes"].as_array()).map(Vec::len).max();
@@ -122,11 +123,11 @@ impl Looked {
     pub(super) fn observed(&self) -> Observed {
         let mut observed = cluster_values(&self.asked);
         let mut values = Vec::new();
-        for ((name, look), asked) in self.nodes.iter().zip(&self.asked) {
-            match look {
-                Ok(look) => {
-                    values.extend(node_values(look));
-                    observed.machines.push(machine_of(look));
+        for ((name, samples), asked) in self.nodes.iter().zip(&self.asked) {
+            match samples {
+                Ok(samples) => {
+                    values.extend(node_values(samples));
+                    observed.machines.push(machine_of(samples));
                 }
                 Err(_) if asked.unreached.is_some() => {}
                 Err(error) => values.extend(without_values(name, error)),
@@ -140,7 +141,7 @@ impl Looked {
 /// The values of a node that responds but shows none, for example because it requires a key. Each has the
 /// reason in place of a value.
 fn without_values(name: &str, error: &ClientError) -> Vec<Seen> {
-    let nothing = NodeLook { name: name.to_owned(), seconds: 1.0, ..NodeLook::default() };
+    let nothing = NodeSamples { name: name.to_owned(), seconds: 1.0, ..NodeSamples::default() };
     let missing = |seen| Seen { value: Err(Unseen::Missing(error.to_string())), ..seen };
     node_values(&nothing).into_iter().map(missing).collect()
 }

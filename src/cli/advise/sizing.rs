@@ -15,7 +15,7 @@ use crate::advise::catalogue::Catalogue;
 use crate::advise::factors::{Calibration, Factors};
 use crate::advise::files::{PORT, Site, files};
 use crate::advise::settings::Known;
-use crate::advise::workload::{BadInput, OPTIONS, PRESETS, Said};
+use crate::advise::workload::{BadInput, Given, OPTIONS, PRESETS};
 use crate::advise::{Plan, RULES, SCHEMA_VERSION, compare, report, rule};
 use crate::config::LoadedConfig;
 
@@ -120,9 +120,9 @@ pub(super) fn run(
     if args.all {
         return side_by_side(args);
     }
-    let said = args.asked.said(args.asked.preset.as_deref())?;
-    let (said, inputs) = args.today.add_to(said, settings)?;
-    let plan = args.asked.plan_of(&said)?;
+    let given = args.asked.given(args.asked.preset.as_deref())?;
+    let (given, inputs) = args.today.add_to(given, settings)?;
+    let plan = args.asked.plan_of(&given)?;
     if let Some(dir) = &args.write {
         return write(&plan, dir, &site(args, plan.nodes)?);
     }
@@ -169,21 +169,21 @@ fn json(value: &impl serde::Serialize) -> Result<String, Failed> {
 impl Asked {
     /// Makes the plan, beginning with this preset.
     fn plan(&self, preset: Option<&str>) -> Result<Plan, Failed> {
-        self.plan_of(&self.said(preset)?)
+        self.plan_of(&self.given(preset)?)
     }
 
-    fn said(&self, preset: Option<&str>) -> Result<Said, Failed> {
+    fn given(&self, preset: Option<&str>) -> Result<Given, Failed> {
         let file = self.from.as_deref().map(read).transpose()?;
-        Ok(Said { preset: preset.map(str::to_owned), file, options: self.workload.0.clone() })
+        Ok(Given { preset: preset.map(str::to_owned), file, options: self.workload.0.clone() })
     }
 
-    fn plan_of(&self, said: &Said) -> Result<Plan, Failed> {
+    fn plan_of(&self, given: &Given) -> Result<Plan, Failed> {
         let catalogue = match &self.catalog {
             Some(path) => read(path).and_then(|(name, text)| Ok(Catalogue::parse(&name, &text)?))?,
             None => Catalogue::built_in(),
         };
         let factors = factors(self.calibration.as_deref())?;
-        Ok(Plan::of(said.workload()?, factors, catalogue, &Known::this_build())?)
+        Ok(Plan::of(given.workload()?, factors, catalogue, &Known::this_build())?)
     }
 }
 
@@ -264,7 +264,7 @@ fn write(plan: &Plan, dir: &Path, site: &Site) -> Result<Outcome, Failed> {
             return Err(failed(&path, &io::ErrorKind::AlreadyExists.into()));
         }
     }
-    let mut said = String::new();
+    let mut output = String::new();
     for file in files {
         let path = dir.join(file.name);
         let mode = if file.is_secret { 0o600 } else { 0o644 };
@@ -272,9 +272,9 @@ fn write(plan: &Plan, dir: &Path, site: &Site) -> Result<Outcome, Failed> {
         opened
             .and_then(|mut open| open.write_all(file.text.as_bytes()))
             .map_err(|error| failed(&path, &error))?;
-        said.push_str(&format!("{}\n", path.display()));
+        output.push_str(&format!("{}\n", path.display()));
     }
-    Ok(Outcome::done(said))
+    Ok(Outcome::done(output))
 }
 
 #[cfg(test)]

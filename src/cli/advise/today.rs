@@ -6,11 +6,11 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::nodes::{Nodes, look};
+use super::nodes::{Nodes, sample};
 use super::{Failed, history};
 use crate::advise::document::{Document, Section};
-use crate::advise::today::{Input, Sample, Today, message_tokens, options_in};
-use crate::advise::workload::{Said, Workload};
+use crate::advise::today::{ConversationSizes, Input, Today, message_tokens, options_in};
+use crate::advise::workload::{Given, Workload};
 use crate::cli::arguments::measuring_seconds;
 use crate::cli::client::Client;
 use crate::cli::remark;
@@ -40,55 +40,55 @@ pub(super) struct TodayArgs {
 }
 
 impl TodayArgs {
-    /// Adds what the nodes tell, if any are named, to the options that were given.
+    /// Adds what the nodes report, if any are named, to the options that were given.
     pub(super) fn add_to(
         &self,
-        mut said: Said,
+        mut given: Given,
         settings: &dyn Fn() -> Result<LoadedConfig, Failed>,
-    ) -> Result<(Said, Vec<Input>), Failed> {
+    ) -> Result<(Given, Vec<Input>), Failed> {
         if self.node_urls.is_empty() {
-            return Ok((said, Vec::new()));
+            return Ok((given, Vec::new()));
         }
         // Report wrong options before the nodes are read, which takes a while.
-        let base = said.workload()?;
-        let mut names: Vec<String> = said.options.iter().map(|(name, _)| (*name).to_owned()).collect();
-        names.extend(said.file.iter().flat_map(|(_, text)| options_in(text)));
-        let today = self.look(&settings()?, &base)?;
+        let base = given.workload()?;
+        let mut names: Vec<String> = given.options.iter().map(|(name, _)| (*name).to_owned()).collect();
+        names.extend(given.file.iter().flat_map(|(_, text)| options_in(text)));
+        let today = self.observe(&settings()?, &base)?;
         let inputs = today.inputs(&base, &names)?;
         today.doubt().inspect(|doubt| remark(doubt));
         let read = inputs.iter().map(|input| (input.option, input.value.clone()));
-        said.options = read.chain(said.options).collect();
-        Ok((said, inputs))
+        given.options = read.chain(given.options).collect();
+        Ok((given, inputs))
     }
 
-    fn look(&self, settings: &LoadedConfig, base: &Workload) -> Result<Today, Failed> {
+    fn observe(&self, settings: &LoadedConfig, base: &Workload) -> Result<Today, Failed> {
         let (ca, config) = (self.ca.as_deref(), settings.config());
         let nodes = Nodes::new(&self.node_urls, ca, config)?;
         let prometheus = Nodes::prometheus(self.prometheus.as_deref(), ca, config)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| error.to_string())?;
         runtime.block_on(async {
-            let looked = look(&nodes, Duration::from_secs(self.interval)).await;
-            let members = looked.members();
+            let responses = sample(&nodes, Duration::from_secs(self.interval)).await;
+            let members = responses.members();
             if members > self.node_urls.len() as u64 {
                 remark(&format!(
                     "{} of the cluster's {members} nodes are named: what clients send to the others is missing",
                     self.node_urls.len()
                 ));
             }
-            let looks = looked.nodes.into_iter().map(|(_, look)| look).collect::<Result<Vec<_>, _>>()?;
+            let sampled = responses.nodes.into_iter().map(|(_, samples)| samples).collect::<Result<Vec<_>, _>>()?;
             let history = match &prometheus {
                 Some(prometheus) => Some(history::messages(prometheus).await?),
                 None => None,
             };
-            let sample = sample(&nodes.clients()[0], message_tokens(&looks, base)).await?;
-            Ok::<_, Failed>(Today { looks, members, sample, history })
+            let sizes = conversation_sizes(&nodes.clients()[0], message_tokens(&sampled, base)).await?;
+            Ok::<_, Failed>(Today { sampled, members, sizes, history })
         })
     }
 }
 
 /// The mean size of the first conversations in the listing. `None` if there are none.
-async fn sample(node: &Client, message_tokens: f64) -> Result<Option<Sample>, Failed> {
+async fn conversation_sizes(node: &Client, message_tokens: f64) -> Result<Option<ConversationSizes>, Failed> {
     let page: Page = node.read(&format!("/v1/conversations?limit={SAMPLE}")).await?;
     let sizes: Vec<(f64, f64)> = page
         .conversations
@@ -104,7 +104,7 @@ async fn sample(node: &Client, message_tokens: f64) -> Result<Option<Sample>, Fa
         })
         .collect();
     let mean = |of: fn(&(f64, f64)) -> f64| sizes.iter().map(of).sum::<f64>() / sizes.len() as f64;
-    Ok((!sizes.is_empty()).then(|| Sample {
+    Ok((!sizes.is_empty()).then(|| ConversationSizes {
         conversations: sizes.len() as u64,
         messages: mean(|(messages, _)| *messages),
         window_messages: mean(|(_, window)| *window),

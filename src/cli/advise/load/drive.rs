@@ -37,7 +37,7 @@ struct DriveState {
     ids: Vec<String>,
     traffic: Traffic,
     bodies: Vec<Bytes>,
-    /// Has the sizes of the heads of requests and responses, which the client does not tell.
+    /// Has the sizes of the heads of requests and responses, which the client does not report.
     factors: Factors,
     tally: Mutex<Tally>,
 }

@@ -12,13 +12,13 @@ use clap::Args;
 
 use self::conversations::TestConversations;
 use self::drive::Drive;
-use super::nodes::{Looked, Nodes, look};
+use super::nodes::{Nodes, Responses, sample};
 use super::sizing::WorkloadOptions;
 use super::{Failed, Format, Outcome, read, written};
 use crate::advise::check::judge;
 use crate::advise::trial::{Reached, Traffic, Trial, report};
 use crate::advise::units::rate;
-use crate::advise::workload::{BadInput, Said, Workload, decimal};
+use crate::advise::workload::{BadInput, Given, Workload, decimal};
 use crate::cli::arguments::measuring_seconds;
 use crate::cli::remark;
 use crate::config::Config;
@@ -62,9 +62,9 @@ pub(super) struct LoadArgs {
 
 pub(super) fn run(args: &LoadArgs, config: &Config) -> Result<Outcome, Failed> {
     let file = args.from.as_deref().map(read).transpose()?;
-    let said = Said { preset: args.preset.clone(), file, options: args.workload.0.clone() };
+    let given = Given { preset: args.preset.clone(), file, options: args.workload.0.clone() };
     let share = share(&args.share)?;
-    let planned = said.workload()?;
+    let planned = given.workload()?;
     let workload = Workload { peak_share: planned.peak_share * share, ..planned };
     let nodes = Nodes::new(&args.node_urls, args.ca.as_deref(), config)?;
     // Each stream is a connection.
@@ -72,9 +72,10 @@ pub(super) fn run(args: &LoadArgs, config: &Config) -> Result<Outcome, Failed> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| error.to_string())?;
     let measure = Duration::from_secs(args.seconds);
-    let (reached, looked) = runtime.block_on(load(&nodes, &workload, measure, args.among_others))?;
-    let looks: Vec<_> = looked.nodes.iter().filter_map(|(_, look)| look.as_ref().ok()).collect();
-    let trial = Trial::of(&workload, share, looked.members(), reached, &looks, judge(&looked.observed()));
+    let (reached, responses) = runtime.block_on(load(&nodes, &workload, measure, args.among_others))?;
+    let sampled: Vec<_> = responses.nodes.iter().filter_map(|(_, samples)| samples.as_ref().ok()).collect();
+    let trial =
+        Trial::of(&workload, share, responses.members(), reached, &sampled, judge(&responses.observed()));
     let text = match args.format {
         Format::Json => {
             format!("{:#}\n", serde_json::json!({"schema_version": 1, "workload": workload, "trial": trial}))
@@ -102,7 +103,7 @@ async fn load(
     workload: &Workload,
     measure: Duration,
     among_others: bool,
-) -> Result<(Reached, Looked), Failed> {
+) -> Result<(Reached, Responses), Failed> {
     let traffic = Traffic::of(workload);
     let conversations = TestConversations::new(nodes, workload, traffic);
     conversations.check(measure, among_others).await?;
@@ -111,11 +112,11 @@ async fn load(
         let (appends, seconds) = (rate(traffic.appends_per_second), (WARMUP + measure).as_secs());
         remark(&format!("sending the load for {seconds} s, with {appends} appends"));
         let drive = Drive::begin(nodes, conversations.ids(), traffic).await;
-        let looking = async {
+        let sampling = async {
             tokio::time::sleep(WARMUP).await;
-            look(nodes, measure).await
+            sample(nodes, measure).await
         };
-        Ok::<_, Failed>(tokio::join!(drive.run(WARMUP, measure), looking))
+        Ok::<_, Failed>(tokio::join!(drive.run(WARMUP, measure), sampling))
     };
     let worked = tokio::select! {
         worked = working => worked,

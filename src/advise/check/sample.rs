@@ -6,22 +6,22 @@ use super::Unseen;
 
 /// One sample: values by series, keyed as `name` or `name{label="value"}`.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Look(BTreeMap<String, f64>);
+pub struct Sample(BTreeMap<String, f64>);
 
-impl Look {
+impl Sample {
     /// Parses Prometheus's text format, and skips lines without a value.
-    pub fn parse(text: &str) -> Look {
+    pub fn parse(text: &str) -> Sample {
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         let samples = lines.filter_map(|line| {
             let (series, value) = line.rsplit_once(' ')?;
             Some((series.to_owned(), value.parse().ok()?))
         });
-        Look(samples.collect())
+        Sample(samples.collect())
     }
 
     /// Adds the series that only `other` has.
     #[must_use]
-    pub fn or(self, mut other: Look) -> Look {
+    pub fn or(self, mut other: Sample) -> Sample {
         other.0.extend(self.0);
         other
     }
@@ -51,17 +51,17 @@ impl Look {
 
 /// Two samples of one node.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct NodeLook {
+pub struct NodeSamples {
     pub name: String,
-    pub before: Look,
-    pub after: Look,
+    pub before: Sample,
+    pub after: Sample,
     /// Time between the samples.
     pub seconds: f64,
     /// Unix time of the second sample, in seconds.
     pub at: f64,
 }
 
-impl NodeLook {
+impl NodeSamples {
     /// A counter's increase between the samples.
     pub fn grown(&self, series: &str) -> Result<f64, Unseen> {
         // A restart between the samples resets the counter.
@@ -97,13 +97,15 @@ impl NodeLook {
             return Err(Unseen::NoTraffic);
         }
         let rank = quantile * total;
-        let (mut low, mut below) = (0.0, 0.0);
+        let mut low = 0.0;
+        let mut below = 0.0;
         for (bound, count) in counts {
             if count >= rank {
                 let within = if count > below { (rank - below) / (count - below) } else { 1.0 };
                 return Ok(if bound.is_finite() { low + (bound - low) * within } else { low });
             }
-            (low, below) = (bound, count);
+            low = bound;
+            below = count;
         }
         Ok(low)
     }
@@ -113,9 +115,9 @@ impl NodeLook {
 pub(super) mod tests {
     use super::*;
 
-    pub(in crate::advise::check) fn looks(before: &str, after: &str) -> NodeLook {
-        let (before, after) = (Look::parse(before), Look::parse(after));
-        NodeLook { name: "n".into(), before, after, seconds: 10.0, at: 1_000_000.0 }
+    pub(in crate::advise::check) fn sampled(before: &str, after: &str) -> NodeSamples {
+        let (before, after) = (Sample::parse(before), Sample::parse(after));
+        NodeSamples { name: "n".into(), before, after, seconds: 10.0, at: 1_000_000.0 }
     }
 
     #[test]
@@ -124,18 +126,18 @@ pub(super) mod tests {
             |le: &str, count: u64| format!("fastpaca_append_latency_ms_bucket{{le=\"{le}\"}} {count}\n");
         let before = [bucket("1", 1_000), bucket("10", 1_000), bucket("+Inf", 1_000)].concat();
         let after = [bucket("1", 1_000), bucket("10", 1_100), bucket("+Inf", 1_100)].concat();
-        let p95 = |node: NodeLook| node.quantile("fastpaca_append_latency_ms", 0.95);
-        let among_new = p95(looks(&before, &after)).unwrap();
+        let p95 = |node: NodeSamples| node.quantile("fastpaca_append_latency_ms", 0.95);
+        let among_new = p95(sampled(&before, &after)).unwrap();
         assert!((among_new - 9.55).abs() < 1e-9, "{among_new}");
-        assert_eq!(p95(looks(&after, &after)), Err(Unseen::NoTraffic));
+        assert_eq!(p95(sampled(&after, &after)), Err(Unseen::NoTraffic));
         let beyond = [bucket("1", 0), bucket("10", 0), bucket("+Inf", 5)].concat();
-        assert_eq!(p95(looks("", &beyond)), Ok(10.0));
-        assert!(matches!(p95(looks("", "")), Err(Unseen::Missing(_))));
+        assert_eq!(p95(sampled("", &beyond)), Ok(10.0));
+        assert!(matches!(p95(sampled("", "")), Err(Unseen::Missing(_))));
     }
 
     #[test]
-    fn what_one_look_lacks_another_may_have() {
-        let both = Look::parse("a 1\n").or(Look::parse("a 2\nb 3\n"));
+    fn a_sample_is_completed_by_another() {
+        let both = Sample::parse("a 1\n").or(Sample::parse("a 2\nb 3\n"));
         assert_eq!((both.get("a"), both.get("b")), (Ok(1.0), Ok(3.0)));
     }
 }
