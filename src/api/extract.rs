@@ -155,7 +155,7 @@ impl FromRequestParts<Scope> for ConditionalGet {
 
     async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<ConditionalGet, Infallible> {
         // An ETag names the current version, which a share token must not learn. And links expire.
-        if scope.principal.snapshot().is_some()
+        if scope.principal.shared_version().is_some()
             || head.uri.query().is_some_and(|query| query.contains("media=link"))
         {
             return Ok(ConditionalGet::never());

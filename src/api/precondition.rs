@@ -92,7 +92,8 @@ impl Preconditions {
 
     /// Forgets the headers, once a step of the same request has passed them and changed the conversation.
     pub(crate) fn forget_revisions(&mut self) {
-        (self.if_match, self.if_none_match) = (None, None);
+        self.if_match = None;
+        self.if_none_match = None;
     }
 
     /// Makes an open reply reject the write, instead of being stopped.

@@ -67,7 +67,7 @@ impl Scope {
         query: &mut EventsQuery,
         options: &mut ReadOptions,
     ) -> Result<(), ApiError> {
-        let Some(version) = self.principal.snapshot() else { return Ok(()) };
+        let Some(version) = self.principal.shared_version() else { return Ok(()) };
         if query.with_versions
             || matches!(query.selection, Some(Selection::Branch(_) | Selection::AllVersions))
         {
@@ -75,7 +75,8 @@ impl Scope {
         }
         // `min_version` would tell whether the conversation has gone on, and a stale read may miss a
         // redaction.
-        (query.selection, *options) = (Some(Selection::Snapshot(version)), ReadOptions::default());
+        query.selection = Some(Selection::SharedVersion(version));
+        *options = ReadOptions::default();
         // Boxed, so that other callers take no memory for it.
         if let signed @ Some(_) = self.principal.fingerprint()
             && Box::pin(self.app.shards.fingerprint(id, version, *options)).await? != signed

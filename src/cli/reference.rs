@@ -61,6 +61,21 @@ pub(super) fn markdown() -> String {
 /// A command that shares at least this many options with an earlier one refers to that one's table.
 const SHARED_ROWS_MIN: usize = 10;
 
+/// Whether the page describes this argument once for all commands, which then only name it in their usage.
+fn is_described_once(argument: &clap::Arg) -> bool {
+    let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
+    ["json", "if_version", "yes"].contains(&argument.get_id().as_str())
+        || ["ID of the conversation", "Name of the node"].contains(&help.as_str())
+}
+
+/// The usage of a command, with the options that have no row.
+fn usage(command: &clap::Command) -> String {
+    let options = command.get_arguments().filter(|it| !it.is_positional() && is_described_once(it));
+    let options: String = options.map(|option| format!("[{option}] ")).collect();
+    let usage = command.clone().render_usage().to_string();
+    usage.trim_start_matches("Usage: ").replacen("[OPTIONS]", &format!("{options}[OPTIONS]"), 1)
+}
+
 /// `tables` has the name and the rows of each command so far.
 fn section(
     command: &clap::Command,
@@ -73,11 +88,11 @@ fn section(
         command.get_subcommands().filter(|command| command.get_name() != "help").collect();
     if below.is_empty() || command.get_positionals().next().is_some() {
         let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-        let usage = command.clone().render_usage().to_string();
-        text.push_str(&format!(
-            "\n### `{name}`\n\n{about}.\n\n    {}\n",
-            usage.trim_start_matches("Usage: ")
-        ));
+        text.push_str(&format!("\n### `{name}`\n\n{about}.\n"));
+        let usage = usage(command);
+        if usage != format!("{name} [OPTIONS]") {
+            text.push_str(&format!("\n    {usage}\n"));
+        }
         let mut rows: Vec<String> = command.get_arguments().filter_map(row).collect();
         let shared = |earlier: &[String]| rows.iter().filter(|row| earlier.contains(row)).count();
         if let Some((other, earlier)) = tables.iter().find(|(_, rows)| shared(rows) >= SHARED_ROWS_MIN) {
@@ -94,10 +109,10 @@ fn section(
     below.iter().for_each(|command| section(command, &name, tables, text));
 }
 
-/// A table row for an argument; `None` for options that every command has.
+/// A table row for an argument; `None` for those that the page describes for all commands.
 fn row(argument: &clap::Arg) -> Option<String> {
     let id = argument.get_id().as_str();
-    if ["url", "ca", "config", "help"].contains(&id) {
+    if ["url", "ca", "config", "help"].contains(&id) || is_described_once(argument) {
         return None;
     }
     let help = argument.get_help().map(ToString::to_string).unwrap_or_default().replace('|', "\\|");

@@ -120,8 +120,8 @@ pub use window::render::render_edited;
 pub use window::{
     CallPosition, ChangedBy, CompactionPlan, CompactionQuery, Cut, Edit, Harm, Learned, LeftOut,
     MADE_UP_TOKENS, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, OverBudget, PartEdit, PlanError, PlannedMessage,
-    Reason, ReasoningRule, Segment, Shortened, Source, SourceKind, SummaryDraft, SummaryStatus,
-    TranscriptLimits, WindowPlan, WindowQuery, check_summary, marker_tokens, plan_compaction,
+    Reason, ReasoningRule, Segment, Shortened, Source, SourceKind, SummaryDraft, SummaryInputLimits,
+    SummaryStatus, WindowPlan, WindowQuery, check_summary, marker_tokens, plan_compaction,
     plan_served_window, plan_usage, plan_window,
 };
 

@@ -65,10 +65,10 @@ pub(super) fn with_type(part: &str, kind: &str) -> String {
 pub(super) fn without_type(part: &str) -> (Cow<'_, str>, Cow<'_, str>) {
     let is_type = |field: &Field<'_>| field.name == "type";
     let Some(kind) = fields_of(part).find(is_type) else { return (part.into(), Cow::Borrowed("")) };
-    let said = string(kind.value).unwrap_or_default();
+    let kind_name = string(kind.value).unwrap_or_default();
     let rest = part.strip_prefix('{').and_then(|rest| rest.strip_prefix(kind.text)?.strip_prefix(','));
     // If another program has reordered the fields, the type is not the first one.
-    (rest.map_or_else(|| with_field(part, &["type"], None), |rest| format!("{{{rest}")).into(), said)
+    (rest.map_or_else(|| with_field(part, &["type"], None), |rest| format!("{{{rest}")).into(), kind_name)
 }
 
 /// Gives a part another type, and records the one that it had.

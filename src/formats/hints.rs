@@ -5,21 +5,27 @@ use fastpaca_conversation::Hints;
 use crate::json::get_field;
 use crate::receipt;
 use crate::stored::Stored;
-use crate::tokens::Bill;
+use crate::tokens::BilledInput;
 
 /// The hints of a stored message.
 pub fn hints_of(body: &str) -> Hints {
     let Some(stored) = Stored::read(body) else { return Hints::NONE };
-    let bill =
-        Bill::read(&stored.role, stored.metadata, stored.extra_fields.into_iter(), stored.parts.into_iter());
-    hints(bill, stored.metadata)
+    let billed_input = BilledInput::read(
+        &stored.role,
+        stored.metadata,
+        stored.extra_fields.into_iter(),
+        stored.parts.into_iter(),
+    );
+    hints(billed_input, stored.metadata)
 }
 
-pub(crate) fn hints(bill: Option<Bill>, metadata: &str) -> Hints {
-    let reserved = bill.and_then(|bill| bill.reserved_tokens);
-    // At least 1, since 0 stands for no bill.
-    let without_reserved = |bill: Bill| u64::from(bill.input_tokens).saturating_sub(reserved.unwrap_or(0));
-    let billed_tokens = bill.map_or(0, |bill| without_reserved(bill).max(1) as u32);
+pub(crate) fn hints(billed_input: Option<BilledInput>, metadata: &str) -> Hints {
+    let reserved = billed_input.and_then(|billed_input| billed_input.reserved_tokens);
+    // At least 1, since 0 stands for no billed input.
+    let without_reserved = |billed_input: BilledInput| {
+        u64::from(billed_input.input_tokens).saturating_sub(reserved.unwrap_or(0))
+    };
+    let billed_tokens = billed_input.map_or(0, |billed_input| without_reserved(billed_input).max(1) as u32);
     let receipt = receipt::in_metadata(metadata).map(|receipt| receipt.window);
     Hints { billed_tokens, is_net: reserved.is_some(), is_pinned: is_pinned(metadata), receipt }
 }

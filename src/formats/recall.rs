@@ -4,10 +4,10 @@
 //! The text of a message is the one that a summariser gets. So it has no reasoning, metadata or parts for
 //! user interfaces. The tool's own calls and results are left out, or each search would find the last one.
 
-use fastpaca_conversation::{Location, Source, SourceKind, TranscriptLimits};
+use fastpaca_conversation::{Location, Source, SourceKind, SummaryInputLimits};
 
 use crate::fields::literal;
-use crate::request::Transcript;
+use crate::request::SummaryInput;
 use crate::search::Terms;
 use crate::view::View;
 
@@ -145,15 +145,15 @@ fn excerpts<'t>(text: &'t str, search: &str) -> Vec<(usize, &'t str)> {
 /// Empty if a model is shown nothing of the message.
 fn text_of(seq: u64, body: &[u8]) -> String {
     let unlimited = u64::from(u32::MAX);
-    let mut transcript =
-        Transcript::new(TranscriptLimits { whole: unlimited, tool: unlimited, task: 0 }, |_| 0);
+    let mut summary_input =
+        SummaryInput::new(SummaryInputLimits { whole: unlimited, tool: unlimited, task: 0 }, |_| 0);
     let source = Source { seq, location: Location::default(), kind: SourceKind::Message };
-    if transcript.add(&source, body).is_err() {
+    if summary_input.add(&source, body).is_err() {
         return String::new();
     }
-    transcript.retain(|label, text| {
+    summary_input.retain(|label, text| {
         let beginning = &text[..text.floor_char_boundary(HEADING_OFFSET_MAX + HEADING.len())];
         !label.ends_with(TOOL) && !beginning.contains(HEADING)
     });
-    transcript.finish()
+    summary_input.finish()
 }

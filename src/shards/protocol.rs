@@ -63,8 +63,8 @@ impl Shards {
         Ok(self.require_protocol(KNOWS_REPORTS).await?)
     }
 
-    /// Fails, with the name of an older node, unless all nodes can serve versions, search, snapshots and
-    /// files.
+    /// Fails, with the name of an older node, unless all nodes can serve versions, search, shared versions
+    /// and files.
     pub fn check_knows_trees(&self) -> Result<(), ReadError> {
         self.check_known(KNOWS_TREES)
     }
@@ -90,8 +90,8 @@ impl Shards {
     }
 
     /// Drops the hints of an action's messages that some node could not read. A message can do without its
-    /// receipt. Its bill is dropped until something else makes the cluster require a version that knows
-    /// bills: most replies have one, and they must not make an upgrade final.
+    /// receipt. Its billed input is dropped until something else makes the cluster require a version that
+    /// knows billed inputs: most replies have one, and they must not make an upgrade final.
     pub(super) async fn fit_hints(&self, action: &mut Action) {
         if self.requires_protocol(KNOWS_AUTO) {
             action.mark_missing_receipts();

@@ -18,8 +18,8 @@ impl Shards {
     pub async fn plan_switch(&self, id: &ConversationId, to_seq: u64) -> Result<Option<Switch>, ReadError> {
         let branch = EventsQuery { selection: Some(Selection::Branch(to_seq)), ..EventsQuery::default() };
         let Some(page) = self.newest_copied(id, branch).await? else { return Ok(None) };
-        let knows_saves = self.knows_copies()?;
-        Ok(Some(Switch { to_seq, from_bodies: from_bodies(page, knows_saves), knows_saves }))
+        let knows_revisions = self.knows_copies()?;
+        Ok(Some(Switch { to_seq, from_bodies: from_bodies(page, knows_revisions), knows_revisions }))
     }
 
     /// The copies that a relation is about, and the last seq and the version of the log that they follow.

@@ -37,7 +37,7 @@ pub(crate) fn sign(claims: &Value, key_name: &str, secret: &Secret) -> Result<St
 /// The name of the key that a token claims to be signed with. `None` if it brings a key of its own.
 pub(super) fn key_name(token: &[u8]) -> Option<String> {
     let Header { kid, jwk, jku, x5c, x5u, .. } = jsonwebtoken::decode_header(token).ok()?;
-    kid.filter(|_| jwk.is_none() && jku.is_none() && x5c.is_none() && x5u.is_none())
+    if jwk.is_none() && jku.is_none() && x5c.is_none() && x5u.is_none() { kid } else { None }
 }
 
 /// The claims of a token, if it is signed with this secret.

@@ -64,7 +64,10 @@ impl Signer {
 impl Access {
     /// `None` if the node requires no key, so that links need no signature.
     pub(crate) fn signer(&self, caller: &Principal) -> Option<Signer> {
-        let signing_key = self.link_keys.first().filter(|_| !self.is_open())?;
+        if self.is_open() {
+            return None;
+        }
+        let signing_key = self.link_keys.first()?;
         let until = caller.follow_until_ms().map(|ms| ms / 1_000).map(|until| {
             let is_brief = until <= now_ms() / 1_000 + BRIEF_SECONDS_MAX;
             if is_brief { until } else { until.next_multiple_of(PERIOD_SECONDS) }

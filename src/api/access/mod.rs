@@ -56,8 +56,8 @@ pub(super) enum Right {
     /// `Read`, and all tokens but those for sharing. The handler must apply the caller's view.
     View,
     /// `View`, and share tokens. The handler must read events through [`Scope`](super::scope::Scope).
-    Snapshot,
-    /// `Snapshot`, and a signed link to the file.
+    Shared,
+    /// `Shared`, and a signed link to the file.
     File,
     /// `View`, and the token may be in the URL or in a websocket's subprotocol.
     Follow,

@@ -61,7 +61,7 @@ impl Principal {
             Right::AnyKey => (true, |_| false),
             Right::Read => (key.read, |_| false),
             Right::Inspect => (key.read, |claims| claims.view == View::All),
-            Right::View | Right::Follow | Right::Snapshot | Right::File => (key.read, |_| true),
+            Right::View | Right::Follow | Right::Shared | Right::File => (key.read, |_| true),
             Right::List if token.is_none() => (key.read || key.backup, |_| false),
             Right::List => (key.read, |claims| matches!(claims.reach, Reach::Prefix(_))),
             Right::Write => (key.write, |_| false),
@@ -71,7 +71,7 @@ impl Principal {
             Right::Status => (key.operate || key.backup, |_| false),
             Right::Root => (false, |_| false),
         };
-        let is_for_shares = matches!(right, Right::Public | Right::Snapshot | Right::File);
+        let is_for_shares = matches!(right, Right::Public | Right::Shared | Right::File);
         let token_may = |claims: &Claims| token_may(claims) && (claims.at_version.is_none() || is_for_shares);
         match (key_may, token.is_none_or(token_may)) {
             (true, true) => Ok(()),
@@ -103,7 +103,7 @@ impl Principal {
     }
 
     /// The version whose transcript is all that a share token sees.
-    pub(crate) fn snapshot(&self) -> Option<u64> {
+    pub(crate) fn shared_version(&self) -> Option<u64> {
         self.claims()?.at_version
     }
 

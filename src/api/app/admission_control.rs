@@ -70,7 +70,7 @@ impl AdmissionControl {
     fn check_rates(&self, class: Class, principal: &Principal) -> Result<(), ApiError> {
         principal.check_rate()?;
         let is_operators = matches!(class, Class::Health | Class::Monitoring | Class::Operator);
-        let of_node = self.rate.as_ref().filter(|_| !is_operators);
+        let of_node = if is_operators { None } else { self.rate.as_ref() };
         of_node.map_or(Ok(()), |rate| rate.check("This node takes no more requests per second"))
     }
 

@@ -66,7 +66,9 @@ impl App {
         // for which its handler reserves memory. Reads reserve it here.
         let needs_memory =
             method == Method::GET && !matches!(found.class(), Class::Monitoring | Class::Operator);
-        if let Some(admission) = admission.as_mut().filter(|_| needs_memory) {
+        if let Some(admission) = admission.as_mut()
+            && needs_memory
+        {
             match inner.state.unsent.reserve(&response) {
                 Ok(memory) => admission.memory = memory,
                 Err(rejection) => {
@@ -84,7 +86,10 @@ impl App {
             && let Some(id) = named_id()
         {
             leader_hint::add(response.headers_mut(), &inner.state.shards, &id);
-            if let Some(reply) = asked_reply.filter(|_| response.status().is_success() && !is_private) {
+            if let Some(reply) = asked_reply
+                && response.status().is_success()
+                && !is_private
+            {
                 // Boxed, since most requests do without it and should not take memory for it.
                 Box::pin(reply_status::add(response.headers_mut(), &inner.state.shards, &id, &reply)).await;
             }
@@ -123,7 +128,7 @@ impl App {
         let peer = peer.map(tracing::field::display);
         let ms = started.elapsed().as_secs_f64() * 1_000.0;
         // Called only if the line is written.
-        let conversation_id = || named_id().filter(|_| !is_nameless);
+        let conversation_id = || if is_nameless { None } else { named_id() };
         tracing::debug!(
             event = "request",
             %method,

@@ -401,12 +401,14 @@ impl ApiError {
         let mut body = Error { error: self.code(), message: self.message(dialect), ..Error::default() };
         match self {
             ApiError::Conflict { expected, current } => {
-                (body.expected_version, body.current_version) = (Some(*expected), Some(*current));
+                body.expected_version = Some(*expected);
+                body.current_version = Some(*current);
             }
             ApiError::PreconditionFailed { current } => body.current_version = *current,
             ApiError::InvalidRange { covering, .. } => body.covering = covering.map(Into::into),
             ApiError::OverBudget { seq, token_count, budget_tokens } => {
-                (body.seq, body.budget_tokens) = (Some(*seq), Some(*budget_tokens));
+                body.seq = Some(*seq);
+                body.budget_tokens = Some(*budget_tokens);
                 body.token_count = Some((*token_count).into());
             }
             ApiError::AwaitingResults(ids) => body.tool_call_ids = Some(ids.clone()),

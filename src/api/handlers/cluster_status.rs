@@ -90,7 +90,7 @@ impl From<NodeStatus> for Node {
             name: node.name,
             id: hex(node.id),
             address: node.address,
-            state: match node.standing {
+            state: match node.state {
                 NodeState::Joining => "joining",
                 NodeState::Active => "active",
                 NodeState::Draining => "draining",

@@ -157,7 +157,9 @@ impl Compaction {
         range: CompactRange,
     ) -> Result<Outcome, ApiError> {
         let is_guarded = self.if_version.is_some() || self.options.read_version.is_some();
-        if let Some(checked) = self.check(scope, id, range).await?.filter(|_| !is_guarded) {
+        if let Some(checked) = self.check(scope, id, range).await?
+            && !is_guarded
+        {
             // A rewind may come between the check and the write. Then the summary is checked again, but only
             // once: a busy conversation changes all the time.
             match self.write(scope, id, range, Some(checked)).await? {

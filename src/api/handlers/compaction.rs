@@ -1,4 +1,4 @@
-//! The plan of the next summary: its range, its size, and the transcript to summarise.
+//! The plan of the next summary: its range, its size, and its input.
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -60,8 +60,8 @@ pub(crate) async fn plan_to_fit(
         request.query.budget_tokens,
     )
     .await?;
-    (request.query.budget_tokens, request.query.reserved_tokens) =
-        (Some(whole.budget_tokens), Some(whole.reserved_tokens));
+    request.query.budget_tokens = Some(whole.budget_tokens);
+    request.query.reserved_tokens = Some(whole.reserved_tokens);
     request.query.reasoning = model.as_deref().and_then(reasoning_rule);
     respond(&scope, &id, request, model).await
 }
@@ -78,8 +78,8 @@ async fn respond(
     let Some(step) = step.ok_or(ApiError::NotFound)? else {
         return Ok(StatusCode::NO_CONTENT.into_response());
     };
-    let CompactionStep { from_seq, to_seq, read_version, max_tokens, transcript } = step;
-    let plan = CompactionPlan { from_seq, to_seq, read_version, max_tokens, transcript };
+    let CompactionStep { from_seq, to_seq, read_version, max_tokens, summary_input } = step;
+    let plan = CompactionPlan { from_seq, to_seq, read_version, max_tokens, transcript: summary_input };
     Ok(response::respond(StatusCode::OK, serde_json::json!(plan).to_string()))
 }
 
@@ -101,9 +101,9 @@ fn compaction_doc(operation: OperationDraft) -> OperationDraft {
     operation
         .id()
         .query("keep_tokens", Kind::Number, "Most tokens that stay live. A third of the budget by default.")
-        .query("input_tokens", input, "Most tokens of the transcript. The budget by default.")
+        .query("input_tokens", input, "Most tokens of the summary input. The budget by default.")
         .query("budget_tokens", Kind::Number, "Plan for windows that are read with this budget.")
-        .query("estimator", Kind::Text, "Counts the transcript instead of the node's estimator.")
+        .query("estimator", Kind::Text, "Counts the summary input instead of the node's estimator.")
         .freshness()
         .responds(200, "A summary is due.", body::<CompactionPlan>())
         .empty(204, "No summary is due.")

@@ -49,7 +49,7 @@ struct Edit {
     #[serde(skip_serializing_if = "Option::is_none")]
     to_seq: Option<u64>,
     /// The first event that was copied or edited, or the first message of the reply that an alternative was
-    /// written beside.
+    /// written alongside.
     #[serde(skip_serializing_if = "Option::is_none")]
     of_seq: Option<u64>,
     /// The keys that were merged into the metadata of the message.

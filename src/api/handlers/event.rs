@@ -88,7 +88,8 @@ pub(crate) async fn redact(
         }
         match scope.app.shards.propose(&id, redaction(&copy, version)?).await? {
             Outcome::Redacted { index: at, version: now, summaries: covering } => {
-                (index, version) = (at, now);
+                index = at;
+                version = now;
                 summaries.extend(covering);
             }
             other => return Err(ApiError::unexpected(other)),
@@ -188,7 +189,7 @@ pub(super) async fn find(
     event_id: &str,
     options: ReadOptions,
 ) -> Result<(Option<u64>, ReadOptions), ApiError> {
-    let is_shared = scope.principal.snapshot().is_some();
+    let is_shared = scope.principal.shared_version().is_some();
     let options = if is_shared { ReadOptions::default() } else { options };
     let found = scope.app.shards.find_event(id, event_id, options).await?.ok_or(ApiError::NotFound)?;
     let as_fresh = at_least(found.version);
@@ -198,7 +199,7 @@ pub(super) async fn find(
     // Otherwise a cursor would confirm a guess at the id of a hidden event.
     let mut seq = found.seq;
     if is_shared {
-        // The snapshot may have an older event with this id.
+        // The shared version may have an older event with this id.
         let last_seq = scope.events(id, EventsQuery::only(0), as_fresh).await?.last_seq;
         seq = found.earlier.into_iter().chain(seq).rfind(|seq| *seq <= last_seq);
     }

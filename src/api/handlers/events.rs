@@ -248,7 +248,7 @@ pub(crate) async fn tail(
     };
     let page = scope.events(&id, query, options).await?;
     // Older hosts, which never skip events, only report whether the page was cut short.
-    let is_older_left = if skip_rewound || scope.principal.snapshot().is_some() {
+    let is_older_left = if skip_rewound || scope.principal.shared_version().is_some() {
         page.has_more
     } else {
         page.events.first().is_some_and(|event| event.seq > 1)
@@ -373,7 +373,7 @@ impl FromRequestParts<Scope> for EventsRequest {
             let message = format!("{cursor} and from_seq exclude each other with order=asc");
             return Err(ApiError::InvalidRequest(message));
         }
-        if wait.is_some() && scope.principal.snapshot().is_some() {
+        if wait.is_some() && scope.principal.shared_version().is_some() {
             return Err(ApiError::Forbidden("A share token sees no later messages"));
         }
         if wait.is_some() && (query.selection.is_some() || query.search.is_some()) {
@@ -393,12 +393,14 @@ impl EventsRequest {
         let Some(named) = self.named.take() else { return Ok(self) };
         let (Named::Only(event_id) | Named::Cursor(event_id)) = &named;
         let (seq, options) = event::find(scope, id, event_id, self.options).await?;
-        (self.options, self.found_at) = (options, options.min_version);
+        self.options = options;
+        self.found_at = options.min_version;
         match named {
             // No event has the seq 0, so the page is empty if none was found.
             Named::Only(_) => {
                 let EventsQuery { from_seq, to_seq, .. } = EventsQuery::only(seq.unwrap_or(0));
-                (self.query.from_seq, self.query.to_seq) = (from_seq, to_seq);
+                self.query.from_seq = from_seq;
+                self.query.to_seq = to_seq;
             }
             Named::Cursor(_) => self.query.cursor = Some(seq.ok_or(ApiError::NoSuchEvent)?),
         }

@@ -158,7 +158,8 @@ impl Export {
         }
         self.chunk = self.memory.hold(lines.finish());
         if self.chunk.is_some() {
-            (self.query.cursor, self.has_more) = (Some(last), page.has_more);
+            self.query.cursor = Some(last);
+            self.has_more = page.has_more;
         }
     }
 

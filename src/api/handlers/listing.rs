@@ -51,7 +51,7 @@ pub(crate) async fn list(State(scope): State<Scope>, _: AcceptsJson, uri: Uri) -
 pub(super) fn respond(scope: &Scope, page: &ListPage) -> Result<Response, ApiError> {
     let rows = page.conversations.iter().map(|(id, description)| (id, description, None));
     let (json, count) = response::listing(scope.dialect, &scope.principal, rows);
-    let cut_after = page.conversations[..count].last().filter(|_| count < page.conversations.len());
+    let cut_after = if count < page.conversations.len() { page.conversations[..count].last() } else { None };
     let next = cut_after.map(|(id, last)| page.order.position_of(id, last)).or(page.next_cursor.clone());
     finish(scope, json, page.order, next.map(|position| cursor::after(page.order, &position)))
 }
@@ -59,7 +59,7 @@ pub(super) fn respond(scope: &Scope, page: &ListPage) -> Result<Response, ApiErr
 fn respond_with_hits(scope: &Scope, order: ListOrder, page: SearchPage) -> Result<Response, ApiError> {
     let rows = page.hits.iter().map(|(id, description, hit)| (id, description, Some(hit)));
     let (mut json, count) = response::listing(scope.dialect, &scope.principal, rows);
-    let cut_after = page.hits[..count].last().filter(|_| count < page.hits.len());
+    let cut_after = if count < page.hits.len() { page.hits[..count].last() } else { None };
     let next = cut_after.map(|(id, last, _)| (Some(order.position_of(id, last)), None)).or(page.next);
     if page.has_skipped_trimmed {
         json.raw(r#","trimmed":true"#);

@@ -83,7 +83,7 @@ async fn find(
             EventsQuery { cursor, descending: true, limit: HITS_MAX, search, ..EventsQuery::default() };
         let page = events(scope, id, query, options).await?;
         has_skipped_trimmed |= page.scan.is_some_and(|scan| scan.has_skipped_trimmed);
-        cursor = page.last_read().filter(|_| page.has_more);
+        cursor = if page.has_more { page.last_read() } else { None };
         let add = move || {
             let terms = Terms::parse(&words);
             let mut events = page.events.iter();

@@ -73,7 +73,7 @@ async fn shown(scope: &Scope, shared: &SharedVersion) -> Result<Bytes, ApiError>
         return Err(ApiError::NotFound);
     }
     let mut query = EventsQuery {
-        selection: Some(Selection::Snapshot(shared.at_version)),
+        selection: Some(Selection::SharedVersion(shared.at_version)),
         limit: request::BATCH_MAX,
         limit_bytes: 1 << 20,
         ..EventsQuery::default()

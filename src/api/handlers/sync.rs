@@ -220,7 +220,9 @@ impl Syncing<'_> {
             conditions = conditions.without_stop();
         }
         for write in writes {
-            if let Some(version) = version.filter(|_| write == Write::default()) {
+            if let Some(version) = version
+                && write == Write::default()
+            {
                 return Ok(Synced { version, ..response });
             }
             self.scope.app.uploads.admit(&write.messages).await?;
@@ -234,7 +236,8 @@ impl Syncing<'_> {
                 return Ok(Synced::repeating(written));
             }
             // A write that changes nothing is not checked, so the log may have moved on since the comparison.
-            response.version = version.filter(|_| written.deduped).unwrap_or(written.version);
+            response.version =
+                if written.deduped { version.unwrap_or(written.version) } else { written.version };
             response.created = response.created.or(written.created.then_some(true));
             response.appended.extend(written.seqs);
             version = Some(response.version);
@@ -304,7 +307,9 @@ fn plan(
         Err(ApiError::MovedOn { why: MovedOn::History(why), version })
     })?;
     // With `if_version: 0`, a caller only asks how its list compares.
-    if let Some(why) = plan.lost_turn.filter(|_| request.if_version != Some(0)) {
+    if let Some(why) = plan.lost_turn
+        && request.if_version != Some(0)
+    {
         return Err(ApiError::MovedOn { why: MovedOn::History(why), version }.into());
     }
 
@@ -322,7 +327,7 @@ fn plan(
     }
     if let Some(first) = writes.first_mut() {
         first.rewind_to = plan.rewound.map(|(from_seq, _)| from_seq.cast_signed() - 1);
-        first.create = request.create.clone().filter(|_| log.is_none());
+        first.create = if log.is_none() { request.create.clone() } else { None };
         first.metadata.clone_from(&request.metadata);
     }
     if let Some(last) = writes.last_mut() {

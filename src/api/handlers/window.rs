@@ -68,8 +68,8 @@ async fn respond(
         scope.app.shards.check_knows_auto()?;
         let (whole, posted_model) =
             WholeRequest::read(&scope.app.body_parser, call, format, described.token_budget, asked).await?;
-        (window.query.budget_tokens, window.query.reserved_tokens) =
-            (Some(whole.budget_tokens), Some(whole.reserved_tokens));
+        window.query.budget_tokens = Some(whole.budget_tokens);
+        window.query.reserved_tokens = Some(whole.reserved_tokens);
         if let Some(posted) = whole.preamble {
             window.query.preamble =
                 Some(xxh3_64_with_seed(&posted.to_le_bytes(), window.query.preamble.unwrap_or(0)));

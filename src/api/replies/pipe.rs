@@ -250,7 +250,8 @@ impl Inlet {
     }
 
     fn push(&mut self, event: Event, scope: &Scope) -> Result<(), ApiError> {
-        (self.has_events, self.is_done) = (true, event.data.trim_ascii() == b"[DONE]");
+        self.has_events = true;
+        self.is_done = event.data.trim_ascii() == b"[DONE]";
         // In the format `text`, an error would become the model's words.
         let is_chunk = !(self.is_done || event.is_error && self.format == ReplyFormat::Text);
         let chunk = is_chunk.then(|| chunk_of(&event.data, self.format)).flatten();

@@ -7,8 +7,8 @@ use http::Method;
 use super::Class::{Health, Lasting, LastingIf, Monitoring, Operator, Work};
 use super::{Route, document, route};
 use crate::api::access::Right::{
-    AnyKey, Backup, File, Follow, Inspect, List, Metrics, Operate, Public, Read, Root, Snapshot, Status,
-    Stop, View, Write,
+    AnyKey, Backup, File, Follow, Inspect, List, Metrics, Operate, Public, Read, Root, Shared, Status, Stop,
+    View, Write,
 };
 use crate::api::handlers::{
     append, checkpoints, cluster, compact, compaction, conversations, edit, edits, erasures, event,
@@ -49,9 +49,9 @@ pub(super) fn api() -> Vec<Route> {
         route(PATCH, "/v1/conversations/{id}/metadata", Write, Work, conversations::patch_metadata)
             .doc(conversations::patch_metadata_doc),
         route(POST, "/v1/conversations/{id}/events", Write, Work, append::append).doc(append::append_doc),
-        route(GET, "/v1/conversations/{id}/events", Snapshot, LastingIf(events::waits), events::read)
+        route(GET, "/v1/conversations/{id}/events", Shared, LastingIf(events::waits), events::read)
             .doc(events::read_doc),
-        route(GET, "/v1/conversations/{id}/tail", Snapshot, Work, events::tail).doc(events::tail_doc),
+        route(GET, "/v1/conversations/{id}/tail", Shared, Work, events::tail).doc(events::tail_doc),
         route(POST, "/v1/conversations/{id}/sync", Write, Work, sync::sync).doc(sync::sync_doc),
         route(GET, "/v1/conversations/{id}/transcript", Read, Work, transcript::read).doc(transcript::read_doc),
         route(GET, "/v1/conversations/{id}/fingerprint", Read, Work, fingerprint::read)
@@ -71,7 +71,7 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/v1/conversations/{id}/edits", Read, Work, edits::read).doc(edits::read_doc),
         route(POST, "/v1/conversations/{id}/edits", Write, Work, edits::relate).doc(edits::relate_doc),
         route(GET, "/v1/conversations/{id}/stream", Follow, Lasting, stream::open).doc(stream::open_doc),
-        route(GET, "/v1/conversations/{id}/events/{seq}", Snapshot, Work, event::read).doc(event::read_doc),
+        route(GET, "/v1/conversations/{id}/events/{seq}", Shared, Work, event::read).doc(event::read_doc),
         route(PUT, "/v1/conversations/{id}/events/{seq}", Write, Work, edit::edit).doc(edit::edit_doc),
         route(DELETE, "/v1/conversations/{id}/events/{seq}", Write, Work, event::redact).doc(event::redact_doc),
         route(PATCH, "/v1/conversations/{id}/events/{seq}/metadata", Write, Work, event_metadata::patch)

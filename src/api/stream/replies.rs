@@ -188,7 +188,8 @@ impl Replies {
                 .filter_map(|(chunk, number)| advanced.see(number, str::from_utf8(chunk).ok()?));
             let frame = Frame::chunks(position, &reply.id, from, chunks, replaced.collect()).held(memory);
             if frame.is_some() {
-                (*next, *attempts) = (Some(from + page.chunks.len() as u64), advanced);
+                *next = Some(from + page.chunks.len() as u64);
+                *attempts = advanced;
                 self.chunks_total.inc_by(page.chunks.len() as u64);
             }
             return Ok(frame);

@@ -145,7 +145,8 @@ impl Source {
     pub(super) fn expire(&mut self) {
         if !self.is_over {
             self.ready.push_back(Frame::expired(self.position));
-            (self.is_over, self.is_expired) = (true, true);
+            self.is_over = true;
+            self.is_expired = true;
         }
     }
 
@@ -282,7 +283,8 @@ impl Source {
         self.page.clear();
         self.ready = [Frame::erased(self.delivered)].into();
         self.is_window_pending = false;
-        (self.is_over, self.is_erased) = (true, true);
+        self.is_over = true;
+        self.is_erased = true;
     }
 
     /// Turns the page into frames, up to the first change that needs a lookup or follows a reply's end.

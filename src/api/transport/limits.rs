@@ -104,7 +104,8 @@ mod tests {
     fn a_piece_has_room_for_the_largest_summary_and_fits_into_a_segment() {
         let piece_bytes = |batch: u64, segment: u64| {
             let mut config = Config::for_test("unused");
-            (config.batch_body_max_bytes, config.segment_bytes) = (batch, segment);
+            config.batch_body_max_bytes = batch;
+            config.segment_bytes = segment;
             Limits::of(&config).piece_bytes as u64
         };
         for (batch, segment) in [(8 << 20, 64 << 20), (512 << 10, 1 << 20), (256 << 20, 512 << 20)] {

@@ -149,7 +149,8 @@ impl StreamMemory {
     pub(crate) async fn ready(&mut self) {
         self.reserved = None;
         if let Some(waiting) = &mut self.waiting {
-            (self.reserved, self.waiting) = (Some(waiting.await), None);
+            self.reserved = Some(waiting.await);
+            self.waiting = None;
         }
     }
 }

@@ -25,7 +25,10 @@ pub(crate) fn accept_key<B>(request: &Request<B>) -> Option<HeaderValue> {
         && lists(headers, header::CONNECTION, "upgrade")
         && lists(headers, header::UPGRADE, "websocket")
         && headers.get(header::SEC_WEBSOCKET_VERSION).is_some_and(|version| version == "13");
-    let key = headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_upgrade)?;
+    if !is_upgrade {
+        return None;
+    }
+    let key = headers.get(header::SEC_WEBSOCKET_KEY)?;
     HeaderValue::from_str(&derive_accept_key(key.as_bytes())).ok()
 }
 

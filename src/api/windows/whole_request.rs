@@ -9,7 +9,7 @@ use crate::formats::Format;
 use crate::formats::overflow::{default_output, margin};
 use crate::formats::request::Posted;
 use crate::shards::{Forecast, Window, WindowMessage};
-use crate::tokens::{Bill, Estimator};
+use crate::tokens::{BilledInput, Estimator};
 
 /// Most bytes of messages that are counted again, on the thread of the request.
 const RECOUNTED_BYTES_MAX: usize = 64 << 10;
@@ -86,14 +86,16 @@ impl WholeRequest {
         let stored: u64 = newest.iter().map(stored).sum();
         let is_small = bodies.iter().map(|body| body.len()).sum::<usize>() <= RECOUNTED_BYTES_MAX;
         let older = window.used_tokens - stored;
-        let bill = learned.billed_seq.and_then(|_| bodies.iter().find_map(|body| Bill::of(body)));
+        let billed_input =
+            learned.billed_seq.and_then(|_| bodies.iter().find_map(|body| BilledInput::of(body)));
         // What was billed for the messages before its reply, had they been sent as they are now.
-        let billed = bill.map(|bill| {
-            let billed = u64::from(bill.input_tokens) + self.reserved_tokens + older;
-            let reserved_then = bill.reserved_tokens.unwrap_or(self.reserved_tokens);
-            billed.saturating_sub(reserved_then + bill.window_tokens.unwrap_or(older))
+        let billed = billed_input.map(|billed_input| {
+            let billed = u64::from(billed_input.input_tokens) + self.reserved_tokens + older;
+            let reserved_then = billed_input.reserved_tokens.unwrap_or(self.reserved_tokens);
+            billed.saturating_sub(reserved_then + billed_input.window_tokens.unwrap_or(older))
         });
-        let counted = if is_small { self.estimator.recount(&bodies, bill.is_some(), format) } else { stored };
+        let counted =
+            if is_small { self.estimator.recount(&bodies, billed_input.is_some(), format) } else { stored };
         billed.unwrap_or(self.reserved_tokens + learned.surplus + older) + counted
     }
 }

@@ -59,5 +59,5 @@ impl LinkedFile {
 }
 
 pub(crate) fn parse_digest(text: &str) -> Option<u128> {
-    u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32)
+    if text.len() == 32 { u128::from_str_radix(text, 16).ok() } else { None }
 }

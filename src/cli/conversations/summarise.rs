@@ -20,17 +20,17 @@ const STALE_MAX: u32 = 5;
 #[derive(Debug, Args)]
 #[group(id = "planned", multiple = true, conflicts_with_all = ["text", "from", "to", "role", "file", "nothing", "if_version", "force"])]
 pub(super) struct PlanArgs {
-    /// Write every summary that is due with this shell command. It reads the transcript from standard input,
-    /// and prints a summary of at most $MAX_TOKENS tokens.
+    /// Write every summary that is due with this shell command. It reads the summary input from standard
+    /// input, and prints a summary of at most $MAX_TOKENS tokens.
     #[arg(long, value_name = "COMMAND", group = "follows")]
     with: Option<String>,
-    /// Print the transcript of the summary that is due, and change nothing.
+    /// Print the input of the summary that is due, and change nothing.
     #[arg(long, group = "follows")]
     plan: bool,
     /// Most tokens of the newest messages that stay as they are [default: a third of the budget].
     #[arg(long, value_name = "TOKENS", value_parser = number, requires = "follows")]
     keep_tokens: Option<u64>,
-    /// Most tokens of one transcript [default: the budget].
+    /// Most tokens of one summary input [default: the budget].
     #[arg(long, value_name = "TOKENS", value_parser = number, requires = "follows")]
     input_tokens: Option<u64>,
 }

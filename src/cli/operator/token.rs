@@ -29,7 +29,7 @@ pub(crate) struct TokenArgs {
     /// A visible key of the conversation's metadata. May be repeated.
     #[arg(long, value_name = "KEY")]
     metadata: Vec<String>,
-    /// Make a share token, which sees only the transcript as it stood at this version.
+    /// Make a share token, which sees only the transcript as it was at this version.
     #[arg(long, value_name = "VERSION", conflicts_with_all = ["prefix", "stop"])]
     at_version: Option<u64>,
     /// The fingerprint of that version, which tells it from the same version after a restore or an import.

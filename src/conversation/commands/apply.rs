@@ -314,7 +314,8 @@ impl ChangeTo<'_> {
     fn patch_untouched(&mut self, patch: &Bytes) -> Result<Effects, Stopped> {
         let (updated_at_ms, expiry) = (self.conversation.updated_at_ms, self.conversation.generation.expiry);
         let Effects { changed, sealed_changes, .. } = self.patch(patch)?;
-        (self.conversation.updated_at_ms, self.conversation.generation.expiry) = (updated_at_ms, expiry);
+        self.conversation.updated_at_ms = updated_at_ms;
+        self.conversation.generation.expiry = expiry;
         Ok(self.settled(changed, sealed_changes))
     }
 

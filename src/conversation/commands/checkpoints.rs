@@ -204,7 +204,8 @@ mod tests {
                 let page = real.current().plan_checkpoints(&query, false, 100);
                 mirror.retain(|key| !page.is_reset && page.entries.iter().all(|new| new.key != *key));
                 mirror.extend(page.entries.iter().map(|new| new.key));
-                (*cursor, has_more) = (page.cursor, page.has_more);
+                *cursor = page.cursor;
+                has_more = page.has_more;
                 assert!(has_more || *mirror == model, "step {step}");
             }
             let remove =

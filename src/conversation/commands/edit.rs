@@ -132,12 +132,14 @@ impl ChangeTo<'_> {
 
         // An earlier attempt has rewound the event. If the request has a key, there was none.
         let may_be_retry = edit.idempotency.is_none();
-        for seq in relations.edits_of(edit.seq).rev().filter(|_| !transcript.contains(edit.seq)) {
-            if may_be_retry && redacted.contains(&seq) {
-                return Ok(Target::Redacted(seq));
-            }
-            if is_same(seq)? && (may_be_retry || shown(seq).is_some()) {
-                return Ok(Target::Unchanged(shown(seq).unwrap_or(seq)));
+        if !transcript.contains(edit.seq) {
+            for seq in relations.edits_of(edit.seq).rev() {
+                if may_be_retry && redacted.contains(&seq) {
+                    return Ok(Target::Redacted(seq));
+                }
+                if is_same(seq)? && (may_be_retry || shown(seq).is_some()) {
+                    return Ok(Target::Unchanged(shown(seq).unwrap_or(seq)));
+                }
             }
         }
         match shown(edit.seq) {

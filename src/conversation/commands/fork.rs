@@ -145,7 +145,7 @@ impl ChangeTo<'_> {
                 Some(position) => conversation.open.get_mut(position as usize),
                 None => runs.iter_mut().find_map(|run| run.meta_mut(seq)),
             };
-            let leading = conversation.leading_system.as_deref_mut().filter(|_| seq == 1);
+            let leading = if seq == 1 { conversation.leading_system.as_deref_mut() } else { None };
             for meta in meta.into_iter().chain(leading) {
                 // An event that was redacted meanwhile has another body.
                 if (meta.location.len, meta.location.crc) == (stored.len, stored.crc) {

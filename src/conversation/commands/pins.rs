@@ -87,7 +87,8 @@ pub(crate) fn stay_while_copied(
         conversation.generation.hidden = Some(Hidden { index: entry.index, at_ms: *now_ms });
         // Forks copy only events.
         conversation.checkpoints = None;
-        (conversation.replies, conversation.queue) = (Replies::default(), None);
+        conversation.replies = Replies::default();
+        conversation.queue = None;
         conversation.changed_index = entry.index;
         return Ok(Some(Effects { hidden: effects.erased, erased: None, ..effects }));
     };

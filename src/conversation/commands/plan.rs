@@ -1,14 +1,14 @@
 //! Decides the whole effect of a write before anything changes: what it rewinds, and for each message
 //! whether it is appended or is there already.
 //!
-//! A *save* is an event with the ID of a message. One ID may have several, of which most are rewound. A write
-//! has one of three results:
+//! A *revision* is an event with the ID of a message. One ID may have several, of which most are rewound. A
+//! write has one of three results:
 //!
 //! - It *repeats* an earlier write, and then rewinds and appends nothing. So a late retry cannot undo what
 //!   came after its first attempt.
 //! - It is applied, and then each of its messages is in the transcript. Only `replace` without `rewind_to`
 //!   has exceptions, since it is how clients send a whole history again: an outdated message stands for its
-//!   newer save. One that was redacted is left out, and so is a rewound one if the conversation went on.
+//!   newer revision. One that was redacted is left out, and so is a rewound one if the conversation went on.
 //! - It is rejected.
 
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ pub(crate) struct Plan {
     new_ids: Vec<(u64, EventId)>,
     /// The seq of the last event, once the new ones are appended.
     last_seq: u64,
-    /// The originals whose patched metadata goes to a new save, each with the seq of that.
+    /// The originals whose patched metadata goes to a new revision, each with the seq of that.
     moved_patches: Vec<(u64, u64)>,
 }
 
@@ -140,11 +140,14 @@ impl Plan {
         Ok(self)
     }
 
-    /// Has each new save take over the patched metadata of the one before it. For writes that replace
+    /// Has each new revision take over the patched metadata of the one before it. For writes that replace
     /// messages.
     pub(crate) fn keep_patches(&mut self, change: &ChangeTo<'_>) -> Result<(), Stopped> {
+        if change.conversation.patches().is_empty() {
+            return Ok(());
+        }
         let (id, outside) = (&change.entry.command.id, change.entry.outside);
-        for (seq, own) in self.new_ids.iter().filter(|_| !change.conversation.patches().is_empty()) {
+        for (seq, own) in &self.new_ids {
             if self.relations.at(*seq).is_none()
                 && let Some((before, _)) = outside.events_with(id, own.id)?.pop()
             {
@@ -184,74 +187,82 @@ impl Plan {
 }
 
 /// The revisions of one message's ID, oldest first.
-pub(crate) struct Saves {
+pub(crate) struct Revisions {
     own: EventId,
-    all: Vec<Save>,
+    all: Vec<Revision>,
     /// The revision that the write has caused itself, by stopping a reply. It is not among the others.
-    stopped: Option<Save>,
+    stopped: Option<Revision>,
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct Save {
+pub(crate) struct Revision {
     pub(crate) seq: u64,
     content: u64,
     is_rewound: bool,
 }
 
-impl Save {
+impl Revision {
     fn is_redacted(self) -> bool {
         self.content == EventId::ERASED
     }
 }
 
-impl Saves {
+impl Revisions {
     /// The revisions that are in the transcript up to `upto_seq`, newest first.
-    fn standing(&self, upto_seq: u64) -> impl Iterator<Item = Save> {
-        self.all.iter().rev().copied().filter(move |save| !save.is_rewound && save.seq <= upto_seq)
+    fn in_transcript(&self, upto_seq: u64) -> impl Iterator<Item = Revision> {
+        self.all
+            .iter()
+            .rev()
+            .copied()
+            .filter(move |revision| !revision.is_rewound && revision.seq <= upto_seq)
     }
 
     /// The seq of the newest revision in the transcript that has the message's content.
     pub(crate) fn equal(&self, upto_seq: u64) -> Option<u64> {
-        self.standing(upto_seq).find(|save| save.content == self.own.content).map(|save| save.seq)
+        self.in_transcript(upto_seq)
+            .find(|revision| revision.content == self.own.content)
+            .map(|revision| revision.seq)
     }
 
     pub(crate) fn redacted(&self) -> impl Iterator<Item = u64> {
-        self.all.iter().filter(|save| save.is_redacted()).map(|save| save.seq)
+        self.all.iter().filter(|revision| revision.is_redacted()).map(|revision| revision.seq)
     }
 
     /// The revision that the ID names: the newest in the transcript, or else the newest of all.
-    fn current(&self) -> Option<Save> {
-        self.standing(u64::MAX).next().or(self.all.last().copied())
+    fn current(&self) -> Option<Revision> {
+        self.in_transcript(u64::MAX).next().or(self.all.last().copied())
     }
 
     fn is_redacted(&self) -> bool {
-        self.current().is_some_and(Save::is_redacted)
+        self.current().is_some_and(Revision::is_redacted)
     }
 
     /// The revisions that an earlier attempt of the same write may have made. The content of a redacted one
     /// is unknown, so it passes for any.
-    fn repeated(&self, replace: bool) -> impl Iterator<Item = Save> {
+    fn repeated(&self, replace: bool) -> impl Iterator<Item = Revision> {
         let is_redacted = self.is_redacted();
-        let is_same =
-            move |save: &Save| save.content == self.own.content || is_redacted && save.is_redacted();
-        self.all.iter().copied().filter(is_same).filter(move |save| replace || !save.is_rewound)
+        let is_same = move |revision: &Revision| {
+            revision.content == self.own.content || is_redacted && revision.is_redacted()
+        };
+        self.all.iter().copied().filter(is_same).filter(move |revision| replace || !revision.is_rewound)
     }
 
-    fn was_saved(&self) -> bool {
+    fn was_stored(&self) -> bool {
         self.repeated(true).next().is_some()
     }
 
     /// The event that the message replaces in a write with `replace`.
     fn replaced(&self, write: &Write) -> Result<Option<u64>, Rejection> {
         // A client that interrupts a reply may send its own copy of it.
-        let stopped = self.stopped.filter(|save| save.content != self.own.content).map(|save| save.seq);
+        let stopped =
+            self.stopped.filter(|revision| revision.content != self.own.content).map(|revision| revision.seq);
         let Some(current) = self.current() else { return Ok(stopped) };
         // The message may be the one that was redacted, and must not come back unless the client insists.
         let insists = write.rewind_to.is_some() && write.idempotency.is_some();
-        if !insists && !self.was_saved() && self.redacted().next().is_some() {
+        if !insists && !self.was_stored() && self.redacted().next().is_some() {
             return Err(Rejection::EventIdTaken { seq: current.seq });
         }
-        let is_outdated = write.rewind_to.is_none() && self.was_saved();
+        let is_outdated = write.rewind_to.is_none() && self.was_stored();
         if current.is_redacted() || is_outdated || self.equal(u64::MAX).is_some() {
             return Ok(None);
         }
@@ -265,9 +276,9 @@ impl Saves {
             return Ok(Some(seq));
         }
         if !write.replace {
-            return match self.standing(upto_seq).next() {
+            return match self.in_transcript(upto_seq).next() {
                 Some(other) if !other.is_redacted() => Err(Rejection::EventIdTaken { seq: other.seq }),
-                redacted => Ok(redacted.map(|save| save.seq)),
+                redacted => Ok(redacted.map(|revision| revision.seq)),
             };
         }
         match self.current() {
@@ -275,7 +286,7 @@ impl Saves {
             Some(current) if current.is_redacted() && write.rewind_to.is_none() => Ok(Some(current.seq)),
             Some(current) if current.is_redacted() => Err(Rejection::EventIdTaken { seq: current.seq }),
             // A stale history must not bring back what the conversation has left behind.
-            Some(current) if current.seq < upto_seq && write.rewind_to.is_none() && self.was_saved() => {
+            Some(current) if current.seq < upto_seq && write.rewind_to.is_none() && self.was_stored() => {
                 Ok(Some(current.seq))
             }
             _ => Ok(None),
@@ -290,14 +301,17 @@ impl ChangeTo<'_> {
             return self.plan_as_protocol_7(write, created);
         }
         let (transcript, mut plan) = (self.transcript()?, Plan::new(self.conversation));
-        let saves = self.saves(write, &transcript)?;
-        if let Some(seqs) = repetition(write, &saves, &transcript) {
+        let revisions = self.revisions(write, &transcript)?;
+        if let Some(seqs) = repetition(write, &revisions, &transcript) {
             seqs.into_iter().for_each(|seq| plan.reuse(seq));
             return Ok(plan);
         }
         plan.keeps = write.rewind_to.map(|to_seq| self.last_seq_kept(to_seq)).transpose()?;
-        for saves in saves.iter().flatten().filter(|_| write.replace) {
-            plan.keeps = saves.replaced(write)?.map(|seq| seq - 1).into_iter().chain(plan.keeps).min();
+        if write.replace {
+            for revisions in revisions.iter().flatten() {
+                plan.keeps =
+                    revisions.replaced(write)?.map(|seq| seq - 1).into_iter().chain(plan.keeps).min();
+            }
         }
         // A range that does not fit is often the result of a change that the guard is there to detect.
         plan.rewound =
@@ -311,12 +325,12 @@ impl ChangeTo<'_> {
         }
         let rewound_by_now = self.log().transcript()?.skipped;
         plan.assign_seqs(write, |position| {
-            let Some(saves) = &saves[position] else { return Ok(None) };
-            let stopped = saves.stopped.filter(|save| save.seq <= keeps);
-            Ok(match (saves.existing(write, last_kept)?, stopped) {
+            let Some(revisions) = &revisions[position] else { return Ok(None) };
+            let stopped = revisions.stopped.filter(|revision| revision.seq <= keeps);
+            Ok(match (revisions.existing(write, last_kept)?, stopped) {
                 // The stopped reply has continued this message.
                 (Some(seq), Some(stopped)) if rewound_by_now.contains(seq) => Some(stopped.seq),
-                (None, Some(stopped)) if stopped.content == saves.own.content => Some(stopped.seq),
+                (None, Some(stopped)) if stopped.content == revisions.own.content => Some(stopped.seq),
                 (existing, _) => existing,
             })
         })?;
@@ -324,24 +338,32 @@ impl ChangeTo<'_> {
     }
 
     /// The revisions for each message of a write that has an ID.
-    pub(crate) fn saves(&self, write: &Write, of: &Transcript<'_>) -> Result<Vec<Option<Saves>>, Stopped> {
-        let saves_of = |own: EventId| {
+    pub(crate) fn revisions(
+        &self,
+        write: &Write,
+        of: &Transcript<'_>,
+    ) -> Result<Vec<Option<Revisions>>, Stopped> {
+        let revisions_of = |own: EventId| {
             let events = self.entry.outside.events_with(&self.entry.command.id, own.id)?;
-            let save = |(seq, saved): (u64, EventId)| Save {
+            let revision = |(seq, stored): (u64, EventId)| Revision {
                 seq,
-                content: saved.content,
+                content: stored.content,
                 is_rewound: of.skipped.contains(seq),
             };
             let (all, mut later): (Vec<_>, _) =
-                events.into_iter().map(save).partition(|save| save.seq <= of.last_seq);
-            let saves = Saves { own, all, stopped: later.pop() };
+                events.into_iter().map(revision).partition(|revision| revision.seq <= of.last_seq);
+            let revisions = Revisions { own, all, stopped: later.pop() };
             // A fork gets its older records later. Until then, it can only recognise a plain duplicate.
-            if self.conversation.lacks_records() && (write.may_rewind() || saves.equal(u64::MAX).is_none()) {
+            if self.conversation.lacks_records()
+                && (write.may_rewind() || revisions.equal(u64::MAX).is_none())
+            {
                 return Err(Rejection::BeingCopied.into());
             }
-            Ok(saves)
+            Ok(revisions)
         };
-        (0..write.messages.len()).map(|position| write.event_id(position).map(saves_of).transpose()).collect()
+        (0..write.messages.len())
+            .map(|position| write.event_id(position).map(revisions_of).transpose())
+            .collect()
     }
 
     /// Rewinds and appends as planned. This cannot fail, so a plan is applied as a whole.
@@ -377,22 +399,31 @@ impl ChangeTo<'_> {
 }
 
 /// The seqs of a write's messages, if their IDs show that it repeats an earlier write that may rewind.
-fn repetition(write: &Write, saves: &[Option<Saves>], transcript: &Transcript<'_>) -> Option<Vec<u64>> {
-    let is_repeated = |saves: &&Saves| saves.repeated(write.replace).next().is_some();
-    let saves: Vec<&Saves> =
-        saves.iter().map(|saves| saves.as_ref().filter(is_repeated)).collect::<Option<_>>()?;
+fn repetition(
+    write: &Write,
+    revisions: &[Option<Revisions>],
+    transcript: &Transcript<'_>,
+) -> Option<Vec<u64>> {
+    let is_repeated = |revisions: &&Revisions| revisions.repeated(write.replace).next().is_some();
+    let revisions: Vec<&Revisions> =
+        revisions.iter().map(|revisions| revisions.as_ref().filter(is_repeated)).collect::<Option<_>>()?;
     let is_repetition = match write.rewind_to {
         None => write.replace,
         // The key was not found, so this is the first attempt.
         Some(_) if write.idempotency.is_some() => false,
         // One of the messages directly follows a rewind that this write could have made.
-        Some(to_seq) => saves.iter().flat_map(|saves| saves.repeated(write.replace)).any(|save| {
-            let (before, kept) = (save.seq - 1, transcript.last_upto(save.seq - 1));
-            kept < before && u64::try_from(to_seq).ok().is_none_or(|to_seq| (kept..before).contains(&to_seq))
-        }),
+        Some(to_seq) => {
+            revisions.iter().flat_map(|revisions| revisions.repeated(write.replace)).any(|revision| {
+                let (before, kept) = (revision.seq - 1, transcript.last_upto(revision.seq - 1));
+                kept < before
+                    && u64::try_from(to_seq).ok().is_none_or(|to_seq| (kept..before).contains(&to_seq))
+            })
+        }
     };
-    let seq = |saves: &Saves| saves.equal(u64::MAX).or(saves.current().map(|save| save.seq));
-    saves
+    let seq = |revisions: &Revisions| {
+        revisions.equal(u64::MAX).or(revisions.current().map(|revision| revision.seq))
+    };
+    revisions
         .into_iter()
         .map(seq)
         .collect::<Option<_>>()

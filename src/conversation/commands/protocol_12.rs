@@ -12,7 +12,7 @@ impl Action {
         match self {
             action if action.has_overflows() || action.has_receipts() => true,
             Action::Write(write) => !write.copies.is_empty(),
-            Action::Switch(switch) => switch.knows_saves,
+            Action::Switch(switch) => switch.knows_revisions,
             Action::Relate(relation) => relation.kind.needs_protocol_12(),
             Action::Fill(Fill { part: FillPart::Bodies { bodies, .. }, .. }) => bodies.iter().any(Bytes::is_empty),
             Action::Restore(restore) => restore.versions.iter().any(|version| {

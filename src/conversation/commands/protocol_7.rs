@@ -53,7 +53,9 @@ impl ChangeTo<'_> {
         let nameless = Write { messages: events.messages.clone(), ..Write::default() };
         let named = Write { event_ids: events.event_ids.clone(), ..nameless.clone() };
         let mut attempts = Vec::new();
-        if let Some(seq) = continues.filter(|_| !events.messages.is_empty()) {
+        if let Some(seq) = continues
+            && !events.messages.is_empty()
+        {
             let first_id = events.event_ids.first().copied().flatten();
             let replace = self.own_id(seq)?.is_some_and(|own| first_id.is_some_and(|id| id.id == own.id));
             let rewind_to = (!replace).then_some(seq as i64 - 1);
@@ -86,9 +88,9 @@ impl ChangeTo<'_> {
         if write.replace {
             let rewound = self.log().transcript()?.skipped;
             for own in write.event_ids.iter().flatten() {
-                let saves = conversation.saves_of(*own, self.entry)?;
-                if let Some((seq, _)) = saves.last().filter(|(seq, _)| !rewound.contains(*seq))
-                    && !saves.iter().any(|(_, save)| save.has_same_content(*own))
+                let revisions = conversation.revisions_of(*own, self.entry)?;
+                if let Some((seq, _)) = revisions.last().filter(|(seq, _)| !rewound.contains(*seq))
+                    && !revisions.iter().any(|(_, revision)| revision.has_same_content(*own))
                 {
                     upto_seq = Some(upto_seq.map_or(seq - 1, |upto_seq| upto_seq.min(seq - 1)));
                 }
@@ -146,20 +148,20 @@ impl Conversation {
         upto_seq: u64,
         entry: &Applying<'_>,
     ) -> Result<Option<(u64, EventId)>, Stopped> {
-        let saves = self.saves_of(own, entry)?;
-        let Some(&(seq, newest)) = saves.last() else { return Ok(None) };
-        let stands = Log::new(self, &entry.command.id, entry.outside).transcript()?.contains(seq);
+        let revisions = self.revisions_of(own, entry)?;
+        let Some(&(seq, newest)) = revisions.last() else { return Ok(None) };
+        let is_in_transcript = Log::new(self, &entry.command.id, entry.outside).transcript()?.contains(seq);
         if !write.replace {
-            return Ok((stands && seq <= upto_seq).then_some((seq, newest)));
+            return Ok((is_in_transcript && seq <= upto_seq).then_some((seq, newest)));
         }
-        let has = |content| saves.iter().any(|(_, save)| save.content == content);
+        let has = |content| revisions.iter().any(|(_, revision)| revision.content == content);
         // What this write rewinds, it may also append again.
-        let is_duplicate = has(EventId::ERASED) || has(own.content) && !(stands && seq > upto_seq);
+        let is_duplicate = has(EventId::ERASED) || has(own.content) && !(is_in_transcript && seq > upto_seq);
         Ok(is_duplicate.then_some((seq, own)))
     }
 
     /// Every event with the id of a message, oldest first. A fork knows them only once it has all records.
-    fn saves_of(&self, own: EventId, entry: &Applying<'_>) -> Result<Vec<(u64, EventId)>, Stopped> {
+    fn revisions_of(&self, own: EventId, entry: &Applying<'_>) -> Result<Vec<(u64, EventId)>, Stopped> {
         if self.lacks_records() {
             return Err(Rejection::BeingCopied.into());
         }

@@ -97,7 +97,7 @@ impl Conversation {
 impl ChangeTo<'_> {
     /// The effects of a write that was queued before, unless its messages have joined the log since.
     pub(super) fn queued_before(&self, write: &Write) -> Result<Option<Effects>, Stopped> {
-        let Some(request) = write.idempotency.filter(|_| write.queue.is_some()) else { return Ok(None) };
+        let (Some(request), Some(_)) = (write.idempotency, write.queue) else { return Ok(None) };
         if let Some(queued) = self.conversation.queued_under(request.key) {
             return Ok((queued.request == Some(request)).then(|| self.queued(queued.number, false)));
         }
@@ -132,7 +132,7 @@ impl ChangeTo<'_> {
         for at in plan.new_positions() {
             let (event_id, message) = (write.event_id(at), write.messages[at].clone());
             let has_id = |queued: &&Queued| queued.event_id.zip(event_id).is_some_and(|(a, b)| a.id == b.id);
-            let known = queue.messages().find(has_id).filter(|_| !write.keep_ids);
+            let known = if write.keep_ids { None } else { queue.messages().find(has_id) };
             match known.map(|known| (known.number, known.event_id)) {
                 Some((number, same)) if same == event_id => first_number = number,
                 Some(_) => return Err(QueueRejection::IdTaken.into()),

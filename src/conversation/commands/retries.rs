@@ -24,7 +24,10 @@ impl ChangeTo<'_> {
         if request.is_some_and(|request| self.conversation.queued_under(request.key).is_some()) {
             return Err(Rejection::IdempotencyConflict.into());
         }
-        let Some(request) = request.filter(|_| !self.conversation.keys.is_empty()) else { return Ok(None) };
+        let Some(request) = request else { return Ok(None) };
+        if self.conversation.keys.is_empty() {
+            return Ok(None);
+        }
         let first = self.entry.outside.get(&self.entry.command.id, &request.key)?;
         let is_same =
             |first: IdempotencyRecord| [request.body, IdempotencyRecord::ERASED].contains(&first.body);
@@ -91,12 +94,14 @@ impl Conversation {
         entry: &Applying<'_>,
     ) -> Result<Option<u64>, HistoryError> {
         for own in write.event_ids.iter().flatten() {
-            let saves = if write.may_rewind() || entry.command.rules == Rules::Current {
+            let revisions = if write.may_rewind() || entry.command.rules == Rules::Current {
                 entry.outside.events_with(&entry.command.id, own.id)?
             } else {
                 self.event_under(own.id, entry)?.into_iter().collect()
             };
-            if let Some((seq, _)) = saves.iter().rfind(|(_, save)| save.content == EventId::ERASED) {
+            if let Some((seq, _)) =
+                revisions.iter().rfind(|(_, revision)| revision.content == EventId::ERASED)
+            {
                 return Ok(Some(*seq));
             }
         }

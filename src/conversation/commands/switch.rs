@@ -25,9 +25,9 @@ pub struct Switch {
     pub to_seq: u64,
     /// Read from the newest events of the branch.
     pub from_bodies: FromBodies,
-    /// No save of a reply returns whose calls have gone further since. Switches of peer protocol 10 lack this
-    /// rule, and bring no trimmed bodies.
-    pub knows_saves: bool,
+    /// No revision of a reply returns whose calls have gone further since. Switches of peer protocol 10 lack
+    /// this rule, and bring no trimmed bodies.
+    pub knows_revisions: bool,
 }
 
 /// A branch whose events can be found by their position in it, counted from 0.
@@ -94,8 +94,8 @@ impl ChangeTo<'_> {
         self.has_event(switch.to_seq)?;
         let mut copier = Copier::new(self, &switch.from_bodies, false)?;
         let (tree, relations) = (conversation.tree(id, outside)?, conversation.relations(id, outside)?);
-        let later_save = if switch.knows_saves { tree.later_save(switch.to_seq)? } else { None };
-        let to_seq = later_save.unwrap_or(switch.to_seq);
+        let later_revision = if switch.knows_revisions { tree.later_revision(switch.to_seq)? } else { None };
+        let to_seq = later_revision.unwrap_or(switch.to_seq);
         let branch = tree.branch(to_seq);
         let target = Path::new(&branch, relations);
         let current = Path::new(&self.log().transcript()?, relations);
@@ -113,8 +113,8 @@ impl ChangeTo<'_> {
         let mut plan = Plan::new(conversation);
         while let Some(span) = target.span_from(common + (plan.next_seq() - first_copy)) {
             let seqs = span.seq..span.seq + span.len;
-            if switch.knows_saves {
-                self.check_saves(&tree, seqs.clone())?;
+            if switch.knows_revisions {
+                self.check_revisions(&tree, seqs.clone())?;
             }
             copier.copy(&mut plan, seqs, |seq| (RelationKind::Copy, relations.node(seq)), moved)?;
         }
@@ -133,9 +133,9 @@ impl ChangeTo<'_> {
         Ok((plan, seq))
     }
 
-    /// Rejects if a message with tool calls was saved again since, on any branch. Its old save may wait for
-    /// an approval that was given, and the tool would run twice.
-    fn check_saves(&self, tree: &Tree<'_>, seqs: Range<u64>) -> Result<(), Stopped> {
+    /// Rejects if a message with tool calls was stored again since, on any branch. Its old revision may wait
+    /// for an approval that was given, and the tool would run twice.
+    fn check_revisions(&self, tree: &Tree<'_>, seqs: Range<u64>) -> Result<(), Stopped> {
         let relations = self.log().relations()?;
         let mut events = self.log().events();
         for seq in seqs {
@@ -144,7 +144,7 @@ impl ChangeTo<'_> {
                 continue;
             }
             for node in relations.nodes(seq) {
-                if let Some(later) = tree.later_save(node)? {
+                if let Some(later) = tree.later_revision(node)? {
                     let message = format!(
                         "this branch has event {seq}, whose tool calls have gone further since: switch to {later}"
                     );
@@ -214,20 +214,20 @@ impl ChangeTo<'_> {
 impl Switch {
     pub(crate) fn write_to(&self, out: &mut Writer) {
         out.varint(self.to_seq);
-        self.from_bodies.write_to(out, self.knows_saves);
+        self.from_bodies.write_to(out, self.knows_revisions);
     }
 
     pub(crate) fn read_from(
         input: &mut Reader,
-        knows_saves: bool,
+        knows_revisions: bool,
         base: FrameLocation,
         locations: &mut Vec<Location>,
     ) -> Result<Switch, CodecError> {
         let to_seq = input.varint()?;
         Ok(Switch {
             to_seq,
-            from_bodies: FromBodies::read_from(input, knows_saves, base, locations)?,
-            knows_saves,
+            from_bodies: FromBodies::read_from(input, knows_revisions, base, locations)?,
+            knows_revisions,
         })
     }
 }

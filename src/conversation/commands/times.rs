@@ -11,7 +11,7 @@ impl ChangeTo<'_> {
     pub(crate) fn set_times(&mut self, put: &Put, settled: Effects) -> Effects {
         let Effects { mut changed, mut sealed_changes, .. } = settled;
         // If the same command changes settings or metadata, that is the last change.
-        let updated_at_ms = put.updated_at_ms.filter(|_| !changed);
+        let updated_at_ms = if changed { None } else { put.updated_at_ms };
         let written_ms = last_write_ms(updated_at_ms, self.at_ms);
         if self.conversation.set_expiry(put.expiry, written_ms) && !changed {
             sealed_changes = self.record(ChangeKind::Metadata);

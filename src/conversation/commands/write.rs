@@ -119,7 +119,7 @@ impl ChangeTo<'_> {
         let metadata = patch.map_or(Ok(None), |patch| merged(&self.conversation.metadata, patch));
         let closes = write.close && self.conversation.status == Status::Active;
         // Other writes need no key: if they are sent again, their messages are found by their ids.
-        let key = write.idempotency.filter(|_| appended > 0 || rewinds || plan.keeps.is_some());
+        let key = if appended > 0 || rewinds || plan.keeps.is_some() { write.idempotency } else { None };
         let is_deduped = !created && appended == 0 && !rewinds && metadata == Ok(None) && !closes;
         if !is_deduped {
             self.check_writable(created)?;
@@ -152,7 +152,8 @@ impl ChangeTo<'_> {
             sealed_changes.extend(self.tombstone().sealed_changes);
         }
         if let Outcome::Written(written) = &mut effects.outcome {
-            (written.version, written.created) = (self.conversation.version(), created);
+            written.version = self.conversation.version();
+            written.created = created;
             written.deduped = is_deduped;
         }
         Ok(Effects {

@@ -91,7 +91,7 @@ impl Conversation {
             calls.extend(recent.messages().into_iter().map(message));
             recent
         };
-        let mut leading_system = self.leading_system.as_deref().filter(|_| at_seq > 0).cloned();
+        let mut leading_system = if at_seq > 0 { self.leading_system.as_deref().cloned() } else { None };
         leading_system.iter_mut().for_each(|meta| meta.location.forget_position());
         let fork = Fork {
             source: ForkSource {

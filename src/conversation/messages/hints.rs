@@ -90,7 +90,7 @@ pub(crate) fn read_head(input: &mut Reader) -> Result<(RoleKind, Hints, u8), Cod
         return Ok((role, Hints::NONE, head >> 4));
     }
     let packed = input.varint()?;
-    let billed_tokens = u32::try_from((packed & !HAS_RECEIPT) >> 2).ok().filter(|_| packed > 0);
+    let billed_tokens = if packed > 0 { u32::try_from((packed & !HAS_RECEIPT) >> 2).ok() } else { None };
     let hints = Hints {
         billed_tokens: billed_tokens.ok_or(CodecError::Invalid("hints"))?,
         is_net: packed & 2 != 0,

@@ -22,7 +22,8 @@ pub struct Location {
 impl Location {
     /// Clears the position in the journal, which differs between replicas. Length and checksum stay.
     pub(crate) fn forget_position(&mut self) {
-        (self.segment, self.offset) = (0, 0);
+        self.segment = 0;
+        self.offset = 0;
     }
 
     /// Whether the body is in this node's journal. If not, the message was trimmed and the archive has the

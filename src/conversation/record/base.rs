@@ -104,7 +104,7 @@ impl Conversation {
         }
         let mut events = log.events();
         let compared = |(seq, age)| {
-            let seq = copies.get(&seq).copied().filter(|_| age == Age::Base).unwrap_or(seq);
+            let seq = if age == Age::Base { copies.get(&seq).copied().unwrap_or(seq) } else { seq };
             Ok(Compared {
                 is_rewound: !now.contains(seq),
                 ..Compared::of(events.get(seq)?.event(seq), age, relations)

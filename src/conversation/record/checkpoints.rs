@@ -151,7 +151,8 @@ impl Conversation {
             let location = (with_lazy || is_by_key || !entry.is_lazy).then_some(entry.data);
             bytes += ENTRY_OVERHEAD_BYTES + location.map_or(0, |at| u64::from(at.len));
             if bytes > bytes_max && !page.entries.is_empty() {
-                (page.has_more, page.cursor.number) = (true, number - 1);
+                page.has_more = true;
+                page.cursor.number = number - 1;
                 break;
             }
             page.entries.push(entry.with_data(location));

@@ -39,7 +39,7 @@ impl ArchiveProgress {
 }
 
 impl Conversation {
-    pub fn standing(&self) -> ArchiveProgress {
+    pub fn archive_progress(&self) -> ArchiveProgress {
         ArchiveProgress {
             first_version: self.generation.first_version,
             version: self.version,

@@ -166,7 +166,10 @@ impl Reply {
     /// The pieces of the page that begins with chunk `from`, and how many chunks come before that one.
     fn page_from(&self, from: u64) -> (Vec<Location>, u64) {
         let first = self.pieces.partition_point(|piece| piece.from <= from).checked_sub(1);
-        let Some(first) = first.filter(|_| from < self.info.next) else { return (Vec::new(), 0) };
+        let Some(first) = first else { return (Vec::new(), 0) };
+        if from >= self.info.next {
+            return (Vec::new(), 0);
+        }
         let (mut locations, mut bytes) = (Vec::new(), 0);
         for piece in &self.pieces[first..] {
             bytes += piece.location.len as usize;

@@ -35,11 +35,12 @@ impl RewoundSet {
         let (mut seq, mut left) = (last_seq, count);
         let begun = self.ranges.partition_point(|(from_seq, _)| *from_seq <= last_seq);
         for (from_seq, to_seq) in self.ranges[..begun].iter().rev() {
-            let standing = seq.saturating_sub(*to_seq);
-            if standing >= left {
+            let in_transcript = seq.saturating_sub(*to_seq);
+            if in_transcript >= left {
                 break;
             }
-            (seq, left) = (from_seq.saturating_sub(1), left - standing);
+            seq = from_seq.saturating_sub(1);
+            left -= in_transcript;
         }
         seq.saturating_sub(left)
     }

@@ -154,7 +154,7 @@ impl Tree<'_> {
         let (current, mut nodes) = (self.log.transcript()?, self.removed.clone());
         for parent in self.listed_children().keys() {
             let versions = self.versions_after(*parent)?;
-            for (child, _) in self.saves_after(*parent)? {
+            for (child, _) in self.revisions_after(*parent)? {
                 if versions.binary_search(&child).is_err() {
                     nodes.insert((child, child));
                 }
@@ -224,7 +224,7 @@ impl Tree<'_> {
             seq < self.log.conversation.last_seq && self.parents.get(&(seq + 1)).is_none_or(|it| *it == seq)
         };
         let (mut events, mut versions) = (self.log.events(), Vec::new());
-        for (child, newest) in self.saves_after(self.relations.node(seq))? {
+        for (child, newest) in self.revisions_after(self.relations.node(seq))? {
             if child == newest
                 || events.get(child)?.role == RoleKind::User
                     && self.relations.of_node(child).any(was_followed)
@@ -236,34 +236,36 @@ impl Tree<'_> {
     }
 
     /// The revision that has replaced a reply at the same place, if there is one.
-    pub fn later_save(&self, seq: u64) -> Result<Option<u64>, HistoryError> {
+    pub fn later_revision(&self, seq: u64) -> Result<Option<u64>, HistoryError> {
         if self.log.conversation.events_with_id() == 0 || self.log.events().get(seq)?.role == RoleKind::User {
             return Ok(None);
         }
         let node = self.relations.node(seq);
-        let saves = self.saves_after(self.parent(node))?;
-        Ok(saves.into_iter().find_map(|(child, newest)| (child == node && newest != node).then_some(newest)))
+        let revisions = self.revisions_after(self.parent(node))?;
+        Ok(revisions
+            .into_iter()
+            .find_map(|(child, newest)| (child == node && newest != node).then_some(newest)))
     }
 
-    /// The children of a node, each with the newest of them that has the same ID. No save replaces one that
-    /// was edited in place, unless that waits for a tool call which may have gone further since.
-    fn saves_after(&self, parent: u64) -> Result<Vec<(u64, u64)>, HistoryError> {
+    /// The children of a node, each with the newest of them that has the same ID. No revision replaces one
+    /// that was edited in place, unless that waits for a tool call which may have gone further since.
+    fn revisions_after(&self, parent: u64) -> Result<Vec<(u64, u64)>, HistoryError> {
         let mut children = self.listed_children().get(&parent).cloned().unwrap_or_default();
         if self.is_node(parent + 1) && self.parent(parent + 1) == parent {
             children.insert(parent + 1);
         }
-        let has_saves = children.len() > 1 && self.log.conversation.events_with_id() > 0;
-        let (mut saves, mut newest, mut run, mut ids) = (Vec::new(), BTreeMap::new(), 0, BTreeMap::new());
+        let has_revisions = children.len() > 1 && self.log.conversation.events_with_id() > 0;
+        let (mut revisions, mut newest, mut run, mut ids) = (Vec::new(), BTreeMap::new(), 0, BTreeMap::new());
         for seq in children.into_iter().rev() {
-            if has_saves && run != run_of(seq) {
+            if has_revisions && run != run_of(seq) {
                 run = run_of(seq);
                 ids = self.ids.event_ids(self.log.id, run..run + EVENT_RUN)?.into_iter().collect();
             }
-            let save = ids.get(&seq).map_or(seq, |own| *newest.entry(own.id).or_insert(seq));
-            saves.push((seq, if save != seq && self.stays_as_edited(seq)? { seq } else { save }));
+            let revision = ids.get(&seq).map_or(seq, |own| *newest.entry(own.id).or_insert(seq));
+            revisions.push((seq, if revision != seq && self.stays_as_edited(seq)? { seq } else { revision }));
         }
-        saves.reverse();
-        Ok(saves)
+        revisions.reverse();
+        Ok(revisions)
     }
 
     fn stays_as_edited(&self, node: u64) -> Result<bool, HistoryError> {

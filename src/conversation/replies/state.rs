@@ -83,13 +83,17 @@ impl Reply {
     }
 
     pub(crate) fn finish(&mut self, status: ReplyStatus, end: ReplyEnd, at_ms: u64) {
-        (self.info.status, self.info.end) = (status, Some(end));
-        (self.options, self.since_ms) = (None, at_ms);
+        self.info.status = status;
+        self.info.end = Some(end);
+        self.options = None;
+        self.since_ms = at_ms;
         self.details.iter_mut().for_each(|details| details.note = None);
     }
 
     pub(crate) fn drop_chunks(&mut self) {
-        (self.pieces, self.packed, self.info.has_chunks) = (Vec::new(), 0, false);
+        self.pieces = Vec::new();
+        self.packed = 0;
+        self.info.has_chunks = false;
     }
 
     /// When the next part of an ended reply is forgotten. 0 for an unfinished one, which leaders always
@@ -140,7 +144,9 @@ impl Replies {
             if reply.is_unfinished() {
                 continue;
             }
-            (ended, pieces, seqs) = (ended + 1, pieces + reply.pieces.len(), seqs + reply.seqs().len());
+            ended += 1;
+            pieces += reply.pieces.len();
+            seqs += reply.seqs().len();
             if ended > MAX_ENDED || seqs > MAX_ENDED_ITEMS {
                 self.list.remove(at);
             } else if pieces > MAX_ENDED_ITEMS {
@@ -163,7 +169,8 @@ impl Replies {
                     reply.finish(ReplyStatus::Stopped, ReplyEnd { seqs: Vec::new(), version }, at_ms);
                 }
                 reply.drop_chunks();
-                (reply.options, reply.redacted) = (None, Some(seq));
+                reply.options = None;
+                reply.redacted = Some(seq);
             }
         }
     }

@@ -168,7 +168,7 @@ impl Conversation {
         history: &dyn History,
         keep: u64,
     ) -> Result<u64, HistoryError> {
-        let may_be_trimmed = self.standing().may_be_trimmed(keep) && self.copied_from().is_none();
+        let may_be_trimmed = self.archive_progress().may_be_trimmed(keep) && self.copied_from().is_none();
         let Some(archived) = self.archived_version.filter(|_| may_be_trimmed) else {
             return Ok(self.trimmed_seq);
         };

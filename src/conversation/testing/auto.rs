@@ -46,7 +46,7 @@ struct Agent {
     /// What the provider bills for every request, and for messages by their seq, beyond their counts.
     base: u64,
     hidden: BTreeMap<u64, u64>,
-    /// What it reports instead of the true bill.
+    /// What it reports instead of the true billed input.
     reports: fn(u64, u64) -> u64,
     has_receipts: bool,
     /// Each request, and its true size without what is reserved.
@@ -75,13 +75,13 @@ impl Agent {
         self.base + plan.used_tokens + whole.filter_map(|message| self.hidden.get(&message.seq)).sum::<u64>()
     }
 
-    /// Calls the model, and appends its reply with the bill.
+    /// Calls the model, and appends its reply with the billed input.
     fn reply(&mut self, reply: NewMessage) {
         let plan = request(&self.chat);
         assert_eq!(plan.over_budget, None);
         let size = self.size_of(&plan);
         let billed_tokens = (self.reports)(size, self.requests.len() as u64) as u32;
-        let receipt = plan.receipt.filter(|_| self.has_receipts);
+        let receipt = if self.has_receipts { plan.receipt } else { None };
         self.add(
             NewMessage { hints: Hints { billed_tokens, is_net: true, receipt, ..Hints::NONE }, ..reply },
             0,
@@ -120,9 +120,9 @@ impl Agent {
 
 #[test]
 fn windows_keep_the_task_and_their_beginning_and_clear_only_results_that_were_read() {
-    let mut agent = Agent::new(0, |bill, _| bill);
+    let mut agent = Agent::new(0, |billed_input, _| billed_input);
     agent.work(150, 0, &mut Rng::new(1));
-    assert!(agent.chat.current().last_seq() > 3 * 256, "it passes several checkpoints");
+    assert!(agent.chat.current().last_seq() > 3 * 256, "it passes several forced cuts");
     for (plan, _) in &agent.requests {
         assert_eq!(seqs(plan)[..2], [1, 2]);
         let newest = plan.messages.last().unwrap().seq;
@@ -135,10 +135,10 @@ fn windows_keep_the_task_and_their_beginning_and_clear_only_results_that_were_re
 }
 
 #[test]
-fn bills_keep_requests_within_the_budget_when_counts_are_too_low() {
+fn billed_inputs_keep_requests_within_the_budget_when_counts_are_too_low() {
     let cases = [(0, 60), (3_000, 0), (5_000, 30)];
     for ((base, percent), has_receipts) in cases.into_iter().flat_map(|case| [(case, false), (case, true)]) {
-        let mut agent = Agent { has_receipts, ..Agent::new(base, |bill, _| bill) };
+        let mut agent = Agent { has_receipts, ..Agent::new(base, |billed_input, _| billed_input) };
         agent.work(100, percent, &mut Rng::new(2));
         // Only the newest result has not been billed yet.
         let largest = agent.requests.iter().map(|(_, size)| *size).max().unwrap();
@@ -152,7 +152,7 @@ fn bills_keep_requests_within_the_budget_when_counts_are_too_low() {
 
 #[test]
 fn a_file_counts_as_it_was_billed_until_it_leaves_the_window() {
-    let mut agent = Agent::new(0, |bill, _| bill);
+    let mut agent = Agent::new(0, |billed_input, _| billed_input);
     let rng = &mut Rng::new(3);
     agent.work(1, 0, rng);
     agent.add(with_file(), 5_000);
@@ -175,7 +175,7 @@ fn a_new_result_is_shortened_if_it_would_not_fit_as_it_will_be_billed() {
     for (percent, file, tokens, is_shortened) in
         [(30, 0, 5_000, false), (30, 0, 6_800, true), (0, 5_000, 1_500, false), (0, 5_000, 3_500, true)]
     {
-        let mut agent = Agent::new(0, |bill, _| bill);
+        let mut agent = Agent::new(0, |billed_input, _| billed_input);
         let rng = &mut Rng::new(5);
         agent.work(3, percent, rng);
         agent.add(with_file(), file);
@@ -193,7 +193,7 @@ fn a_new_result_is_shortened_if_it_would_not_fit_as_it_will_be_billed() {
 
 #[test]
 fn a_task_that_fills_the_budget_is_read_whole_and_then_keeps_half_of_it() {
-    let mut agent = Agent::new(0, |bill, _| bill);
+    let mut agent = Agent::new(0, |billed_input, _| billed_input);
     agent.add(said(7_800), 0);
     agent.reply(text(10));
     agent.work(40, 0, &mut Rng::new(7));
@@ -212,14 +212,14 @@ fn a_task_that_fills_the_budget_is_read_whole_and_then_keeps_half_of_it() {
 }
 
 #[test]
-fn wrong_bills_neither_block_nor_empty_the_window() {
+fn wrong_billed_inputs_neither_block_nor_empty_the_window() {
     let wrong: [fn(u64, u64) -> u64; 6] = [
         |_, _| 0,
         |_, _| 1,
         |_, _| u32::MAX.into(),
-        |bill, _| bill * 1_000,
-        |bill, call| if call % 7 == 3 { 12 } else { bill },
-        |bill, call| if call % 40 == 5 { bill * 20 } else { bill },
+        |billed_input, _| billed_input * 1_000,
+        |billed_input, call| if call % 7 == 3 { 12 } else { billed_input },
+        |billed_input, call| if call % 40 == 5 { billed_input * 20 } else { billed_input },
     ];
     for (case, reports) in wrong.into_iter().chain(wrong).enumerate() {
         let mut agent = Agent { has_receipts: case >= wrong.len(), ..Agent::new(0, reports) };
@@ -230,10 +230,10 @@ fn wrong_bills_neither_block_nor_empty_the_window() {
     }
 }
 
-/// The bills are for windows that were cut at other times than those for the new budget are.
+/// The billed inputs are for windows that were cut at other times than those for the new budget are.
 #[test]
 fn another_budget_and_other_tools_use_what_was_learned() {
-    let mut agent = Agent::new(0, |bill, _| bill);
+    let mut agent = Agent::new(0, |billed_input, _| billed_input);
     let (rng, mut sizes) = (&mut Rng::new(6), Vec::new());
     for _ in 0..40 {
         agent.work(1, 40, rng);
@@ -253,8 +253,10 @@ fn another_budget_and_other_tools_use_what_was_learned() {
 #[test]
 fn a_usage_that_sums_several_requests_is_ignored() {
     for has_receipts in [false, true] {
-        let sums = |bill, call| if call > 2 && call % 3 == 0 { bill * (2 + call % 2) } else { bill };
-        let [right, summed] = [|bill, _| bill, sums].map(|reports| {
+        let sums = |billed_input, call| {
+            if call > 2 && call % 3 == 0 { billed_input * (2 + call % 2) } else { billed_input }
+        };
+        let [right, summed] = [|billed_input, _| billed_input, sums].map(|reports| {
             let mut agent = Agent { has_receipts, ..Agent::new(0, reports) };
             for _ in 0..150 {
                 agent.add(said(100), 0);
@@ -267,9 +269,9 @@ fn a_usage_that_sums_several_requests_is_ignored() {
 }
 
 #[test]
-fn lower_bills_remove_what_the_first_one_added() {
+fn lower_billed_inputs_remove_what_the_first_one_added() {
     for has_receipts in [false, true] {
-        let mut agent = Agent { has_receipts, ..Agent::new(5_000, |bill, _| bill) };
+        let mut agent = Agent { has_receipts, ..Agent::new(5_000, |billed_input, _| billed_input) };
         let rng = &mut Rng::new(8);
         agent.work(3, 0, rng);
         agent.base = 0;
@@ -281,7 +283,7 @@ fn lower_bills_remove_what_the_first_one_added() {
 
 #[test]
 fn a_receipt_keeps_a_summary_during_the_call_from_counting_as_surplus() {
-    let mut agent = Agent { has_receipts: true, ..Agent::new(0, |bill, _| bill) };
+    let mut agent = Agent { has_receipts: true, ..Agent::new(0, |billed_input, _| billed_input) };
     for _ in 0..6 {
         agent.add(said(500), 0);
         agent.reply(text(500));
@@ -303,9 +305,9 @@ fn a_receipt_keeps_a_summary_during_the_call_from_counting_as_surplus() {
 }
 
 #[test]
-fn after_an_overflow_the_request_fits_and_the_next_bills_restore_the_room() {
+fn after_an_overflow_the_request_fits_and_the_next_billed_inputs_restore_the_room() {
     for (hidden, regenerates) in [(1_000, false), (5_000, false), (5_000, true)] {
-        let mut agent = Agent { has_receipts: true, ..Agent::new(0, |bill, _| bill) };
+        let mut agent = Agent { has_receipts: true, ..Agent::new(0, |billed_input, _| billed_input) };
         let rng = &mut Rng::new(9);
         while request(&agent.chat).used_tokens < BUDGET - 900 {
             agent.work(1, 0, rng);
@@ -338,7 +340,7 @@ fn after_an_overflow_the_request_fits_and_the_next_bills_restore_the_room() {
 
 #[test]
 fn tools_that_no_read_names_keep_their_room_through_cuts_and_summaries() {
-    let mut agent = Agent { has_receipts: true, ..Agent::new(0, |bill, _| bill) };
+    let mut agent = Agent { has_receipts: true, ..Agent::new(0, |billed_input, _| billed_input) };
     let rng = &mut Rng::new(10);
     agent.work(1, 0, rng);
     agent.base = 3_500;
@@ -391,8 +393,8 @@ fn a_message_of_many_steps_keeps_its_last_result_whole() {
 }
 
 #[test]
-fn bills_from_before_a_summary_cause_no_cut_after_it() {
-    let mut agent = Agent::new(0, |bill, _| bill);
+fn billed_inputs_from_before_a_summary_cause_no_cut_after_it() {
+    let mut agent = Agent::new(0, |billed_input, _| billed_input);
     for _ in 0..7 {
         agent.add(said(500), 0);
         agent.reply(text(500));

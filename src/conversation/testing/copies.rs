@@ -61,7 +61,7 @@ impl Chat {
     }
 
     fn switch(&mut self, to_seq: u64) -> Outcome {
-        self.real.apply(Action::Switch(Switch { to_seq, knows_saves: true, ..Switch::default() }))
+        self.real.apply(Action::Switch(Switch { to_seq, knows_revisions: true, ..Switch::default() }))
     }
 
     fn remove(&mut self, from_seq: u64, to_seq: u64) {
@@ -90,7 +90,7 @@ impl Chat {
     /// The transcript. A message with versions is followed by all of them.
     fn page(&self) -> String {
         let (tree, seqs) =
-            (self.real.current().tree(&self.real.id, &self.real.store).unwrap(), self.real.standing());
+            (self.real.current().tree(&self.real.id, &self.real.store).unwrap(), self.real.transcript_seqs());
         let shown = |(seq, versions): (&u64, Vec<u64>)| match versions
             .iter()
             .map(|seq| self.name(*seq))
@@ -225,7 +225,7 @@ fn a_result_keeps_its_call_or_finds_the_one_that_replaces_it() {
 }
 
 #[test]
-fn a_switch_brings_back_no_save_whose_calls_have_gone_further() {
+fn a_switch_brings_back_no_revision_whose_calls_have_gone_further() {
     let mut chat = Chat::new("q1 c0");
     chat.write(1, "c0. q2");
     chat.write(1, "a1");
@@ -273,7 +273,7 @@ fn a_trimmed_body_that_was_redacted_since_it_was_read_is_wiped_again() {
     chat.real.apply(Action::Redact { seq: 2, stand_in: message("a"), at_version: None });
     let command = chat
         .real
-        .command(Guard::default(), Action::Switch(Switch { to_seq: 2, from_bodies, knows_saves: true }));
+        .command(Guard::default(), Action::Switch(Switch { to_seq: 2, from_bodies, knows_revisions: true }));
     let (command, locations) =
         Command::decode(command.encode(), FrameLocation { segment: 9, offset: 9 }).unwrap();
     let effects = apply(chat.real.conversation.as_mut(), 99, &command, &locations, &chat.real.store).unwrap();

@@ -247,7 +247,8 @@ proptest! {
         // It grows while it is filled in.
         let more = (at_seq + 1..).zip(&more).map(|(seq, (which, back))| message(seq, *which, *back));
         let mut more = more.collect::<Vec<_>>().into_iter();
-        (fork.now_ms, copy.now_ms) = (source.now_ms + 1, source.now_ms + 1);
+        fork.now_ms = source.now_ms + 1;
+        copy.now_ms = source.now_ms + 1;
         let mut uncopied = fill(&mut fork, &from, &FillPart::Nothing);
         loop {
             let next: Vec<_> = more.by_ref().take(50).collect();

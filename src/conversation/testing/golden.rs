@@ -239,23 +239,23 @@ fn printed(outcome: Outcome) -> String {
             format!("written: seqs {seqs:?}, version {version}{created}{deduped}\n")
         }
         Outcome::Rewound { version, from_seq, to_seq, .. } if to_seq < from_seq => {
-            format!("nothing to take back, version {version}\n")
+            format!("nothing to rewind, version {version}\n")
         }
         Outcome::Rewound { version, from_seq, to_seq, earlier } => {
             let earlier = if earlier.is_empty() { String::new() } else { format!(" without {earlier:?}") };
-            format!("took back {from_seq}..{to_seq}{earlier}: version {version}\n")
+            format!("rewound {from_seq}..{to_seq}{earlier}: version {version}\n")
         }
         Outcome::Tombstoned { changed } => {
             format!("tombstoned{}\n", if changed { "" } else { ": unchanged" })
         }
         Outcome::Rejected(rejection) => match &rejection {
             Rejection::InvalidRange { covering: Some((from, to)), .. } => {
-                format!("refused: {rejection} (covering {from}..{to})\n")
+                format!("rejected: {rejection} (covering {from}..{to})\n")
             }
             Rejection::TooManyKeys { retry_after_ms } => {
-                format!("refused: {rejection} (retry in {retry_after_ms} ms)\n")
+                format!("rejected: {rejection} (retry in {retry_after_ms} ms)\n")
             }
-            _ => format!("refused: {rejection}\n"),
+            _ => format!("rejected: {rejection}\n"),
         },
         Outcome::Settled { .. } => unreachable!("settled() prints these"),
         other => unreachable!("no script does that: {other:?}"),

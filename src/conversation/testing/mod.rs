@@ -230,7 +230,7 @@ impl Harness {
     }
 
     /// The seqs of the transcript.
-    pub(super) fn standing(&self) -> Vec<u64> {
+    pub(super) fn transcript_seqs(&self) -> Vec<u64> {
         self.log().transcript().unwrap().after(0).collect()
     }
 

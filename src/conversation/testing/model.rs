@@ -167,7 +167,7 @@ impl Model {
         let mut since = newest_first.take_while(|item| !matches!(item, ModelItem::Event(_)));
         let limit =
             since.find_map(|item| if let ModelItem::Overflow(limit) = item { Some(*limit) } else { None });
-        limit.filter(|_| last_seq > 0)
+        if last_seq > 0 { limit } else { None }
     }
 
     pub(super) fn version(&self) -> u64 {
@@ -215,19 +215,19 @@ impl Model {
     }
 
     /// The seqs of all events that were not rewound, including those that a summary covers.
-    pub(super) fn standing_at(&self, version: u64) -> Vec<u64> {
-        let mut standing = Vec::new();
+    pub(super) fn transcript_at(&self, version: u64) -> Vec<u64> {
+        let mut transcript = Vec::new();
         for item in &self.items[..=version as usize] {
             match item {
-                ModelItem::Event(seq) => standing.push(*seq),
-                ModelItem::Rewound { from, to } => standing.retain(|seq| seq < from || to < seq),
+                ModelItem::Event(seq) => transcript.push(*seq),
+                ModelItem::Rewound { from, to } => transcript.retain(|seq| seq < from || to < seq),
                 ModelItem::Compaction { from, to, replacement } if replacement.is_empty() => {
-                    standing.retain(|seq| seq < from || to < seq);
+                    transcript.retain(|seq| seq < from || to < seq);
                 }
                 _ => {}
             }
         }
-        standing
+        transcript
     }
 
     /// Pairs of a result and its call in the log as of a version.

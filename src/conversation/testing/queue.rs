@@ -163,7 +163,7 @@ impl Model {
                     })));
                 }
                 self.log.push(OTHER);
-                self.call = call.filter(|_| !is_stopped);
+                self.call = if is_stopped { None } else { call };
             }
             Op::Result => {
                 let Some(call) = self.call.take() else { return };

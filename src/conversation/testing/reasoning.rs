@@ -68,7 +68,8 @@ impl Chat {
                         "a gap before {} in {plan:#?}",
                         message.seq
                     );
-                    (previous, self.sent) = (Some(crc), self.sent + 1);
+                    previous = Some(crc);
+                    self.sent += 1;
                 }
                 edits = edits.into_iter().skip(1).collect();
             }
@@ -88,7 +89,7 @@ impl Chat {
         let mut reply = self.unique(reply);
         reply.parts.insert(0, spoken(RoleKind::Other, "thinking", ToolRef::None, 30).parts.remove(0));
         reply.token_count += 30;
-        reply.hints.receipt = plan.receipt.filter(|_| self.has_receipts);
+        reply.hints.receipt = if self.has_receipts { plan.receipt } else { None };
         self.bound_to.insert(crc32c::crc32c(&reply.body), (self.query.preamble, seen, previous));
         self.real.apply(append(vec![reply]));
     }
@@ -107,7 +108,9 @@ impl Chat {
     fn summarise(&mut self) {
         let Harness { id, store, .. } = &self.real;
         let plan = plan_compaction(self.real.current(), id, store, &CompactionQuery::default()).unwrap();
-        if let Some(plan) = plan.filter(|_| self.rng.below(4) == 0) {
+        if let Some(plan) = plan
+            && self.rng.below(4) == 0
+        {
             let range = CompactRange { from: Some(plan.from_seq), to: Some(plan.to_seq) };
             let replacement = vec![self.unique(text(80))];
             self.real.apply(Action::Summarise { range, replacement, if_version: None, read_version: None });

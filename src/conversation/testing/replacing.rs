@@ -12,8 +12,8 @@ use crate::*;
 
 #[derive(Clone, Debug)]
 enum Op {
-    /// Saves messages with `replace`.
-    Save(Vec<EventId>),
+    /// Stores messages with `replace`.
+    Replace(Vec<EventId>),
     /// Replaces this many of the newest events by one message, under an idempotency key.
     Regenerate(usize, EventId),
     /// Sends an earlier request again.
@@ -30,7 +30,7 @@ fn op() -> impl Strategy<Value = Op> {
         messages
     });
     prop_oneof![
-        8 => batch.prop_map(Op::Save),
+        8 => batch.prop_map(Op::Replace),
         3 => (1..3_usize, message()).prop_map(|(count, own)| Op::Regenerate(count, own)),
         4 => any::<prop::sample::Index>().prop_map(Op::Retry),
         2 => Just(Op::Summarise),
@@ -59,7 +59,7 @@ impl Chat {
         self.log.push(own);
     }
 
-    fn save(&mut self, messages: &[EventId]) {
+    fn replace(&mut self, messages: &[EventId]) {
         let messages: Vec<EventId> = messages.iter().copied().filter(|own| !self.is_redacted(*own)).collect();
         let changed = messages.iter().filter(|own| !self.log.contains(own));
         let kept = changed.filter_map(|own| self.position_of(*own)).min().unwrap_or(self.shown.len());
@@ -96,8 +96,8 @@ proptest! {
         real.apply(put());
         for op in ops {
             let request = match op {
-                Op::Save(messages) => {
-                    chat.save(&messages);
+                Op::Replace(messages) => {
+                    chat.replace(&messages);
                     Write { replace: true, ..write(&messages) }
                 }
                 Op::Regenerate(count, own) => {
@@ -129,7 +129,7 @@ proptest! {
             }
             let log = real.store.event_ids(&real.id, 1..u64::MAX).unwrap();
             assert_eq!(log, Vec::from_iter((1..).zip(chat.log.iter().copied())));
-            assert_eq!(real.standing(), Vec::from_iter(chat.shown.iter().map(|at| *at as u64 + 1)));
+            assert_eq!(real.transcript_seqs(), Vec::from_iter(chat.shown.iter().map(|at| *at as u64 + 1)));
         }
     }
 }
@@ -137,35 +137,35 @@ proptest! {
 #[test]
 fn a_write_is_a_repetition_or_applied_as_a_whole_or_rejected() {
     let own = |id, content| EventId { id, content };
-    let save = |ids: &[EventId]| Write { replace: true, ..write(ids) };
-    let unkeyed = |to_seq, ids: &[EventId]| Write { rewind_to: Some(to_seq), ..save(ids) };
+    let replacing = |ids: &[EventId]| Write { replace: true, ..write(ids) };
+    let unkeyed = |to_seq, ids: &[EventId]| Write { rewind_to: Some(to_seq), ..replacing(ids) };
     let idempotency = Some(Idempotency { key: [1; 16], body: [1; 16] });
     let edit = |to_seq, ids: &[EventId]| Write { idempotency, ..unkeyed(to_seq, ids) };
     // Event 2 has replaced event 1. Event 3 was rewound. `None` means that the write is rejected.
     for (case, redacted, request, expected) in [
-        ("late retry", None, save(&[own(1, 1)]), Some(vec![2, 4])),
-        ("late retry of a rewound message", None, save(&[own(2, 1)]), Some(vec![2, 4])),
-        ("outdated history", None, save(&[own(1, 1), own(9, 1)]), Some(vec![2, 4, 5])),
-        ("history with a rewound message", None, save(&[own(2, 1), own(9, 1)]), Some(vec![2, 4, 5])),
-        ("the same if nothing stays after it", None, save(&[own(2, 1), own(3, 2)]), Some(vec![2, 5, 6])),
+        ("late retry", None, replacing(&[own(1, 1)]), Some(vec![2, 4])),
+        ("late retry of a rewound message", None, replacing(&[own(2, 1)]), Some(vec![2, 4])),
+        ("outdated history", None, replacing(&[own(1, 1), own(9, 1)]), Some(vec![2, 4, 5])),
+        ("history with a rewound message", None, replacing(&[own(2, 1), own(9, 1)]), Some(vec![2, 4, 5])),
+        ("the same if nothing stays after it", None, replacing(&[own(2, 1), own(3, 2)]), Some(vec![2, 5, 6])),
         ("edit back to an earlier text", None, edit(1, &[own(1, 1)]), Some(vec![5])),
         ("the same without a key", None, unkeyed(1, &[own(1, 1)]), Some(vec![5])),
         ("back to a rewound reply", None, edit(3, &[own(2, 1)]), Some(vec![2, 5])),
-        ("edit after an older save was redacted", Some(1), edit(1, &[own(1, 3)]), Some(vec![5])),
-        ("the same may be the redacted text", Some(1), save(&[own(1, 3)]), None),
-        ("redacted message again", Some(2), save(&[own(1, 3)]), Some(vec![2, 4])),
+        ("edit after an older revision was redacted", Some(1), edit(1, &[own(1, 3)]), Some(vec![5])),
+        ("the same may be the redacted text", Some(1), replacing(&[own(1, 3)]), None),
+        ("redacted message again", Some(2), replacing(&[own(1, 3)]), Some(vec![2, 4])),
         ("edit of a redacted message", Some(2), edit(1, &[own(1, 3)]), None),
     ] {
         let mut real = Harness::new();
         real.apply(put());
-        for write in [save(&[own(1, 1)]), save(&[own(1, 2), own(2, 1)]), unkeyed(2, &[own(3, 1)])] {
+        for write in [replacing(&[own(1, 1)]), replacing(&[own(1, 2), own(2, 1)]), unkeyed(2, &[own(3, 1)])] {
             real.apply(Action::Write(Box::new(write)));
         }
         if let Some(seq) = redacted {
             real.apply(Action::Redact { seq, stand_in: text(0), at_version: None });
         }
         let is_applied = matches!(real.apply(Action::Write(Box::new(request))), Outcome::Written(_));
-        assert_eq!(is_applied.then(|| real.standing()), expected, "{case}");
+        assert_eq!(is_applied.then(|| real.transcript_seqs()), expected, "{case}");
     }
 }
 
@@ -179,7 +179,7 @@ fn a_retry_rewinds_nothing_although_its_first_attempt_changed_nothing() {
     for action in [Action::Write(Box::new(message)), regenerate.clone(), append(vec![text(1)]), regenerate] {
         real.apply(action);
     }
-    assert_eq!(real.standing(), [1, 2]);
+    assert_eq!(real.transcript_seqs(), [1, 2]);
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn ids_show_a_retry_that_has_no_key() {
     let own = |id| EventId { id, content: 1 };
     let mut send = |rewind_to, ids: &[EventId]| {
         real.apply(Action::Write(Box::new(Write { rewind_to, ..write(ids) })));
-        real.standing()
+        real.transcript_seqs()
     };
     send(None, &[own(1), own(2)]);
     assert_eq!(send(Some(0), &[own(1)]), [3], "the user message is sent again, for another reply");
@@ -230,7 +230,7 @@ fn only_older_commands_count_rewinds_as_summaries() {
     );
     Replay::default().complete(&mut piece, &[]);
     restored.apply(Action::Restore(piece));
-    assert_eq!(restored.standing(), real.standing());
+    assert_eq!(restored.transcript_seqs(), real.transcript_seqs());
 }
 
 #[test]

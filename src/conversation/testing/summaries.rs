@@ -104,7 +104,7 @@ impl Chat {
         self.kinds[seq as usize - 1]
     }
 
-    fn standing(&self) -> impl DoubleEndedIterator<Item = u64> {
+    fn transcript_seqs(&self) -> impl DoubleEndedIterator<Item = u64> {
         (1..=self.kinds.len() as u64).filter(|seq| !self.rewound.contains(seq))
     }
 
@@ -129,9 +129,10 @@ impl Chat {
                 is_followed.then(|| self.follow());
             }
             Op::Rewind(turns) => {
-                let asked = self.standing().rev().filter(|seq| self.kind(*seq) == Kind::User).nth(turns - 1);
+                let asked =
+                    self.transcript_seqs().rev().filter(|seq| self.kind(*seq) == Kind::User).nth(turns - 1);
                 let Some(from_seq) = asked else { return };
-                let to_seq = self.standing().rev().find(|seq| *seq < from_seq).unwrap_or(0);
+                let to_seq = self.transcript_seqs().rev().find(|seq| *seq < from_seq).unwrap_or(0);
                 let rewound = self.real.apply(Action::Rewind { to_seq: to_seq as i64 });
                 let Outcome::Rewound { from_seq, to_seq, .. } = rewound else { panic!("{rewound:?}") };
                 self.rewound.extend(from_seq..=to_seq);
@@ -176,7 +177,7 @@ impl Chat {
         self.real.current().summaries().iter().any(|summary| covers(summary) && !summary.is_rewound())
     }
 
-    /// The next plan. Checks its range and its transcript.
+    /// The next plan. Checks its range and its summary input.
     fn plan(&self) -> Option<CompactionPlan> {
         let plan =
             plan_compaction(self.real.current(), &self.real.id, &self.real.store, &self.query).unwrap();
@@ -186,11 +187,11 @@ impl Chat {
         let plan = plan?;
         let of_kind =
             |kind| plan.sources.iter().filter(move |source| source.kind == kind).map(|source| source.seq);
-        let in_range = self.standing().filter(|seq| (plan.from_seq..=plan.to_seq).contains(seq));
+        let in_range = self.transcript_seqs().filter(|seq| (plan.from_seq..=plan.to_seq).contains(seq));
         let live: Vec<u64> = in_range.filter(|seq| !self.is_summarised(*seq)).collect();
         assert_eq!(of_kind(SourceKind::Message).collect::<Vec<_>>(), live);
         assert!(live.iter().all(|seq| self.kind(*seq) != Kind::System));
-        let next = self.standing().find(|seq| *seq > plan.to_seq).expect("the newest message stays");
+        let next = self.transcript_seqs().find(|seq| *seq > plan.to_seq).expect("the newest message stays");
         match of_kind(SourceKind::Task).next() {
             Some(task) => {
                 assert_eq!((self.kind(task), task + 1), (Kind::User, plan.from_seq));
@@ -214,7 +215,7 @@ impl Chat {
         let is_shown =
             |seq| window.messages.iter().any(|message| message.seq == seq && message.to_seq.is_none());
         let lost: Vec<u64> =
-            self.standing().filter(|seq| !is_shown(*seq) && !self.is_summarised(*seq)).collect();
+            self.transcript_seqs().filter(|seq| !is_shown(*seq) && !self.is_summarised(*seq)).collect();
         assert_eq!(lost, [0; 0], "{:?} {:?}", window.segments, window.left_out);
     }
 }

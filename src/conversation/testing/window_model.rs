@@ -214,7 +214,8 @@ impl Log<'_> {
             let (mut begins_turn, mut next) = (vec![false; stretch.len()], stretch.len());
             for at in (0..stretch.len()).rev() {
                 if stretch[at].who == Who::User && !self.is_interjection(&stretch, at, next) {
-                    (begins_turn[at], next) = (true, at);
+                    begins_turn[at] = true;
+                    next = at;
                 }
             }
             for (at, said) in stretch.iter().enumerate() {
@@ -495,7 +496,9 @@ impl Choice {
         }
         let mut goes_on = true;
         let mut finished = rounds;
-        if let Some((newest, rest)) = rounds.split_last().filter(|_| user_message_fits) {
+        if let Some((newest, rest)) = rounds.split_last()
+            && user_message_fits
+        {
             finished = rest;
             let tokens = size(&[newest]).0;
             if self.used + tokens <= self.budget {
@@ -622,7 +625,9 @@ fn shorten(pieces: &mut [Piece], room: u64, max_tokens: u64) {
         }
         shorten_round(piece, room, max_tokens);
         piece.tokens_alone = size(&[piece]).0;
-        if let Some(user_message) = user_message.filter(|_| is_last) {
+        if let Some(user_message) = user_message
+            && is_last
+        {
             shorten_round(piece, room.saturating_sub(user_message), max_tokens);
         }
     }

@@ -28,7 +28,7 @@ pub(super) struct WindowParts<'p> {
 impl WindowParts<'_> {
     /// The system message that begins the transcript, if it fits.
     pub(super) fn system(&self) -> Option<&PlannedMessage> {
-        self.system.filter(|_| self.selection.system == Choice::In)
+        if self.selection.system == Choice::In { self.system } else { None }
     }
 }
 

@@ -11,18 +11,18 @@
 //! after it       task                       user               call result  call RESULT  call RESULT
 //! ```
 //!
-//! **[Bills](super::bills).** The replay knows what the window was before each reply. If the provider billed
-//! more than that, the *surplus* counts towards the round before the reply, such as the user message with a
-//! file. So it leaves the window with that round. A lower bill takes surplus back, but never lowers the
-//! stored counts. The first bill's surplus is the *base*: it stands for what every request has, and only a
-//! lower bill removes it. With receipts, later surplus that no file explains joins it. A round that cannot
-//! fit alongside the surplus that stays with it is shortened, as far as it can be. So a wrong bill cannot
-//! block a conversation.
+//! **[Billed inputs](super::billed_inputs).** The replay knows what the window was before each reply. If the
+//! provider billed more than that, the *surplus* counts towards the round before the reply, such as the user
+//! message with a file. So it leaves the window with that round. A lower billed input reduces the surplus,
+//! but never lowers the stored counts. The first billed input's surplus is the *base*: it stands for what
+//! every request has, and only a lower billed input removes it. With receipts, later surplus that no file
+//! explains joins it. A round that cannot fit alongside the surplus that stays with it is shortened, as far
+//! as it can be. So a wrong billed input cannot block a conversation.
 //!
 //! **Overflows.** A report that the provider rejected a request raises the base by all of the budget that
-//! exceeds the reported limit. So it causes a cut, and the next bill corrects it.
+//! exceeds the reported limit. So it causes a cut, and the next billed input corrects it.
 //!
-//! **Forced cuts,** or *checkpoints*. After a fixed number of messages, a log that exceeds the budget is cut
+//! **Forced cuts.** After a fixed number of messages, a log that exceeds the budget is cut
 //! whether or not its window is full. The replay begins at the last such cut, so its cost does not depend on
 //! the log's length.
 
@@ -30,11 +30,11 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::bills::{Bill, Bills, Expected, Verdict};
+use super::billed_inputs::{BilledInput, BilledInputs, Expected, Verdict};
 use super::discounts::saved_by_clearing;
 use super::edits::Editor;
 use super::oversized::{Room, Shortener};
-use super::pinned::FirstBill;
+use super::pinned::FirstBilledInput;
 use super::selection::Size;
 use super::stable_prefix::StableCut;
 use super::turns::{Round, Turns};
@@ -43,14 +43,14 @@ use super::{ChangedBy, Reason};
 use crate::messages::hints::Receipt;
 use crate::record::runs::HistoryError;
 
-/// Checkpoints are a message apart for every this many tokens of the budget, within these bounds. So they are
+/// Forced cuts are a message apart for every this many tokens of the budget, within these bounds. So they are
 /// rarer than other cuts, unless the messages are very short.
-const TOKENS_PER_CHECKPOINT_MESSAGE: u64 = 64;
-const CHECKPOINT_MESSAGES: Range<u64> = 256..32_768;
+const TOKENS_PER_MESSAGE_APART: u64 = 64;
+const FORCED_CUTS_APART: Range<u64> = 256..32_768;
 /// Of what a cut keeps, at most this share has its results whole.
 const WHOLE_SHARE: f64 = 2.0 / 3.0;
 
-/// What the provider's bills say about a window.
+/// What the billed inputs show about a window.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Learned {
     /// Tokens that its request has beyond the counts of its messages and what is reserved.
@@ -78,8 +78,8 @@ pub(super) struct AutoBounds {
     pub(super) reason: Reason,
     /// Larger rounds are shortened.
     pub(super) round_room: Room,
-    pub(super) first_bill: Option<FirstBill>,
-    /// Bills up to this message are for windows that a summary or other change has replaced.
+    pub(super) first_billed_input: Option<FirstBilledInput>,
+    /// Billed inputs up to this message are for windows that a summary or other change has replaced.
     pub(super) replaced_by: ChangedBy,
 }
 
@@ -132,9 +132,9 @@ struct Replay<'r, 'a> {
     /// Oldest first.
     steps: Vec<Step>,
     window: Window,
-    bills: Bills,
-    /// The message whose arrival made the checkpoint. 0 if there is none.
-    checkpoint_seq: u64,
+    billed_inputs: BilledInputs,
+    /// The message whose arrival made the forced cut. 0 if there is none.
+    forced_cut_seq: u64,
 }
 
 /// The cut of the window that ends with the newest message. Nothing may have been read from `turns` before.
@@ -151,11 +151,11 @@ pub(super) fn cut(
         smaller_rooms: Vec::new(),
         steps: Vec::new(),
         window: Window::default(),
-        bills: Bills::default(),
-        checkpoint_seq: 0,
+        billed_inputs: BilledInputs::default(),
+        forced_cut_seq: 0,
     };
-    let checkpoint = replay.read()?;
-    let start = checkpoint.unwrap_or(0);
+    let forced_cut = replay.read()?;
+    let start = forced_cut.unwrap_or(0);
     let rejected = replay.rejected_step().filter(|(at, _)| *at >= start);
     for at in 0..replay.steps.len() {
         replay.learn(at, at > start)?;
@@ -165,10 +165,10 @@ pub(super) fn cut(
         }
         replay.shorten(at)?;
         let tokens = replay.steps[at].tokens;
-        replay.bills.rate.unbilled += tokens;
+        replay.billed_inputs.rate.unbilled += tokens;
         if at >= start {
             replay.window.tokens += tokens;
-            if checkpoint == Some(at) || replay.predicted() > replay.room() {
+            if forced_cut == Some(at) || replay.predicted() > replay.room() {
                 replay.cut_at(at)?;
             }
         }
@@ -177,34 +177,34 @@ pub(super) fn cut(
 }
 
 impl Replay<'_, '_> {
-    /// Reads the steps since the last checkpoint, and a budget's worth before it. Returns the position of
-    /// the checkpoint, or `None` if that was the whole log.
+    /// Reads the steps since the last forced cut, and a budget's worth before it. Returns the position of
+    /// the forced cut, or `None` if that was the whole log.
     fn read(&mut self) -> Result<Option<usize>, HistoryError> {
         let (view, budget) = (self.turns.view, self.bounds.budget);
-        let apart = (budget / TOKENS_PER_CHECKPOINT_MESSAGE)
-            .clamp(CHECKPOINT_MESSAGES.start, CHECKPOINT_MESSAGES.end);
+        let apart = (budget / TOKENS_PER_MESSAGE_APART).clamp(FORCED_CUTS_APART.start, FORCED_CUTS_APART.end);
         let apart = apart.next_power_of_two();
-        let checkpoint_seq = view.nth_live(view.live_count() / apart * apart);
+        let forced_cut_seq = view.nth_live(view.live_count() / apart * apart);
         // Growing these would copy them several times in each turn.
         let expected = view.live_count().min(view.live_count() % apart + apart) as usize;
         self.turns.lines.reserve(expected);
         self.steps.reserve(expected);
-        // Steps after the checkpoint, and the tokens and messages before it.
+        // Steps after the forced cut, and the tokens and messages before it.
         let (mut after, mut tokens, mut messages) = (0, 0, 0);
         while let Some(round) = self.turns.next_round()? {
             let (is_after, begins_turn) =
-                (self.first_seq(&round.lines) > checkpoint_seq, round.begins_turn());
+                (self.first_seq(&round.lines) > forced_cut_seq, round.begins_turn());
             let size = self.push(round)?;
             if is_after {
                 after += 1;
                 continue;
             }
-            // The checkpoint's own round may still grow, which must not change what is read.
+            // The forced cut's own round may still grow, which must not change what is read.
             if self.steps.len() > after + 1 {
-                (tokens, messages) = (tokens + size.tokens, messages + size.messages);
+                tokens += size.tokens;
+                messages += size.messages;
             }
             if tokens > budget || messages > 4 * apart {
-                self.checkpoint_seq = checkpoint_seq;
+                self.forced_cut_seq = forced_cut_seq;
                 if !begins_turn && let Some(user_message) = self.turns.find_user_message()? {
                     self.push(user_message)?;
                     self.window.first = 1;
@@ -215,10 +215,10 @@ impl Replay<'_, '_> {
         self.steps.reverse();
         let mut user_message = None;
         for (at, step) in self.steps.iter_mut().enumerate() {
-            step.user_message = user_message.filter(|_| !step.round.begins_turn());
+            step.user_message = if step.round.begins_turn() { None } else { user_message };
             user_message = if step.round.is_user_message { Some(at) } else { step.user_message };
         }
-        Ok((self.checkpoint_seq > 0).then(|| self.steps.len() - after - 1))
+        Ok((self.forced_cut_seq > 0).then(|| self.steps.len() - after - 1))
     }
 
     fn push(&mut self, mut round: Round) -> Result<Size, HistoryError> {
@@ -245,7 +245,7 @@ impl Replay<'_, '_> {
         if room.tokens == u64::MAX {
             return Ok(());
         }
-        room.tokens = self.bills.rate.fitting(room.tokens);
+        room.tokens = self.billed_inputs.rate.fitting(room.tokens);
         let step = &mut self.steps[at];
         if room.is_exceeded_by(&step.round)
             && self.shortener.shorten(self.turns, self.editor, &mut step.round, room)?.is_some()
@@ -261,10 +261,10 @@ impl Replay<'_, '_> {
         self.steps[at].user_message.map_or(0, |user_message| self.steps[user_message].tokens)
     }
 
-    /// Tokens of the window, with the surplus that its next bill is likely to add. The rate also stands in
-    /// for bills that were stale, or for other windows.
+    /// Tokens of the window, with the surplus that its next billed input is likely to add. The rate also
+    /// stands in for billed inputs that were stale, or for other windows.
     fn predicted(&self) -> u64 {
-        let (rate, counted) = (&self.bills.rate, self.window.tokens - self.window.surplus);
+        let (rate, counted) = (&self.billed_inputs.rate, self.window.tokens - self.window.surplus);
         let billed = self.window.surplus + rate.surplus_of(rate.unbilled.min(counted));
         counted + billed.max(rate.surplus_of(counted))
     }
@@ -295,47 +295,50 @@ impl Replay<'_, '_> {
         if self.window.base < self.room_with_base() { self.window.base } else { 0 }
     }
 
-    /// Learns from the bill of the reply at this position, if it has one. Up to a forced cut, the window
-    /// before it is unknown.
+    /// Learns from the billed input of the reply at this position, if it has one. Up to a forced cut, the
+    /// window before it is unknown.
     fn learn(&mut self, at: usize, knows_window: bool) -> Result<(), HistoryError> {
         let (bounds, lines) = (self.bounds, &self.turns.lines[self.steps[at].round.lines.clone()]);
         if let Some(first) =
-            bounds.first_bill.filter(|first| !self.window.has_base && first.seq <= lines[0].seq)
+            bounds.first_billed_input.filter(|first| !self.window.has_base && first.seq <= lines[0].seq)
         {
-            (self.window.base, self.window.has_base) = (first.surplus, true);
+            self.window.base = first.surplus;
+            self.window.has_base = true;
         }
         let seq = lines[lines.len() - 1].seq;
         let Some(reply) = lines.iter().rfind(|line| line.is_billed) else { return Ok(()) };
         let hints = self.turns.events.get(reply.seq)?.hints;
         let tokens = hints.billed_for_messages(bounds.reserved).unwrap_or(0);
-        // A surplus beyond the budget is judged by its size, since the bill may be wrong.
+        // A surplus beyond the budget is judged by its size, since the billed input may be wrong.
         let receipt =
             hints.window().filter(|sent| tokens < u64::from(sent.tokens).saturating_add(bounds.budget));
-        let bill = Bill { seq, tokens, receipt };
+        let billed_input = BilledInput { seq, tokens, receipt };
         // Without a receipt, the request is assumed to have been read after the message before the reply.
         let answered = at.checked_sub(1).map_or(seq, |before| self.last_seq(&self.steps[before].round.lines));
-        let is_current = bill.receipt.is_some() || ChangedBy::Message(answered) > bounds.replaced_by;
+        let is_current = billed_input.receipt.is_some() || ChangedBy::Message(answered) > bounds.replaced_by;
         let limits_base =
-            bill.receipt.is_some() || is_current && ChangedBy::Message(seq) > bounds.pins_changed_by;
+            billed_input.receipt.is_some() || is_current && ChangedBy::Message(seq) > bounds.pins_changed_by;
         if limits_base {
-            // Every bill includes the base.
-            let most = bill.surplus().unwrap_or(tokens.saturating_sub(bounds.pinned + bounds.summaries));
+            // Every billed input includes the base.
+            let most =
+                billed_input.surplus().unwrap_or(tokens.saturating_sub(bounds.pinned + bounds.summaries));
             self.window.base = self.window.base.min(most);
         }
-        if let Some((sent, surplus)) = bill.receipt.zip(self.bills.confirmed_surplus(bill))
+        if let Some((sent, surplus)) =
+            billed_input.receipt.zip(self.billed_inputs.confirmed_surplus(billed_input))
             && !(knows_window && Receipt::count(self.messages_before(at)) >= { sent.messages })
         {
             // The request had messages that the replay lacks. What their text cannot explain may be in every
             // request.
-            self.window.base = surplus.saturating_sub(self.bills.rate.surplus_of(sent.tokens.into()));
+            self.window.base = surplus.saturating_sub(self.billed_inputs.rate.surplus_of(sent.tokens.into()));
         }
         let expected = (knows_window && is_current).then(|| self.expected(at));
-        match self.bills.judge(bill, expected, bounds.budget) {
-            Verdict::TakeBackWithBase(tokens) if limits_base => {
-                let left = self.take_back(tokens);
+        match self.billed_inputs.judge(billed_input, expected, bounds.budget) {
+            Verdict::ReduceWithBase(tokens) if limits_base => {
+                let left = self.reduce_surplus(tokens);
                 self.window.base = self.window.base.saturating_sub(left);
             }
-            Verdict::TakeBack(tokens) | Verdict::TakeBackWithBase(tokens) => _ = self.take_back(tokens),
+            Verdict::Reduce(tokens) | Verdict::ReduceWithBase(tokens) => _ = self.reduce_surplus(tokens),
             Verdict::Add { to_round, to_base } => {
                 self.add_surplus(at - 1, to_round);
                 self.window.base += to_base;
@@ -383,7 +386,7 @@ impl Replay<'_, '_> {
     }
 
     /// Removes up to this much surplus from the window, the newest first. Returns how much it lacked.
-    fn take_back(&mut self, mut tokens: u64) -> u64 {
+    fn reduce_surplus(&mut self, mut tokens: u64) -> u64 {
         while tokens > 0
             && let Some(&at) = self.window.with_surplus.last()
         {
@@ -415,10 +418,11 @@ impl Replay<'_, '_> {
     fn cut_at(&mut self, newest: usize) -> Result<(), HistoryError> {
         self.window.cut_by = Some(newest);
         let required = self.steps[newest].tokens + self.user_tokens(newest);
-        let left =
-            self.room().saturating_sub(required + self.bills.rate.surplus_of(self.steps[newest].tokens));
+        let left = self
+            .room()
+            .saturating_sub(required + self.billed_inputs.rate.surplus_of(self.steps[newest].tokens));
         let (referred_to, most_for_reply) =
-            (self.referred_to(newest), required + self.bills.rate.fitting(left));
+            (self.referred_to(newest), required + self.billed_inputs.rate.fitting(left));
         let older = left as f64 * self.bounds.cut_to;
         let (most, most_whole) = (required + older as u64, required + (older * WHOLE_SHARE) as u64);
         let (mut first, mut first_whole, mut tokens) = (newest, newest, self.steps[newest].tokens);
@@ -435,7 +439,8 @@ impl Replay<'_, '_> {
             {
                 break;
             }
-            (first, tokens) = (at, tokens + self.steps[at].tokens);
+            first = at;
+            tokens += self.steps[at].tokens;
         }
         let tokens = tokens + self.user_tokens(first);
         let (steps, user_message) = (&self.steps, self.steps[first].user_message);
@@ -443,10 +448,11 @@ impl Replay<'_, '_> {
         window
             .with_surplus
             .retain(|at| (*at >= first || Some(*at) == user_message) && steps[*at].surplus > 0);
-        (window.first, window.first_whole) = (first, first_whole);
-        self.bills.cut_tokens += window.tokens.saturating_sub(tokens);
+        window.first = first;
+        window.first_whole = first_whole;
+        self.billed_inputs.cut_tokens += window.tokens.saturating_sub(tokens);
         let surplus = window.with_surplus.iter().map(|at| steps[*at].surplus).sum();
-        self.bills.cut_surplus += window.surplus.saturating_sub(surplus);
+        self.billed_inputs.cut_surplus += window.surplus.saturating_sub(surplus);
         window.surplus = surplus;
         window.tokens = tokens;
         Ok(())
@@ -467,7 +473,8 @@ impl Replay<'_, '_> {
             }
         }
         if saved > 0 {
-            (self.steps[at].tokens, self.steps[at].surplus) = (tokens, 0);
+            self.steps[at].tokens = tokens;
+            self.steps[at].surplus = 0;
         }
         Ok(())
     }
@@ -478,14 +485,14 @@ impl Replay<'_, '_> {
         let cut = cut_by.map_or(StableCut::default(), |newest| StableCut {
             seq: seq_of(first),
             moved_by: ChangedBy::Message(
-                self.last_seq(&self.steps[newest].round.lines).max(self.checkpoint_seq),
+                self.last_seq(&self.steps[newest].round.lines).max(self.forced_cut_seq),
             ),
             reason: Some(self.bounds.reason),
         });
         AutoCut {
             cut,
             cleared_before: cut_by.map_or(0, |_| seq_of(first_whole)),
-            learned: Learned { surplus: base + surplus, billed_seq: self.bills.matching_seq },
+            learned: Learned { surplus: base + surplus, billed_seq: self.billed_inputs.matching_seq },
             in_budget: self.base_in_budget() + surplus,
             smaller_rooms: self.smaller_rooms,
         }

@@ -87,7 +87,7 @@ pub(super) struct Editor<'a> {
 
 /// What is known about a round while its messages are edited, from the newest to the oldest.
 struct RoundFacts {
-    standing: RoundPosition,
+    round_position: RoundPosition,
     oldest_seq: u64,
     /// Calls with a result in this round, and whether that result is kept.
     resolved: BTreeMap<PartAt, bool>,
@@ -136,16 +136,18 @@ impl<'a> Editor<'a> {
         &mut self,
         turns: &mut Turns<'_>,
         round: &Round,
-        standing: RoundPosition,
+        round_position: RoundPosition,
     ) -> Result<(), HistoryError> {
-        if (!standing.is_ruled || self.rules.keep_all()) && is_regular(&turns.lines[round.lines.clone()]) {
+        if (!round_position.is_ruled || self.rules.keep_all())
+            && is_regular(&turns.lines[round.lines.clone()])
+        {
             return Ok(());
         }
         let mut known = None;
         for position in round.lines.clone() {
             let mut line = turns.lines[position];
             if !line.is_listed {
-                if standing.is_ruled && self.rules.skips_text {
+                if round_position.is_ruled && self.rules.skips_text {
                     let reason = Some(Reason::MessageSkipped);
                     self.keep_edit(&mut line, Edited { emptied: true, reason, ..Edited::default() });
                     turns.lines[position] = line;
@@ -155,7 +157,8 @@ impl<'a> Editor<'a> {
                 }
                 continue;
             }
-            let known = known.get_or_insert_with(|| RoundFacts::before(turns, round, position, standing));
+            let known =
+                known.get_or_insert_with(|| RoundFacts::before(turns, round, position, round_position));
             self.edit_parts(turns, position, &mut line, known)?;
             turns.lines[position] = line;
         }
@@ -175,7 +178,7 @@ impl<'a> Editor<'a> {
         let meta = turns.events.get(line.seq)?.clone();
         let parts = meta.parts.listed().unwrap_or_default();
         let mut edited = Edited::default();
-        let rule = |part| if known.standing.is_ruled { self.rules.edit(part) } else { PartEdit::Keep };
+        let rule = |part| if known.round_position.is_ruled { self.rules.edit(part) } else { PartEdit::Keep };
         edited.parts.extend(parts.iter().map(rule));
         edited.reason = edited.parts.contains(&PartEdit::Drop).then_some(Reason::PartsSkipped);
         let mut made_up = 0;
@@ -265,7 +268,7 @@ impl<'a> Editor<'a> {
             return Ok(MADE_UP_TOKENS);
         }
         let is_skipped = |called: &StoredPart| self.rules.edit(called) == PartEdit::Drop;
-        if is_kept && known.standing.is_ruled && called.is_some_and(is_skipped) {
+        if is_kept && known.round_position.is_ruled && called.is_some_and(is_skipped) {
             edited.drop_result(index);
             return Ok(0);
         }
@@ -279,8 +282,8 @@ impl<'a> Editor<'a> {
         let reason = match known.resolved.get(&call) {
             Some(true) => return 0,
             Some(false) => Reason::PartsSkipped,
-            None if known.standing.is_newest && !known.user_follows => return 0,
-            None if known.standing.is_cut_off => Reason::ResultCompacted,
+            None if known.round_position.is_newest && !known.user_follows => return 0,
+            None if known.round_position.is_cut_off => Reason::ResultCompacted,
             None if self.for_request => return MADE_UP_TOKENS,
             None => Reason::PartsSkipped,
         };
@@ -297,7 +300,7 @@ impl<'a> Editor<'a> {
         }
         // The message is only reasoning. It is kept if the assistant's next message is kept.
         let is_kept = kept(parts, &edited.parts).next().is_some();
-        is_kept && known.next_is_left.unwrap_or(known.standing.is_newest)
+        is_kept && known.next_is_left.unwrap_or(known.round_position.is_newest)
     }
 
     fn keep_edit(&mut self, line: &mut Line, edited: Edited) {
@@ -345,9 +348,14 @@ impl<'a> Editor<'a> {
 
 impl RoundFacts {
     /// Begins in the middle of a round: the lines before `position`, which are newer, list no parts.
-    fn before(turns: &Turns<'_>, round: &Round, position: usize, standing: RoundPosition) -> RoundFacts {
+    fn before(
+        turns: &Turns<'_>,
+        round: &Round,
+        position: usize,
+        round_position: RoundPosition,
+    ) -> RoundFacts {
         let mut known = RoundFacts {
-            standing,
+            round_position,
             oldest_seq: turns.lines[round.lines.end - 1].seq,
             resolved: BTreeMap::new(),
             user_follows: false,

@@ -17,7 +17,7 @@
 
 mod assemble;
 mod auto;
-mod bills;
+mod billed_inputs;
 mod changed_by;
 mod compaction;
 mod discounts;
@@ -44,7 +44,7 @@ pub use self::auto::Learned;
 pub use self::changed_by::ChangedBy;
 pub use self::compaction::{
     CompactionPlan, CompactionQuery, Harm, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, Source, SourceKind,
-    SummaryDraft, SummaryStatus, TranscriptLimits, check_summary, plan_compaction,
+    SummaryDraft, SummaryInputLimits, SummaryStatus, check_summary, plan_compaction,
 };
 pub use self::edits::MADE_UP_TOKENS;
 pub(super) use self::pinned::pinned_task;

@@ -19,7 +19,7 @@ use crate::record::history::{Events, Log};
 use crate::record::rewound::RewoundSet;
 use crate::record::runs::HistoryError;
 
-/// How many messages at the beginning of a log are searched for its task and its first bill.
+/// How many messages at the beginning of a log are searched for its task and its first billed input.
 const OPENING_MESSAGES_MAX: usize = 16;
 /// The task must leave this many tokens: enough for a shortened user message and round.
 const ROOM_AFTER_TASK_MIN: u64 = 256;
@@ -29,11 +29,11 @@ const ROOM_AFTER_TASK_MIN: u64 = 256;
 pub(super) struct Opening {
     /// The first user message, and those that directly follow it.
     task: Vec<u64>,
-    pub(super) first_bill: Option<FirstBill>,
+    pub(super) first_billed_input: Option<FirstBilledInput>,
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct FirstBill {
+pub(super) struct FirstBilledInput {
     pub(super) seq: u64,
     /// What was billed beyond the reserved tokens and the counts of the messages before that reply.
     pub(super) surplus: u64,
@@ -57,16 +57,16 @@ pub(super) struct Pinned {
 }
 
 /// Reads the transcript at a version, including those that a summary covers.
-pub(super) struct Standing<'a> {
+pub(super) struct TranscriptReader<'a> {
     events: Events<'a>,
     rewound: Cow<'a, RewoundSet>,
     last_seq: u64,
 }
 
-impl<'a> Standing<'a> {
-    pub(super) fn of(view: &View<'a>) -> Result<Standing<'a>, HistoryError> {
+impl<'a> TranscriptReader<'a> {
+    pub(super) fn of(view: &View<'a>) -> Result<TranscriptReader<'a>, HistoryError> {
         let rewound = Transcript::at(view.log, view.version)?.skipped;
-        Ok(Standing { events: view.log.events(), rewound, last_seq: view.last_seq })
+        Ok(TranscriptReader { events: view.log.events(), rewound, last_seq: view.last_seq })
     }
 
     pub(super) fn opening(&mut self, reserved: u64) -> Result<Opening, HistoryError> {
@@ -76,7 +76,7 @@ impl<'a> Standing<'a> {
         let (mut has_user_spoken, mut is_task_complete) = (false, false);
         for _ in 0..OPENING_MESSAGES_MAX {
             seq = self.rewound.at_or_after(seq + 1);
-            if seq > self.last_seq || is_task_complete && opening.first_bill.is_some() {
+            if seq > self.last_seq || is_task_complete && opening.first_billed_input.is_some() {
                 break;
             }
             let meta = self.events.get(seq)?;
@@ -86,9 +86,12 @@ impl<'a> Standing<'a> {
             if !is_task_complete && meta.side() == Some(Side::User) {
                 opening.task.push(seq);
             }
-            if let (None, Some(billed)) = (opening.first_bill, meta.hints.billed_for_messages(reserved)) {
+            if let (None, Some(billed)) =
+                (opening.first_billed_input, meta.hints.billed_for_messages(reserved))
+            {
                 let sent = meta.hints.window().map_or(before_reply, |receipt| receipt.tokens.into());
-                opening.first_bill = Some(FirstBill { seq, surplus: billed.saturating_sub(sent) });
+                opening.first_billed_input =
+                    Some(FirstBilledInput { seq, surplus: billed.saturating_sub(sent) });
             }
             tokens += u64::from(meta.token_count);
             if meta.side() != Some(Side::Assistant) {
@@ -173,7 +176,7 @@ impl<'a> Standing<'a> {
 impl Pinned {
     /// The messages at `seqs`, and as much of the task as fits with them into `room`.
     pub(super) fn of(
-        standing: &mut Standing<'_>,
+        transcript: &mut TranscriptReader<'_>,
         seqs: &[u64],
         task: Option<&Opening>,
         room: u64,
@@ -181,7 +184,7 @@ impl Pinned {
     ) -> Result<Pinned, HistoryError> {
         let mut found = Vec::new();
         for seq in seqs {
-            found.extend(standing.alone(*seq)?);
+            found.extend(transcript.alone(*seq)?);
         }
         let mut tokens: u64 = found.iter().map(|(message, _)| u64::from(message.token_count)).sum();
         let changed_by =
@@ -196,15 +199,15 @@ impl Pinned {
         for seq in
             task.iter().flat_map(|opening| &opening.task).filter(|seq| seqs.binary_search(seq).is_err())
         {
-            let Some((mut message, stored)) = standing.alone(*seq)? else { continue };
+            let Some((mut message, stored)) = transcript.alone(*seq)? else { continue };
             let left = room - tokens;
             if u64::from(message.token_count) + ROOM_AFTER_TASK_MIN > left {
-                let next_seq = standing.rewound.at_or_after(seq + 1);
+                let next_seq = transcript.rewound.at_or_after(seq + 1);
                 // The model has yet to read it, so the selection takes it whole if it can.
-                if next_seq > standing.last_seq || left / 2 < ROOM_AFTER_TASK_MIN {
+                if next_seq > transcript.last_seq || left / 2 < ROOM_AFTER_TASK_MIN {
                     continue;
                 }
-                let Some(text) = standing.shorten(&mut message, left / 2)? else { continue };
+                let Some(text) = transcript.shorten(&mut message, left / 2)? else { continue };
                 shortened.push(text);
                 shortened_by = ChangedBy::Message(next_seq);
             }
@@ -235,5 +238,5 @@ pub(crate) fn pinned_task(log: Log<'_>) -> Result<Vec<u64>, HistoryError> {
     if !log.conversation.settings.policy.behaviour().pins_task {
         return Ok(Vec::new());
     }
-    Ok(Standing::of(&View::current(log))?.opening(0)?.task)
+    Ok(TranscriptReader::of(&View::current(log))?.opening(0)?.task)
 }

@@ -24,7 +24,7 @@ use super::auto::{self, AutoBounds, AutoCut, Learned};
 use super::discounts::Discounts;
 use super::edits::Editor;
 use super::oversized::{Room, Shortener};
-use super::pinned::{Opening, Pinned, Standing};
+use super::pinned::{Opening, Pinned, TranscriptReader};
 use super::prefix::{Digest, marker_tokens, markers_max};
 use super::reasoning::Changes;
 use super::rules::Rules;
@@ -115,15 +115,15 @@ impl<'p> Planner<'p> {
         };
         let has_pinned = view.log.conversation.has_pinned() && policy.pairing();
         if has_pinned || is_replayed {
-            let mut standing = Standing::of(view)?;
+            let mut transcript = TranscriptReader::of(view)?;
             let seqs =
-                if has_pinned { standing.pinned(planner.first_seq(), messages_max)? } else { Vec::new() };
+                if has_pinned { transcript.pinned(planner.first_seq(), messages_max)? } else { Vec::new() };
             if is_replayed {
-                planner.opening = standing.opening(query.reserved_tokens.unwrap_or(0))?;
+                planner.opening = transcript.opening(query.reserved_tokens.unwrap_or(0))?;
             }
             let task = behaviour.pins_task.then_some(&planner.opening);
             let room = caps.budget.saturating_sub(planner.pinned_tokens());
-            planner.pinned = Pinned::of(&mut standing, &seqs, task, room, caps.budget)?;
+            planner.pinned = Pinned::of(&mut transcript, &seqs, task, room, caps.budget)?;
         }
         Ok(planner)
     }
@@ -326,7 +326,7 @@ impl<'p> Planner<'p> {
             cut_to,
             reason: self.tokens_reason(),
             round_room,
-            first_bill: self.opening.first_bill,
+            first_billed_input: self.opening.first_billed_input,
             replaced_by: ChangedBy::Message(changed.last_seq).max(self.pinned.shortened_by),
         };
         Ok(auto::cut(&mut self.turns(0, 0), editor, &bounds)?)
@@ -366,7 +366,8 @@ impl<'p> Planner<'p> {
                 since_receipts: is_replayed && (is_cut || has_other_system) || parts.names_recall,
             };
             let (digest, rebound) = parts.unbind(self.preamble(), &changes, self.query.reasoning)?;
-            (dropped.digest, dropped.rebound) = (Some(digest), rebound);
+            dropped.digest = Some(digest);
+            dropped.rebound = rebound;
             parts.selection.taken.tokens = parts.used_tokens();
         }
         Ok(dropped)

@@ -93,13 +93,15 @@ impl WindowParts<'_> {
             let Line { seq, side, .. } = self.turns.lines[position];
             while let Some(extra) = extras.next_if(|extra| extra.from_seq < seq) {
                 self.mark_gap(shown_upto, extra.from_seq, most)?;
-                (shown_upto, follows_round) = (shown_upto.max(extra.to_seq), false);
+                shown_upto = shown_upto.max(extra.to_seq);
+                follows_round = false;
             }
             // To Claude, words of the user between two rounds would begin a new turn.
             if shown_upto + 1 < seq && (side == Side::User || !follows_round) {
                 self.mark_gap(shown_upto, seq, most)?;
             }
-            (shown_upto, follows_round) = (seq, side != Side::User);
+            shown_upto = seq;
+            follows_round = side != Side::User;
         }
         self.selection.taken.tokens += self.marked_tokens();
         Ok(())
@@ -122,7 +124,8 @@ impl WindowParts<'_> {
                 None => match self.turns.events.get(seq)? {
                     meta if meta.side().is_some() || notes == NOTES_MAX => meta.inserted_at_ms,
                     _ => {
-                        (seq, notes) = (seq - 1, notes + 1);
+                        seq -= 1;
+                        notes += 1;
                         continue;
                     }
                 },

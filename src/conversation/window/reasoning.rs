@@ -7,7 +7,7 @@
 //!   the request that produced it.
 //! - A reply without one is assumed to have been written at the version of the message that it answers. It
 //!   is intact unless the window's beginning has changed since, or a later receipt shows a change.
-//!   Nor is it intact if an edit or a sync has moved it behind other messages.
+//!   Nor is it intact if an edit or a sync has moved it after other messages.
 //! - A reply that was edited is never intact: its reasoning may be bound to its own earlier parts.
 //! - A reply of a release without receipts is not intact either if the window has anything that was different
 //!   then: a cut of `auto`, its summaries after instructions, or the recall tool.

@@ -110,8 +110,8 @@ fn result_text(part: &str, call: Option<&str>) -> Result<String, CodecError> {
     }
     let outcome = OUTCOMES.iter().find_map(|key| held.get(*key)).map(|outcome| outcome.get());
     let text = outcome.map(|json| serde_json::from_str(json).unwrap_or_else(|_| json.to_owned()));
-    let told = marker.replacen("[tool call", "[result of the tool call", 1);
-    Ok(text.map_or(told.clone(), |text: String| format!("{told} {text}")))
+    let label = marker.replacen("[tool call", "[result of the tool call", 1);
+    Ok(text.map_or(label.clone(), |text: String| format!("{label} {text}")))
 }
 
 #[cfg(test)]

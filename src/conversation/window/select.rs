@@ -77,21 +77,25 @@ impl Selector<'_, '_> {
             self.turns.skip_by(self.rules);
         }
         let (finished, mut user_message) = self.read_turn(&newest)?;
-        if let Some(user_message) = user_message.as_mut().filter(|_| !newest.is_user_message) {
+        if let Some(user_message) = user_message.as_mut()
+            && !newest.is_user_message
+        {
             self.shorten_pair(&mut newest, user_message)?;
         }
         // Claude's tool rounds since the user message are one turn, and older models want back what they
         // thought in it. Newer ones reject that if anything before it has changed. Only a request or the name
         // of the model tells them apart, so other windows keep only the reasoning of the newest round.
         let knows_model = self.editor.for_request || self.editor.is_stored_for_claude;
-        let first = finished.last().filter(|_| is_open && knows_model);
+        let first = if is_open && knows_model { finished.last() } else { None };
         if is_open {
             self.selection.open = newest.lines.start..first.unwrap_or(&newest).lines.end;
         }
         let user_message_fits = self.choose_user_message(user_message.as_ref());
         self.choose_system();
         let goes_on = !user_message_fits || newest.is_user_message || self.choose_newest(&newest, is_open);
-        if let Some(user_message) = user_message.as_ref().filter(|_| !user_message_fits) {
+        if let Some(user_message) = user_message.as_ref()
+            && !user_message_fits
+        {
             self.choose_summaries();
             self.selection.mark_turn(&newest, user_message, Reason::ExceedsBudget);
         } else if !goes_on {
@@ -222,8 +226,8 @@ impl Selector<'_, '_> {
             None => true,
         };
         let edits = self.editor.edits.len();
-        let standing = RoundPosition { is_newest: is_newest && !is_cut_off, is_cut_off, is_ruled };
-        self.editor.edit(self.turns, round, standing)?;
+        let round_position = RoundPosition { is_newest: is_newest && !is_cut_off, is_cut_off, is_ruled };
+        self.editor.edit(self.turns, round, round_position)?;
         // A round is edited when the next one begins.
         let changed_by = self.next_after(round);
         self.editor.edits[edits..].iter_mut().for_each(|edited| edited.changed_by = changed_by);

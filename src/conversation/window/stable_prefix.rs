@@ -70,9 +70,9 @@ pub(super) fn cut(
     let Some(mut round) = turns.next_round()? else { return Ok(StableCut::default()) };
     let (view, newest) = (turns.view, turns.lines[0].seq);
     let total = Size {
-        tokens: standing_tokens(view, &mut turns.events, origin + 1, newest)?
+        tokens: transcript_tokens(view, &mut turns.events, origin + 1, newest)?
             .saturating_sub(turns.discounts.pinned.stored_tokens(origin + 1..=newest)),
-        messages: view.standing_between(origin + 1, newest),
+        messages: view.in_transcript_between(origin + 1, newest),
     };
     let cut_points = CutPoints { view, total, bounds: *bounds, origin };
     let mut starts = vec![start_of(turns, &round, 0, bounds)?];
@@ -138,7 +138,8 @@ fn next_turn(
     let mut start = None;
     while let Some(round) = turns.next_round()? {
         let here = start_of(turns, &round, saved, &cut_points.bounds)?;
-        (start, saved) = (Some(here), here.saved);
+        start = Some(here);
+        saved = here.saved;
         if round.begins_turn() {
             break;
         }
@@ -159,7 +160,7 @@ fn start_of(
 ) -> Result<Start, HistoryError> {
     let saved = saved + bounds.round_room.saved_of(turns, round)?;
     let oldest = &turns.lines[round.lines.end - 1];
-    let messages = turns.view.standing_between(oldest.seq, turns.lines[0].seq);
+    let messages = turns.view.in_transcript_between(oldest.seq, turns.lines[0].seq);
     Ok(Start { seq: oldest.seq, rest: Size { tokens: tokens_since(oldest, &turns.lines), messages }, saved })
 }
 
@@ -177,7 +178,7 @@ fn first_since(lines: &[Line], is_since: impl Fn(&Line) -> bool) -> u64 {
 }
 
 /// Tokens of the messages from `from` to `to`, without those that were rewound.
-fn standing_tokens(
+fn transcript_tokens(
     view: &View<'_>,
     events: &mut Events<'_>,
     from: u64,
@@ -240,7 +241,7 @@ impl CutPoints<'_> {
             (first_since(lines, is_since), self.bounds.tokens_reason)
         });
         let by_messages = self.messages(&excluded).largest_log().map(|messages| {
-            let next = self.view.standing_after(self.origin, messages + 1);
+            let next = self.view.nth_in_transcript_after(self.origin, messages + 1);
             (first_since(lines, |line| line.seq >= next), Reason::OverLimit)
         });
         let sooner = by_tokens.into_iter().chain(by_messages).min_by_key(|(seq, _)| *seq);

@@ -53,7 +53,7 @@ pub(super) struct Line {
     pub(super) tokens: u32,
     /// Position of its edit. [`Line::WHOLE`] if it is not edited.
     pub(super) edit: u32,
-    /// Whether it has a bill among its [`Hints`](crate::Hints).
+    /// Whether it has a billed input among its [`Hints`](crate::Hints).
     pub(super) is_billed: bool,
     pub(super) has_receipt: bool,
 }
@@ -246,7 +246,8 @@ impl<'a> Turns<'a> {
         'turns: while self.reach(end)? {
             let stretch = self.lines[start].stretch;
             for line in &self.lines[end..] {
-                (end, read) = (end + 1, read.plus(line.size()));
+                end += 1;
+                read = read.plus(line.size());
                 let fits = read.tokens <= room.tokens && read.messages <= room.messages;
                 if !(fits && line.stretch == stretch && wanted(line) && regular.accepts(line)) {
                     break 'turns;

@@ -212,14 +212,14 @@ impl<'a> View<'a> {
     }
 
     /// Number of messages from `from_seq` to `to_seq` that were not rewound.
-    pub(super) fn standing_between(&self, from_seq: u64, to_seq: u64) -> u64 {
+    pub(super) fn in_transcript_between(&self, from_seq: u64, to_seq: u64) -> u64 {
         let within =
             |range: &Summary| (range.to_seq.min(to_seq) + 1).saturating_sub(range.from_seq.max(from_seq));
         (to_seq + 1).saturating_sub(from_seq) - self.rewound().map(within).sum::<u64>()
     }
 
     /// The seq of the `n`th message after `seq`, without those that were rewound.
-    pub(super) fn standing_after(&self, seq: u64, n: u64) -> u64 {
+    pub(super) fn nth_in_transcript_after(&self, seq: u64, n: u64) -> u64 {
         let mut found = seq + n;
         for range in self.rewound().filter(|range| range.from_seq > seq) {
             if range.from_seq > found {

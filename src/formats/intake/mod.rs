@@ -26,7 +26,7 @@ use super::hints::hints;
 use super::json::{self, string};
 use super::shape::{self, Shape};
 use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, text_alone};
-use super::tokens::Bill;
+use super::tokens::BilledInput;
 use fastpaca_conversation::{EventId, Hints, PartFacts};
 
 /// Why a message is rejected. The text begins with a field's name, such as `.role must be ...`, so that it
@@ -198,7 +198,7 @@ impl<'a> Message<'a> {
         }
         let extra_fields = self.extra_fields.iter().flat_map(|field| json::fields_of(field));
         let parts = self.parts.iter().map(|part| &*part.json);
-        hints(Bill::read(&self.role, self.metadata, extra_fields, parts), self.metadata)
+        hints(BilledInput::read(&self.role, self.metadata, extra_fields, parts), self.metadata)
     }
 
     /// Size of the texts whose tokens must be counted. If the client gave a token count, these are only the

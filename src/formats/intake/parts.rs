@@ -166,7 +166,7 @@ fn in_parts<'a>(sent: &Sent<'a>, json: &'a str, format: Option<Format>) -> Resul
     let mut json = unchanged(json, &parts);
     let mut sent_as = is_bare.then_some(SentAs::BareParts);
     if let Some(given) = sent.sent_as {
-        let named = string(given).and_then(|name| SentAs::parse(&name)).filter(|_| !is_bare);
+        let named = if is_bare { None } else { string(given).and_then(|name| SentAs::parse(&name)) };
         let fits = |sent_as: &SentAs| is_consistent(*sent_as, &parts);
         let Some(named) = named.filter(fits) else {
             return Err(must_be(

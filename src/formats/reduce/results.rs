@@ -58,7 +58,7 @@ fn shortened(part: &str, result: &Shortened, names_recall: bool) -> String {
     };
     let output = largest(&OUTPUTS);
     let input = largest(&INPUTS);
-    let fixed = largest(&FIXED_INPUTS).filter(|_| input.is_none() && output.is_none());
+    let fixed = if input.is_none() && output.is_none() { largest(&FIXED_INPUTS) } else { None };
     let whole_bytes: usize = [output, input, fixed].into_iter().flatten().map(str::len).sum();
     let overhead = OVERHEAD_TOKENS + if names_recall { RECALL_TOKENS } else { 0 };
     let tokens = u64::from(result.tokens.saturating_sub(overhead));

@@ -77,7 +77,7 @@ impl Assembly<'_> {
         let is_known = |chunk: &&str| self.format.accepts(chunk) || Signal::parse(chunk).is_some();
         let chunks: Vec<&str> = chunks.into_iter().map(str::trim_ascii).filter(is_known).collect();
         let (responses, mut progress) = self.responses(&chunks);
-        let continued = self.continued.filter(|_| self.format == AI_SDK).and_then(continued_message);
+        let continued = if self.format == AI_SDK { self.continued.and_then(continued_message) } else { None };
         let stored = continued.as_deref().unwrap_or_default();
 
         let (mut outputs, mut total, mut invalid) = (Vec::new(), Report::default(), None);

@@ -131,7 +131,7 @@ impl Attempts {
     /// The chunks that a response replaces if it begins at `number`.
     fn replaced_at(&self, number: u64) -> Range<u64> {
         let is_finished = self.seems_complete && self.progress != Progress::Failed;
-        self.unfinished.filter(|_| !is_finished).unwrap_or(number)..number
+        if is_finished { number..number } else { self.unfinished.unwrap_or(number)..number }
     }
 
     fn begin_response(&mut self, number: u64) -> Range<u64> {
@@ -181,7 +181,8 @@ impl Attempts {
     fn advance(&mut self, number: u64, cue: &Cue<'_>) {
         let is_output = matches!(cue.effect, Effect::Start | Effect::Output);
         if is_output {
-            (self.seems_complete, self.output_looks_final) = (false, cue.looks_final);
+            self.seems_complete = false;
+            self.output_looks_final = cue.looks_final;
         } else if cue.looks_final && self.unfinished.is_some() && !self.output_looks_final {
             self.seems_complete = true;
         }

@@ -129,7 +129,8 @@ impl Report {
     /// Takes the provider's finish reason, as JSON.
     pub(crate) fn set_reason(&mut self, reason: Option<&str>) {
         if let Some((json, name)) = reason.and_then(|json| Some((json, shortened(json, NAME_BYTES_MAX)?))) {
-            (self.finish_reason, self.provider_finish_reason) = (Finish::of(json), Some(name));
+            self.finish_reason = Finish::of(json);
+            self.provider_finish_reason = Some(name);
         }
     }
 

@@ -32,12 +32,12 @@ pub(crate) struct Turn<'a> {
     pub(crate) speaker: Speaker,
     /// Whether no message is missing between the previous turn and this one.
     pub(crate) follows: bool,
-    pub(crate) said: Said<'a>,
+    pub(crate) content: TurnContent<'a>,
 }
 
 /// The content of a turn.
 #[derive(Clone, Debug)]
-pub(crate) enum Said<'a> {
+pub(crate) enum TurnContent<'a> {
     /// A single text, as a JSON string.
     Text(&'a [u8]),
     Pieces(Vec<MessagePart<'a>>),
@@ -47,19 +47,19 @@ pub(crate) enum Said<'a> {
 
 impl<'a> Turn<'a> {
     pub(crate) fn is_empty(&self) -> bool {
-        match &self.said {
-            Said::Text(_) => false,
-            Said::Pieces(pieces) => pieces.is_empty(),
-            Said::Results(results) => results.is_empty(),
+        match &self.content {
+            TurnContent::Text(_) => false,
+            TurnContent::Pieces(pieces) => pieces.is_empty(),
+            TurnContent::Results(results) => results.is_empty(),
         }
     }
 
     /// Its parts or its results, each with the position of its message.
     pub(crate) fn parts(&mut self) -> impl Iterator<Item = (usize, &mut MessagePart<'a>)> {
-        let (pieces, results): (&mut [MessagePart<'a>], &mut [CallOutcome<'a>]) = match &mut self.said {
-            Said::Text(_) => (&mut [], &mut []),
-            Said::Pieces(pieces) => (pieces, &mut []),
-            Said::Results(results) => (&mut [], results),
+        let (pieces, results): (&mut [MessagePart<'a>], &mut [CallOutcome<'a>]) = match &mut self.content {
+            TurnContent::Text(_) => (&mut [], &mut []),
+            TurnContent::Pieces(pieces) => (pieces, &mut []),
+            TurnContent::Results(results) => (&mut [], results),
         };
         let results = results.iter_mut().filter_map(|call| call.result.as_mut());
         let at = self.at;
@@ -87,7 +87,8 @@ pub(crate) struct Arranger<'a> {
     follows: bool,
     calls: Calls<'a>,
     round: Option<Round<'a>>,
-    /// Calls whose result said that more results would follow. Maps the id as sent to the id in the request.
+    /// Calls whose result reported that more results would follow. Maps the id as sent to the id in the
+    /// request.
     running: BTreeMap<Cow<'a, str>, Cow<'a, str>>,
     done: Arranged<'a>,
 }
@@ -130,16 +131,16 @@ impl<'a> Arranger<'a> {
         match (message.speaker, content) {
             (Speaker::Assistant, Content::Text(text)) => {
                 self.current_round();
-                self.push(at, Speaker::Assistant, Said::Text(text));
+                self.push(at, Speaker::Assistant, TurnContent::Text(text));
             }
             (Speaker::Assistant, Content::Pieces(pieces)) => self.assistant(at, message.seq, pieces, notes),
-            (_, Content::Text(text)) => self.say_as_other(at, message, Said::Text(text), notes),
+            (_, Content::Text(text)) => self.push_as_other(at, message, TurnContent::Text(text), notes),
             (_, Content::Pieces(pieces)) => self.other(at, message, pieces, notes),
         }
     }
 
-    fn push(&mut self, at: usize, speaker: Speaker, said: Said<'a>) {
-        self.done.turns.push(Turn { at, speaker, follows: self.follows, said });
+    fn push(&mut self, at: usize, speaker: Speaker, content: TurnContent<'a>) {
+        self.done.turns.push(Turn { at, speaker, follows: self.follows, content });
         self.follows = true;
     }
 
@@ -163,7 +164,7 @@ impl<'a> Arranger<'a> {
         }
         round.end = Some(self.done.turns.len());
         if !round.calls.is_empty() {
-            self.push(at, Speaker::Tool, Said::Results(Vec::new()));
+            self.push(at, Speaker::Tool, TurnContent::Results(Vec::new()));
         }
     }
 
@@ -171,12 +172,14 @@ impl<'a> Arranger<'a> {
     fn end_round(&mut self) {
         let Some(mut round) = self.round.take() else { return };
         for call in round.calls.iter().filter(|call| call.must_be_left_out()) {
-            if let Some(Turn { said: Said::Pieces(pieces), .. }) = self.done.turns.get_mut(call.position.0) {
+            if let Some(Turn { content: TurnContent::Pieces(pieces), .. }) =
+                self.done.turns.get_mut(call.position.0)
+            {
                 pieces[call.position.1].block = Block::Removed;
             }
         }
         let end = round.end.and_then(|end| self.done.turns.get_mut(end));
-        if let Some(Turn { said: Said::Results(results), .. }) = end {
+        if let Some(Turn { content: TurnContent::Results(results), .. }) = end {
             round.calls.retain(|call| !call.must_be_left_out());
             round.calls.iter_mut().for_each(|call| self.calls.repair_result(call));
             *results = round.calls;
@@ -204,7 +207,7 @@ impl<'a> Arranger<'a> {
         }
         let turns = &self.done.turns;
         for turn in turns {
-            let Said::Results(results) = &turn.said else { continue };
+            let TurnContent::Results(results) = &turn.content else { continue };
             for call in results.iter().filter(|call| call.result.is_none() && !call.runs) {
                 notes.about(messages[turns[call.position.0].at].seq, Change::Interrupted, call.name.clone());
             }
@@ -268,13 +271,19 @@ impl<'a> Arranger<'a> {
     fn say(&mut self, at: usize, pieces: Vec<MessagePart<'a>>) {
         if !pieces.is_empty() {
             self.current_round();
-            self.push(at, Speaker::Assistant, Said::Pieces(pieces));
+            self.push(at, Speaker::Assistant, TurnContent::Pieces(pieces));
         }
     }
 
     /// Adds a turn of the user, the system or a tool. Leading system messages and those of a summary go into
     /// the system prompt instead.
-    fn say_as_other(&mut self, at: usize, message: &Message<'a>, said: Said<'a>, notes: &mut Notes<'a>) {
+    fn push_as_other(
+        &mut self,
+        at: usize,
+        message: &Message<'a>,
+        content: TurnContent<'a>,
+        notes: &mut Notes<'a>,
+    ) {
         let (format, is_system) = (self.target.format, message.speaker == Speaker::System);
         let may_be_directive = matches!(format, Format::Anthropic | Format::Bedrock);
         let is_prompt = message.summary || self.done.turns.is_empty();
@@ -288,7 +297,7 @@ impl<'a> Arranger<'a> {
                     notes.about(message.seq, Change::ForeignField, field.name.into_owned());
                 });
             }
-            self.done.system.push(Turn { at, speaker: Speaker::System, follows: true, said });
+            self.done.system.push(Turn { at, speaker: Speaker::System, follows: true, content });
             return;
         }
         // Older models of Anthropic and Bedrock reject the role `system` among the messages, so only a
@@ -304,7 +313,7 @@ impl<'a> Arranger<'a> {
         if let Some(round) = &mut self.round {
             round.has_user_spoken |= !is_system;
         }
-        self.push(at, if is_system && keeps_role { Speaker::System } else { Speaker::User }, said);
+        self.push(at, if is_system && keeps_role { Speaker::System } else { Speaker::User }, content);
     }
 
     /// Adds the parts of a message that is not the assistant's.
@@ -315,7 +324,7 @@ impl<'a> Arranger<'a> {
         pieces: Vec<MessagePart<'a>>,
         notes: &mut Notes<'a>,
     ) {
-        let (mut said, mut strays) = (Vec::new(), Vec::new());
+        let (mut own, mut strays) = (Vec::new(), Vec::new());
         for piece in pieces {
             match &piece.block {
                 Block::ToolResult(_) => strays.extend(self.add_result(at, message.seq, piece, notes)),
@@ -327,20 +336,20 @@ impl<'a> Arranger<'a> {
                 }
                 Block::Call(call) => {
                     notes.add(message.seq, Change::Unpaired);
-                    said.push(MessagePart::text(&format!("[tool call: {}]", call.name)));
+                    own.push(MessagePart::text(&format!("[tool call: {}]", call.name)));
                 }
                 Block::Step => {}
                 Block::Thought(_) | Block::Served(_) | Block::Permission { .. } => {
                     notes.add(message.seq, Change::Unpaired);
                 }
-                _ => said.push(piece),
+                _ => own.push(piece),
             }
         }
         if !strays.is_empty() {
-            self.push(at, Speaker::User, Said::Pieces(strays));
+            self.push(at, Speaker::User, TurnContent::Pieces(strays));
         }
-        if !said.is_empty() {
-            self.say_as_other(at, message, Said::Pieces(said), notes);
+        if !own.is_empty() {
+            self.push_as_other(at, message, TurnContent::Pieces(own), notes);
         }
     }
 
@@ -355,7 +364,8 @@ impl<'a> Arranger<'a> {
     ) -> Vec<MessagePart<'a>> {
         self.end_output(at);
         let Block::ToolResult(ToolResult { id, is_running, .. }) = &piece.block else { return Vec::new() };
-        let anthropic_id = id.clone().filter(|_| piece.is_native && self.target.format == Format::Anthropic);
+        let anthropic_id =
+            if piece.is_native && self.target.format == Format::Anthropic { id.clone() } else { None };
         let is_running = *is_running;
         let pairing = match &mut self.round {
             Some(round) => round.add_result(at, piece),
@@ -391,10 +401,11 @@ impl<'a> Arranger<'a> {
         let Block::ToolResult(result @ ToolResult { id: Some(_), name: None, .. }) = &mut piece.block else {
             return;
         };
-        let rounds = self.done.turns.iter().rev().take(LATE_TURNS_MAX).filter_map(|turn| match &turn.said {
-            Said::Results(calls) => Some(calls.iter().take(LATE_TURNS_MAX)),
-            _ => None,
-        });
+        let rounds =
+            self.done.turns.iter().rev().take(LATE_TURNS_MAX).filter_map(|turn| match &turn.content {
+                TurnContent::Results(calls) => Some(calls.iter().take(LATE_TURNS_MAX)),
+                _ => None,
+            });
         result.name =
             rounds.flatten().find(|call| call.known_as.0 == result.id).map(|call| call.name.clone());
     }
@@ -406,7 +417,7 @@ fn result_as_text<'a>(piece: MessagePart<'a>, seq: u64, notes: &mut Notes<'a>) -
     notes.add(seq, Change::StrayResult);
     let heading =
         MessagePart::text(&format!("[result of {}]", name.as_deref().unwrap_or("an earlier tool call")));
-    let said = match output {
+    let parts = match output {
         Output::Text(text) if is_blank(&text) => Vec::new(),
         Output::Text(text) => vec![MessagePart::made(Block::Text(text))],
         Output::Json(json) => vec![MessagePart::made(Block::Text(json_as_text(json).into()))],
@@ -417,5 +428,5 @@ fn result_as_text<'a>(piece: MessagePart<'a>, seq: u64, notes: &mut Notes<'a>) -
             pieces.into_iter().filter(is_content).map(|piece| MessagePart::made(piece.block)).collect()
         }
     };
-    std::iter::once(heading).chain(said).collect()
+    std::iter::once(heading).chain(parts).collect()
 }

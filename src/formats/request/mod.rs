@@ -29,13 +29,13 @@ pub(super) mod read;
 mod repair;
 pub(super) mod round;
 mod section;
-mod transcript;
+mod summary_input;
 pub(super) mod write;
 
 use std::mem;
 use std::str::Utf8Error;
 
-use arrange::{Arranged, Arranger, Said, Turn};
+use arrange::{Arranged, Arranger, Turn, TurnContent};
 use block::{Block, MessagePart, Served};
 pub use breakpoints::{CacheTtl, Caching, Posted, Recipient};
 pub use note::{Change, Note};
@@ -44,7 +44,7 @@ pub use read::reasoning_rule;
 use read::{Message, Reader, Speaker};
 use section::Dependencies;
 pub use section::{Boundary, Gap, Section};
-pub use transcript::Transcript;
+pub use summary_input::SummaryInput;
 
 use super::Format;
 
@@ -228,8 +228,8 @@ fn make<'a>(
 /// Whether the provider accepts a request that ends with this turn of the assistant. All providers do if the
 /// model has paused for a tool that the provider runs.
 fn may_end_with(last: &Turn<'_>, target: Target) -> bool {
-    let paused = match &last.said {
-        Said::Pieces(pieces) => {
+    let paused = match &last.content {
+        TurnContent::Pieces(pieces) => {
             matches!(pieces.last(), Some(MessagePart { block: Block::Served(Served::Call(_)), .. }))
         }
         _ => false,

@@ -74,7 +74,8 @@ impl<'a> Round<'a> {
     /// Reuses this round, which has no calls, as the next one. Most rounds have no calls, and this is cheaper
     /// than making a new one.
     pub(crate) fn begin_again(&mut self) {
-        (self.end, self.has_user_spoken) = (None, false);
+        self.end = None;
+        self.has_user_spoken = false;
     }
 
     pub(crate) fn add_call(&mut self, call: CallOutcome<'a>) {

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use super::Target;
-use super::arrange::{Arranged, Said, Turn};
+use super::arrange::{Arranged, Turn, TurnContent};
 use super::block::{Block, Call, Input, MessagePart, Output, ToolResult};
 use super::media::{Body, Media};
 use super::out::Out;
@@ -79,7 +79,7 @@ pub(crate) fn begin(out: &mut Out, speaker: Speaker, is_developer: bool) {
 #[inline]
 pub(crate) fn end(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
     match turns {
-        [turn] if !matches!(turn.said, Said::Results(_)) => out.push_str(&messages[turn.at].fields),
+        [turn] if !matches!(turn.content, TurnContent::Results(_)) => out.push_str(&messages[turn.at].fields),
         _ => write_fields(out, messages, turns),
     }
     out.push(b'}');
@@ -92,8 +92,8 @@ fn write_fields(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
         new.for_each(|field| push(out, &[",", field.text]));
     };
     for turn in turns {
-        match &turn.said {
-            Said::Results(results) => {
+        match &turn.content {
+            TurnContent::Results(results) => {
                 let positions = results.iter().filter_map(|call| Some(call.result.as_ref()?.0));
                 // The fields of a `UIMessage` that holds its results are the assistant's.
                 positions.filter(|at| messages[*at].speaker != Speaker::Assistant).for_each(&mut add);
@@ -129,11 +129,11 @@ pub(crate) fn grouped<'t, 'a>(turns: &'t [Turn<'a>], join: Join) -> impl Iterato
         if first.speaker != Speaker::Tool && rest.get(1).is_none_or(|next| next.speaker != first.speaker) {
             return rest.split_off(..1);
         }
-        let joins = |next: &&Turn<'_>| match (&first.said, first.speaker) {
+        let joins = |next: &&Turn<'_>| match (&first.content, first.speaker) {
             (_, Speaker::Assistant) => {
                 next.speaker == first.speaker && (join != Join::OpenReplies || is_open(first))
             }
-            (Said::Results(results), _) => {
+            (TurnContent::Results(results), _) => {
                 join == Join::Replies && next.speaker == Speaker::User && came_with(results, next)
             }
             _ => {
@@ -149,7 +149,7 @@ pub(crate) fn grouped<'t, 'a>(turns: &'t [Turn<'a>], join: Join) -> impl Iterato
 
 /// Whether a turn of the assistant has calls or ends with reasoning.
 fn is_open(turn: &Turn<'_>) -> bool {
-    let Said::Pieces(pieces) = &turn.said else { return false };
+    let TurnContent::Pieces(pieces) = &turn.content else { return false };
     let thought = pieces.last().is_some_and(|last| matches!(last.block, Block::Thought(_)));
     thought || pieces.iter().any(|piece| matches!(piece.block, Block::Call(_)))
 }
@@ -163,20 +163,20 @@ fn came_with(results: &[CallOutcome<'_>], turn: &Turn<'_>) -> bool {
 /// list of one part, because it was sent that way.
 pub(crate) fn wrote_text(out: &mut Out, turns: &[Turn<'_>], listed: bool) -> bool {
     let [turn] = turns else { return false };
-    match &turn.said {
-        Said::Text(text) if listed => {
+    match &turn.content {
+        TurnContent::Text(text) if listed => {
             out.push_str(r#"[{"type":"text","text":"#);
             out.push_text(text);
             out.push_str("}]");
         }
-        Said::Text(text) => out.push_text(text),
-        Said::Pieces(pieces) => match pieces.as_slice() {
+        TurnContent::Text(text) => out.push_text(text),
+        TurnContent::Pieces(pieces) => match pieces.as_slice() {
             [only] if !listed && plain_text(only).is_some() => {
                 out.push_str(plain_text(only).unwrap_or_default())
             }
             _ => return false,
         },
-        Said::Results(_) => return false,
+        TurnContent::Results(_) => return false,
     }
     true
 }
@@ -192,10 +192,10 @@ pub(crate) fn plain_text<'t>(piece: &'t MessagePart<'_>) -> Option<&'t str> {
 /// The parts of these turns, in order.
 pub(crate) fn pieces<'t, 'a>(turns: &'t [Turn<'a>]) -> impl Iterator<Item = Cow<'t, MessagePart<'a>>> {
     turns.iter().flat_map(|turn| {
-        let (text, pieces): (Option<&'a [u8]>, &[MessagePart<'a>]) = match &turn.said {
-            Said::Text(text) => (Some(text), &[]),
-            Said::Pieces(pieces) => (None, pieces),
-            Said::Results(_) => (None, &[]),
+        let (text, pieces): (Option<&'a [u8]>, &[MessagePart<'a>]) = match &turn.content {
+            TurnContent::Text(text) => (Some(text), &[]),
+            TurnContent::Pieces(pieces) => (None, pieces),
+            TurnContent::Results(_) => (None, &[]),
         };
         // Stored text is UTF-8, since no other is accepted.
         let text = text.and_then(|text| std::str::from_utf8(text).ok());
@@ -206,7 +206,7 @@ pub(crate) fn pieces<'t, 'a>(turns: &'t [Turn<'a>]) -> impl Iterator<Item = Cow<
 
 /// The results of these turns, in order.
 pub(crate) fn results<'t, 'a>(turns: &'t [Turn<'a>]) -> &'t [CallOutcome<'a>] {
-    if let Some(Turn { said: Said::Results(results), .. }) = turns.first() { results } else { &[] }
+    if let Some(Turn { content: TurnContent::Results(results), .. }) = turns.first() { results } else { &[] }
 }
 
 /// Joins the texts of these parts into one JSON string. An empty line separates them, unless a text continues

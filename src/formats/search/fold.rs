@@ -217,7 +217,8 @@ fn fold_quickly(
                 if size == 1 && ahead & 0x8080_8080_8080_8080 == 0 {
                     let plain = fold_plain(rest, &mut out[len..]);
                     if plain > 0 {
-                        (len, rest) = (len + plain, &rest[plain..]);
+                        len += plain;
+                        rest = &rest[plain..];
                         continue;
                     }
                 }

@@ -102,21 +102,21 @@ impl Terms {
         is_wanted: impl Fn(TermSet) -> bool,
     ) -> Option<Match> {
         // Nearly all messages end here, before their strings are decoded and the view is applied.
-        if !in_all && !is_wanted(self.in_said(body)) {
+        if !in_all && !is_wanted(self.in_chat_texts(body)) {
             return None;
         }
         let shown = if in_all { view } else { View::Text }.message(body)?;
-        let said = said(&shown);
-        let said_texts = said.iter().copied().filter_map(string);
+        let chat_json = chat_texts(&shown);
+        let decoded = chat_json.iter().copied().filter_map(string);
         // A page joins the parts. Claude begins a new one at each citation, in the middle of a sentence.
-        let joined = (said.len() > 1).then(|| Cow::Owned(said_texts.clone().collect()));
+        let joined = (chat_json.len() > 1).then(|| Cow::Owned(decoded.clone().collect()));
         let found = if in_all {
             let extra = fields_of(&shown).filter(|field| field.name.starts_with("reasoning"));
             let without_files = without_files(get_field(&shown, "parts")?);
             let all = [&*without_files].into_iter().chain(extra.map(|field| field.value));
             self.in_texts(all.flat_map(readable).flat_map(unwrapped).chain(joined))
         } else {
-            self.in_texts(said_texts.chain(joined))
+            self.in_texts(decoded.chain(joined))
         };
         found.filter(|found| is_wanted(found.terms))
     }
@@ -137,11 +137,11 @@ impl Terms {
     }
 
     /// The terms in the text parts of a stored message, whatever its role.
-    fn in_said(&self, body: &str) -> TermSet {
+    fn in_chat_texts(&self, body: &str) -> TermSet {
         let mut folded = Folded::new(self.markup, body.len());
         match plain_text(body) {
             Some(json) => folded.push_json(json),
-            None => said(body).into_iter().for_each(|json| folded.push_json(json)),
+            None => chat_texts(body).into_iter().for_each(|json| folded.push_json(json)),
         }
         self.within(&folded.bytes)
     }
@@ -198,7 +198,7 @@ impl Terms {
 
 /// The texts of a stored message's text parts, as JSON. Every message that is scanned comes here, so this
 /// reads it only once.
-fn said(body: &str) -> Vec<&str> {
+fn chat_texts(body: &str) -> Vec<&str> {
     let (mut walk, mut texts) = (Walk::new(body), Vec::new());
     while walk.name().is_some_and(|name| name != "parts") {
         walk.value();

@@ -196,11 +196,13 @@ impl<'a> Lists<'a> {
         while position < self.sent.len() {
             if let Some((offset, relation)) = self.find_next(position, base) {
                 pairs.push(self.pair(position, base[offset], relation));
-                (position, base) = (position + 1, &base[offset + 1..]);
+                position += 1;
+                base = &base[offset + 1..];
                 continue;
             }
             if let Some(results) = self.reordered_results(position, base) {
-                (position, base) = (position + results.len(), &base[results.len()..]);
+                position += results.len();
+                base = &base[results.len()..];
                 pairs.extend(results);
                 continue;
             }
@@ -212,7 +214,8 @@ impl<'a> Lists<'a> {
             let Some(next) = self.resumes_at(position, &required[passed..]) else { break };
             skipped.extend(position..next);
             let optional = required.get(passed).map_or(0, |next| base.partition_point(|at| at < next));
-            (position, base) = (next, &base[optional..]);
+            position = next;
+            base = &base[optional..];
         }
         Aligned {
             pairs,
@@ -270,7 +273,7 @@ impl<'a> Lists<'a> {
     }
 
     /// Pairs the results with which `base` begins, if the history has the same ones in another order.
-    /// Parallel tools are saved as they finish, but listed as they were called.
+    /// Parallel tools are stored as they finish, but listed as they were called.
     fn reordered_results(&self, position: usize, base: &[usize]) -> Option<Vec<Pair>> {
         let results = base.iter().copied().take_while(|at| self.stored(*at).is_result());
         let mut results: Vec<usize> = results.take(MAX_PENDING_CALLS).collect();
@@ -305,9 +308,9 @@ impl<'a> Lists<'a> {
             original.is_some() && self.events[at].original == original
                 || self.stored(at).has_id_of(self.stored(event))
         };
-        let is_newer_save = |at: &usize| !self.events[*at].is_rewound && is_it(*at);
+        let is_newer_revision = |at: &usize| !self.events[*at].is_rewound && is_it(*at);
         let later = (event..self.events.len()).rev().take_while(|at| self.events[*at].age == Age::Later);
-        match later.take_while(|_| is_rewound).find(is_newer_save) {
+        match later.take_while(|_| is_rewound).find(is_newer_revision) {
             Some(event) if self.relation(sent, event) == Relation::Advanced => {
                 Pair { sent, event, relation: Relation::Advanced }
             }
@@ -359,9 +362,11 @@ impl<'a> Lists<'a> {
             by_id.extend(self.stored(at).id.map(|id| (id, at)));
         }
         // An ID is in use again if a later revision of it was not redacted.
-        for at in left.iter().filter(|_| !rest.is_empty()) {
-            if let Some(id) = self.stored(*at).id.filter(|id| by_id.get(id).is_some_and(|old| old < at)) {
-                by_id.remove(&id);
+        if !rest.is_empty() {
+            for at in left.iter() {
+                if let Some(id) = self.stored(*at).id.filter(|id| by_id.get(id).is_some_and(|old| old < at)) {
+                    by_id.remove(&id);
+                }
             }
         }
         found.extend(

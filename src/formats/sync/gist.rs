@@ -51,7 +51,7 @@ enum Piece {
         digest: u64,
     },
     /// A result, or the user's decision on a call.
-    Answer {
+    CallResult {
         call: u64,
         digest: u64,
     },
@@ -95,7 +95,7 @@ impl Gist {
     pub(super) fn of(body: &str, History { format, is_loose, .. }: History<'_>) -> Option<Gist> {
         let stored = Stored::read(body)?;
         let shown = Shown { seq: 1, to_seq: None, body: body.as_bytes() };
-        let (message, said) = Reader::new(format.into(), 0).next(&shown).ok()?;
+        let (message, content) = Reader::new(format.into(), 0).next(&shown).ok()?;
         let data = || stored.parts.iter().filter(|part| kind(part).starts_with("data-"));
         let is_assistant = message.speaker == Speaker::Assistant;
         let mut gist = Gist {
@@ -116,7 +116,7 @@ impl Gist {
             is_movable: is_loose && message.speaker == Speaker::System,
             is_plain: stored.sent_as.is_none() && stored.parts.iter().all(|part| text_alone(part).is_some()),
         };
-        match said {
+        match content {
             Content::Text(text) => gist.add_text(str::from_utf8(text).ok()?),
             Content::Pieces(parts) => parts.iter().for_each(|part| gist.add(part, is_assistant, is_loose)),
         }
@@ -132,7 +132,7 @@ impl Gist {
             gist.pieces.extend(data().map(|part| Piece::Other(digest(part))));
         }
         // Some providers give results the role of the user.
-        if !gist.pieces.is_empty() && gist.answers().count() == gist.pieces.len() {
+        if !gist.pieces.is_empty() && gist.results().count() == gist.pieces.len() {
             gist.speaker = Some(Speaker::Tool);
         }
         Some(gist)
@@ -162,7 +162,7 @@ impl Gist {
             Block::Permission { id, .. } if !has_progress => return self.add_call(Some(id), "", ""),
             // What else a model's message has is optional, or is compared as progress.
             _ if is_assistant => return,
-            Block::ToolResult(result) => Piece::Answer {
+            Block::ToolResult(result) => Piece::CallResult {
                 call: of_string(result.id.as_deref().or(result.name.as_deref()).unwrap_or_default()),
                 digest: match &result.output {
                     _ if is_loose => 0,
@@ -172,7 +172,7 @@ impl Gist {
                     Output::Pieces(parts) => of_array(parts.iter().map(|part| content_digest(part, false))),
                 },
             },
-            Block::Permitted { id } => Piece::Answer { call: of_string(id), digest: digest(&part.raw) },
+            Block::Permitted { id } => Piece::CallResult { call: of_string(id), digest: digest(&part.raw) },
             // Callers move cache breakpoints with every turn.
             Block::Opaque if kind(&part.raw) != "cachePoint" => Piece::Other(digest(&part.raw)),
             _ => return,
@@ -189,7 +189,7 @@ impl Gist {
     pub(super) fn digest(&self) -> u64 {
         of_array(self.pieces.iter().map(|piece| match piece {
             Piece::Text(text) => of_string(text),
-            Piece::Call { digest, call } | Piece::Answer { digest, call } => digest ^ call,
+            Piece::Call { digest, call } | Piece::CallResult { digest, call } => digest ^ call,
             Piece::Other(digest) => *digest,
         }))
     }
@@ -201,10 +201,10 @@ impl Gist {
     }
 
     /// The calls of other messages for which it has a result or a decision.
-    pub(super) fn answers(&self) -> impl Iterator<Item = u64> {
+    pub(super) fn results(&self) -> impl Iterator<Item = u64> {
         self.pieces
             .iter()
-            .filter_map(|piece| if let Piece::Answer { call, .. } = piece { Some(*call) } else { None })
+            .filter_map(|piece| if let Piece::CallResult { call, .. } = piece { Some(*call) } else { None })
     }
 
     pub(super) fn is_result(&self) -> bool {
@@ -212,7 +212,7 @@ impl Gist {
     }
 
     pub(super) fn begins_turn(&self) -> bool {
-        self.speaker == Some(Speaker::User) && !self.is_note && self.answers().next().is_none()
+        self.speaker == Some(Speaker::User) && !self.is_note && self.results().next().is_none()
     }
 
     /// Whether a history may lack this stored message and still equal the transcript.
@@ -299,17 +299,18 @@ pub(super) fn merged(sent: (&str, &Gist), stored: (&str, &Gist)) -> String {
 /// Whether the bytes alone show that `sent` is the `stored` message. Most are recognised this way, without
 /// making a gist.
 pub(super) fn is_verbatim(sent: &str, stored: &str) -> bool {
-    let (mut role, mut said, mut others) = ("", "", Vec::new());
+    let (mut role, mut content, mut others) = ("", "", Vec::new());
     for field in fields_of(sent) {
         match &*field.name {
             "role" => role = field.value,
-            "content" | "parts" => said = field.value,
+            "content" | "parts" => content = field.value,
             "metadata" | "created_at" | "token_count" => {}
             _ => others.push(field),
         }
     }
-    let (open, close) = if said.starts_with('"') { (r#"[{"type":"text","text":"#, "}]") } else { ("", "") };
-    let start = [r#""role":"#, role, r#","parts":"#, open, said, close, r#","metadata":"#];
+    let (open, close) =
+        if content.starts_with('"') { (r#"[{"type":"text","text":"#, "}]") } else { ("", "") };
+    let start = [r#""role":"#, role, r#","parts":"#, open, content, close, r#","metadata":"#];
     start.into_iter().try_fold(stored, |rest, piece| rest.strip_prefix(piece)).is_some_and(|rest| {
         let rest = &stored[stored.len() - rest.len() - r#""metadata":"#.len()..];
         others.iter().all(|field| field.value == "null" || get_field(rest, &field.name) == Some(field.value))

@@ -142,11 +142,11 @@ impl History<'_> {
 pub fn plan<'a>(history: History<'a>, events: &'a [Compared<&'a str>]) -> Result<Plan<'a>, MovedOn> {
     let lists = Lists::new(history, events);
     let mut aligned = lists.align_with_base();
-    let is_standing = |at: &usize| !events[*at].is_rewound;
-    let later = || (0..events.len()).filter(|at| events[*at].age == Age::Later).filter(is_standing);
+    let is_in_transcript = |at: &usize| !events[*at].is_rewound;
+    let later = || (0..events.len()).filter(|at| events[*at].age == Age::Later).filter(is_in_transcript);
     let is_required = |at: &usize| !lists.stored(*at).is_optional();
 
-    let left: Vec<usize> = aligned.base_left.iter().copied().filter(is_standing).collect();
+    let left: Vec<usize> = aligned.base_left.iter().copied().filter(is_in_transcript).collect();
     let first_new = aligned.rest().next();
     let is_edited = |at: &usize| first_new.is_some_and(|next| lists.has_same_id(next, *at));
     // A history that has one translated message would have the others too.
@@ -168,7 +168,7 @@ pub fn plan<'a>(history: History<'a>, events: &'a [Compared<&'a str>]) -> Result
     let rewound = &left[left.partition_point(|at| *at < end)..];
     planner.find_known(rewound, |at| is_held(&at));
     let mut advanced = planner.advanced()?;
-    planner.check_answers()?;
+    planner.check_results()?;
     let mut rest = planner.aligned.rest().collect::<Vec<_>>();
     // If the history keeps the end of the base, it has dropped nothing that was appended since.
     let last_held = rewound.iter().rfind(|at| is_held(at));
@@ -178,7 +178,9 @@ pub fn plan<'a>(history: History<'a>, events: &'a [Compared<&'a str>]) -> Result
         .find(|(_, known)| Some(&known.event) == last_held)
         .map(|(position, _)| *position);
     if let Some(at) = dropped {
-        if let Some(at) = later().find(is_required).filter(|_| keeps_end.is_none()) {
+        if let Some(at) = later().find(is_required)
+            && keeps_end.is_none()
+        {
             return Err(MovedOn::AppendedSince { seq: events[at].seq });
         }
         if !history.may_rewind {
@@ -203,7 +205,7 @@ pub fn plan<'a>(history: History<'a>, events: &'a [Compared<&'a str>]) -> Result
     let positions: BTreeMap<usize, usize> = recent.map(|pair| (pair.event, pair.sent)).collect();
     let unseen = later().filter(|at| !positions.contains_key(at)).filter(is_required).count();
     let mut plan = Plan { unseen, skipped: planner.aligned.skipped.clone(), ..Plan::default() };
-    let mut rewound = (start..events.len()).filter(is_standing).map(|at| events[at].seq);
+    let mut rewound = (start..events.len()).filter(is_in_transcript).map(|at| events[at].seq);
     plan.rewound = rewound.next().map(|first| (first, rewound.next_back().unwrap_or(first)));
     for pair in pairs {
         let event = &events[pair.event];
@@ -216,7 +218,7 @@ pub fn plan<'a>(history: History<'a>, events: &'a [Compared<&'a str>]) -> Result
     }
     // Only a rewind replaces a message, so what follows an advanced one is appended again.
     let again = |at: usize| planner.again(at, positions.get(&at).copied(), advanced.get(&at).cloned());
-    plan.new.extend((start..end).filter(is_standing).map(again));
+    plan.new.extend((start..end).filter(is_in_transcript).map(again));
     planner.append(&rest, &mut plan)?;
     if keeps_end.is_some() {
         plan.new.extend(later().map(again));
@@ -248,13 +250,13 @@ struct Planner<'p, 'a> {
 
 impl<'a> Planner<'_, 'a> {
     /// The events of the transcript in a range of indices.
-    fn standing(&self, range: Range<usize>) -> impl DoubleEndedIterator<Item = usize> {
+    fn in_transcript(&self, range: Range<usize>) -> impl DoubleEndedIterator<Item = usize> {
         range.filter(|at| !self.lists.events[*at].is_rewound && self.lists.events[*at].age != Age::Earlier)
     }
 
     /// The index of the newest user message.
     fn last_turn(&self) -> Option<usize> {
-        self.standing(0..self.lists.events.len()).rfind(|at| self.lists.stored(*at).begins_turn())
+        self.in_transcript(0..self.lists.events.len()).rfind(|at| self.lists.stored(*at).begins_turn())
     }
 
     /// Finds the messages of the rest that the log has. `dropped` are the events that the sync rewinds.
@@ -264,7 +266,7 @@ impl<'a> Planner<'_, 'a> {
             return;
         }
         let mut parents = Vec::new();
-        let is_first = self.standing(0..self.end).rev().all(|at| {
+        let is_first = self.in_transcript(0..self.end).rev().all(|at| {
             parents.extend(lists.events[at].original);
             lists.stored(at).is_optional()
         });
@@ -321,26 +323,27 @@ impl<'a> Planner<'_, 'a> {
 
     /// Rejects a result or an approval for a call that a user message follows. The caller has not seen that
     /// message, and must not run a tool that the user has moved on from.
-    fn check_answers(&self) -> Result<(), MovedOn> {
-        let (lists, mut own_calls, mut answers) = (self.lists, BTreeSet::new(), Vec::new());
+    fn check_results(&self) -> Result<(), MovedOn> {
+        let (lists, mut own_calls, mut results) = (self.lists, BTreeSet::new(), Vec::new());
         for position in self.aligned.rest() {
             let gist = lists.sent(position);
             if !self.known.get(&position).is_some_and(|known| lists.events[known.event].age == Age::Base) {
-                answers.extend(gist.answers().filter(|call| !own_calls.contains(call)));
+                results.extend(gist.results().filter(|call| !own_calls.contains(call)));
             }
             own_calls.extend(gist.calls());
         }
-        let Some(turn) = answers.first().and_then(|_| self.last_turn()) else { return Ok(()) };
-        let calls =
-            |range| self.standing(range).flat_map(|at| lists.stored(at).calls()).collect::<BTreeSet<_>>();
+        let Some(turn) = results.first().and_then(|_| self.last_turn()) else { return Ok(()) };
+        let calls = |range| {
+            self.in_transcript(range).flat_map(|at| lists.stored(at).calls()).collect::<BTreeSet<_>>()
+        };
         let open = calls(turn..self.end);
-        answers.retain(|call| !open.contains(call));
-        if answers.is_empty() {
+        results.retain(|call| !open.contains(call));
+        if results.is_empty() {
             return Ok(());
         }
         // The calls of a partial history's base were not read.
         let closed = calls(0..turn);
-        if lists.history.is_partial || answers.iter().any(|call| closed.contains(call)) {
+        if lists.history.is_partial || results.iter().any(|call| closed.contains(call)) {
             return Err(MovedOn::CallIsClosed { seq: lists.events[turn].seq });
         }
         Ok(())

@@ -397,7 +397,7 @@ fn the_state_of_a_call_only_advances() {
 }
 
 #[test]
-fn a_message_that_was_replaced_since_the_base_stands_for_its_newest_save() {
+fn a_message_that_was_replaced_since_the_base_stands_for_its_newest_revision() {
     let log = Log::of([(message("q1"), ""), (calling("asked"), "r"), (calling("paid asked"), "l")]);
     let sync = |states| log.sync(&[message("q1"), calling(states)], Format::AiSdk, "").unwrap();
     assert_eq!(sync("yes"), (None, Vec::new()));

@@ -53,7 +53,8 @@ impl<'a> Base64<'a> {
         let mut piece = Vec::with_capacity(PIECE_BYTES + overlap);
         let digits = self.0.bytes().filter_map(digit);
         for digit in digits.take(max / 3 * 4) {
-            (bits, held) = (bits << 6 | u32::from(digit), held + 6);
+            bits = bits << 6 | u32::from(digit);
+            held += 6;
             if held >= 8 {
                 held -= 8;
                 piece.push((bits >> held) as u8);
@@ -79,7 +80,8 @@ fn digit(char: u8) -> Option<u8> {
             table[alphabet[digit] as usize] = digit as u8;
             digit += 1;
         }
-        (table[b'-' as usize], table[b'_' as usize]) = (62, 63);
+        table[b'-' as usize] = 62;
+        table[b'_' as usize] = 63;
         table
     };
     Some(DIGITS[usize::from(char)]).filter(|digit| *digit != NONE)

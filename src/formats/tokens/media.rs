@@ -195,7 +195,8 @@ impl<'a> Content<'a> {
                 "original" => Detail::Original,
                 _ => Detail::Auto,
             };
-        } else if let Some(file) = Base64::of(text).filter(|_| text.len() >= DECLARED_BLOB_CHARS_MIN)
+        } else if let Some(file) = Base64::of(text)
+            && text.len() >= DECLARED_BLOB_CHARS_MIN
             && (file.is_mixed() || !matches!(key, "text" | "content"))
         {
             self.take(file);

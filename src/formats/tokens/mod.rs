@@ -5,14 +5,15 @@
 //! model's formula; the rules are in `docs/tokens.md`. Counting takes bounded memory and time linear in the
 //! text.
 //!
-//! A window also estimates its whole request: `preamble` counts instructions, tools and schemas, `bill` reads
-//! what the provider charged for an earlier request, and `recount` counts what has come since.
+//! A window also estimates its whole request: `preamble` counts instructions, tools and schemas,
+//! `billed_input` reads what the provider charged for an earlier request, and `recount` counts what has come
+//! since.
 //!
 //! The counts are not exact for any one provider: delimiters and prices of images differ between models and
 //! change over time. A client that knows better sends its own `token_count`.
 
 pub(crate) mod base64;
-mod bill;
+mod billed_input;
 mod bpe;
 mod chunks;
 mod framing;
@@ -33,7 +34,7 @@ use std::panic::catch_unwind;
 use tiktoken_rs::tokenizer::Tokenizer;
 use tiktoken_rs::{CoreBPE, bpe_for_tokenizer};
 
-pub use bill::Bill;
+pub use billed_input::BilledInput;
 use framing::Family;
 pub(crate) use media::type_of_content;
 use models::Model;

@@ -187,7 +187,7 @@ fn is_forced(choice: &Value) -> bool {
 /// A schema without the wrappers of a provider.
 fn unwrapped(value: &Value) -> &Value {
     let is_schema = value.get("properties").is_some() || value.get("format").is_some_and(Value::is_string);
-    field(value, &SCHEMA_WRAPPERS).filter(|_| !is_schema).map_or(value, unwrapped)
+    if is_schema { value } else { field(value, &SCHEMA_WRAPPERS).map_or(value, unwrapped) }
 }
 
 /// The first field that has one of these names in any spelling, and is not `null`.

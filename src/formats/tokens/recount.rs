@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::framing::{Family, Reasoning};
 use super::visible::{Visible, take_binaries};
-use super::{CITATIONS_TOKENS, Estimator, bill};
+use super::{CITATIONS_TOKENS, Estimator, billed_input};
 use crate::fields::{content, inner, literal};
 use crate::json::{fields_of, strings};
 use crate::reply::draft::field;
@@ -67,13 +67,14 @@ impl<'a> Message<'a> {
 
 impl Estimator {
     /// What these consecutive stored messages add to the input of a request that ends with them. With
-    /// `follows_bill`, they begin with a billed reply, and the result is what is added to its bill.
-    pub fn recount(&self, messages: &[&str], follows_bill: bool, format: Option<Format>) -> u64 {
+    /// `follows_billed`, they begin with a billed reply, and the result is what is added to its billed input.
+    pub fn recount(&self, messages: &[&str], follows_billed: bool, format: Option<Format>) -> u64 {
         let messages: Vec<_> = messages.iter().filter_map(|body| Message::read(body, format)).collect();
-        let is_billed = |message: &&Message<'_>| follows_bill && message.speaker == Speaker::Assistant;
+        let is_billed = |message: &&Message<'_>| follows_billed && message.speaker == Speaker::Assistant;
         let reply = || messages.iter().take_while(is_billed).map(|message| message.body);
-        let usages =
-            reply().filter_map(Stored::read).map(|it| bill::usage(it.metadata, it.extra_fields.into_iter()));
+        let usages = reply()
+            .filter_map(Stored::read)
+            .map(|it| billed_input::usage(it.metadata, it.extra_fields.into_iter()));
         let usage = usages.flatten().last().unwrap_or_default();
         let mut estimator = *self;
         if is_of_vertex(usage) {
@@ -116,7 +117,7 @@ impl Estimator {
     /// What the model's output costs as input: what was billed for it, where that is more exact than a count.
     fn output(&self, tally: &Tally, is_shown: bool, usage: &Usage, reply_bytes: usize) -> u64 {
         let framing = &self.model.framing;
-        let shown = tally.reasoning.filter(|_| is_shown);
+        let shown = if is_shown { tally.reasoning } else { None };
         let without_reasoning =
             usage.output_tokens.map(|all| all.saturating_sub(usage.reasoning_tokens.unwrap_or(0)));
         let billed = match framing.family {
@@ -137,7 +138,7 @@ impl Estimator {
 
     fn add(&self, Message { speaker, fields, parts, .. }: &Message<'_>, tally: &mut Tally) {
         let framing = &self.model.framing;
-        let mut said = None;
+        let mut visible_tokens = None;
         for part in parts {
             match &part.block {
                 Block::Call(call) => self.add_call(call, &part.raw, tally),
@@ -147,11 +148,11 @@ impl Estimator {
                 Block::Thought(Thought::Lost) | Block::Step | Block::Removed => {}
                 // Gemini reads the summary of its thoughts like any text.
                 Block::Thought(_) if matches!(framing.family, Family::Gemini { .. }) => {
-                    let summary = field(&part.raw, &["text"]).filter(|_| !framing.bills_words);
+                    let summary = if framing.bills_words { None } else { field(&part.raw, &["text"]) };
                     tally.other += summary.map_or(0, |text| self.literal(text));
                 }
                 Block::Thought(_) => *tally.reasoning.get_or_insert(0) += self.part(part),
-                _ => *said.get_or_insert(0) += self.part(part),
+                _ => *visible_tokens.get_or_insert(0) += self.part(part),
             }
         }
         let types = parts.iter().flat_map(|part| strings(&part.raw)).filter(|(name, _)| *name == "type");
@@ -170,7 +171,7 @@ impl Estimator {
                 _ => {}
             }
         }
-        match said {
+        match visible_tokens {
             Some(tokens) if *speaker == Speaker::Assistant => tally.written += framing.reply + tokens,
             Some(tokens) => tally.other += framing.message + tokens,
             None => {}

@@ -214,7 +214,9 @@ fn visible_parts(parts: &[&str]) -> Option<String> {
         let kind = kind(part);
         // Gemini marks reasoning so, on texts and images alike.
         let is_thought = fields_of(part).any(|field| field.name == "thought" && !is_empty(field.value));
-        if let Some(fields) = fields_of_part(&kind).filter(|_| !is_thought) {
+        if let Some(fields) = fields_of_part(&kind)
+            && !is_thought
+        {
             shows_something |= kind != "step-start" && get_field(part, "text") != Some(r#""""#);
             shown.extend(with_only(part, fields));
         }

@@ -87,7 +87,8 @@ fn a_report_shows_that_a_reply_failed_but_not_the_words_of_its_error() {
     messages["provider_finish_reason"] = json!("OTHER");
     messages["error"] = json!({"type": "overloaded", "code": "529"});
     let mut all = messages.clone();
-    (all["model"], all["usage"]) = (json!("secret"), json!({"input_tokens": 1}));
+    all["model"] = json!("secret");
+    all["usage"] = json!({"input_tokens": 1});
     all["error"]["message"] = json!("secret");
     let with = |reply| {
         stored(&json!({"role": "assistant", "content": "Hi", "metadata": {"reply": reply}}).to_string(), None)

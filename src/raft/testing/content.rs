@@ -93,7 +93,7 @@ pub(crate) fn dump(store: &GroupStore, n: usize) -> String {
         let window = plan_window(c, &id, history, &query, u64::MAX).unwrap();
         let window: Vec<_> = window.messages.iter().map(|m| (m.seq, m.to_seq, m.token_count)).collect();
         let ids = history.event_ids(&id, 1..c.last_seq() + 1).unwrap();
-        (format!("{:?} {:?} {window:?} {ids:?}", c.describe(), c.standing()), events)
+        (format!("{:?} {:?} {window:?} {ids:?}", c.describe(), c.archive_progress()), events)
     });
     let Some((text, events)) = seen.unwrap() else { return "absent".into() };
     let body = |at: Location| at.is_local().then(|| store.bodies(&reading, &[at]).unwrap());

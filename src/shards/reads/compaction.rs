@@ -1,4 +1,4 @@
-//! Plans summaries and checks them, on a node that hosts the conversation. Only the finished transcript
+//! Plans summaries and checks them, on a node that hosts the conversation. Only the finished summary input
 //! travels between nodes, not the messages that it is made of.
 
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use super::window::look;
 use crate::conversation::{
     Conversation, ConversationId, Harm, History, Source, SummaryDraft, check_summary, plan_compaction,
 };
-use crate::formats::request::Transcript;
+use crate::formats::request::SummaryInput;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::{BodyReader, next_batch};
 use crate::shards::types::request::{ReadRequest, ReadResponse};
@@ -55,23 +55,24 @@ pub(super) async fn compaction(
     };
     let Some(plan) = plan? else { return Ok(Some(ReadResponse::Compaction(None))) };
     let estimator = Estimator::parse(&asked.estimator).map_err(internal)?;
-    let mut transcript = Transcript::new(plan.limits, move |text: &str| estimator.count(text).into());
+    let mut summary_input = SummaryInput::new(plan.limits, move |text: &str| estimator.count(text).into());
     let mut rest = &plan.sources[..];
     while !rest.is_empty() {
         let batch: Vec<Source> = next_batch(&mut rest, |source| source.location).into();
         let read = bodies.clone().read(batch.iter().map(|source| (source.seq, source.location))).await?;
         let add = move || {
-            let added = batch.iter().zip(read).try_for_each(|(source, body)| transcript.add(source, &body));
-            added.map(|()| transcript).map_err(internal)
+            let added =
+                batch.iter().zip(read).try_for_each(|(source, body)| summary_input.add(source, &body));
+            added.map(|()| summary_input).map_err(internal)
         };
-        transcript = run_blocking(add).await?;
+        summary_input = run_blocking(add).await?;
     }
     Ok(Some(ReadResponse::Compaction(Some(CompactionStep {
         from_seq: plan.from_seq,
         to_seq: plan.to_seq,
         read_version: plan.read_version,
         max_tokens: plan.max_tokens,
-        transcript: run_blocking(move || Ok::<_, ReadError>(transcript.finish())).await?,
+        summary_input: run_blocking(move || Ok::<_, ReadError>(summary_input.finish())).await?,
     }))))
 }
 

@@ -79,7 +79,9 @@ pub(super) async fn compared(
             events.iter().map(|event| u64::from(event.message.location.len) + EVENT_BYTES).sum()
         };
         let mut events = events.filter(|events| bytes(events) <= bytes_max);
-        if let Some(events) = events.as_mut().filter(|_| query.with_branches) {
+        if let Some(events) = events.as_mut()
+            && query.with_branches
+        {
             let limit = (BRANCH_EVENTS, BRANCH_BYTES.min((bytes_max - bytes(events)) / 2));
             let others = c.other_branches(bodies.id, history, base, events, limit)?;
             events.splice(0..0, others);

@@ -38,11 +38,11 @@ pub(super) async fn events(
     Ok(Some(page))
 }
 
-/// Gives a planned event its body. A snapshot has no patched key: the new value is private, and the one that
-/// it has replaced or removed must not return.
+/// Gives a planned event its body. A shared version has no patched key: the new value is private, and the one
+/// that it has replaced or removed must not return.
 pub(super) fn fill(event: &mut StoredEvent, body: Bytes, selection: Option<Selection>) {
-    let is_snapshot = matches!(selection, Some(Selection::Snapshot(_)));
-    event.body = match event.patch.take_if(|_| is_snapshot) {
+    let is_shared = matches!(selection, Some(Selection::SharedVersion(_)));
+    event.body = match event.patch.take_if(|_| is_shared) {
         Some(patch) => without_keys(&String::from_utf8_lossy(&body), &String::from_utf8_lossy(&patch)).into(),
         None => body,
     };
@@ -61,7 +61,7 @@ fn without_keys(body: &str, patch: &str) -> String {
     fields.collect::<Vec<_>>().join(",")
 }
 
-/// `None` if the query is for a snapshot that is no longer shared.
+/// `None` if the query is for a version that is no longer shared.
 pub(super) fn plan(
     c: &Conversation,
     id: &ConversationId,
@@ -74,16 +74,17 @@ pub(super) fn plan(
     let tree = needs_tree.then(|| c.tree(id, context)).transpose()?;
     let (mut version, mut last_seq) = (c.version(), c.last_seq());
     let branch = match (query.selection, &tree) {
-        (Some(Selection::Snapshot(at)), _) if !c.has_version(at) || c.status() != Status::Active => {
+        (Some(Selection::SharedVersion(at)), _) if !c.has_version(at) || c.status() != Status::Active => {
             return Ok(None);
         }
-        (Some(Selection::Snapshot(at)), _) => {
+        (Some(Selection::SharedVersion(at)), _) => {
             let branch = c.transcript_at(id, context, at)?;
-            (version, last_seq) = (at, branch.last_seq);
+            version = at;
+            last_seq = branch.last_seq;
             Some(branch)
         }
         (Some(Selection::Branch(seq)), Some(tree)) if (1..=last_seq).contains(&seq) => {
-            Some(tree.branch(tree.later_save(seq)?.unwrap_or(seq)))
+            Some(tree.branch(tree.later_revision(seq)?.unwrap_or(seq)))
         }
         (Some(Selection::AllVersions), Some(tree)) => Some(tree.all_versions()?),
         (Some(_), _) => Some(Transcript::default()),
@@ -101,21 +102,24 @@ pub(super) fn plan(
     });
 
     let mut events: Vec<StoredEvent> = metas.iter().map(|meta| without_body(c, relations, meta)).collect();
-    let is_snapshot = matches!(query.selection, Some(Selection::Snapshot(_)));
+    let is_shared = matches!(query.selection, Some(Selection::SharedVersion(_)));
     for event in &mut events {
-        // A snapshot shows nothing that happened later. A copy of the log gets patches with the edits.
-        event.rewound = !is_snapshot && !current.contains(event.seq);
-        event.patch.take_if(|_| !is_snapshot && query.with_part_tokens);
+        // A shared version shows nothing that happened later. A copy of the log gets patches with the edits.
+        event.rewound = !is_shared && !current.contains(event.seq);
+        event.patch.take_if(|_| !is_shared && query.with_part_tokens);
     }
     if query.with_part_tokens {
         let counts = part_tokens(c, id, context, &metas)?;
         events.iter_mut().zip(counts).for_each(|(event, counts)| event.part_tokens = counts);
     }
-    if let Some(tree) = tree.filter(|_| query.with_versions) {
+    if let Some(tree) = tree
+        && query.with_versions
+    {
         let versions = tree.versions(metas.iter().map(|meta| meta.seq))?;
         for ((event, meta), versions) in events.iter_mut().zip(&metas).zip(versions) {
             event.copy_of = Some(relations.original(event.seq)).filter(|original| *original != event.seq);
-            (event.versions, event.is_trimmed) = (versions, !meta.location.is_local());
+            event.versions = versions;
+            event.is_trimmed = !meta.location.is_local();
             if branch.is_none() && event.seq == current.last_upto(last_seq) {
                 event.next_versions = tree.versions_after(event.seq)?;
             }

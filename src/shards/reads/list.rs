@@ -290,7 +290,7 @@ fn merge(shares: Vec<ListShare>, query: &ListQuery) -> ListPage {
     conversations.sort_by_cached_key(position);
     let is_cut = conversations.len() > query.limit;
     conversations.truncate(query.limit);
-    let last = conversations.last().map(position).filter(|_| is_cut);
+    let last = if is_cut { conversations.last().map(position) } else { None };
     ListPage { order, conversations, next_cursor: last.or(upto) }
 }
 

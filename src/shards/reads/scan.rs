@@ -86,7 +86,8 @@ fn keep_matches(
             fill(&mut event, Bytes::copy_from_slice(&body), selection);
             page.events.push(event);
         } else if found.terms.count_ones() > most_terms {
-            (page.events, most_terms) = (vec![event], found.terms.count_ones());
+            page.events = vec![event];
+            most_terms = found.terms.count_ones();
         }
         if search.found.map_or(page.events.len() == limit, |_| scan.found == terms.all()) {
             break;

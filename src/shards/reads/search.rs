@@ -98,7 +98,8 @@ impl Shards {
             let is_first = bytes == 0;
             let Some(listed) = until(deadline, is_first, self.list(list.clone())).await else { break };
             let ListPage { conversations, next_cursor, order } = listed?;
-            (list.limit, bytes) = (LISTED, bytes + LISTING_BYTES);
+            list.limit = LISTED;
+            bytes += LISTING_BYTES;
             let mut left = conversations.len();
             let search = |(at, (id, description))| {
                 self.search_one(query, &terms, deadline, is_first && at == 0, id, description)

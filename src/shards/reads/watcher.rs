@@ -82,7 +82,7 @@ impl Watcher {
         let mut search = Search::new(attached, group);
         let mut pause = PAUSE_MIN;
         if self.is_erased() {
-            // This was told before. What is awaited may be a new generation, which has another channel.
+            // This was reported before. What is awaited may be a new generation, which has another channel.
             self.local = None;
         }
         loop {

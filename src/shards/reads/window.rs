@@ -26,7 +26,7 @@ pub(super) const WINDOW_FRAME_BYTES: u64 = 256;
 const REQUEST_BYTES_MAX: u64 = 20_000_000;
 /// The most sealed runs to read on the thread of a request. This many take well under a millisecond.
 const RUNS_READ_MAX: usize = 8;
-/// Most messages that a [`Forecast`] has counted again. An older bill is only used for its surplus.
+/// Most messages that a [`Forecast`] has counted again. An older billed input is only used for its surplus.
 const RECOUNTED_MESSAGES: usize = 32;
 
 /// Returns the window, unless it takes more than `bytes_max` in a response between nodes even without media.

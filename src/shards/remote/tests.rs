@@ -427,7 +427,7 @@ proptest! {
     fn any_bytes_are_decoded_or_rejected(mut bytes in vec(any::<u8>(), 0..300), versioned: bool) {
         let _ = (decode::<ReadCall>(&bytes), ReadResult::decode(&bytes), decode::<WaitCall>(&bytes));
         let _ = (decode::<ListCall>(&bytes), decode::<ListResponse>(&bytes));
-        if let Some(first) = bytes.first_mut().filter(|_| versioned) {
+        if let Some(first) = bytes.first_mut() && versioned {
             *first = 1;
         }
         let bytes = Bytes::from(bytes);

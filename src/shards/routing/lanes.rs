@@ -186,9 +186,15 @@ impl Gathered {
         self.waiting.push(write);
         if is_first {
             match self.respond_at.filter(|last| now < *last + interval) {
-                None => (self.respond_at, self.expected, self.writes) = (Some(now), 0, 0),
+                None => {
+                    self.respond_at = Some(now);
+                    self.expected = 0;
+                    self.writes = 0;
+                }
                 Some(last) if last <= now => {
-                    (self.respond_at, self.expected, self.writes) = (Some(within(interval)), self.writes, 0);
+                    self.respond_at = Some(within(interval));
+                    self.expected = self.writes;
+                    self.writes = 0;
                 }
                 Some(_) => {}
             }

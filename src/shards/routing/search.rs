@@ -52,7 +52,7 @@ impl<'a> Search<'a> {
     /// Decides how to reach the leader.
     pub(in crate::shards) fn leader(&mut self) -> Route {
         let is_hosted_here = self.replica().is_some();
-        let remembered = || self.attached.remembered_node(self.group).filter(|_| !is_hosted_here);
+        let remembered = || if is_hosted_here { None } else { self.attached.remembered_node(self.group) };
         let hint = self.hint.take().or_else(remembered);
         self.decide(hint, |known, is_up| to_leader(known, is_up))
     }

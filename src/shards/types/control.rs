@@ -62,7 +62,7 @@ pub struct NodeStatus {
     pub name: String,
     pub id: u128,
     pub address: String,
-    pub standing: NodeState,
+    pub state: NodeState,
     pub link: LinkStatus,
     /// Conversation groups it hosts. If it does not respond, those that it should host.
     pub groups: usize,

@@ -127,8 +127,8 @@ pub struct Window {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Forecast {
     pub learned: Learned,
-    /// The messages from this seq on are to be counted again, so no gap hides them. If there is a bill, they
-    /// begin with its reply.
+    /// The messages from this seq on are to be counted again, so no gap hides them. If there is a billed
+    /// input, they begin with its reply.
     pub recount_from: u64,
 }
 
@@ -143,7 +143,7 @@ pub struct WindowNote {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompactionRead {
     pub query: CompactionQuery,
-    /// The name of the estimator that counts the transcript.
+    /// The name of the estimator that counts the summary input.
     pub estimator: String,
     /// As for a window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -157,7 +157,8 @@ pub struct CompactionStep {
     pub to_seq: u64,
     pub read_version: u64,
     pub max_tokens: u64,
-    pub transcript: String,
+    #[serde(rename = "transcript")]
+    pub summary_input: String,
 }
 
 /// How full a window is.
@@ -274,7 +275,8 @@ pub enum Selection {
     Branch(u64),
     /// The transcript as it was at this version, with nothing that happened later but redactions. The
     /// conversation counts as absent if it never had this version, or is deleted.
-    Snapshot(u64),
+    #[serde(rename = "Snapshot")]
+    SharedVersion(u64),
     /// Every message of every branch, once.
     AllVersions,
 }

@@ -264,8 +264,10 @@ impl Shards {
                 None => next_bodies,
             };
             let (events, mut shared) = (plan_events(c, id, history, &range)?, HashSet::new());
-            for event in events.iter().filter(|_| shares_bodies && erased.is_none()) {
-                shared.extend(c.has_newer_copy(id, history, event, source.at_seq)?.then_some(event.seq));
+            if shares_bodies && erased.is_none() {
+                for event in &events {
+                    shared.extend(c.has_newer_copy(id, history, event, source.at_seq)?.then_some(event.seq));
+                }
             }
             Ok::<_, HistoryError>((erased, events, shared))
         })?;

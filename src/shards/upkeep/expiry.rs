@@ -73,7 +73,7 @@ async fn until(
             if left < CLOCK_INTERVAL { sleep(left).await } else { beats.wait(CLOCK_INTERVAL).await }
         };
         tokio::select! {
-            told = earlier_ends.changed() => return told,
+            changed = earlier_ends.changed() => return changed,
             () = passing, if end_ms < u64::MAX => {}
         }
     }

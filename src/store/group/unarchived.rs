@@ -121,7 +121,7 @@ fn look(
     }
     let here = |id: &ConversationId| upto.includes(id) && after.is_none_or(|after| id > after);
     for (id, conversation) in state.records.iter().filter(|(id, _)| here(id)) {
-        if let Some(what) = select(&conversation.standing()) {
+        if let Some(what) = select(&conversation.archive_progress()) {
             found.insert(id.clone(), what);
         }
     }

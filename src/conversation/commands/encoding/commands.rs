@@ -78,7 +78,7 @@ const RESTORE_WITH_PATCHES: u8 = 60;
 /// The layout of `FORK_WITH_LINEAGE`, for a source with pinned messages.
 const FORK_WITH_PINNED: u8 = 61;
 const OVERFLOW: u8 = 62;
-const SWITCH_TO_NEWEST_SAVE: u8 = 63;
+const SWITCH_TO_NEWEST_REVISION: u8 = 63;
 const EDIT: u8 = 64;
 const REMOVE_ROUNDS: u8 = 65;
 const TAKE_QUEUED: u8 = 72;
@@ -125,7 +125,7 @@ impl Action {
             Action::Fill(_) => FILL,
             Action::BeginReply(_) => BEGIN_REPLY,
             Action::ChangeReply(_) => CHANGE_REPLY,
-            Action::Switch(switch) if switch.knows_saves => SWITCH_TO_NEWEST_SAVE,
+            Action::Switch(switch) if switch.knows_revisions => SWITCH_TO_NEWEST_REVISION,
             Action::Switch(_) => SWITCH,
             Action::Edit(_) => EDIT,
             Action::RemoveRounds { .. } => REMOVE_ROUNDS,
@@ -301,7 +301,7 @@ impl Action {
             FILL => Action::Fill(Fill::read_from(input, base, locations)?),
             BEGIN_REPLY => Action::BeginReply(Box::new(BeginReply::read_from(input, base, locations)?)),
             CHANGE_REPLY => Action::ChangeReply(Box::new(ChangeReply::read_from(input, base, locations)?)),
-            SWITCH | SWITCH_TO_NEWEST_SAVE => {
+            SWITCH | SWITCH_TO_NEWEST_REVISION => {
                 Action::Switch(Switch::read_from(input, ordinal != SWITCH, base, locations)?)
             }
             EDIT => Action::Edit(Box::new(EditEvent::read_from(input, base, locations)?)),

@@ -21,7 +21,8 @@ impl ChangeTo<'_> {
             let reply = &mut self.conversation.replies.list[at];
             if begin.take_over {
                 reply.check_open()?;
-                (reply.info.writer, reply.heard) = (entry.index, entry.index);
+                reply.info.writer = entry.index;
+                reply.heard = entry.index;
             }
             return Ok(self.replied(at, begin.take_over));
         }
@@ -35,7 +36,7 @@ impl ChangeTo<'_> {
                     Stopped::from(Rejection::InvalidRange { message, covering: None }).effects()?;
                 return Ok(self.repeating(Some(seq), rejected));
             }
-            // Replacing an outdated save would rewind all turns after it.
+            // Replacing an outdated revision would rewind all turns after it.
             if entry.command.rules == Rules::Current && !self.log().transcript()?.contains(seq) {
                 let message = format!("event {seq} was rewound or replaced, so it cannot be continued");
                 return Err(Rejection::InvalidRange { message, covering: None }.into());
@@ -51,7 +52,8 @@ impl ChangeTo<'_> {
             self.join(&mut joined)?;
         }
         // The end of a continued message replaces the events after it, but must spare those that were queued.
-        let began_at = self.conversation.joined().filter(|_| begin.continues.is_some()).map(|it| it.first_at);
+        let began_at =
+            if begin.continues.is_some() { self.conversation.joined().map(|it| it.first_at) } else { None };
         let info = ReplyInfo {
             id: begin.reply.clone(),
             format: begin.format.clone(),
@@ -93,7 +95,7 @@ impl ChangeTo<'_> {
         let at = replies.position(&change.reply).filter(is_meant).ok_or(Rejection::NoSuchReply)?;
         let reply = &replies.list[at];
         let (is_open, is_unfinished) = (reply.check_open().is_ok(), reply.is_unfinished());
-        let redacted = reply.redacted.filter(|_| !self.entry.locations.is_empty());
+        let redacted = if self.entry.locations.is_empty() { None } else { reply.redacted };
         let note = change.note().and(self.entry.locations.last().copied());
         let effects = match &change.step {
             ReplyStep::End(end) => self.end(at, end, note).or_else(Stopped::effects)?,

@@ -51,13 +51,15 @@ impl ChangeTo<'_> {
         reply.finish(status, end, self.entry.command.now_ms);
         if let Some(details) = &mut reply.details {
             details.versions_made = versions_made;
-            reply.options = report.filter(|_| redacted.is_none());
+            reply.options = if redacted.is_none() { report } else { None };
         }
         if redacted.is_some() {
             reply.drop_chunks();
             reply.redacted = redacted;
         }
-        if let Some(report) = reply.options.filter(|_| !has_events) {
+        if let Some(report) = reply.options
+            && !has_events
+        {
             replies.last = Some(Box::new((ReplyInfo { has_chunks: false, ..reply.info.clone() }, report)));
         }
         let Effects { outcome, changed, .. } = self.replied(at, true);
@@ -77,18 +79,18 @@ impl ChangeTo<'_> {
         let transcript = self.log().transcript()?;
         let last_before = transcript.last_upto(self.log().last_seq_at(began_at)?);
         let continued = continues.filter(|seq| transcript.contains(*seq));
-        let is_saved_for_reply = |seq: u64| seq > last_before || seq == last_before && continued.is_none();
+        let is_stored_for_reply = |seq: u64| seq > last_before || seq == last_before && continued.is_none();
 
-        let saves = self.saves(events, &transcript)?;
+        let revisions = self.revisions(events, &transcript)?;
         let redactions = self.log().redacted(began_at + 1..)?;
-        // A continued message has replaced its older saves, so their redaction does not concern it.
+        // A continued message has replaced its older revisions, so their redaction does not concern it.
         let is_redacted_meanwhile = |seq: &u64| Some(*seq) > continues && redactions.contains(seq);
         let (mut plan, mut redacted) = (Plan::new(self.conversation), None);
         plan.assign_seqs(events, |position| {
-            let Some(saves) = &saves[position] else { return Ok(None) };
-            let found = saves.redacted().find(is_redacted_meanwhile);
+            let Some(revisions) = &revisions[position] else { return Ok(None) };
+            let found = revisions.redacted().find(is_redacted_meanwhile);
             redacted = redacted.or(found);
-            Ok(found.or(saves.equal(u64::MAX).filter(|seq| is_saved_for_reply(*seq))))
+            Ok(found.or(revisions.equal(u64::MAX).filter(|seq| is_stored_for_reply(*seq))))
         })?;
         let mut plan = plan.counted(events, self)?;
 
@@ -97,7 +99,8 @@ impl ChangeTo<'_> {
         }
         let mut sealed_changes = Vec::new();
         let replaced = continued.filter(|_| plan.new_messages(&events.messages).next().is_some());
-        let beside = self.first_beside(last_before, &transcript.skipped)?.filter(|_| continues.is_none());
+        let alternative =
+            self.first_alternative(last_before, &transcript.skipped)?.filter(|_| continues.is_none());
         let has_newer_events = transcript.last_upto(transcript.last_seq) > last_before;
         // If the continued message cannot be removed, both stay.
         match replaced {
@@ -118,7 +121,9 @@ impl ChangeTo<'_> {
         let mut effects = self.carry_out(plan, &events.messages);
         effects.sealed_changes.extend(sealed_changes);
         let (kind, to_seq) = (RelationKind::Alternative, self.conversation.last_seq);
-        if let Some(of_seq) = beside.filter(|_| from_seq <= to_seq) {
+        if let Some(of_seq) = alternative
+            && from_seq <= to_seq
+        {
             let relation = Relation { kind, from_seq, to_seq, of_seq };
             effects.sealed_changes.extend(self.record(ChangeKind::Related(relation)));
         }
@@ -126,7 +131,7 @@ impl ChangeTo<'_> {
     }
 
     /// The first event after `last_before`, if all of those are from other replies that began there, too.
-    fn first_beside(&self, last_before: u64, rewound: &RewoundSet) -> Result<Option<u64>, Stopped> {
+    fn first_alternative(&self, last_before: u64, rewound: &RewoundSet) -> Result<Option<u64>, Stopped> {
         let conversation = &*self.conversation;
         if !conversation.annotations.as_ref().is_some_and(|annotations| annotations.has_replies_side_by_side)
         {

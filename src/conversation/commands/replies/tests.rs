@@ -348,13 +348,13 @@ fn a_reply_is_appended_whoever_has_its_id() {
     let reply = |rig: &mut Rig, continues, content| {
         let name = rig.real.index.to_string();
         rig.begin(BeginReply { continues, ..beginning(&name) }).unwrap();
-        (rig.finish(&name, events(Some((7, content)))), rig.real.standing())
+        (rig.finish(&name, events(Some((7, content)))), rig.real.transcript_seqs())
     };
-    assert_eq!(reply(&mut rig, None, 1), (vec![1], vec![1]), "the client has just saved it");
+    assert_eq!(reply(&mut rig, None, 1), (vec![1], vec![1]), "the client has just stored it");
     assert_eq!(reply(&mut rig, Some(1), 2), (vec![2], vec![2]));
-    assert_eq!(reply(&mut rig, Some(2), 1), (vec![3], vec![3]), "as a rewound save");
+    assert_eq!(reply(&mut rig, Some(2), 1), (vec![3], vec![3]), "as a rewound revision");
     rig.real.apply(Action::Redact { seq: 1, stand_in: text(0), at_version: None });
-    assert_eq!(reply(&mut rig, Some(3), 3), (vec![4], vec![4]), "an older save was redacted");
+    assert_eq!(reply(&mut rig, Some(3), 3), (vec![4], vec![4]), "an older revision was redacted");
     rig.real.apply(append(vec![user()]));
     assert_eq!(reply(&mut rig, None, 3), (vec![6], vec![4, 5, 6]), "as the reply of an earlier turn");
     assert_eq!(rig.real.current().events_with_id(), 5, "so that a redaction by ID finds each");
@@ -368,7 +368,7 @@ fn a_continuation_keeps_what_was_appended_meanwhile() {
     rig.real.apply(append(vec![user(), text(1), text(1)]));
     rig.begin(BeginReply { continues: Some(2), ..beginning("r") }).unwrap();
     rig.real.apply(append(vec![text(1)]));
-    assert_eq!((rig.finish("r", events(None)), rig.real.standing()), (vec![5], vec![1, 4, 5]));
+    assert_eq!((rig.finish("r", events(None)), rig.real.transcript_seqs()), (vec![5], vec![1, 4, 5]));
 }
 
 #[test]
@@ -381,7 +381,10 @@ fn a_message_that_was_redacted_meanwhile_does_not_come_back() {
     let (events, note) = (Some(events(Some((7, 2)))), Some("report".into()));
     let ended =
         rig.step("r", ReplyStep::End(EndReply { writer, next: None, failed: false, events, note })).unwrap();
-    assert_eq!((ended.status, ended.has_chunks, rig.real.standing()), (ReplyStatus::Stopped, false, vec![1]));
+    assert_eq!(
+        (ended.status, ended.has_chunks, rig.real.transcript_seqs()),
+        (ReplyStatus::Stopped, false, vec![1])
+    );
     assert_eq!(rig.read(RepliesQuery::Options(id("r"))).chunks, [""; 0]);
 }
 
@@ -406,7 +409,7 @@ fn a_stop_changes_neither_the_meaning_nor_the_conditions_of_a_command() {
             is_overtaken,
             "{second:?}"
         );
-        assert_eq!(rig.real.standing(), expected);
+        assert_eq!(rig.real.transcript_seqs(), expected);
     }
 }
 
@@ -423,7 +426,7 @@ fn a_history_that_stops_a_reply_does_not_store_its_message_twice() {
         let history = writing(Write { messages, event_ids, replace: true, ..Write::default() });
         let outcome = rig.real.apply_if(Guard { stopped_at: Some(1), ..guard(IfReplying::Stop) }, history);
         assert!(matches!(&outcome, Outcome::Written(written) if written.seqs == seqs), "{outcome:?}");
-        assert_eq!(rig.real.standing()[usize::from(continues.is_none())..], seqs);
+        assert_eq!(rig.real.transcript_seqs()[usize::from(continues.is_none())..], seqs);
     }
 }
 

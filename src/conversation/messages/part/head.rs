@@ -181,8 +181,8 @@ struct Signed(bool);
 
 impl<'de> serde::Deserialize<'de> for Signed {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Signed, D::Error> {
-        let said: &RawValue = serde::Deserialize::deserialize(deserializer)?;
-        let fields: Result<BTreeMap<Cow<'_, str>, IgnoredAny>, _> = serde_json::from_str(said.get());
+        let json: &RawValue = serde::Deserialize::deserialize(deserializer)?;
+        let fields: Result<BTreeMap<Cow<'_, str>, IgnoredAny>, _> = serde_json::from_str(json.get());
         let signs = |name: &Cow<'_, str>| matches!(&**name, "signature" | "redactedData");
         Ok(Signed(fields.is_ok_and(|fields| fields.keys().any(signs))))
     }

@@ -167,7 +167,7 @@ fn commands_of_trees() -> Vec<(&'static str, Command)> {
             command(Action::Switch(Switch {
                 to_seq: 300,
                 from_bodies: FromBodies { call_ids: [((2, 1), 7)].into(), ..FromBodies::default() },
-                knows_saves: false,
+                knows_revisions: false,
             })),
         ),
         ("relate", command(Action::Relate(Relation { kind: RelationKind::Alternative, ..copy }))),
@@ -288,8 +288,8 @@ fn commands_with_copies() -> Vec<(&'static str, Command)> {
     vec![
         ("write_with_copies", command(Action::Write(Box::new(Write { copies, ..written() })))),
         (
-            "switch_to_newest_save",
-            command(Action::Switch(Switch { to_seq: 300, from_bodies, knows_saves: true })),
+            "switch_to_newest_revision",
+            command(Action::Switch(Switch { to_seq: 300, from_bodies, knows_revisions: true })),
         ),
         (
             "relate_removed",

@@ -65,7 +65,7 @@ proptest! {
 
     #[test]
     fn any_bytes_are_decoded_or_rejected(mut bytes in vec(any::<u8>(), 0..300), versioned: bool) {
-        if let Some(first) = bytes.first_mut().filter(|_| versioned) {
+        if let Some(first) = bytes.first_mut() && versioned {
             *first = [1, 2, 3, 4, 5, 0x81, 0x82, 0x84, 0x85, 0x86][usize::from(*first) % 10];
         }
         survive(&Bytes::from(bytes));

@@ -224,12 +224,17 @@ fn only_what_needs_it_is_written_in_a_new_format() {
 #[test]
 fn the_beginning_of_a_record_tells_how_far_it_is_archived() {
     let mut largest = in_a_later_generation();
-    (largest.version, largest.last_seq, largest.generation.first_version) = (MAX_COUNT, MAX_COUNT, MAX_COUNT);
-    (largest.archived_version, largest.trimmed_seq) = (Some(MAX_COUNT), MAX_COUNT);
-    (largest.created_at_ms, largest.updated_at_ms, largest.changed_index) = (u64::MAX, u64::MAX, u64::MAX);
+    largest.version = MAX_COUNT;
+    largest.last_seq = MAX_COUNT;
+    largest.generation.first_version = MAX_COUNT;
+    largest.archived_version = Some(MAX_COUNT);
+    largest.trimmed_seq = MAX_COUNT;
+    largest.created_at_ms = u64::MAX;
+    largest.updated_at_ms = u64::MAX;
+    largest.changed_index = u64::MAX;
     for conversation in [archived(), in_a_later_generation(), largest] {
         let beginning = conversation.encode().slice(..PROGRESS_BYTES);
-        let progress = conversation.standing();
+        let progress = conversation.archive_progress();
         assert_eq!(Conversation::peek(beginning), Ok(progress));
         assert_eq!(progress.archived_version(), conversation.archived_version());
         assert_eq!(progress.unarchived(), conversation.unarchived());

@@ -141,7 +141,8 @@ impl Pair {
             let is_result = matches!(part.tool, ToolRef::Result(_));
             part.kind = PartKind::new(if is_result { "tool_result" } else { REDACTED_PART }).unwrap();
         }
-        (message.body, message.hints) = (Bytes::from_static(b"(erased)"), Hints::NONE);
+        message.body = Bytes::from_static(b"(erased)");
+        message.hints = Hints::NONE;
         let stand_in = NewMessage { token_count: 0, ..message.clone() };
         let outcome = self.real.apply(Action::Redact { seq, stand_in, at_version: None });
         self.model.items.push(ModelItem::Redacted(seq));
@@ -347,10 +348,10 @@ impl Pair {
         if self.tombstoned {
             return assert_eq!(outcome, Outcome::Rejected(Rejection::Tombstoned));
         }
-        let standing = self.model.standing_at(version);
+        let transcript = self.model.transcript_at(version);
         let upto = scaled.unwrap_or_else(|_| {
-            let first = standing.len().checked_sub(to.unsigned_abs() as usize);
-            first.map_or(0, |first| standing[first] - 1)
+            let first = transcript.len().checked_sub(to.unsigned_abs() as usize);
+            first.map_or(0, |first| transcript[first] - 1)
         });
         let left = self.model.summaries_upto(version, upto);
         let around = left.iter().find(|(from, to, _)| *from <= upto && upto < *to);
@@ -361,7 +362,7 @@ impl Pair {
             };
             return assert_eq!(found, covering);
         }
-        let taken: Vec<u64> = standing.into_iter().filter(|seq| *seq > upto).collect();
+        let taken: Vec<u64> = transcript.into_iter().filter(|seq| *seq > upto).collect();
         let newest = taken.last().copied();
         if let Some(to) = newest {
             self.model.items.push(ModelItem::Rewound { from: upto + 1, to });

@@ -28,7 +28,9 @@ impl Pair {
             self.model.settings_at(version).policy.strategy(),
             Strategy::LastN(_) | Strategy::Manual | Strategy::Auto(_)
         );
-        if let Some(before) = version.checked_sub(1).filter(|_| edits_none) {
+        if let Some(before) = version.checked_sub(1)
+            && edits_none
+        {
             let request = WindowQuery { at_version: Some(self.outer(before)), ..request };
             self.check_cut(&self.real.window(&request).unwrap(), &asked);
         }
@@ -57,7 +59,7 @@ impl Pair {
     /// The events that were appended as pinned, and are in the transcript at a version.
     fn pinned_at(&self, version: u64) -> Vec<u64> {
         let is_pinned = |seq: &u64| self.model.events[*seq as usize - 1].message.hints.is_pinned;
-        self.model.standing_at(version).into_iter().filter(is_pinned).collect()
+        self.model.transcript_at(version).into_iter().filter(is_pinned).collect()
     }
 
     fn compare(&self, plan: &WindowPlan, version: u64, budget_tokens: Option<u64>, for_request: bool) {
@@ -190,8 +192,8 @@ impl Pair {
             message.is_some_and(|shown| shown.parts.get(part).is_none_or(|edit| *edit == PartEdit::Keep))
         };
         let mut pairs = self.model.pairs_at(plan.version - self.first_version);
-        let standing = self.model.standing_at(plan.version - self.first_version);
-        pairs.retain(|(result, _)| standing.binary_search(&result.0).is_ok());
+        let transcript = self.model.transcript_at(plan.version - self.first_version);
+        pairs.retain(|(result, _)| transcript.binary_search(&result.0).is_ok());
         let is_erased =
             |(seq, part): PartAt| log[seq as usize - 1].parts[part].kind.as_str() == REDACTED_PART;
         let orphans = pairs.iter().filter(|(result, call)| is_erased(*call) && !is_erased(*result));
@@ -254,7 +256,7 @@ impl Pair {
         let (id, store) = (&self.real.id, &self.real.store);
         let decoded = Conversation::decode(self.real.current().encode()).unwrap();
         for (conversation, newest_first) in [(self.real.current(), false), (&decoded, true)] {
-            let mut expected = self.model.standing_at(self.model.version());
+            let mut expected = self.model.transcript_at(self.model.version());
             if newest_first {
                 expected.reverse();
             }

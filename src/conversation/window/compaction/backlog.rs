@@ -1,11 +1,11 @@
 //! The oldest summaries and live messages of a log, and the boundaries at which a range may end.
 //!
-//! It is read forwards, and only as far as one transcript reaches. So its cost does not depend on how much is
-//! still unsummarised.
+//! It is read forwards, and only as far as one summary input reaches. So its cost does not depend on how much
+//! is still unsummarised.
 
 use std::ops::Sub;
 
-use super::{Compactor, Source, SourceKind, TranscriptLimits};
+use super::{Compactor, Source, SourceKind, SummaryInputLimits};
 use crate::messages::kinds::{is_reasoning, is_silent, is_whole_exchange};
 use crate::messages::message::{MessageMeta, StoredPart, ToolLink};
 use crate::messages::side::Side;
@@ -14,7 +14,7 @@ use crate::record::history::Events;
 use crate::record::runs::{HistoryError, Summary};
 use crate::window::view::View;
 
-/// Tokens that a transcript adds to a message, and to a tool call or result.
+/// Tokens that a summary input adds to a message, and to a tool call or result.
 const LABEL_TOKENS: u64 = 4;
 const TOOL_LABEL_TOKENS: u64 = 12;
 /// A single text counts at least one token for this many bytes, whatever count its client has sent.
@@ -37,7 +37,7 @@ pub(super) enum Boundary {
 pub(super) enum End {
     /// Its last entry begins a turn that stays live.
     Turn,
-    /// It has more than a transcript can hold.
+    /// It has more than a summary input can hold.
     Full,
     Log,
 }
@@ -45,7 +45,7 @@ pub(super) enum End {
 /// Sums over a range of entries.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Totals {
-    /// Estimated tokens in a transcript.
+    /// Estimated tokens in a summary input.
     pub(super) cost: u64,
     pub(super) live: u64,
     pub(super) live_tokens: u64,
@@ -183,7 +183,7 @@ impl Backlog {
         &mut self,
         summary: &Summary,
         is_left_out: bool,
-        limits: TranscriptLimits,
+        limits: SummaryInputLimits,
     ) -> Option<Boundary> {
         let boundary = self.entries.last().is_some_and(|last| last.side.is_none()).then_some(Boundary::Turn);
         let (seq, before) = (summary.from_seq, self.totals);
@@ -203,7 +203,7 @@ impl Backlog {
         seq: u64,
         view: &View<'_>,
         events: &mut Events<'_>,
-        limits: TranscriptLimits,
+        limits: SummaryInputLimits,
     ) -> Result<Option<Boundary>, HistoryError> {
         let meta = events.get(seq)?;
         let Some(side) = meta.side() else { return Ok(None) };
@@ -225,7 +225,7 @@ impl Backlog {
         Ok(boundary)
     }
 
-    fn add_source(&mut self, seq: u64, meta: &MessageMeta, kind: SourceKind, limits: TranscriptLimits) {
+    fn add_source(&mut self, seq: u64, meta: &MessageMeta, kind: SourceKind, limits: SummaryInputLimits) {
         self.sources.push(Source { seq, location: meta.location, kind });
         self.totals.sources += 1;
         self.totals.cost += cost(meta, limits);
@@ -245,8 +245,8 @@ fn is_result_ahead(seq: u64, view: &View<'_>, events: &mut Events<'_>) -> Result
     Ok(false)
 }
 
-/// Estimates the tokens of a message in a transcript.
-fn cost(meta: &MessageMeta, limits: TranscriptLimits) -> u64 {
+/// Estimates the tokens of a message in a summary input.
+fn cost(meta: &MessageMeta, limits: SummaryInputLimits) -> u64 {
     let of_part = |part: &StoredPart| {
         let (kind, tokens) = (&part.kind, u64::from(part.tokens));
         match part.tool {

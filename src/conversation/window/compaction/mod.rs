@@ -34,7 +34,7 @@ const SUMMARY_TOKENS_MIN: u64 = 24;
 const SUMMARY_TOKENS_MAX: u64 = 4_096;
 /// Tokens of a summary's message other than its text.
 const FRAMING_TOKENS: u64 = 8;
-/// Bounds of the size of a transcript.
+/// Bounds of the size of a summary input.
 pub const MIN_INPUT_TOKENS: u64 = 100;
 pub const MAX_INPUT_TOKENS: u64 = 1_000_000;
 
@@ -45,7 +45,7 @@ pub struct CompactionQuery {
     pub budget_tokens: Option<u64>,
     /// Most tokens of the newest messages that stay live. By default a third of the room.
     pub keep_tokens: Option<u64>,
-    /// Most tokens of the transcript. By default the budget.
+    /// Most tokens of the summary input. By default the budget.
     pub input_tokens: Option<u64>,
     /// As for a window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -62,21 +62,21 @@ pub struct CompactionPlan {
     pub read_version: u64,
     /// A summary with at most this many tokens of text fits the window.
     pub max_tokens: u64,
-    pub limits: TranscriptLimits,
-    /// What the transcript is made of, in order.
+    pub limits: SummaryInputLimits,
+    /// What the summary input is made of, in order.
     pub sources: Vec<Source>,
 }
 
-/// Most tokens of a transcript and of its parts.
+/// Most tokens of a summary input and of its parts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct TranscriptLimits {
+pub struct SummaryInputLimits {
     pub whole: u64,
     /// The arguments of one tool call, or one result.
     pub tool: u64,
     pub task: u64,
 }
 
-/// A stored message that goes into a transcript.
+/// A stored message that goes into a summary input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Source {
     /// For a message of a summary, the first seq of that summary.
@@ -143,7 +143,7 @@ struct Compactor<'c> {
     /// Tokens that a summary should have.
     summary_tokens: u64,
     keep_tokens: u64,
-    limits: TranscriptLimits,
+    limits: SummaryInputLimits,
 }
 
 /// A range of the backlog's entries, and the tokens that its summary may have.
@@ -175,7 +175,7 @@ impl<'c> Compactor<'c> {
         let keep_tokens = query.keep_tokens.unwrap_or(room / 3).min(room - summary_tokens);
         let input = query.input_tokens.unwrap_or(selection.caps.budget);
         let input = input.clamp(MIN_INPUT_TOKENS, MAX_INPUT_TOKENS);
-        let limits = TranscriptLimits { whole: input, tool: (input / 16).max(32), task: input / 8 };
+        let limits = SummaryInputLimits { whole: input, tool: (input / 16).max(32), task: input / 8 };
         Some(Compactor { planner, window, is_losing, room, summary_tokens, keep_tokens, limits })
     }
 
@@ -201,8 +201,8 @@ impl<'c> Compactor<'c> {
             || is_large(range.summary_tokens) && (range.summaries > 1 || range.left_out > 0)
     }
 
-    /// Chooses the range: whole turns that fit the transcript, else rounds of one turn, else one turn that
-    /// the transcript has to shorten.
+    /// Chooses the range: whole turns that fit the summary input, else rounds of one turn, else one turn that
+    /// the summary input has to shorten.
     fn step(&self, backlog: &Backlog) -> Option<Step> {
         let is_urgent = self.is_losing || backlog.end == End::Full;
         let turns =
@@ -258,7 +258,7 @@ impl<'c> Compactor<'c> {
     /// details for good, so it waits for the next turn.
     fn sized(&self, task: Option<usize>, start: usize, end: usize, reserved: u64) -> Option<Step> {
         let free = self.window.parts.selection.room_for_summaries().saturating_sub(reserved);
-        // The next transcript has this summary, and needs room for new messages too.
+        // The next summary input has this summary, and needs room for new messages too.
         let summary_tokens = self.summary_tokens.min(free).min(self.limits.whole / 3);
         (2 * free >= self.summary_tokens).then_some(Step { task, start, end, summary_tokens })
     }

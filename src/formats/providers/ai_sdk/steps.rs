@@ -39,7 +39,10 @@ impl Steps {
                 return Effect::Settled;
             }
             "start-step" => self.is_in_step = true,
-            "tool-input-available" => (self.is_streaming, self.running) = (false, self.running + 1),
+            "tool-input-available" => {
+                self.is_streaming = false;
+                self.running += 1;
+            }
             "tool-approval-request" => self.running = self.running.saturating_sub(1),
             _ if self.running > 0 && is_result(chunk) => self.running -= 1,
             "text-end" | "reasoning-end" | "tool-input-error" => self.is_streaming = false,

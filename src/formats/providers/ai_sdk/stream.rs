@@ -50,7 +50,7 @@ fn cue(chunk: &str) -> Cue<'_> {
 }
 
 fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
-    field(chunk, &["delta"]).filter(|_| kind(chunk) == "text-delta").map(Cow::Borrowed)
+    if kind(chunk) == "text-delta" { field(chunk, &["delta"]).map(Cow::Borrowed) } else { None }
 }
 
 fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {

@@ -5,7 +5,7 @@ use std::slice;
 
 use crate::fields::literal;
 use crate::json::get_field;
-use crate::request::arrange::{Arranged, Said, Turn};
+use crate::request::arrange::{Arranged, Turn, TurnContent};
 use crate::request::block::{Block, DENIED, MessagePart, Output};
 use crate::request::media::{Body, Kind, Media};
 use crate::request::out::Out;
@@ -29,7 +29,7 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
     let mut groups = grouped(&arranged.turns, Join::OpenReplies).peekable();
     while let Some(group) = groups.next() {
         out.start(group[0].at);
-        if let Said::Results(results) = &group[0].said {
+        if let TurnContent::Results(results) = &group[0].content {
             entry(out, &["{\"role\":\"tool\",\"content\":["]);
             results.iter().for_each(|outcome| write_result(out, outcome));
             // Unknown parts of a `tool` message stay in it.
@@ -142,7 +142,7 @@ fn write_result(out: &mut Out, outcome: &CallOutcome<'_>) {
     let (id, name) = (literal(&outcome.id), literal(&outcome.name));
     entry(out, &["{\"type\":\"tool-result\",\"toolCallId\":", &id, ",\"toolName\":", &name, ",\"output\":"]);
     let is_denied =
-        outcome.permitted.as_ref().is_some_and(|said| get_field(said, "approved") == Some("false"));
+        outcome.permitted.as_ref().is_some_and(|approval| get_field(approval, "approved") == Some("false"));
     match result {
         Some((result, _)) => write_output(out, &result.output, result.failed),
         None => write_output(out, &Output::of(if is_denied { DENIED } else { INTERRUPTED }), true),

@@ -4,7 +4,7 @@
 use std::slice;
 
 use crate::fields::{is_blank, json_as_text, literal};
-use crate::request::arrange::{Arranged, Said, Turn};
+use crate::request::arrange::{Arranged, Turn, TurnContent};
 use crate::request::block::{Block, MessagePart, Output};
 use crate::request::media::{Body, Kind, Media};
 use crate::request::out::Out;
@@ -42,10 +42,10 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
 
 fn write_turn(out: &mut Out, turn: &Turn<'_>) {
     let (mut document, mut text) = (false, false);
-    match &turn.said {
-        Said::Results(results) => results.iter().for_each(|outcome| write_result(out, outcome)),
-        Said::Text(text) => untyped_text(out, text),
-        Said::Pieces(_) => pieces(slice::from_ref(turn)).for_each(|piece| {
+    match &turn.content {
+        TurnContent::Results(results) => results.iter().for_each(|outcome| write_result(out, outcome)),
+        TurnContent::Text(text) => untyped_text(out, text),
+        TurnContent::Pieces(_) => pieces(slice::from_ref(turn)).for_each(|piece| {
             document |= matches!(&piece.block, Block::Media(media) if media.kind == Kind::Document);
             text |= matches!(&piece.block, Block::Text(_));
             write_block(out, &piece);

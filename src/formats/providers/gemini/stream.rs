@@ -66,8 +66,8 @@ fn cue(chunk: &str) -> Cue<'_> {
 }
 
 fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
-    let said = parts(chunk).filter(|part| get(part, "thought") != Some("true"));
-    Some(concatenated(said.filter_map(|part| get(part, "text"))))
+    let visible = parts(chunk).filter(|part| get(part, "thought") != Some("true"));
+    Some(concatenated(visible.filter_map(|part| get(part, "text"))))
 }
 
 fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {

@@ -3,7 +3,7 @@
 
 use crate::fields::literal;
 use crate::json::fields_of;
-use crate::request::arrange::{Arranged, Said, Turn};
+use crate::request::arrange::{Arranged, Turn, TurnContent};
 use crate::request::block::{Block, MessagePart, Output};
 use crate::request::media::{Body, Kind, Media};
 use crate::request::out::Out;
@@ -32,7 +32,7 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
         out.start(group[0].at);
         let is_model = group[0].speaker == Speaker::Assistant;
         entry(out, &[if is_model { r#"{"role":"model","parts":["# } else { r#"{"role":"user","parts":["# }]);
-        if let [Turn { said: Said::Text(text), .. }] = group {
+        if let [Turn { content: TurnContent::Text(text), .. }] = group {
             untyped_text(out, text);
         } else {
             write_results(out, results(group));

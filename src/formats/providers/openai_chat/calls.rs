@@ -130,7 +130,7 @@ pub(super) fn is_whole(function: &mut PartialJson, ending: Finish, is_last: bool
     let arguments = function.at("arguments");
     // Calls may be announced together, so a later one does not show that this one takes no arguments.
     let has_begun = !arguments.is_empty() || arguments.json() == Some("{}") || ending.is_natural();
-    let input = arguments.whole_input().filter(|_| has_begun);
+    let input = if has_begun { arguments.whole_input() } else { None };
     input.is_some_and(|input| !is_last || ending.confirms_last_call(!input.is_empty()))
 }
 
@@ -170,7 +170,8 @@ impl<'c> Call<'c> {
 
     fn add(&mut self, piece: &Piece<'c>) {
         merge(&mut self.draft, "", piece.json, 0);
-        (self.id, self.name) = (self.id.or(piece.id), self.name.or(piece.name));
+        self.id = self.id.or(piece.id);
+        self.name = self.name.or(piece.name);
         let closes = self.brackets.close_within(&piece.arguments);
         if !piece.arguments.trim().is_empty() {
             self.pieces += 1;

@@ -166,7 +166,9 @@ impl<'c> Reply<'c> {
             } else if !is_empty(value) {
                 self.calls.add(value, reason.is_some());
                 // An earlier reason says nothing about these calls.
-                self.reason = self.reason.filter(|_| !is_open);
+                if is_open {
+                    self.reason = None;
+                }
             }
         }
         if is_open {

@@ -4,7 +4,7 @@
 //! A strict request also suits chat templates: user and assistant alternate, and texts are strings.
 
 use crate::fields::literal;
-use crate::request::arrange::{Arranged, Said, Turn};
+use crate::request::arrange::{Arranged, Turn, TurnContent};
 use crate::request::block::{Block, Input, MessagePart, Output};
 use crate::request::media::{Kind, Media};
 use crate::request::out::Out;
@@ -33,8 +33,8 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
             entry(out, &[NO_REPLY]);
         }
         before = group[0].speaker;
-        match &group[0].said {
-            Said::Results(results) => {
+        match &group[0].content {
+            TurnContent::Results(results) => {
                 results.iter().for_each(|outcome| write_result(out, messages, outcome, strict))
             }
             _ => write_message(out, messages, group, strict),

@@ -35,7 +35,7 @@ fn cue(chunk: &str) -> Cue<'_> {
 
 fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
     let is_text = matches!(&*kind(chunk), "response.output_text.delta" | "response.refusal.delta");
-    field(chunk, &["delta"]).filter(|_| is_text).map(Cow::Borrowed)
+    if is_text { field(chunk, &["delta"]).map(Cow::Borrowed) } else { None }
 }
 
 #[derive(Default)]

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use crate::fields::literal;
 use crate::json::fields_of;
 use crate::reduce::BLANK_IMAGE;
-use crate::request::arrange::{Said, Turn};
+use crate::request::arrange::{Turn, TurnContent};
 use crate::request::block::{Block, Input, MessagePart, Output};
 use crate::request::media::{Body, Kind, Media};
 use crate::request::out::Out;
@@ -22,10 +22,10 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>])
     for turn in turns {
         out.start(turn.at);
         let message = &messages[turn.at];
-        match &turn.said {
-            Said::Results(results) => results.iter().for_each(|outcome| write_result(out, outcome)),
-            Said::Text(text) => write_said(out, message, turn, text),
-            Said::Pieces(pieces) => write_pieces(out, message, turn, pieces),
+        match &turn.content {
+            TurnContent::Results(results) => results.iter().for_each(|outcome| write_result(out, outcome)),
+            TurnContent::Text(text) => write_plain_text(out, message, turn, text),
+            TurnContent::Pieces(pieces) => write_pieces(out, message, turn, pieces),
         }
     }
     out.push(b']');
@@ -67,7 +67,7 @@ fn write_message(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, pieces: 
 }
 
 /// Writes a message that is only a text, as [`write_message`] would.
-fn write_said(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, text: &[u8]) {
+fn write_plain_text(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, text: &[u8]) {
     begin(out, turn.speaker, message.developer);
     let whole = turn.speaker != Speaker::Assistant;
     if whole && message.listed {

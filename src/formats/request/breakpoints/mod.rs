@@ -145,7 +145,8 @@ impl Request<'_> {
         let mut free = BREAKPOINTS_MAX.saturating_sub(posted.in_instructions + posted.in_tools);
         let mut in_messages = limits.in_messages;
         if let Some(ttl) = self.added_ttl() {
-            (free, in_messages) = (free.min(BREAKPOINTS_MAX - 1), IN_MESSAGES_MAX);
+            free = free.min(BREAKPOINTS_MAX - 1);
+            in_messages = IN_MESSAGES_MAX;
             self.rank_all(&mut planner, ttl);
         } else {
             planner.rank_stored();

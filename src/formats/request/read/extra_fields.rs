@@ -15,7 +15,7 @@ use crate::shape::{self, Purpose};
 use crate::stored::SentAs;
 
 impl<'a> Reader<'a> {
-    pub(super) fn extra_fields(&mut self, message: &mut Message<'a>, said: &mut Content<'a>) {
+    pub(super) fn extra_fields(&mut self, message: &mut Message<'a>, own_content: &mut Content<'a>) {
         let extra = self.source.extra;
         if message.speaker == Speaker::Assistant
             && self.source.sent_as == Some(SentAs::Content)
@@ -26,7 +26,7 @@ impl<'a> Reader<'a> {
         let mut kept = String::new();
         for field in fields_of(extra).filter(|field| field.value != "null") {
             if field.name == "name" {
-                kept.extend(self.name(field.value, message.speaker, said));
+                kept.extend(self.name(field.value, message.speaker, own_content));
             } else if self.keeps(&field, message.speaker) {
                 kept.extend([",", field.text]);
             }
@@ -78,7 +78,7 @@ impl<'a> Reader<'a> {
 
     /// Returns the `name` field for the request, if its format has one. Otherwise puts the name before the
     /// text, or notes that it is left out.
-    fn name(&mut self, json: &'a str, speaker: Speaker, said: &mut Content<'a>) -> Option<String> {
+    fn name(&mut self, json: &'a str, speaker: Speaker, own_content: &mut Content<'a>) -> Option<String> {
         let (seq, name) = (self.source.seq, content(json).filter(|name| !name.is_empty())?);
         // A strict request joins the messages of several speakers.
         if self.target.format == Format::OpenaiChat && (!self.target.strict || speaker == Speaker::Tool) {
@@ -91,7 +91,7 @@ impl<'a> Reader<'a> {
         }
         match speaker {
             Speaker::Tool => {}
-            _ if self.target.names => put_name_first(inner(json), said),
+            _ if self.target.names => put_name_first(inner(json), own_content),
             _ => self.notes.add(seq, Change::SpeakerName),
         }
         None
@@ -99,12 +99,12 @@ impl<'a> Reader<'a> {
 }
 
 /// Puts `NAME: ` before the first text, or before the media of a message that has none.
-fn put_name_first(name: &str, said: &mut Content<'_>) {
+fn put_name_first(name: &str, own_content: &mut Content<'_>) {
     let named = |text: &str| format!("\"{name}: {}\"", inner(text));
     let made = |text: &str| MessagePart::made(Block::Text(Cow::Owned(named(text))));
-    let pieces = match said {
+    let pieces = match own_content {
         Content::Text(text) => {
-            *said = Content::Pieces(vec![made(&String::from_utf8_lossy(text))]);
+            *own_content = Content::Pieces(vec![made(&String::from_utf8_lossy(text))]);
             return;
         }
         Content::Pieces(pieces) => pieces,

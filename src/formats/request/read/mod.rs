@@ -240,7 +240,9 @@ impl<'a> Reader<'a> {
                 pieces.push(piece);
                 continue;
             };
-            if let Some(next) = rest.peek_mut().filter(|_| whitespace != "\"\"") {
+            if let Some(next) = rest.peek_mut()
+                && whitespace != "\"\""
+            {
                 next.continues &= piece.continues;
             }
             let has_words = |piece: Option<&MessagePart<'_>>| {

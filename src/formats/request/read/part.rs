@@ -161,7 +161,7 @@ impl<'a> Reader<'a> {
             Ok(Some(block)) => (block, true),
             Ok(None) => return true,
             Err(Unknown) => {
-                let json = part.any(&["json"]).filter(|_| kind == "json");
+                let json = if kind == "json" { part.any(&["json"]) } else { None };
                 (Block::Text(Cow::Owned(json_as_text(json.unwrap_or(raw)))), json.is_some())
             }
         };

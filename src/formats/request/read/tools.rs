@@ -146,7 +146,8 @@ impl<'a> Reader<'a> {
             "functionResponse" | "function_response" => {
                 let text =
                     object.literal(&["result", "output", "error"]).filter(|_| object.iter().count() == 1);
-                (failed, list) = (object.any(&["error"]).is_some(), part.any(&["parts"]));
+                failed = object.any(&["error"]).is_some();
+                list = part.any(&["parts"]);
                 output = text.map_or(output, Output::of);
             }
             // The AI SDK gives each output a `type`. Up to version 4, an output was any JSON.
@@ -154,7 +155,7 @@ impl<'a> Reader<'a> {
                 let output_type = object.text(&["type"]).unwrap_or_default();
                 let value = object.any(&["value", "reason"]);
                 failed = output_type.starts_with("error") || output_type == "execution-denied";
-                list = value.filter(|_| output_type == "content");
+                list = if output_type == "content" { value } else { None };
                 match &*output_type {
                     "text" | "json" | "error-text" | "error-json" => {
                         output = Output::of(value.unwrap_or("null"))
@@ -168,13 +169,15 @@ impl<'a> Reader<'a> {
                 if let Some(json) =
                     blocks.next().filter(|_| blocks.next().is_none()).and_then(|only| get_field(only, "json"))
                 {
-                    (output, list) = (Output::of(json), None);
+                    output = Output::of(json);
+                    list = None;
                 }
             }
             _ => {}
         }
         let mut result = ToolResult::new(id, output, failed);
-        (result.name, result.is_running) = (part.text(NAMES), part.is("status", r#""running""#));
+        result.name = part.text(NAMES);
+        result.is_running = part.is("status", r#""running""#);
         // Only in these kinds is a list certain to hold parts. In others, it may be data that a tool has
         // returned.
         let is_certain =

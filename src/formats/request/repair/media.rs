@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use super::super::arrange::{Arranged, Said, Turn};
+use super::super::arrange::{Arranged, Turn, TurnContent};
 use super::super::block::{Block, MessagePart, Output};
 use super::super::media::{Body, Kind, Media};
 use super::super::note::{Change, Notes};
@@ -203,7 +203,8 @@ fn displace(attached: &mut [Attached], kind: Kind, limit: usize, share: f64) -> 
         while (end - oldest) as f64 > most(large) * if all[oldest].at == at { 1.0 } else { share } {
             all[oldest].is_displaced = true;
             large -= usize::from(all[oldest].is_large);
-            (oldest, displaced_by) = (oldest + 1, Some(at));
+            oldest += 1;
+            displaced_by = Some(at);
         }
     }
     displaced_by
@@ -213,7 +214,8 @@ fn displace(attached: &mut [Attached], kind: Kind, limit: usize, share: f64) -> 
 fn move_out_of_results(turns: &mut Vec<Turn<'_>>) {
     for mut turn in std::mem::take(turns) {
         let mut moved = Vec::new();
-        let results = if let Said::Results(results) = &mut turn.said { &mut results[..] } else { &mut [] };
+        let results =
+            if let TurnContent::Results(results) = &mut turn.content { &mut results[..] } else { &mut [] };
         for call in results {
             if let Some((_, MessagePart { block: Block::ToolResult(result), .. })) = &mut call.result
                 && let Output::Pieces(pieces) = &mut result.output
@@ -229,7 +231,12 @@ fn move_out_of_results(turns: &mut Vec<Turn<'_>>) {
         let at = turn.at;
         turns.push(turn);
         if !moved.is_empty() {
-            turns.push(Turn { at, speaker: Speaker::User, follows: false, said: Said::Pieces(moved) });
+            turns.push(Turn {
+                at,
+                speaker: Speaker::User,
+                follows: false,
+                content: TurnContent::Pieces(moved),
+            });
         }
     }
 }

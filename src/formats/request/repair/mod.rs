@@ -10,7 +10,7 @@ mod served;
 
 pub(super) use self::calls::Calls;
 use super::Target;
-use super::arrange::{Arranged, Said, Turn};
+use super::arrange::{Arranged, Turn, TurnContent};
 use super::block::{Block, Thought};
 use super::note::{Change, Notes};
 use super::read::{Message, Speaker};
@@ -27,7 +27,7 @@ pub(super) fn all<'a>(
     notes: &mut Notes<'a>,
 ) -> u64 {
     let format = target.format;
-    let is_plain = |turn: &Turn<'_>| matches!(turn.said, Said::Text(_));
+    let is_plain = |turn: &Turn<'_>| matches!(turn.content, TurnContent::Text(_));
     if matches!(format, Format::Anthropic | Format::Bedrock) {
         move_directives(&mut arranged.turns, messages, notes);
     }
@@ -43,7 +43,7 @@ pub(super) fn all<'a>(
         reasoning::drop_stranded(&mut arranged.turns, messages, format);
     }
     for turn in &mut arranged.turns {
-        if let Said::Pieces(pieces) = &mut turn.said {
+        if let TurnContent::Pieces(pieces) = &mut turn.content {
             let count = pieces.len();
             pieces.retain(|piece| !matches!(piece.block, Block::Removed | Block::Thought(Thought::Lost)));
             if pieces.len() < count {
@@ -71,7 +71,7 @@ fn move_directives<'a>(turns: &mut Vec<Turn<'a>>, messages: &[Message<'a>], note
         if is(&run[0], Speaker::System) {
             for turn in run {
                 notes.add(messages[turn.at].seq, Change::Unpaired);
-                turn.said = Said::Pieces(Vec::new());
+                turn.content = TurnContent::Pieces(Vec::new());
             }
         }
     }
@@ -84,7 +84,7 @@ fn drop_lone_breakpoints<'a>(turns: &mut Vec<Turn<'a>>, messages: &[Message<'a>]
     turns.retain(|turn| {
         let role = if turn.speaker == Speaker::Tool { Speaker::User } else { turn.speaker };
         let is_lone = previous != Some(role)
-            && matches!(&turn.said, Said::Pieces(pieces) if pieces.iter().all(|piece| kind(&piece.raw) == "cachePoint"));
+            && matches!(&turn.content, TurnContent::Pieces(pieces) if pieces.iter().all(|piece| kind(&piece.raw) == "cachePoint"));
         if is_lone {
             notes.add(messages[turn.at].seq, Change::EmptyMessage);
         } else {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::super::arrange::{Said, Turn};
+use super::super::arrange::{Turn, TurnContent};
 use super::super::block::{Block, CallKind, MessagePart, Served, Thought};
 use super::super::note::{Change, Notes};
 use super::super::read::{Message, Speaker};
@@ -26,8 +26,8 @@ pub(super) fn drop_stranded(turns: &mut [Turn<'_>], messages: &[Message<'_>], fo
     let mut next = at_end;
     for turn in turns.iter_mut().rev() {
         let has_id = || get_field(&messages[turn.at].fields, "id").is_some();
-        let pieces = match &mut turn.said {
-            Said::Pieces(pieces) if turn.speaker == Speaker::Assistant => pieces,
+        let pieces = match &mut turn.content {
+            TurnContent::Pieces(pieces) if turn.speaker == Speaker::Assistant => pieces,
             _ => {
                 next = if turn.speaker == Speaker::Assistant { Next::Other } else { at_end };
                 continue;
@@ -78,14 +78,15 @@ pub(super) fn drop_stale_ids<'a>(turns: &mut [Turn<'a>], messages: &[Message<'a>
         };
         has_reasoning &= turn.follows && turn.speaker == Speaker::Assistant;
         let pieces: &mut [MessagePart<'a>] =
-            if let Said::Pieces(pieces) = &mut turn.said { pieces } else { &mut [] };
+            if let TurnContent::Pieces(pieces) = &mut turn.content { pieces } else { &mut [] };
         for piece in pieces.iter_mut().filter(|piece| piece.is_item) {
             let is_stale = !(is_complete || has_reasoning);
             match &piece.block {
                 // xAI gives several items of reasoning the same id.
                 Block::Thought(Thought::Free) => has_reasoning = true,
                 Block::Thought(thought) if *thought == Thought::Lost || is_repeated(&piece.raw) => {
-                    (is_complete, has_reasoning) = (false, false);
+                    is_complete = false;
+                    has_reasoning = false;
                     piece.block = Block::Removed;
                 }
                 Block::Thought(_) => has_reasoning = true,

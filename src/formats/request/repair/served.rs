@@ -13,7 +13,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::arrange::{Said, Turn};
+use super::super::arrange::{Turn, TurnContent};
 use super::super::block::{Block, MessagePart, Served};
 use super::super::note::Notes;
 use super::super::read::Speaker;
@@ -49,7 +49,7 @@ pub(super) fn keep_pairs(turns: &mut [Turn<'_>], format: Format, open: bool, not
 }
 
 fn is_results(turn: &Turn<'_>) -> bool {
-    matches!(turn.said, Said::Results(_))
+    matches!(turn.content, TurnContent::Results(_))
 }
 
 /// The positions of the calls that stay, among all parts of these turns. A call can only wait if it is in the

@@ -47,13 +47,15 @@ fn count_by_stretches(vocabulary: &Vocabulary, piece: &[u8]) -> Option<usize> {
         }
         let (mut before, mut position) = (0, 0);
         while usize::from(stretch.next[position]) <= STRETCH_BYTES - UNCERTAIN_BYTES {
-            (before, position) = (before + 1, usize::from(stretch.next[position]));
+            before += 1;
+            position = usize::from(stretch.next[position]);
         }
         if before == 0 {
             return None;
         }
         shared_len = Some(stretch.next[position] - position as u8);
-        (start, tokens) = (start + position, tokens + before);
+        start += position;
+        tokens += before;
     }
 }
 
@@ -84,8 +86,9 @@ impl<const MAX: usize> Stretch<MAX> {
         let (mut tokens, mut position, mut before) = (0, 0, 0);
         while position < len {
             let (id, id_len) = vocabulary.first(text, position);
-            (ids[position], next[position], previous[position]) =
-                (id, (position + id_len) as u8, before as u8);
+            ids[position] = id;
+            next[position] = (position + id_len) as u8;
+            previous[position] = before as u8;
             if tokens > 0 {
                 let are_bytes = id_len == 1 && before + 1 == position;
                 joints[before] = joint(
@@ -97,7 +100,9 @@ impl<const MAX: usize> Stretch<MAX> {
                     before,
                 );
             }
-            (tokens, before, position) = (tokens + 1, position, position + id_len);
+            tokens += 1;
+            before = position;
+            position += id_len;
         }
         loop {
             let least = joints.iter().fold(NONE, |least, joint| least.min(*joint));
@@ -108,8 +113,10 @@ impl<const MAX: usize> Stretch<MAX> {
             let (id, position) = (least as u32 >> POSITION_BITS, least as usize & (STRETCH_BYTES - 1));
             let right = usize::from(next[position]);
             let after = usize::from(next[right]);
-            (ids[position], next[position]) = (id, after as u8);
-            (joints[position], joints[right]) = (NONE, NONE);
+            ids[position] = id;
+            next[position] = after as u8;
+            joints[position] = NONE;
+            joints[right] = NONE;
             if after < len {
                 previous[after] = position as u8;
                 joints[position] = joint(vocabulary.joined(id, ids[after]), position);
@@ -143,8 +150,10 @@ fn count_whole(vocabulary: &Vocabulary, piece: &[u8]) -> usize {
         tokens -= 1;
         let right = next[position] as usize;
         let after = next[right] as usize;
-        (ids[position], next[position]) = (id, after as u32);
-        (joints[position], joints[right]) = (NO_TOKEN, NO_TOKEN);
+        ids[position] = id;
+        next[position] = after as u32;
+        joints[position] = NO_TOKEN;
+        joints[right] = NO_TOKEN;
         let mut look = |position: usize, id: u32| {
             joints[position] = id;
             if id != NO_TOKEN {

@@ -42,7 +42,8 @@ impl Encoding {
             if let Some((end, key)) = split::short_word(text, at)
                 && self.vocabulary.has_short(key)
             {
-                (at, tokens) = (end, tokens + 1);
+                at = end;
+                tokens += 1;
                 continue;
             }
             let end = (self.piece_end)(text, at);

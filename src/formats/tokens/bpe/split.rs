@@ -138,7 +138,8 @@ fn space_end(text: &[u8], start: usize) -> usize {
         if class & SPACE == 0 {
             break;
         }
-        (last, at) = (at, at + len);
+        last = at;
+        at += len;
         if class & NEWLINE != 0 {
             newline_end = Some(at);
         }

@@ -1,4 +1,4 @@
-mod bills;
+mod billed_inputs;
 mod requests;
 
 use proptest::prelude::*;

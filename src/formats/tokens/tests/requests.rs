@@ -18,11 +18,11 @@ fn tools(model: &str, tools: &Value) -> u64 {
     preamble(model, Preamble { tools: Some(&tools.to_string()), ..Preamble::default() })
 }
 
-fn recount(model: &str, messages: &[&Value], follows_bill: bool) -> u64 {
+fn recount(model: &str, messages: &[&Value], follows_billed: bool) -> u64 {
     let body = |message: &&Value| Message::read(&message.to_string(), None).unwrap().body();
     let bodies: Vec<_> = messages.iter().map(body).collect();
     let bodies: Vec<_> = bodies.iter().map(|body| std::str::from_utf8(body).unwrap()).collect();
-    Estimator::parse(model).unwrap().recount(&bodies, follows_bill, None)
+    Estimator::parse(model).unwrap().recount(&bodies, follows_billed, None)
 }
 
 fn city() -> Value {
@@ -219,7 +219,7 @@ fn reasoning_counts_as_billed_while_the_model_is_shown_it() {
     assert_eq!(recount("claude-sonnet-4-5", &[&reply(500), &result], true), 500 + 12 + 1);
     assert!(recount("claude-sonnet-4-5", &[&reply(500), &result, &done, &next], true) < 70);
     assert!(recount("claude-sonnet-4-6", &[&reply(500), &result, &done, &next], true) > 500);
-    // A wrong usage has a bounded effect, and one that is not the bill has none.
+    // A wrong usage has a bounded effect, and one that is not the billed input has none.
     assert!((30..2_500).contains(&recount("claude-sonnet-4-5", &[&reply(u64::MAX), &result], true)));
     assert!((30..50).contains(&recount("claude-sonnet-4-5", &[&reply(0), &result], true)));
     assert_eq!(recount("claude-sonnet-4-5", &[&reply(500), &result], false), 375 + 35 + 12 + 1);

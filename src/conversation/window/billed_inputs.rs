@@ -1,15 +1,15 @@
-//! Judges the *bills* that the replay of [`auto`](super::auto) meets, one after the other. A bill is the
-//! billed input tokens of the request that produced a reply.
+//! Judges the billed inputs that the replay of [`auto`](super::auto) meets, one after the other. A *billed
+//! input* is the input tokens that the provider reported for the request that produced a reply.
 //!
 //! What was billed beyond the counts of a request is *surplus*. The replay attributes it to its own window,
 //! which may not be the one that was sent: the request may have had another budget, or no summary yet. The
-//! bills then differ from the replay by an *offset*, and only their growth tells anything. A reply's receipt
-//! says what was sent. Without one, the offset is inferred from the sizes.
+//! billed inputs then differ from the replay by an *offset*, and only their growth tells anything. A reply's
+//! receipt says what was sent. Without one, the offset is inferred from the sizes.
 //!
 //! A usage that sums several requests is ignored. It shows as a jump that no file explains, and that the next
-//! bill does not continue.
+//! billed input does not continue.
 //!
-//! The newest messages have no bill yet. Their surplus is predicted by the [`Rate`].
+//! The newest messages have no billed input yet. Their surplus is predicted by the [`Rate`].
 
 use crate::messages::hints::Receipt;
 
@@ -22,22 +22,22 @@ const JUMP_MIN: f64 = 0.75;
 
 /// The input tokens that were billed for the messages of a request.
 #[derive(Clone, Copy)]
-pub(super) struct Bill {
+pub(super) struct BilledInput {
     /// Where its reply begins.
     pub(super) seq: u64,
     pub(super) tokens: u64,
     pub(super) receipt: Option<Receipt>,
 }
 
-impl Bill {
+impl BilledInput {
     /// What was billed beyond the counts. Only a receipt tells that without the window.
     pub(super) fn surplus(self) -> Option<u64> {
         self.receipt.map(|receipt| self.tokens.saturating_sub(receipt.tokens.into()))
     }
 
-    /// How much more it is than the `last` bill, after messages with `counted` tokens. `None` if the request
-    /// was cut in between.
-    fn growth(self, last: Bill, counted: u64) -> Option<f64> {
+    /// How much more it is than the `last` billed input, after messages with `counted` tokens. `None` if the
+    /// request was cut in between.
+    fn growth(self, last: BilledInput, counted: u64) -> Option<f64> {
         let growth = match self.receipt.zip(last.receipt) {
             Some((now, then)) if { now.messages } <= { then.messages } => return None,
             // The two requests may have been counted for different models.
@@ -48,14 +48,15 @@ impl Bill {
     }
 }
 
-/// What a bill does to the surplus of a window.
+/// What a billed input does to the surplus of a window.
 pub(super) enum Verdict {
     /// To the round before the reply, and to what every request has.
     Add { to_round: u64, to_base: u64 },
-    /// At most this much. A bill never lowers the stored counts.
-    TakeBack(u64),
-    /// Like [`Self::TakeBack`], but the request had the replayed window. So the bill also limits the base.
-    TakeBackWithBase(u64),
+    /// At most this much. A billed input never lowers the stored counts.
+    Reduce(u64),
+    /// Like [`Self::Reduce`], but the request had the replayed window. So the billed input also limits the
+    /// base.
+    ReduceWithBase(u64),
     /// The window is unknown, or the usage seems to be a sum.
     Ignore,
 }
@@ -74,56 +75,72 @@ pub(super) struct Expected {
     pub(super) messages: usize,
     /// Whether its newest message is only text, and so hides no file.
     pub(super) ends_with_text: bool,
-    /// Whether the round before the reply has no bill of its own.
+    /// Whether the round before the reply has no billed input of its own.
     pub(super) follows_unbilled_round: bool,
 }
 
 #[derive(Default)]
-pub(super) struct Bills {
+pub(super) struct BilledInputs {
     /// The newest billed reply, if its request had the replayed window.
     pub(super) matching_seq: Option<u64>,
-    /// Tokens that the replay has cut since the last bill, and how many of them were surplus.
+    /// Tokens that the replay has cut since the last billed input, and how many of them were surplus.
     pub(super) cut_tokens: u64,
     pub(super) cut_surplus: u64,
     pub(super) rate: Rate,
-    last: Option<Bill>,
-    /// What the last bill that was judged left for rounds and user messages.
+    last: Option<BilledInput>,
+    /// What the last billed input that was judged left for rounds and user messages.
     last_judged: u64,
     offset: i64,
     /// How many more messages the last request with a receipt had than the replay.
     extra_messages: i64,
-    /// Whether the last bill had more surplus than there is room.
+    /// Whether the last billed input had more surplus than there is room.
     was_excessive: bool,
-    /// Whether any bill has grown as text does. If none has, the counts may be far too low.
+    /// Whether any billed input has grown as text does. If none has, the counts may be far too low.
     has_grown_as_text: bool,
 }
 
-impl Bills {
-    /// The surplus of the next bill, as far as the last one had it too. One bill alone may be a sum.
-    pub(super) fn confirmed_surplus(&self, bill: Bill) -> Option<u64> {
-        Some(bill.surplus()?.min(self.last.and_then(Bill::surplus).unwrap_or(u64::MAX)))
+impl BilledInputs {
+    /// The surplus of the next billed input, as far as the last one had it too. One billed input alone may be
+    /// a sum.
+    pub(super) fn confirmed_surplus(&self, billed_input: BilledInput) -> Option<u64> {
+        Some(billed_input.surplus()?.min(self.last.and_then(BilledInput::surplus).unwrap_or(u64::MAX)))
     }
 
-    /// Takes the next bill. `expected` is `None` if the replay does not know the window before it. Older
-    /// bills fade from the rate once they cover more than `memory` tokens.
-    pub(super) fn judge(&mut self, bill: Bill, expected: Option<Expected>, memory: u64) -> Verdict {
+    /// Takes the next billed input. `expected` is `None` if the replay does not know the window before it.
+    /// Older billed inputs fade from the rate once they cover more than `memory` tokens.
+    pub(super) fn judge(
+        &mut self,
+        billed_input: BilledInput,
+        expected: Option<Expected>,
+        memory: u64,
+    ) -> Verdict {
         let counted = std::mem::take(&mut self.rate.unbilled);
-        let last = self.last.replace(bill);
-        let growth = last.and_then(|last| bill.growth(last, counted));
+        let last = self.last.replace(billed_input);
+        let growth = last.and_then(|last| billed_input.growth(last, counted));
         let grows_as_text = growth.is_some_and(|growth| growth <= (1.0 + JUMP_MIN) * counted as f64);
-        let verdict = expected.map(|expected| self.compare(bill, &expected, counted, grows_as_text));
+        let verdict = expected.map(|expected| self.compare(billed_input, &expected, counted, grows_as_text));
         self.has_grown_as_text |= grows_as_text;
-        if let Some(growth) = growth.filter(|_| !matches!(verdict, Some(Verdict::Ignore))) {
+        if let Some(growth) = growth
+            && !matches!(verdict, Some(Verdict::Ignore))
+        {
             self.rate.observe(growth, counted as f64, memory);
         }
         verdict.unwrap_or(Verdict::Ignore)
     }
 
-    /// `counted` are the tokens of the messages since the last bill.
-    fn compare(&mut self, bill: Bill, expected: &Expected, counted: u64, grows_as_text: bool) -> Verdict {
-        let surplus = match bill.surplus().zip(bill.receipt) {
+    /// `counted` are the tokens of the messages since the last billed input.
+    fn compare(
+        &mut self,
+        billed_input: BilledInput,
+        expected: &Expected,
+        counted: u64,
+        grows_as_text: bool,
+    ) -> Verdict {
+        let surplus = match billed_input.surplus().zip(billed_input.receipt) {
             Some((surplus, receipt)) => self.by_receipt(surplus, receipt, expected),
-            None => self.by_size(bill.tokens.saturating_sub(expected.fixed + expected.base), expected),
+            None => {
+                self.by_size(billed_input.tokens.saturating_sub(expected.fixed + expected.base), expected)
+            }
         };
         let is_same_window = self.offset == 0 && self.extra_messages == 0;
         let is_excessive = u64::try_from(surplus).is_ok_and(|surplus| surplus > expected.room);
@@ -136,14 +153,15 @@ impl Bills {
         let is_sum = !grows_as_text
             && jump as f64 >= JUMP_MIN * whole as f64
             && (expected.follows_unbilled_round || expected.ends_with_text && self.has_grown_as_text);
-        self.matching_seq = (is_same_window && !is_void && !is_sum).then_some(bill.seq);
+        self.matching_seq = (is_same_window && !is_void && !is_sum).then_some(billed_input.seq);
         match surplus {
-            _ if is_void => Verdict::TakeBack(u64::MAX),
+            _ if is_void => Verdict::Reduce(u64::MAX),
             _ if is_sum => Verdict::Ignore,
-            ..=0 if is_same_window => Verdict::TakeBackWithBase(surplus.unsigned_abs()),
-            ..=0 => Verdict::TakeBack(surplus.unsigned_abs()),
+            ..=0 if is_same_window => Verdict::ReduceWithBase(surplus.unsigned_abs()),
+            ..=0 => Verdict::Reduce(surplus.unsigned_abs()),
             _ => {
-                let has_no_file = bill.receipt.is_some() && (expected.ends_with_text || grows_as_text);
+                let has_no_file =
+                    billed_input.receipt.is_some() && (expected.ends_with_text || grows_as_text);
                 let most = if has_no_file { (counted as f64 * TEXT_SURPLUS_MAX) as u64 } else { u64::MAX };
                 let to_round = most.min(surplus.unsigned_abs());
                 Verdict::Add { to_round, to_base: surplus.unsigned_abs() - to_round }
@@ -166,7 +184,9 @@ impl Bills {
             // Those that only the replay has keep theirs.
             _ => difference.min(0),
         };
-        (self.extra_messages, self.cut_tokens, self.last_judged) = (extra, 0, 0);
+        self.extra_messages = extra;
+        self.cut_tokens = 0;
+        self.last_judged = 0;
         difference - self.offset
     }
 
@@ -189,10 +209,10 @@ impl Bills {
     }
 }
 
-/// By how much recent bills have grown faster than the counts, as they do with another tokenizer.
+/// By how much recent billed inputs have grown faster than the counts, as they do with another tokenizer.
 #[derive(Default)]
 pub(super) struct Rate {
-    /// Tokens of the messages since the last bill.
+    /// Tokens of the messages since the last billed input.
     pub(super) unbilled: u64,
     counted: f64,
     surplus: f64,
@@ -202,7 +222,7 @@ pub(super) struct Rate {
 }
 
 impl Rate {
-    /// Notes by how much a bill has grown for messages with these counts.
+    /// Notes by how much a billed input has grown for messages with these counts.
     fn observe(&mut self, growth: f64, counted: f64, memory: u64) {
         let kept = if self.counted > memory as f64 { 0.5 } else { 1.0 };
         self.counted = kept * self.counted + counted;

@@ -13,7 +13,7 @@ const INPUT_TOKENS_MAX: u64 = 100_000_000;
 
 /// The input of the one request that produced a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Bill {
+pub struct BilledInput {
     /// All input, including what was read from a cache or written to it.
     pub input_tokens: u32,
     /// What was reserved for the preamble of that request, if the reply says so.
@@ -22,11 +22,12 @@ pub struct Bill {
     pub window_tokens: Option<u64>,
 }
 
-impl Bill {
-    /// The bill of a stored message. `None` if it has no usage, or one that covers more than one request.
-    pub fn of(body: &str) -> Option<Bill> {
+impl BilledInput {
+    /// The billed input of a stored message. `None` if it has no usage, or one that covers more than one
+    /// request.
+    pub fn of(body: &str) -> Option<BilledInput> {
         let Stored { role, metadata, extra_fields, parts, .. } = Stored::read(body)?;
-        Bill::read(&role, metadata, extra_fields.into_iter(), parts.into_iter())
+        BilledInput::read(&role, metadata, extra_fields.into_iter(), parts.into_iter())
     }
 
     pub(crate) fn read<'a>(
@@ -34,7 +35,7 @@ impl Bill {
         metadata: &'a str,
         extra_fields: impl Iterator<Item = Field<'a>>,
         parts: impl Iterator<Item = &'a str>,
-    ) -> Option<Bill> {
+    ) -> Option<BilledInput> {
         if Speaker::of(role.as_bytes()) != Some(Speaker::Assistant) {
             return None;
         }
@@ -47,7 +48,7 @@ impl Bill {
         let receipt = receipt::in_metadata(metadata).filter(|receipt| receipt.window != Receipt::FOREIGN);
         let reserved =
             receipt.and_then(|of| Some(of.reserved?.preamble)).or_else(|| count(window, "reserved_tokens"));
-        Some(Bill {
+        Some(BilledInput {
             input_tokens,
             reserved_tokens: reserved.filter(|tokens| *tokens <= INPUT_TOKENS_MAX),
             window_tokens: receipt.map(|receipt| receipt.window.tokens.into()),

@@ -28,7 +28,7 @@ use crate::Format;
 use crate::fields::{content, json_as_text};
 use crate::redacted::is_erased;
 use crate::reduce::{ends, without_media};
-use fastpaca_conversation::{Source, SourceKind, TranscriptLimits};
+use fastpaca_conversation::{Source, SourceKind, SummaryInputLimits};
 
 /// The target that messages are read for. With it, the reader interprets the most parts instead of copying
 /// them, and keeps speakers' names.
@@ -40,9 +40,9 @@ const MARKER_TOKENS: u64 = 12;
 /// A text is cut to this many bytes for each token that it may have before it is counted.
 const BYTES_PER_TOKEN_MAX: u64 = 16;
 
-/// A transcript while it is written.
-pub struct Transcript<C> {
-    limits: TranscriptLimits,
+/// A summary input while it is written.
+pub struct SummaryInput<C> {
+    limits: SummaryInputLimits,
     /// Counts the tokens of a text.
     count: C,
     passages: Vec<Passage>,
@@ -56,9 +56,9 @@ struct Passage {
     tokens: u64,
 }
 
-impl<C: Fn(&str) -> u64> Transcript<C> {
-    pub fn new(limits: TranscriptLimits, count: C) -> Transcript<C> {
-        Transcript { limits, count, passages: Vec::new(), tools: BTreeMap::new() }
+impl<C: Fn(&str) -> u64> SummaryInput<C> {
+    pub fn new(limits: SummaryInputLimits, count: C) -> SummaryInput<C> {
+        SummaryInput { limits, count, passages: Vec::new(), tools: BTreeMap::new() }
     }
 
     /// Adds the next message, given its stored form.
@@ -69,7 +69,7 @@ impl<C: Fn(&str) -> u64> Transcript<C> {
         // This also finds files in the JSON of a tool result.
         let reduced = std::str::from_utf8(body).ok().and_then(without_media);
         let body = reduced.as_ref().map_or(body, |(reduced, _)| reduced.as_bytes());
-        let (message, said) =
+        let (message, content) =
             Reader::new(PLAINEST, 0).next(&Shown { seq: source.seq, to_seq: None, body })?;
         let (label, tokens_max) = match (source.kind, message.speaker) {
             (SourceKind::Summary, _) => ("summary of earlier messages", self.limits.whole),
@@ -79,7 +79,7 @@ impl<C: Fn(&str) -> u64> Transcript<C> {
             (_, Speaker::Assistant) => ("assistant", self.limits.whole),
             (_, Speaker::Tool) => ("tool", self.limits.tool),
         };
-        let parts = match said {
+        let parts = match content {
             Content::Text(text) => vec![MessagePart::made(Block::Text(String::from_utf8_lossy(text)))],
             Content::Pieces(parts) => parts,
         };
@@ -180,12 +180,12 @@ impl<C: Fn(&str) -> u64> Transcript<C> {
 fn words(parts: &[MessagePart<'_>]) -> String {
     let mut words = String::new();
     for part in parts {
-        let said = match &part.block {
+        let text = match &part.block {
             Block::Text(text) => unquoted(text),
             Block::Media(media) => Cow::Owned(described(media)),
             _ => continue,
         };
-        words.extend([if words.is_empty() || part.continues { "" } else { "\n" }, &said]);
+        words.extend([if words.is_empty() || part.continues { "" } else { "\n" }, &text]);
     }
     words
 }

@@ -1,26 +1,27 @@
-//! Which usage is a bill.
+//! Which usage is a billed input.
 
 use serde_json::{Value, json};
 
 use crate::intake::Message;
-use crate::tokens::Bill;
+use crate::tokens::BilledInput;
 
-/// The bill of a message, which must be the same before and after it is stored.
-fn bill(message: Value) -> Option<Bill> {
+/// The billed input of a message, which must be the same before and after it is stored.
+fn billed_input(message: Value) -> Option<BilledInput> {
     let json = message.to_string();
     let message = Message::read(&json, None).unwrap();
-    let bill = Bill::of(std::str::from_utf8(&message.body()).unwrap());
+    let billed_input = BilledInput::of(std::str::from_utf8(&message.body()).unwrap());
     assert_eq!(message.hints(), crate::hints::hints_of(str::from_utf8(&message.body()).unwrap()), "{json}");
-    assert_eq!(message.hints().billed_tokens > 0, bill.is_some(), "{json}");
-    bill
+    assert_eq!(message.hints().billed_tokens > 0, billed_input.is_some(), "{json}");
+    billed_input
 }
 
 fn billed(metadata: Value) -> Option<u32> {
-    bill(json!({"role": "assistant", "content": "Hi", "metadata": metadata})).map(|bill| bill.input_tokens)
+    billed_input(json!({"role": "assistant", "content": "Hi", "metadata": metadata}))
+        .map(|billed_input| billed_input.input_tokens)
 }
 
 #[test]
-fn a_bill_has_all_input_whoever_reports_it() {
+fn a_billed_input_has_all_input_whoever_reports_it() {
     for usage in [
         json!({"prompt_tokens": 100, "prompt_tokens_details": {"cached_tokens": 60}}),
         json!({"prompt_tokens": 100, "cache_read_input_tokens": 60}),
@@ -40,21 +41,21 @@ fn a_bill_has_all_input_whoever_reports_it() {
     }
     let streamed = json!({"input_tokens": 100, "cache_read_tokens": 60, "provider": {"input_tokens": 40}});
     assert_eq!(billed(json!({"reply": {"usage": streamed}})), Some(100));
-    let dumped = bill(json!({"role": "assistant", "content": [], "usage": {"input_tokens": 100}}));
-    assert_eq!(dumped, Some(Bill { input_tokens: 100, reserved_tokens: None, window_tokens: None }));
+    let dumped = billed_input(json!({"role": "assistant", "content": [], "usage": {"input_tokens": 100}}));
+    assert_eq!(dumped, Some(BilledInput { input_tokens: 100, reserved_tokens: None, window_tokens: None }));
 }
 
 #[test]
-fn an_explicit_bill_wins() {
+fn an_explicit_billed_input_wins() {
     let window = json!({"billed_tokens": 70, "reserved_tokens": 20});
     let metadata = json!({"window": window, "usage": {"input_tokens": 100, "requests": 2}});
-    let found = bill(json!({"role": "model", "content": "Hi", "metadata": metadata}));
-    assert_eq!(found, Some(Bill { input_tokens: 70, reserved_tokens: Some(20), window_tokens: None }));
-    assert_eq!(bill(json!({"role": "user", "content": "Hi", "metadata": metadata})), None);
+    let found = billed_input(json!({"role": "model", "content": "Hi", "metadata": metadata}));
+    assert_eq!(found, Some(BilledInput { input_tokens: 70, reserved_tokens: Some(20), window_tokens: None }));
+    assert_eq!(billed_input(json!({"role": "user", "content": "Hi", "metadata": metadata})), None);
 }
 
 #[test]
-fn nonsense_and_sums_are_no_bill() {
+fn nonsense_and_sums_are_no_billed_input() {
     for usage in [
         json!("many"),
         json!({"input_tokens": 0}),
@@ -68,15 +69,19 @@ fn nonsense_and_sums_are_no_bill() {
     ] {
         assert_eq!(billed(json!({"usage": usage})), None, "{usage}");
     }
-    let has_bill = |parts: Value| {
-        bill(json!({"role": "assistant", "parts": parts, "metadata": {"usage": {"inputTokens": 100}}}))
-            .is_some()
+    let has_billed_input = |parts: Value| {
+        billed_input(
+            json!({"role": "assistant", "parts": parts, "metadata": {"usage": {"inputTokens": 100}}}),
+        )
+        .is_some()
     };
     let (step, text) = (json!({"type": "step-start"}), json!({"type": "text", "text": "Hi"}));
-    assert!(has_bill(json!([step, text])));
-    assert!(!has_bill(json!([step, text, step, text])));
-    assert!(!has_bill(json!([{"type": "server_tool_use", "id": "a", "name": "web_search", "input": {}}])));
-    assert!(!has_bill(
+    assert!(has_billed_input(json!([step, text])));
+    assert!(!has_billed_input(json!([step, text, step, text])));
+    assert!(!has_billed_input(
+        json!([{"type": "server_tool_use", "id": "a", "name": "web_search", "input": {}}])
+    ));
+    assert!(!has_billed_input(
         json!([{"type": "output_text", "text": "Hi", "annotations": [{"type": "url_citation"}]}])
     ));
 }
