@@ -82,13 +82,19 @@ impl Folded {
     /// Appends the content of a JSON string.
     pub(super) fn push_json(&mut self, json: &str) {
         let content = json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-        self.push(content.unwrap_or_default(), true);
+        self.push_escaped(content.unwrap_or_default());
+    }
+
+    /// Appends text with JSON's escapes.
+    pub(super) fn push_escaped(&mut self, json: &str) {
+        self.push(json, true);
     }
 
     fn push(&mut self, text: &str, is_json: bool) {
         let (mut rest, mut staged) = (text.as_bytes(), [0; STAGED + BLOCK]);
         while !rest.is_empty() {
-            let (len, left) = fold_quickly(&mut rest, is_json, self.ends_with_space(), &mut staged);
+            let (len, left) =
+                fold_quickly(&mut rest, is_json, self.markup, self.ends_with_space(), &mut staged);
             self.bytes.extend_from_slice(&staged[..len]);
             if let Some(code) = left {
                 self.push_slowly(char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER));
@@ -192,6 +198,7 @@ fn is_ignored(character: char) -> bool {
 fn fold_quickly(
     text: &mut &[u8],
     is_json: bool,
+    markup: Markup,
     is_after_space: bool,
     out: &mut [u8; STAGED + BLOCK],
 ) -> (usize, Option<u32>) {
@@ -205,11 +212,21 @@ fn fold_quickly(
             [] => break None,
             [first @ ..0x80, ..] => {
                 let (code, size) = if is_json && first == b'\\' { escaped(rest) } else { (first.into(), 1) };
-                if code == u32::from(b' ') {
+                // Code and Markdown are full of line breaks, indentation and markup.
+                if matches!(code, 0x09..=0x0d | 0x20) {
                     let is_repeated = if len == 0 { is_after_space } else { out[len - 1] == b' ' };
                     out[len] = b' ';
                     len += usize::from(!is_repeated);
                     rest = &rest[size..];
+                    while let [b' ' | b'\t', after @ ..] = rest {
+                        rest = after;
+                    }
+                    continue;
+                }
+                if is_markup(first) {
+                    out[len] = first;
+                    len += usize::from(markup == Markup::Kept);
+                    rest = &rest[1..];
                     continue;
                 }
                 // In other scripts, and in Latin text with many accents, blocks would end too soon.
@@ -301,7 +318,7 @@ mod tests {
 
     use super::*;
 
-    const TEXT: &str = "([a-zA-Z ]{0,40}|[ \n\t*`\\\\\"]{1,3}|\\PC{1,4}|[가-힣か-ぽé]{1,4}){0,12}";
+    const TEXT: &str = "([a-zA-Z ]{0,40}|[ \n\t\r\x0b\x0c*`\\\\\"]{1,3}|\\PC{1,4}|[가-힣か-ぽé]{1,4}){0,12}";
 
     proptest! {
         #[test]

@@ -6,7 +6,7 @@ mod fold;
 use std::borrow::Cow;
 use std::ops::Range;
 
-use memchr::memmem::Finder;
+use memchr::memmem::{self, Finder};
 use serde::{Deserialize, Serialize};
 
 use self::fold::{Folded, Markup, is_markup};
@@ -21,6 +21,8 @@ const LEAD_CHARS: usize = 40;
 const SNIPPET_CHARS: usize = 160;
 /// A match may contain any amount of whitespace.
 const SNIPPET_CHARS_MAX: usize = 2_048;
+/// A longer message is not folded as a whole, since it may hold a file.
+const WHOLE_BYTES_MAX: usize = 64 << 10;
 
 /// Phones replace the quotes that people type.
 const QUOTES: [char; 4] = ['"', '“', '”', '„'];
@@ -102,7 +104,7 @@ impl Terms {
         is_wanted: impl Fn(TermSet) -> bool,
     ) -> Option<Match> {
         // Nearly all messages end here, before their strings are decoded and the view is applied.
-        if !in_all && !is_wanted(self.in_chat_texts(body)) {
+        if !is_wanted(if in_all { self.anywhere_in(body) } else { self.in_chat_texts(body) }) {
             return None;
         }
         let shown = if in_all { view } else { View::Text }.message(body)?;
@@ -144,6 +146,21 @@ impl Terms {
             None => chat_texts(body).into_iter().for_each(|json| folded.push_json(json)),
         }
         self.within(&folded.bytes)
+    }
+
+    /// The terms that any string of a stored message may have. That may be too many, but never too few.
+    fn anywhere_in(&self, body: &str) -> TermSet {
+        let has = |bytes: &[u8]| memmem::find(body.as_bytes(), bytes).is_some();
+        // JSON in a string has escapes of its own.
+        if body.len() > WHOLE_BYTES_MAX || (has(br"\\") && (has(b"\"{") || has(b"\"["))) {
+            return self.all();
+        }
+        let mut folded = Folded::new(self.markup, body.len());
+        folded.push_escaped(body);
+        // A phrase may span text parts.
+        let has_parts = plain_text(body).is_none() && chat_texts(body).len() > 1;
+        let in_parts = if has_parts { self.in_chat_texts(body) } else { 0 };
+        self.within(&folded.bytes) | in_parts
     }
 
     /// The snippet is from the first text that has the most terms.
@@ -300,6 +317,7 @@ mod tests {
             let body = message("user", json!([{"type": "text", "text": text}]));
             for body in [escaped(&body), body] {
                 assert_eq!(marked(search, &body, View::All, false).unwrap(), expected, "{body}");
+                assert_eq!(marked(search, &body, View::All, true).unwrap(), expected, "{body}");
                 assert_eq!(marked(&format!("absent {search}"), &body, View::All, false), None);
             }
         }
