@@ -68,12 +68,11 @@ impl Bench<'_> {
     /// Each round has its own copy of the node, because the chats can be sealed only once.
     fn appends_while_sealing(&mut self) -> Result<(), Error> {
         let active = self.chats.count()..self.chats.count() + self.common.conversations();
+        // Both nodes have just started, and their first seconds are slow with or without sealing.
         let appends = |node: &IdleNode| {
-            node.0
-                .at()
-                .load(APPEND_UNCOUNTED, active.clone(), CONNECTIONS)
-                .timed(self.common.longest())
-                .measure()
+            let load = || node.0.at().load(APPEND_UNCOUNTED, active.clone(), CONNECTIONS);
+            load().timed(self.common.longest()).measure()?;
+            load().timed(3 * self.common.longest()).measure()
         };
         let (mut rounds, mut ended_early) = (Vec::new(), 0);
         for _ in 0..self.common.rounds() {
@@ -106,6 +105,8 @@ impl Bench<'_> {
         self.cost("sealing", &sealing);
         self.report.value("before sealing, × Postgres", format_args!("{:.2}", ratio(before, theirs)));
         self.report.at_most("after sealing, × Postgres", ratio(after, theirs), 0.6);
+        let growing = ratio(after - self.node.disk().segments, theirs);
+        self.report.value("without the segments, × Postgres", format_args!("{growing:.2}"));
         Ok(())
     }
 
