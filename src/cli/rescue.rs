@@ -107,6 +107,9 @@ impl<'a> Rescue<'a> {
         {
             self.lose_without_quorum(&status)?;
         }
+        if matches!(error, ClientError::Rejected { status: 500, .. }) {
+            return Ok("the node cannot read it: see its log, and try another node".to_owned());
+        }
         Ok(cause_of(&error))
     }
 

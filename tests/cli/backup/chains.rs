@@ -93,6 +93,7 @@ async fn what_is_no_chain_or_no_base_is_rejected() {
         (&[&other, &b], "it was named a,"),
         (&[&a, &other], "both are full backups"),
         (&[&a, &b, &sibling], "sibling both follow"),
+        (&[&a, &b, &b], "are the same backup"),
     ] {
         for mut command in [verify(files[0]), restore(&new, files[0])] {
             let said = fails(command.args(&files[1..]), 1);
@@ -105,6 +106,10 @@ async fn what_is_no_chain_or_no_base_is_rejected() {
         let said = fails(&mut since(server, previous, &next), 1);
         assert!(said.contains(why) && !next.exists(), "{said}");
     };
+    let partial = next.with_extension("partial");
+    fs::copy(&a, &partial).unwrap();
+    rejected(&old, &partial, "would be overwritten");
+    fs::remove_file(&partial).unwrap();
     let whole = fs::read(&a).unwrap();
     for at in (17..whole.len()).step_by(whole.len() / 12) {
         let mut bytes = whole.clone();
@@ -239,8 +244,24 @@ async fn incremental_backups_wait_until_all_nodes_are_upgraded() {
     let Some(mut cluster) = Cluster::prepare(Shape::of(3), 0) else { return };
     let dir = test_dir();
     let [a, b, c] = ["a", "b", "c"].map(|name| dir.path().join(name));
+    let speak = |cluster: &mut Cluster, newest: u16| {
+        cluster.set(2, "TEST_FASTPACA_PROTOCOLS", &format!("{}-{newest}", PROTOCOLS.0));
+    };
+    let restart = async |cluster: &mut Cluster, newest: u16, status: u16| {
+        cluster.terminate(2);
+        speak(cluster, newest);
+        cluster.spawn(2);
+        cluster.wait_ready();
+        let client = cluster.client(0);
+        let asked =
+            client.ask_until(Method::GET, "/internal/inventory?group=0", None, |it| it.status == status);
+        asked.await.expect(status);
+    };
+    // A cluster that begins without an older node is final from its start.
+    speak(&mut cluster, KNOWS_INVENTORY - 1);
     cluster.start_all();
     cluster.wait_ready();
+    restart(&mut cluster, PROTOCOLS.1, 200).await;
     let url = format!("http://{}", cluster.addresses().all()[0]);
     let take = |path: &Path| {
         let mut command = command(&["backup", "--url", &url]);
@@ -251,13 +272,7 @@ async fn incremental_backups_wait_until_all_nodes_are_upgraded() {
     succeeds(take(&b).arg("--since").arg(&a));
 
     // Neither of them has made the upgrade final.
-    cluster.terminate(2);
-    cluster.set(2, "TEST_FASTPACA_PROTOCOLS", &format!("{}-{}", PROTOCOLS.0, KNOWS_INVENTORY - 1));
-    cluster.spawn(2);
-    cluster.wait_ready();
-    let client = cluster.client(0);
-    let asked = client.ask_until(Method::GET, "/internal/inventory?group=0", None, |it| it.status == 400);
-    asked.await.expect(400);
+    restart(&mut cluster, KNOWS_INVENTORY - 1, 400).await;
     assert!(fails(take(&c).arg("--since").arg(&b), 1).contains("node-3 speaks protocol 13"));
     succeeds(&mut take(&c));
     let said = fails(take(&dir.path().join("d")).arg("--since").arg(&c), 1);

@@ -137,6 +137,17 @@ impl Link {
 
 /// Sorts the links, the full backup first.
 fn in_order(mut left: Vec<Reader>) -> Result<Vec<Reader>, String> {
+    for (at, reader) in left.iter().enumerate() {
+        for other in &left[..at] {
+            let (one, another) = (other.path().display(), reader.path().display());
+            if other.header().cluster_id != reader.header().cluster_id {
+                return Err(format!("{one} and {another} are backups of different clusters"));
+            }
+            if other.header().id == reader.header().id {
+                return Err(format!("{one} and {another} are the same backup: name it only once"));
+            }
+        }
+    }
     for reader in &left {
         if let Some(Previous { id, name, begun_at }) = &reader.header().previous
             && !left.iter().any(|other| other.header().id == *id)

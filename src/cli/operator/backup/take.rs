@@ -39,6 +39,12 @@ pub(super) async fn run(
     let status: Value = client.read(STATUS_PATH).await?;
     let cluster = status["cluster_id"].as_str().ok_or("the node belongs to no cluster yet".to_owned())?;
     let mut header = Header::new(cluster);
+    let partial = PathBuf::from(format!("{}.partial", path.display()));
+    if since.is_some_and(|since| {
+        since.canonicalize().is_ok_and(|since| partial.canonicalize().is_ok_and(|it| it == since))
+    }) {
+        return Err(format!("{} would be overwritten: rename it first", partial.display()).into());
+    }
     let previous = since.map(|previous| follow(previous, &mut header)).transpose()?;
     let (inventory, changed) = match Inventory::take(&rescue, previous).await {
         Ok((inventory, changed)) => {
@@ -57,7 +63,6 @@ pub(super) async fn run(
         Err(error) => return Err(error.into()),
     };
     let unchanged = inventory.0.len() - changed.len();
-    let partial = PathBuf::from(format!("{}.partial", path.display()));
     let backup = Backup::open(&rescue, partial, &header, inventory, None)?;
     let resumed = backup.walk.sum().versions > 0;
     let (walk, bytes) = backup.write(path, since.and(Some(changed))).await?;
