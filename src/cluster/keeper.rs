@@ -150,6 +150,9 @@ impl Keeper {
             self.step(&group, &state.groups[usize::from(group.number())], change).await;
         }))
         .await;
+        // Another replica can send the snapshot that a damaged message keeps this one from sending.
+        let damaged = led.iter().filter(|group| group.store.take_export_damage());
+        join_all(damaged.filter_map(|group| Some(group.transfer(group.heir()?)))).await;
         if to_preferred {
             self.transfer_to_preferred(&led, document).await;
         }
@@ -252,12 +255,14 @@ impl Keeper {
         }
     }
 
-    /// Transfers leaderships to the preferred leaders.
+    /// Transfers leaderships to the preferred leaders. A snapshot that is being sent is finished first, since the
+    /// preferred leader may be unable to send it.
     async fn transfer_to_preferred(&self, led: &[Arc<Group>], document: &Document) {
         let transfers = led.iter().filter(|group| group.number() != META_GROUP).filter_map(|group| {
             let placement = &document.state.groups[usize::from(group.number())];
             let heir = placement.preferred().filter(|heir| heir.node != self.me)?.id;
-            (group.claims_lead() && group.could_lead(heir)).then(|| group.transfer(heir))
+            (group.claims_lead() && group.could_lead(heir) && !group.store.is_exporting())
+                .then(|| group.transfer(heir))
         });
         join_all(transfers.take(TRANSFERS_MAX)).await;
     }

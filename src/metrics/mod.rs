@@ -274,6 +274,8 @@ metrics! {
     reclaimed_bytes_total: Counter() = "fastpaca_reclaimed_bytes_total",
     /// Bytes that were written again so that files could be removed.
     reclaim_written_bytes_total: Counter() = "fastpaca_reclaim_written_bytes_total",
+    /// Reads that found a message damaged, or its sealed file missing. Replace the node if this rises.
+    damaged_reads_total: Counter() = "fastpaca_damaged_reads_total",
     /// Reclaiming passes that failed.
     reclaim_failures_total: Counter() = "fastpaca_reclaim_failures_total",
     /// How many more bytes must be free on the disk before the journal can shrink; 0 if there is room.

@@ -71,9 +71,18 @@ impl Bodies {
         Ok(bodies)
     }
 
+    /// Like [`Self::read_verified`], and reports damage.
+    fn read_each(
+        &self,
+        locations: &[Location],
+        take: impl FnMut(Location, Bytes, bool),
+    ) -> Result<(), StoreError> {
+        self.read_verified(locations, take).inspect_err(|error| error.report_damage(&self.metrics))
+    }
+
     /// Reads bodies from the journal, those that lie close together in one call, and verifies each against
     /// its location. `take` also learns whether the body has its buffer to itself.
-    fn read_each(
+    fn read_verified(
         &self,
         mut rest: &[Location],
         mut take: impl FnMut(Location, Bytes, bool),

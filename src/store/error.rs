@@ -5,6 +5,7 @@ use std::io;
 use super::index::IndexError;
 use crate::conversation::HistoryError;
 use crate::journal::segment_file;
+use crate::metrics::Metrics;
 
 /// Errors of the store. None is a client's fault, and after none of them may the affected state be served.
 #[derive(Debug, thiserror::Error)]
@@ -19,7 +20,7 @@ pub enum StoreError {
     Command { group: u16, index: u64, reason: String },
     #[error("group {group}: applying the command at log index {index} panicked")]
     Panicked { group: u16, index: u64 },
-    #[error("message bytes in {file} at offset {offset} are damaged", file = segment_file(*segment))]
+    #[error("message bytes in {file} at offset {offset} are damaged or missing", file = segment_file(*segment))]
     Damaged { segment: u32, offset: u32 },
     #[error("group {group} is being replaced by a snapshot")]
     Installing { group: u16 },
@@ -45,6 +46,14 @@ impl StoreError {
             self,
             Self::Installing { .. } | Self::Retired { .. } | Self::Broken { .. } | Self::IncompleteLists
         )
+    }
+
+    /// Logs and counts this error if it is about a damaged message.
+    pub(crate) fn report_damage(&self, metrics: &Metrics) {
+        if matches!(self, Self::Damaged { .. }) {
+            tracing::error!(event = "message_damaged", error = %self);
+            metrics.damaged_reads_total.inc();
+        }
     }
 
     /// Whether the index is wrong, so that the next start must rebuild it from the journal.

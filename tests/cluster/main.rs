@@ -10,6 +10,7 @@
 mod bootstrap;
 mod checker;
 mod copies;
+mod damaged;
 mod disaster;
 mod erased;
 mod expiry;

@@ -48,7 +48,7 @@ struct State {
     files: BTreeMap<u32, Option<SealedStats>>,
     /// Numbers are not used again while the process runs, since caches have them.
     next: u32,
-    /// Whether this process has written the [`marker`].
+    /// Whether the [`marker`] is on the disk.
     is_marked: bool,
 }
 
@@ -58,7 +58,13 @@ impl SealedFiles {
         let files: BTreeMap<_, _> =
             names.iter().filter_map(|name| Some((parse_sealed_file(name)?, None))).collect();
         let next = files.last_key_value().map_or(FIRST_SEALED, |(last, _)| last.saturating_add(1));
-        Ok(Self { disk, journal, state: Mutex::new(State { files, next, is_marked: false }) })
+        let is_marked = names.contains(&segment_file(MARKER_SEGMENT));
+        Ok(Self { disk, journal, state: Mutex::new(State { files, next, is_marked }) })
+    }
+
+    /// Whether this journal has ever had a sealed file.
+    pub fn were_written(&self) -> bool {
+        self.state.lock().is_marked
     }
 
     /// Begins another file.
@@ -88,7 +94,7 @@ impl SealedFiles {
 
     /// Makes releases that cannot read sealed files reject the journal.
     fn mark(&self) -> io::Result<()> {
-        if !self.state.lock().is_marked {
+        if !self.were_written() {
             let unfinished = unfinished_file(MARKER_SEGMENT);
             self.create(&unfinished, &marker())?;
             self.disk.rename(&unfinished, &segment_file(MARKER_SEGMENT))?;

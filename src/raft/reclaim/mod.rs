@@ -41,9 +41,9 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use super::pace::Pace;
 use super::recovery::checkpoint::Checkpointer;
@@ -186,6 +186,14 @@ impl Reclaimer {
 
     /// Runs passes regularly.
     pub(crate) async fn serve(self: Arc<Self>) {
+        if self.journal.sealed().were_written()
+            && self.unless_stopped(sleep(self.settings.interval)).await.is_ok()
+        {
+            // Nothing else would notice that a sealed file is missing, until someone reads it. If this survey
+            // fails, so will that of a pass.
+            let _one_at_a_time = self.passing.lock().await;
+            let _ = self.look().await;
+        }
         if self.settings.dead_percent >= 100 {
             return;
         }
@@ -390,7 +398,7 @@ impl Reclaimer {
         let (files, survey) =
             self.blocking(move || Ok((this.sealed_files()?, this.survey(sample_bytes)?))).await?;
         if let Some(&segment) = survey.sealed.keys().find(|number| !files.contains_key(number)) {
-            error!(event = "message_damaged", error = %StoreError::Damaged { segment, offset: 0 });
+            StoreError::Damaged { segment, offset: 0 }.report_damage(&self.shared.metrics);
         }
         let wipe_floor = self.wipe_floor.load(Ordering::Relaxed);
         let is_wiping = segments.first().is_some_and(|oldest| oldest.segment < wipe_floor);

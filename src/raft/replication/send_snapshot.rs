@@ -40,7 +40,7 @@ pub(in crate::raft) async fn snapshot(
     let mut export = Export::start(store, base, resume);
     let (mut requests, mut bytes) = (0, 0);
     // One request is in flight at a time.
-    while let Some(blocks) = export.next().await.map_err(unreadable)? {
+    while let Some(blocks) = export.next().await.map_err(|error| unreadable(client.to.group, error))? {
         let size = blocks.iter().map(Bytes::len).sum();
         client.pace().take(size).await;
         let body = rpc::encode_blocks(client.to, session, requests, blocks);
@@ -56,9 +56,9 @@ pub(in crate::raft) async fn snapshot(
     Ok(SnapshotResponse::new(theirs))
 }
 
-/// This node cannot read the group's state. openraft tries again with backoff. Another leader may be able to
-/// read it.
-fn unreadable(error: StoreError) -> Failed {
-    warn!(event = "snapshot_unreadable", %error);
+/// This node cannot read the group's state. openraft tries again with backoff. After damage, the node hands
+/// the group to another leader.
+fn unreadable(group: u16, error: StoreError) -> Failed {
+    warn!(event = "snapshot_unreadable", group, %error);
     Unreachable::from_string(error).into()
 }

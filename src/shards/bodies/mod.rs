@@ -15,7 +15,7 @@ use self::source::Sources;
 use super::blocking::run_blocking;
 use super::{ReadError, Unavailable};
 use crate::conversation::{ConversationId, HistoryError, Location, Queued};
-use crate::store::{GroupStore, Reading, StoreError};
+use crate::store::{GroupStore, Reading};
 
 /// Bodies that are only looked through are read in batches of about this size, since media make them large.
 const BATCH_BYTES: u64 = 8 << 20;
@@ -171,13 +171,7 @@ impl<'a> BodyReader<'a> {
     ) -> Result<Vec<Bytes>, ReadError> {
         let (store, reading) = (self.store.clone(), self.reading);
         // The read goes on if the request is cancelled, and keeps its memory reserved until it ends.
-        let read = move || {
-            let bodies = store.bodies(&reading, &locations);
-            if let Err(error @ StoreError::Damaged { .. }) = &bodies {
-                tracing::error!(event = "message_damaged", %error);
-            }
-            bodies.map(|bodies| permit.hold_with(bodies))
-        };
+        let read = move || store.bodies(&reading, &locations).map(|bodies| permit.hold_with(bodies));
         run_blocking(read).await
     }
 }

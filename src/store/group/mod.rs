@@ -20,6 +20,7 @@ mod checkpoint;
 mod digest;
 mod due;
 mod erase;
+mod exports;
 mod halt;
 mod lists;
 mod overdue;
@@ -39,6 +40,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use self::erase::{KnownErasure, OpenErasures};
+use self::exports::Exports;
 pub(super) use self::read::Contents;
 pub use self::trimmable::Trimmable;
 pub(crate) use self::unlocked_read::UnlockedRead;
@@ -73,6 +75,7 @@ pub struct GroupStore {
     may_have_erased: AtomicBool,
     /// See [`halt`].
     is_halted: AtomicBool,
+    pub(super) exports: Exports,
 }
 
 impl GroupStore {
@@ -94,6 +97,7 @@ impl GroupStore {
             next_reply_ms: AtomicU64::new(0),
             may_have_erased: AtomicBool::new(false),
             is_halted: AtomicBool::new(false),
+            exports: Exports::default(),
         };
         store.state.lock().erasures = store.load_erasures()?;
         Ok(store)

@@ -43,6 +43,15 @@ impl GroupStore {
         resume: Option<&Resume>,
         emit: Emit<'_>,
     ) -> Result<(), StoreError> {
+        self.exports.run(|| self.export_all(base, resume, emit))
+    }
+
+    fn export_all(
+        &self,
+        base: Option<u64>,
+        resume: Option<&Resume>,
+        emit: Emit<'_>,
+    ) -> Result<(), StoreError> {
         let _reading = self.reading();
         let told = &mut ToldErasures::begin(self, base.unwrap_or(0), emit)?;
         match resume {
