@@ -162,8 +162,8 @@ pub fn tiers(workload: &Workload, factors: &Factors, nodes: u64) -> Vec<Tier> {
         "tiers." minimum.network_mbit = doubling(2.0 * needs.network_mbit, 100.0);
     }
     // `growth` is the factor by which new users multiply the stored messages, within six months at most.
-    // Recent messages grow more, because the last month's users write them. They are on disk up to three times:
-    // twice in the journal, and in a wipe's copy.
+    // Recent messages grow more, because the last month's users write them. They are on disk up to three
+    // times: twice in the journal, and in a wipe's copy.
     formula! { RECOMMENDED, CPU_SHARE_MAX, MEMORY_SHARE_MAX, DISK_SHARE_MAX, GIB:
         months = f64::min(workload.retention_days as f64 / 30.0, 6.0);
         monthly = f64::max(workload.growth_per_month, 0.000001);

@@ -180,8 +180,8 @@ mod tests {
     use super::*;
 
     /// A message of 750 bytes takes 300 once it is sealed, and none of the index. 1,000 users who send one a
-    /// minute for 10 hours send 13.5 GB in a month of 30 days, which take 5.4 GB. The last two days' 0.9 GB take
-    /// twice their size instead, which adds 1.44 GB. The reserve is 384 MiB, 0.403 GB.
+    /// minute for 10 hours send 13.5 GB in a month of 30 days, which take 5.4 GB. The last two days' 0.9 GB
+    /// take twice their size instead, which adds 1.44 GB. The reserve is 384 MiB, 0.403 GB.
     fn disk_of_100_gb(change: impl FnOnce(&mut Workload)) -> Vec<Crossing> {
         let factors = Factors {
             frame_bytes: 250.0,

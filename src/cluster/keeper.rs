@@ -255,8 +255,8 @@ impl Keeper {
         }
     }
 
-    /// Transfers leaderships to the preferred leaders. A snapshot that is being sent is finished first, since the
-    /// preferred leader may be unable to send it.
+    /// Transfers leaderships to the preferred leaders. A snapshot that is being sent is finished first, since
+    /// the preferred leader may be unable to send it.
     async fn transfer_to_preferred(&self, led: &[Arc<Group>], document: &Document) {
         let transfers = led.iter().filter(|group| group.number() != META_GROUP).filter_map(|group| {
             let placement = &document.state.groups[usize::from(group.number())];

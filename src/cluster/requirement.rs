@@ -1,5 +1,5 @@
-//! Has the cluster state require a version of the peer protocol, for commands and files that older nodes cannot
-//! read.
+//! Has the cluster state require a version of the peer protocol, for commands and files that older nodes
+//! cannot read.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -31,7 +31,8 @@ impl Requirement {
     }
 
     /// Requires the version that knows sealing, once all members have spoken it for the time `after`. No
-    /// request would do that, and until then an operator can roll back. `file` keeps the time across restarts.
+    /// request would do that, and until then an operator can roll back. `file` keeps the time across
+    /// restarts.
     pub(super) async fn finalise_upgrade(self: Arc<Self>, file: Arc<DurableFile>, after: Duration) {
         loop {
             tokio::time::sleep(POLL).await;

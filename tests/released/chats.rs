@@ -1,4 +1,5 @@
-//! Conversations with replies, replaced messages, copies, redactions, edits, queues and checkpoints, for `keep.rs`.
+//! Conversations with replies, replaced messages, copies, redactions, edits, queues and checkpoints, for
+//! `keep.rs`.
 //!
 //! Some of these requests collide, and a version may reject them or get them wrong. Either way, later
 //! versions must apply its log to the same result. So only a failure of the server fails here.

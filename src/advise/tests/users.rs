@@ -16,7 +16,8 @@ fn founder() -> Plan {
     plan(Workload { users: 300, ..preset("small-team") }).unwrap()
 }
 
-/// Dead space is reclaimed: the journal holds twice what is unsealed, not every padded block that was ever written.
+/// Dead space is reclaimed: the journal holds twice what is unsealed, not every padded block that was ever
+/// written.
 #[test]
 fn three_hundred_users_need_no_large_disk() {
     let plan = founder();

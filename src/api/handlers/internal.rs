@@ -80,7 +80,8 @@ pub(crate) async fn inventory(
     Params(InventoryFrom { group, after }): Params<InventoryFrom>,
 ) -> Result<Response, ApiError> {
     match scope.app.shards.inventory(group, after).await {
-        // Not a 503, which a backup would retry for half a minute. A full backup goes on without an inventory.
+        // Not a 503, which a backup would retry for half a minute. A full backup goes on without an
+        // inventory.
         Err(ReadError::Unavailable(why @ Unavailable::OlderNode { .. })) => {
             Err(ApiError::InvalidRequest(why.to_string()))
         }

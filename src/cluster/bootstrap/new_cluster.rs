@@ -67,8 +67,8 @@ impl NewCluster {
             return;
         }
         let mut state = ClusterState::initial(cluster, records);
-        // A new cluster has no release to roll back to, and must seal while a backup is restored into it. This
-        // is rejected if an older node takes part.
+        // A new cluster has no release to roll back to, and must seal while a backup is restored into it.
+        // This is rejected if an older node takes part.
         let _ = state.require(KNOWS_SEALING);
         match document::save(&self.shards, None, &state).await {
             Ok(_) => info!(event = "cluster_founded", %cluster, nodes = members.len()),

@@ -103,7 +103,8 @@ impl Node {
         self.shared.sends_bodies_once.store(true, std::sync::atomic::Ordering::Relaxed);
     }
 
-    /// Lets this node seal idle conversations, once it can no longer be rolled back to a release without that.
+    /// Lets this node seal idle conversations, once it can no longer be rolled back to a release without
+    /// that.
     pub fn allow_sealing(&self) {
         self.reclaimer.allow_sealing();
     }

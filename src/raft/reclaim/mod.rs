@@ -3,10 +3,10 @@
 //! A pass finds out how far reclaiming pays, and goes there in turns, since each turn needs room on the disk
 //! before it gains any (see [`plan`]). One [`turn`]:
 //!
-//! 1. Survey in which files the live data lies. Choose a *floor*, the first segment to keep, and the [`sealed`]
-//!    files to remove.
-//! 2. For each group, move the idle bodies from those files into new sealed files. Then write a local snapshot
-//!    into the journal, with the other bodies. It needs none of the files that will be removed.
+//! 1. Survey in which files the live data lies. Choose a *floor*, the first segment to keep, and the
+//!    [`sealed`] files to remove.
+//! 2. For each group, move the idle bodies from those files into new sealed files. Then write a local
+//!    snapshot into the journal, with the other bodies. It needs none of the files that will be removed.
 //! 3. Write a checkpoint. It makes the local snapshots and the new locations of messages durable.
 //! 4. Wait until no reader is left that looked up a location before that.
 //! 5. Remove the sealed files, and then the segments before the floor, oldest first.

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::journal::sealed::{SEALED_FILE_BYTES, SealedStats};
 use crate::store::Survey;
 
-/// Each turn leaves a group's last file unfinished. A group that seals more merges its small files once it has
-/// this many.
+/// Each turn leaves a group's last file unfinished. A group that seals more merges its small files once it
+/// has this many.
 const SMALL_FILES_MAX: usize = 8;
 const SMALL_FILE_BYTES: u64 = SEALED_FILE_BYTES as u64 / 4;
 
@@ -23,8 +23,8 @@ pub(super) struct Obsolete {
 }
 
 impl Obsolete {
-    /// Chooses the files of which more than `dead_percent` is unused. With 0, these are all files that may have
-    /// anything that was erased.
+    /// Chooses the files of which more than `dead_percent` is unused. With 0, these are all files that may
+    /// have anything that was erased.
     pub(super) fn choose(files: &BTreeMap<u32, SealedStats>, survey: &Survey, dead_percent: u64) -> Self {
         let mut obsolete = Self::default();
         let mut small: BTreeMap<u16, Vec<(u32, u64)>> = BTreeMap::new();
@@ -62,8 +62,8 @@ impl Obsolete {
         self.live_text_bytes += live_text_bytes;
     }
 
-    /// Keeps those of the `damaged` files that are in use, since their bodies cannot be moved. Returns whether
-    /// there are any.
+    /// Keeps those of the `damaged` files that are in use, since their bodies cannot be moved. Returns
+    /// whether there are any.
     pub(super) fn spare(&mut self, damaged: &BTreeSet<u32>) -> bool {
         let before = self.numbers().count();
         self.files.range_mut(Some(0)..).for_each(|(_, files)| files.retain(|file| !damaged.contains(file)));

@@ -1,5 +1,5 @@
-//! Lists a group's conversations with the digests of their records. By comparing two such lists, an incremental
-//! backup finds what has changed, and what is gone. Reads no message.
+//! Lists a group's conversations with the digests of their records. By comparing two such lists, an
+//! incremental backup finds what has changed, and what is gone. Reads no message.
 
 use std::sync::Arc;
 
@@ -47,8 +47,8 @@ fn page(store: &GroupStore, after: Option<&str>) -> Result<InventoryPage, StoreE
     Ok(InventoryPage { conversations, next })
 }
 
-/// A record has the log index of its last change. That index alone would not do: a cluster that was rolled back
-/// to a snapshot of its volumes uses the same indexes for other changes.
+/// A record has the log index of its last change. That index alone would not do: a cluster that was rolled
+/// back to a snapshot of its volumes uses the same indexes for other changes.
 fn digest(conversation: &Conversation) -> u64 {
     // A fork that is being copied reads from its source, where a message may be redacted meanwhile. So it
     // always counts as changed.

@@ -67,8 +67,8 @@ pub struct DigestPage {
     pub digests: Vec<u128>,
 }
 
-/// Some conversations of a group in the order of their IDs, each with a digest of its record. Every change of a
-/// conversation changes that digest, and replicas agree on it.
+/// Some conversations of a group in the order of their IDs, each with a digest of its record. Every change of
+/// a conversation changes that digest, and replicas agree on it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InventoryPage {
     pub conversations: Vec<(String, u64)>,

@@ -1,5 +1,5 @@
-//! How a group's snapshots for other replicas are going. That decides where the group should be led, because only
-//! its leader sends them.
+//! How a group's snapshots for other replicas are going. That decides where the group should be led, because
+//! only its leader sends them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -150,8 +150,8 @@ impl LocalSnapshotWriter<'_> {
         Ok(Some(run.encode()))
     }
 
-    /// Copies the bodies of a document that must move to the end of the journal, unless they are there already.
-    /// Returns whether it has any.
+    /// Copies the bodies of a document that must move to the end of the journal, unless they are there
+    /// already. Returns whether it has any.
     fn copy_bodies(&mut self, visit: VisitLocations<'_>) -> Result<bool, StoreError> {
         let leaving = self.vacated.bodies(visit);
         let has_any = !leaving.is_empty();

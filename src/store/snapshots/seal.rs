@@ -5,8 +5,8 @@
 //! sealed again, idle or not.
 //!
 //! A document gets its new locations only once their files are durable. Conversations may change meanwhile,
-//! and sealing need not notice: the [local snapshot](super::local_snapshot) that follows moves every body that
-//! is left.
+//! and sealing need not notice: the [local snapshot](super::local_snapshot) that follows moves every body
+//! that is left.
 
 use bytes::Bytes;
 

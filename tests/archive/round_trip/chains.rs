@@ -1,5 +1,5 @@
-//! Random commands run between and during incremental backups. The restored chain must equal the live node and
-//! a restored full backup.
+//! Random commands run between and during incremental backups. The restored chain must equal the live node
+//! and a restored full backup.
 
 use futures_util::future::join_all;
 use reqwest::Method;

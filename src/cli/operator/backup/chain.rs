@@ -1,8 +1,8 @@
 //! Reads a full backup and the incremental ones after it as one backup. Each file is a *link* of the chain.
 //!
-//! The inventory of the last link says which conversations there are. Each comes whole from the link that read
-//! it last, and older copies are skipped. That copy was still current when the last link began. So only the
-//! last link knows of erasures that matter, and only it can be incomplete.
+//! The inventory of the last link says which conversations there are. Each comes whole from the link that
+//! read it last, and older copies are skipped. That copy was still current when the last link began. So only
+//! the last link knows of erasures that matter, and only it can be incomplete.
 //!
 //! ```text
 //!            inventory   conversations

@@ -1,5 +1,5 @@
-//! Sealing: what moves into sealed files, what erasing a sealed conversation costs, and what damage, a full disk
-//! and a power loss do.
+//! Sealing: what moves into sealed files, what erasing a sealed conversation costs, and what damage, a full
+//! disk and a power loss do.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -98,7 +98,8 @@ async fn a_wipe_rewrites_only_the_files_that_have_something_erased() {
     for n in 0..80 {
         say(&node, n, if n == 42 { "quince" } else { "medlar" }, 20).await;
     }
-    // Its copies share their bodies. If these counted twice, they would hide the erased ones in the same file.
+    // Its copies share their bodies. If these counted twice, they would hide the erased ones in the same
+    // file.
     write(&node, 38, Action::Rewind { to_seq: 0 }).await;
     write(&node, 38, Action::Switch(Switch { to_seq: 1, ..Switch::default() })).await;
     node.wipe().await.unwrap();
@@ -258,8 +259,8 @@ async fn erase_quinces(node: &Node) {
     }
 }
 
-/// Cuts the power after each change of the disk in turn, until a wipe finishes. Then the node must have what it
-/// had, with its index or without, and the next wipe must leave nothing that was erased.
+/// Cuts the power after each change of the disk in turn, until a wipe finishes. Then the node must have what
+/// it had, with its index or without, and the next wipe must leave nothing that was erased.
 async fn cut_every_step_of_a_wipe(original: &SimDisk) {
     let survivals = [Survival::None, Survival::All, Survival::Prefix, Survival::AnySectors];
     for cut in 0.. {

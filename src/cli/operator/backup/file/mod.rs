@@ -19,8 +19,8 @@
 //! encrypt the location where the file is stored. Only the user who makes a backup can read it.
 //!
 //! Format 1 has no erased blocks. Versions that know no missing blocks reject an incomplete backup, so they
-//! never take it for a complete one. To versions that know no inventory, its blocks are empty. Format 3 is that
-//! of incremental backups, so that those versions reject them.
+//! never take it for a complete one. To versions that know no inventory, its blocks are empty. Format 3 is
+//! that of incremental backups, so that those versions reject them.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
@@ -54,8 +54,8 @@ const MISSING_PER_BLOCK: usize = 4_096;
 const LEVEL: i32 = 3;
 /// Begins a frame that zstd skips. The length of its contents follows.
 const SKIPPABLE: [u8; 4] = 0x184D_2A50_u32.to_le_bytes();
-/// The data of a previous backup is checked only up to this file size. Checking more could take longer than the
-/// incremental backup itself.
+/// The data of a previous backup is checked only up to this file size. Checking more could take longer than
+/// the incremental backup itself.
 const CHECKED_BYTES_MAX: u64 = 64 << 20;
 
 const START: u8 = 1;
