@@ -81,7 +81,7 @@ pub const INDEX: Rule = Rule {
     title: "index bytes",
     words: None,
     inputs: "load.kept, nodes, figures",
-    source: "measured: docs/benchmarks.md, 1,000,000 conversations of 3 messages, then 5 GB more",
+    source: "measured: docs/advise-reference.md, 1,000,000 conversations of 3 messages, then 5 GB more",
     departs: "the list of all conversations takes 100 to 200 bytes for each of them, and so does that of each key in FASTPACA_INDEXED_METADATA. That is not included: \
               with 50 messages a conversation, a list is less than 0.5 % of the disk.",
 };
