@@ -59,14 +59,17 @@ fn main() {
     println!("{:<28} {:>10} {:>10} {:>7}", "text", "MB/s", "tiktoken", "ratio");
     let only = std::env::args().nth(1).filter(|only| !only.starts_with('-')).unwrap_or_default();
     for (name, text) in corpora().into_iter().filter(|(name, _)| name.contains(&only)) {
-        let (ours, expected) = (estimator.count(&text) as usize, theirs.count_ordinary(&text));
+        let ours = estimator.count(&text) as usize;
+        let expected = theirs.count_ordinary(&text);
         assert_eq!(ours, expected, "{name}");
-        let (mut our_times, mut their_times) = (Vec::new(), Vec::new());
+        let mut our_times = Vec::new();
+        let mut their_times = Vec::new();
         for _ in 0..ROUNDS {
             our_times.push(seconds(|| estimator.count(black_box(&text)) as usize));
             their_times.push(seconds(|| theirs.count_ordinary(black_box(&text))));
         }
-        let (our_time, their_time) = (least(our_times), least(their_times));
+        let our_time = least(our_times);
+        let their_time = least(their_times);
         let speed = |time: f64| text.len() as f64 / time / 1e6;
         println!(
             "{name:<28} {:>10.1} {:>10.1} {:>7.1}",
@@ -116,7 +119,8 @@ fn corpora() -> Vec<(&'static str, String)> {
 /// Random sentences of five to twenty words.
 fn sentences(words: &str, between: &str) -> String {
     let words: Vec<&str> = words.split_whitespace().collect();
-    let (mut chance, mut text) = (Chance(1), String::new());
+    let mut chance = Chance(1);
+    let mut text = String::new();
     while text.len() < CORPUS_BYTES {
         for _ in 0..5 + chance.below(16) {
             text.push_str(chance.of(&words));
@@ -129,9 +133,12 @@ fn sentences(words: &str, between: &str) -> String {
 
 fn json() -> String {
     let words: Vec<&str> = ENGLISH.split_whitespace().collect();
-    let (mut chance, mut text) = (Chance(2), String::new());
+    let mut chance = Chance(2);
+    let mut text = String::new();
     while text.len() < CORPUS_BYTES {
-        let (id, price, name) = (chance.below(1 << 30), chance.below(100_000), chance.of(&words));
+        let id = chance.below(1 << 30);
+        let price = chance.below(100_000);
+        let name = chance.of(&words);
         let flag = chance.below(2) == 0;
         text += &format!(
             "{{\"id\":{id},\"item_name\":\"{name}\",\"inStock\":{flag},\"price\":{price}.5,\"tags\":[\"{name}\",null]}},"

@@ -111,7 +111,8 @@ mod tests {
     #[test]
     fn removing_what_is_not_there_is_no_error() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, inner) = (dir.path().join("a"), dir.path().join("b/c"));
+        let file = dir.path().join("a");
+        let inner = dir.path().join("b/c");
         fs::write(&file, b"").unwrap();
         fs::create_dir_all(&inner).unwrap();
         for _ in 0..2 {

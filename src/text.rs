@@ -66,7 +66,8 @@ fn decode_utf16(bytes: &[u8], big_endian: bool) -> Result<String, NotText> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let unit =
         |pair: &[u8; 2]| if big_endian { u16::from_be_bytes(*pair) } else { u16::from_le_bytes(*pair) };
-    let (mut text, mut line) = (String::with_capacity(pairs.len()), 1);
+    let mut text = String::with_capacity(pairs.len());
+    let mut line = 1;
     for letter in char::decode_utf16(pairs.iter().map(unit)) {
         let letter = letter.map_err(|_| NotText::Utf16 { line })?;
         line += u64::from(letter == '\n');

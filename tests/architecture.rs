@@ -330,7 +330,9 @@ fn paths_from(words: &[String], root: &str) -> BTreeSet<String> {
 
 /// The first name of each item in a group. `words` begins after the group's `{`.
 fn group_heads(words: &[String]) -> Vec<String> {
-    let (mut depth, mut heads, mut expect) = (1, Vec::new(), true);
+    let mut depth = 1;
+    let mut heads = Vec::new();
+    let mut expect = true;
     for word in words {
         match word.as_str() {
             "{" => depth += 1,
@@ -358,7 +360,8 @@ fn is_test_file(path: &Path) -> bool {
 /// Splits a source into identifiers and the punctuation of paths, groups and attributes.
 fn words(text: &str) -> Vec<String> {
     let chars: Vec<char> = text.chars().collect();
-    let (mut at, mut words) = (0, Vec::new());
+    let mut at = 0;
+    let mut words = Vec::new();
     while at < chars.len() {
         let rest = &chars[at..];
         at += match rest {

@@ -192,7 +192,8 @@ fn metrics_table() -> String {
 fn run(command: &mut Command) -> String {
     let Output { status, stdout, stderr } =
         command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let (out, err) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+    let out = String::from_utf8_lossy(&stdout);
+    let err = String::from_utf8_lossy(&stderr);
     assert!(status.success(), "{command:?} ends with {status}:\n{out}\n{err}");
     out.into_owned()
 }

@@ -55,7 +55,8 @@ fn run(command: &str, stage: &Path) -> Vec<(PathBuf, bool)> {
     let packages = metadata["packages"].as_array().unwrap().iter();
     let mut crates = Vec::new();
     for target in packages.flat_map(|package| package["targets"].as_array().unwrap()) {
-        let (source, kind) = (target["src_path"].as_str().unwrap(), target["kind"][0].as_str().unwrap());
+        let source = target["src_path"].as_str().unwrap();
+        let kind = target["kind"][0].as_str().unwrap();
         let Ok(source) = Path::new(source).strip_prefix(stage) else { continue };
         assert!(stage.join(source).exists(), "RUN {command}: {} is missing", source.display());
         if matches!(kind, "lib" | "bin" | "custom-build") && !source.starts_with("tests") {

@@ -36,7 +36,8 @@ impl Collector {
 
     fn take(&self, mut stream: TcpStream) {
         let mut reader = BufReader::new(stream.try_clone().unwrap());
-        let (mut head, mut length) = (Vec::new(), 0);
+        let mut head = Vec::new();
+        let mut length = 0;
         for line in reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()) {
             if let Some(value) = line.strip_prefix("content-length: ") {
                 length = value.parse().unwrap();
@@ -141,7 +142,8 @@ async fn a_write_is_followed_through_forward_raft_and_apply() {
         append(&format!("chat-{trace}"), format!("00-{trace}-{caller}-01")).await;
     }
     let after = cluster.client(0).get("/v1/cluster").await.expect(200).json;
-    let (mut here, mut elsewhere) = (0, 0);
+    let mut here = 0;
+    let mut elsewhere = 0;
     for trace in &traces {
         if collector.node_that_applied(trace).await != "node-1" {
             let names = ["POST", "forward", "forwarded write", "raft", "apply"];
@@ -169,8 +171,10 @@ async fn a_write_is_followed_through_forward_raft_and_apply() {
 
 #[tokio::test]
 async fn keys_and_tokens_are_in_no_log_or_trace() {
-    let (collector, dir) = (Collector::start(), tempfile::tempdir().unwrap());
-    let (api_key, secret) = ("the-api-key-of-this-node", "the-secret-of-a-named-key-of-this-node");
+    let collector = Collector::start();
+    let dir = tempfile::tempdir().unwrap();
+    let api_key = "the-api-key-of-this-node";
+    let secret = "the-secret-of-a-named-key-of-this-node";
     let file = dir.path().join("keys.toml");
     std::fs::write(&file, format!("[web]\nsecret = {secret:?}\nrights = [\"write\"]")).unwrap();
     let node = Node::in_dir(dir.path())
@@ -186,8 +190,8 @@ async fn keys_and_tokens_are_in_no_log_or_trace() {
         jwt::sign(&json!({"alg": "HS256", "kid": "web"}), &claims, secret)
     };
     let credentials = [api_key.to_owned(), secret.to_owned(), token(60.0), token(-60.0), token(9e9)];
-    let (http, url) =
-        (reqwest::Client::builder().no_proxy().build().unwrap(), process.url("/v1/conversations/a"));
+    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let url = process.url("/v1/conversations/a");
     let mut requests = vec![http.put(&url).bearer_auth(secret)];
     for credential in &credentials {
         requests.push(http.get(format!("{url}/stream")).bearer_auth(credential));
@@ -195,7 +199,8 @@ async fn keys_and_tokens_are_in_no_log_or_trace() {
         let offer = format!("fastpaca, bearer.{credential}");
         requests.push(http.get(format!("{url}/stream")).header("sec-websocket-protocol", offer));
     }
-    let (trace, count) = (format!("{:032x}", 1), requests.len());
+    let trace = format!("{:032x}", 1);
+    let count = requests.len();
     for request in requests {
         let request = request.header("traceparent", format!("00-{trace}-00f067aa0ba902b7-01"));
         request.header("accept", "text/event-stream, application/json").send().await.unwrap();

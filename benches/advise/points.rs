@@ -59,7 +59,8 @@ pub(crate) async fn run(dir: &Path, seconds: f64) -> Result<(), Error> {
 fn compare_values(points: &[Point], idle_cores: f64) -> Result<(), Error> {
     let (measured, missed) = fit(points, idle_cores);
     let [built_in, measured] = [&Factors::built_in(), &measured].map(serde_json::to_value);
-    let (built_in, measured) = (built_in?, measured?);
+    let built_in = built_in?;
+    let measured = measured?;
     println!("\n| value | built in | measured |\n| --- | --- | --- |");
     for name in SOUGHT.iter().map(|(name, _)| *name).chain(["idle_cores"]) {
         let [built_in, measured] =

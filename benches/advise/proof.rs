@@ -64,8 +64,8 @@ pub(crate) async fn run(dir: &Path, seconds: f64) -> Result<(), Error> {
     for (preset, users) in CASES {
         for times in SIZES {
             let workload = Workload::preset(preset).ok_or("a preset has gone")?;
-            let (message_bytes, tokens_per_message) =
-                (workload.message_bytes * times, workload.tokens_per_message * times);
+            let message_bytes = workload.message_bytes * times;
+            let tokens_per_message = workload.tokens_per_message * times;
             let workload =
                 Workload { users, nodes: Nodes::One, message_bytes, tokens_per_message, ..workload };
             for row in prove(dir, &machine, &workload, Duration::from_secs_f64(seconds)).await? {

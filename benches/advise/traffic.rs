@@ -32,7 +32,9 @@ pub(crate) async fn run(
     traffic: Traffic,
     (warmup, measure): (Duration, Duration),
 ) -> Result<(Seen, Sample, Sample), Error> {
-    let (mut streams, mut connections, mut request) = (Vec::new(), Vec::new(), Vec::new());
+    let mut streams = Vec::new();
+    let mut connections = Vec::new();
+    let mut request = Vec::new();
     for id in (0..traffic.streams).map(Id) {
         let line = format_args!("GET /v1/conversations/{id}/stream");
         render(&mut request, line, "accept: text/event-stream\r\n", b"")?;
@@ -45,9 +47,11 @@ pub(crate) async fn run(
     }
     let Traffic { message_bytes, own_token_count, .. } = traffic;
     let bodies = Request::Append { events: 1, message_bytes, own_token_count }.bodies();
-    let (arrivals, seen) = (RefCell::new(Arrivals::new(traffic, 7)), RefCell::new(Seen::default()));
+    let arrivals = RefCell::new(Arrivals::new(traffic, 7));
+    let seen = RefCell::new(Seen::default());
     let count = |connection: &Connection, is_append: bool| {
-        let (mut seen, (sent, received)) = (seen.borrow_mut(), connection.sizes());
+        let mut seen = seen.borrow_mut();
+        let (sent, received) = connection.sizes();
         seen.appends += usize::from(is_append);
         seen.windows += usize::from(!is_append);
         seen.sent_bytes += sent;
@@ -57,7 +61,8 @@ pub(crate) async fn run(
         arrivals.borrow_mut().next().map(|arrival| (Duration::from_secs_f64(arrival.due_seconds), arrival))
     };
     let arrive = async |connection: &mut Connection, arrival: Arrival| {
-        let (id, body) = (Id(arrival.conversation), &bodies[arrival.body as usize % bodies.len()]);
+        let id = Id(arrival.conversation);
+        let body = &bodies[arrival.body as usize % bodies.len()];
         connection.call(format_args!("POST /v1/conversations/{id}/events"), "", body).await?;
         count(connection, true);
         for _ in 0..arrival.windows {

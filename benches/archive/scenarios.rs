@@ -43,8 +43,11 @@ fn appends(common: &Common, report: &mut Report) -> Result<(), Error> {
     let mut postgres = start_postgres()?;
     let first = appended(common, &mut postgres, Archive::Off)?;
     report.row("no archive", &first, 1, &first);
-    let (mut rates, mut paused_p99s, mut stopped_p99s) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut rate_before, mut p99_before) = (first.rate(), first.outcome.p99_us);
+    let mut rates = Vec::new();
+    let mut paused_p99s = Vec::new();
+    let mut stopped_p99s = Vec::new();
+    let mut rate_before = first.rate();
+    let mut p99_before = first.outcome.p99_us;
     for _ in 0..common.rounds() {
         let mut measured = |label: &str, archive| {
             let measured = appended(common, &mut postgres, archive)?;
@@ -57,11 +60,13 @@ fn appends(common: &Common, report: &mut Report) -> Result<(), Error> {
         let off = measured("no archive", Archive::Off)?;
         // The rate without an archive is measured before and after, so that a machine that slows down does
         // not distort the ratio.
-        let (rate, p99) = ((rate_before + off.rate()) / 2.0, (p99_before + off.outcome.p99_us) as f64 / 2.0);
+        let rate = (rate_before + off.rate()) / 2.0;
+        let p99 = (p99_before + off.outcome.p99_us) as f64 / 2.0;
         rates.push(on.rate() / rate);
         paused_p99s.push(paused.outcome.p99_us as f64 / p99);
         stopped_p99s.push(stopped.outcome.p99_us as f64 / p99);
-        (rate_before, p99_before) = (off.rate(), off.outcome.p99_us);
+        rate_before = off.rate();
+        p99_before = off.outcome.p99_us;
     }
     let median = |ratios| median_by(ratios, |ratio: &f64| *ratio);
     report.at_least("append rate with archive, × without", median(rates), 0.8);
@@ -98,7 +103,8 @@ fn backlog(common: &Common, messages: u64, report: &mut Report) -> Result<(), Er
     let postgres = start_postgres()?;
     let mut server = Single::start(common.temp_dir()?, |node| node)?;
     server.at().create(0..CONVERSATIONS, PREPARING_CONNECTIONS)?;
-    let (append, requests) = (Request::append(BATCH, MESSAGE_BYTES), messages / BATCH as u64);
+    let append = Request::append(BATCH, MESSAGE_BYTES);
+    let requests = messages / BATCH as u64;
     server.at().load(append, 0..CONVERSATIONS, PREPARING_CONNECTIONS).requests(requests).send()?;
     server.restart(&[("FASTPACA_POSTGRES_URL", &postgres.url())])?;
     let begun = Instant::now();

@@ -66,12 +66,14 @@ pub(crate) async fn generate(Crowd { clients, pause }: Crowd) -> Result<Vec<Hist
     };
     let mut writers: Vec<Writer> = clients.into_iter().enumerate().map(writer).collect();
     let bodies = APPEND.bodies();
-    let (began_us, run) =
-        (SystemTime::now().duration_since(UNIX_EPOCH)?.as_micros(), Run::start(Duration::ZERO));
+    let began_us = SystemTime::now().duration_since(UNIX_EPOCH)?.as_micros();
+    let run = Run::start(Duration::ZERO);
     println!("{began_us}");
     let append = async |writer: &mut Writer, ()| {
-        let (number, conversations) = (writer.history.sent.len(), &writer.client.conversations);
-        let (id, body) = (Id(conversations[number % conversations.len()]), &bodies[number % bodies.len()]);
+        let number = writer.history.sent.len();
+        let conversations = &writer.client.conversations;
+        let id = Id(conversations[number % conversations.len()]);
+        let body = &bodies[number % bodies.len()];
         // The time makes the keys of this crowd different from those of others.
         let key = format!(r#","idempotency_key":"{began_us}-{}-{number}"}}"#, writer.number);
         let body = [&body[..body.len() - 1], key.as_bytes()].concat();

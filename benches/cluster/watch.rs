@@ -114,7 +114,9 @@ impl Gaps {
 impl std::fmt::Display for Gaps {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let milliseconds = |gap: Duration| gap.as_millis();
-        let (count, median, max) = (self.0.len(), milliseconds(self.median()), milliseconds(self.max()));
+        let count = self.0.len();
+        let median = milliseconds(self.median());
+        let max = milliseconds(self.max());
         write!(f, "median {median} ms, longest {max} ms, of {count} groups")
     }
 }

@@ -59,10 +59,13 @@ pub(crate) async fn closed_loop<C>(
     clients: &mut [C],
     operation: impl AsyncFn(&mut C, u64) -> Result<Response, Error>,
 ) -> Result<Outcome, Error> {
-    let (run, begun, count) = (Run::start(extent.warmup()), Cell::new(0), clients.len() as u64);
+    let run = Run::start(extent.warmup());
+    let begun = Cell::new(0);
+    let count = clients.len() as u64;
     let end = if let Extent::Time { warmup, measure } = extent { warmup + measure } else { Duration::MAX };
     let next = |_: &mut C| {
-        let (number, now) = (begun.replace(begun.get() + 1), run.now());
+        let number = begun.replace(begun.get() + 1);
+        let now = run.now();
         let continues = match extent {
             Extent::Time { .. } => now < end,
             Extent::AtLeast(length) => now < length || number < count,
@@ -170,7 +173,8 @@ impl Run {
 
     /// What was recorded. `end` is the end of the measured time.
     pub(crate) fn outcome(self, end: Duration) -> Outcome {
-        let (latencies, totals) = (self.latencies_us.into_inner(), self.totals.into_inner());
+        let latencies = self.latencies_us.into_inner();
+        let totals = self.totals.into_inner();
         Outcome {
             requests: latencies.len(),
             seconds: end.saturating_sub(self.warmup).as_secs_f64(),

@@ -107,7 +107,8 @@ impl Connection {
 
     /// Reads a chunked body that begins at `start`, and moves its chunks together. Returns where they end.
     async fn join_chunks(&mut self, start: usize) -> Result<usize> {
-        let (mut end, mut next) = (start, start);
+        let mut end = start;
+        let mut next = start;
         loop {
             let Some(line) = self.inbox[next..].iter().position(|byte| *byte == b'\n') else {
                 self.fill().await?;
@@ -157,7 +158,9 @@ impl Head {
         let text = std::str::from_utf8(&bytes[..end]).map_err(|_| invalid("response head is not UTF-8"))?;
         let mut lines = text.split("\r\n");
         let status = lines.next().and_then(|line| line.split(' ').nth(1)).and_then(|code| code.parse().ok());
-        let (mut content_length, mut chunked, mut close) = (0, false, false);
+        let mut content_length = 0;
+        let mut chunked = false;
+        let mut close = false;
         for (name, value) in lines.filter_map(|line| line.split_once(':')) {
             if name.eq_ignore_ascii_case("content-length") {
                 content_length =

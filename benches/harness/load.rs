@@ -39,7 +39,9 @@ impl Endpoints {
     /// A load of one request to each conversation, in turn. The connections are spread over the addresses.
     pub(crate) fn load(&self, request: Request, to: impl Into<Conversations>, connections: usize) -> Load {
         let conversations = to.into();
-        let (at, extent, keys) = (self.clone(), Extent::Requests(conversations.len()), Keys::default());
+        let at = self.clone();
+        let extent = Extent::Requests(conversations.len());
+        let keys = Keys::default();
         Load {
             at,
             connections,
@@ -69,9 +71,11 @@ impl Endpoints {
 
     /// Waits for `length`, and returns the CPU that each process used meanwhile, as a share of one core.
     pub(crate) fn cores_used(&self, length: Duration) -> Result<Vec<f64>, Error> {
-        let (begin, before) = (std::time::Instant::now(), self.cpu_times()?);
+        let begin = std::time::Instant::now();
+        let before = self.cpu_times()?;
         std::thread::sleep(length);
-        let (used, length) = (self.cpu_since(&before)?, begin.elapsed());
+        let used = self.cpu_since(&before)?;
+        let length = begin.elapsed();
         Ok(used.iter().map(|used| used.div_duration_f64(length)).collect())
     }
 
@@ -137,7 +141,8 @@ impl Load {
         if line != MEASURING {
             return Err(format!("the load generator printed {line:?}").into());
         }
-        let (servers_before, load_before) = (self.at.cpu_times()?, cpu_time(generator.pid())?);
+        let servers_before = self.at.cpu_times()?;
+        let load_before = cpu_time(generator.pid())?;
         let outcome: Outcome = serde_json::from_str(&generator.line()?)?;
         let cpu_of_each = self.at.cpu_since(&servers_before)?;
         // The generator may have ended, but /proc has its CPU time until it is dropped.
@@ -155,7 +160,9 @@ impl Load {
         open: impl AsyncFn(SocketAddr) -> Result<C, Error>,
         exchange: impl AsyncFn(&mut C, u64, Id, &[u8]) -> Result<Response, Error>,
     ) -> Result<Outcome, Error> {
-        let (bodies, count, mut clients) = (self.request.bodies(), self.conversations.len(), Vec::new());
+        let bodies = self.request.bodies();
+        let count = self.conversations.len();
+        let mut clients = Vec::new();
         for address in self.at.addresses.iter().cycle().take(self.connections) {
             let mut connections = Vec::new();
             let alone = [*address];

@@ -193,13 +193,15 @@ impl Cluster {
     /// Gives up after [`SETTLE_MAX`] and accepts the cluster as it is.
     pub(crate) fn settle(&self) -> Result<Duration, Error> {
         let begin = Instant::now();
-        let (mut last, mut since) = (Vec::new(), begin);
+        let mut last = Vec::new();
+        let mut since = begin;
         loop {
             let leaders = self.leaderships()?;
             let even = u64::from(GROUPS) / leaders.len() as u64;
             let is_even = leaders.iter().all(|count| count.abs_diff(even) <= UNEVEN_MAX);
             if leaders != last {
-                (last, since) = (leaders, Instant::now());
+                last = leaders;
+                since = Instant::now();
             }
             if (is_even && since.elapsed() > SETTLED) || begin.elapsed() > SETTLE_MAX {
                 return Ok(since - begin);

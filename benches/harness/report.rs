@@ -110,7 +110,8 @@ impl Report {
     /// Prints a value with its target.
     pub(crate) fn target(&mut self, what: &str, value: impl Display, limit: impl Display, verdict: Verdict) {
         self.continue_table(Table::Values);
-        let (value, limit) = (value.to_string(), limit.to_string());
+        let value = value.to_string();
+        let limit = limit.to_string();
         println!("| {what:48} | {value:>14} | {limit:10} | {} |", verdict.name());
         if verdict != Verdict::Pass {
             self.missed.push(format!("{what}: {value}, not {limit}"));

@@ -15,7 +15,8 @@ pub(crate) fn median_ms(measure: impl Fn(u64) -> Result<f64, Error>) -> Result<f
 /// Follows the cursor until a page has conversations, which must be as many as `expected`. `q` may be
 /// followed by more parameters.
 pub(crate) fn search_ms(at: &Endpoints, user: u64, q: &str, expected: u64) -> Result<f64, Error> {
-    let (begin, mut cursor) = (Instant::now(), String::new());
+    let begin = Instant::now();
+    let mut cursor = String::new();
     loop {
         let path = format!("/v1/conversations?metadata.user=u{user}&limit={LISTED}&q={q}{cursor}");
         let page = get_json(at.addresses[0], &path)?;

@@ -61,7 +61,8 @@ impl Servers {
         let routes: Vec<String> = peers.iter().map(|peer| format!("\"nats://{peer}\"")).collect();
         let mut commands = Vec::new();
         for (node, peer) in peers.iter().enumerate() {
-            let (address, data) = (free_address(), dir.join(format!("node-{node}")));
+            let address = free_address();
+            let data = dir.join(format!("node-{node}"));
             let mut settings = format!(
                 "server_name: node-{node}\nlisten: \"{address}\"\n\
                  jetstream {{ store_dir: \"{}\", sync_interval: always }}\n",

@@ -117,7 +117,8 @@ pub(crate) fn run(common: &Common) -> Result<(), Error> {
     for _ in 0..common.rounds() {
         // A system that fails is left out, and the others still count.
         runs.retain_mut(|(system, runs)| {
-            let (label, measured) = (system.label(), appended(common, *system));
+            let label = system.label();
+            let measured = appended(common, *system);
             match &measured {
                 Ok(measured) => eprintln!("{label}: {:.0} appends per second", measured.rate()),
                 Err(error) => eprintln!("FAILED: {label}: {error}"),
@@ -143,7 +144,8 @@ fn report(medians: &[(System, Measured)], conversations: u64) {
     }
     let rate =
         |wanted: System| medians.iter().find(|(system, _)| *system == wanted).map(|(_, one)| one.rate());
-    let (one, three) = (System::Fastpaca { nodes: 1 }, System::Fastpaca { nodes: NODES });
+    let one = System::Fastpaca { nodes: 1 };
+    let three = System::Fastpaca { nodes: NODES };
     for (what, ours, theirs, least) in [
         ("append rate, tokens counted, × floor", one, System::Floor, 0.65),
         ("append rate, tokens counted, × Redis", one, System::Redis, 0.55),
@@ -159,7 +161,8 @@ fn report(medians: &[(System, Measured)], conversations: u64) {
 
 /// Starts a system, measures its appends, and ends it.
 fn appended(common: &Common, system: System) -> Result<Measured, Error> {
-    let (dir, count) = (common.temp_dir()?, common.conversations());
+    let dir = common.temp_dir()?;
+    let count = common.conversations();
     let load = |at: &Endpoints| at.load(APPEND_UNCOUNTED, 0..count, CONNECTIONS).timed(common.longest());
     let fastpaca = |at: Endpoints| at.create(0..count, CONNECTIONS).and_then(|()| load(&at).measure());
     let other = |protocol: Protocol, at: Endpoints| {

@@ -38,7 +38,8 @@ pub(crate) fn measure(load: &Load) -> Result<Measured, Error> {
 
 pub(crate) async fn generate(load: Load) -> Result<Outcome, Error> {
     let Extent::Time { warmup, measure } = load.extent else { return Err("the load is not timed".into()) };
-    let (address, mut sockets) = (load.at.addresses[0], Vec::new());
+    let address = load.at.addresses[0];
+    let mut sockets = Vec::new();
     for number in 0..load.connections {
         sockets.push(follow(address, load.keys.reader(number)).await?);
     }

@@ -151,7 +151,8 @@ mod tests {
         let own = cost("hetzner", 3, (2, 4, 40), Some((4, 8, 80))).unwrap();
         assert_eq!((own.amount().as_str(), own.of.as_str()), ("EUR 21", "3 × CAX11, CAX21 for Postgres"));
         // 8 vCPU are not priced as 4.
-        let (four, eight) = (Some((4, 8, 40)), Some((8, 16, 40)));
+        let four = Some((4, 8, 40));
+        let eight = Some((8, 16, 40));
         for provider in ["hetzner", "aws", "digitalocean"] {
             let price = |database| cost(provider, 3, (2, 4, 40), database).unwrap().high;
             assert!(price(eight) > price(four), "{provider}");

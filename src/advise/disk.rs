@@ -280,7 +280,8 @@ mod tests {
             let workload = Workload { message_bytes, retention_days, ..preset };
             Disk::of(&workload, &Load::of(&workload), &Factors::built_in(), nodes)
         };
-        let (month, year) = (disk(20_000, 30, 3), disk(20_000, 360, 3));
+        let month = disk(20_000, 30, 3);
+        let year = disk(20_000, 360, 3);
         assert!((year.backup_seconds / month.backup_seconds - 12.0).abs() < 1e-9);
         assert!(year.erase_seconds < 2.0 * month.erase_seconds, "{month:?} {year:?}");
         let on_six = disk(20_000, 30, 6);
@@ -305,7 +306,8 @@ mod tests {
             let workload = Workload { message_bytes, ..Workload::preset("1k-users").expect("a preset") };
             Disk::of(&workload, &Load::of(&workload), &Factors::built_in(), 1)
         };
-        let (small, large) = (disk(600), disk(1_200));
+        let small = disk(600);
+        let large = disk(1_200);
         assert_eq!(large.sealed_bytes, 2.0 * small.sealed_bytes);
         assert!(large.bytes_per_day > 1.4 * small.bytes_per_day, "{small:?} {large:?}");
     }

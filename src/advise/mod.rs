@@ -179,7 +179,8 @@ impl Plan {
         workload.check()?;
         let catalogue = catalogue.only(workload.provider.as_deref())?;
         let (clusters, nodes) = topology::clusters_and_nodes(&workload, &factors)?;
-        let (total_users, workload) = (workload.users, topology::share_of_one(&workload, clusters));
+        let total_users = workload.users;
+        let workload = topology::share_of_one(&workload, clusters);
         let load = Load::of(&workload);
         let node = Demand::of(&workload, &factors, nodes);
         let tiers = tiers::tiers(&workload, &factors, nodes);

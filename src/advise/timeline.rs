@@ -246,8 +246,8 @@ mod tests {
     fn trimming_is_advised_where_it_gains_something() {
         let action = |messages_per_conversation, tail_keep| {
             let crossings = disk_of_100_gb(|workload| {
-                (workload.messages_per_conversation, workload.tail_keep) =
-                    (messages_per_conversation, tail_keep);
+                workload.messages_per_conversation = messages_per_conversation;
+                workload.tail_keep = tail_keep;
             });
             crossings[0].action.clone()
         };
@@ -257,7 +257,8 @@ mod tests {
         // Half of the messages stay: 30 × 2.7 + 0.72 + 0.403 = 82.1 GB.
         assert_only(
             &disk_of_100_gb(|workload| {
-                (workload.messages_per_conversation, workload.tail_keep) = (512, Some(256));
+                workload.messages_per_conversation = 512;
+                workload.tail_keep = Some(256);
             }),
             30,
             1_000,

@@ -312,7 +312,8 @@ mod tests {
         assert_eq!(planned(&of(500, 1_000_000), &[]).windows_per_message, 2_000.0);
         for options in [&[][..], &[("users", "1")], &[("users", "1000000")]] {
             let load = Load::of(&planned(&of(500, 0), options));
-            let (peak, day) = (load.appends_per_second_peak, load.messages_per_day);
+            let peak = load.appends_per_second_peak;
+            let day = load.messages_per_day;
             assert!((peak / 50.0 - 1.0).abs() < 0.01, "{options:?}: {peak}");
             assert!((day / 50.0 - 1.0).abs() < 0.01, "{options:?}: {day}");
         }

@@ -66,11 +66,13 @@ impl BodyParser {
             }
         }
         let thread = self.threads.clone().acquire_owned().await.map_err(|_| ApiError::Draining)?;
-        let (parser, body) = (self.clone(), body.clone());
+        let parser = self.clone();
+        let body = body.clone();
         // The task goes on if the client disconnects. So it must keep its permit and the memory of the body.
         let task = tokio::task::spawn_blocking(move || {
             // Named here because a closure captures only the fields that it uses.
-            let (_thread, body) = (thread, body);
+            let _thread = thread;
+            let body = body;
             Notes::of(|| read(&body.bytes, &parser.counter(true)))
         });
         let adopted = |(parsed, notes): (_, Notes)| {
@@ -91,7 +93,8 @@ impl BodyParser {
         messages: Vec<Message<'_>>,
         named: Option<Estimator>,
     ) -> Vec<NewMessage> {
-        let (estimator, started) = (named.as_ref().unwrap_or(&self.estimator), Instant::now());
+        let estimator = named.as_ref().unwrap_or(&self.estimator);
+        let started = Instant::now();
         // `collect` would reuse the memory of `messages` and shrink it, which takes longer.
         let mut counted = Vec::with_capacity(messages.len());
         counted.extend(messages.into_iter().map(|message| Counter::count_one(message, estimator)));
@@ -138,7 +141,8 @@ impl Counter<'_> {
             measured.total = other_text.fold(measured.total, u32::saturating_add);
         }
         let body = message.body();
-        let (role, hints) = (RoleKind::of(&message.role), message.hints());
+        let role = RoleKind::of(&message.role);
+        let hints = message.hints();
         let mut parts = Vec::with_capacity(message.parts.len());
         parts.extend(message.parts.into_iter().zip(measured.parts).map(|(part, tokens)| PartMeta {
             marker_tokens: part.facts.marker.map_or(0, |marker| estimator.count(&marker)),
@@ -199,7 +203,8 @@ mod tests {
             let messages = append.unwrap_or_else(|error| panic!("{error:?}")).messages;
             matches!(parser.counter(false).count(messages, None), Err(NotParsed::TooLong))
         };
-        let (long, text) = ("x".repeat(LARGE_TEXT_BYTES), json!({"type": "text", "text": "a"}));
+        let long = "x".repeat(LARGE_TEXT_BYTES);
+        let text = json!({"type": "text", "text": "a"});
         let call = json!({"type": "tool_call", "name": long});
         let long_text = json!({"type": "text", "text": long});
         for (event, expected) in [
@@ -218,7 +223,8 @@ mod tests {
     #[tokio::test]
     async fn counting_goes_on_after_an_abort_and_keeps_its_permit_and_body() {
         let parser = body_parser();
-        let (permits, memory) = (parser.threads.available_permits(), Arc::new(Semaphore::new(1)));
+        let permits = parser.threads.available_permits();
+        let memory = Arc::new(Semaphore::new(1));
         let permit = memory.clone().try_acquire_owned().expect("there is one");
         let body = Received::for_test(Bytes::from_static(b"long"), permit);
         let (begun, mut began) = tokio::sync::mpsc::unbounded_channel();

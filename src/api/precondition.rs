@@ -111,7 +111,8 @@ impl Preconditions {
         if self.queues {
             return Err(ApiError::InvalidRequest("if_replying can be queue only in an append".into()));
         }
-        let (version, if_replying) = (self.if_version(in_body)?, self.if_replying());
+        let version = self.if_version(in_body)?;
+        let if_replying = self.if_replying();
         Ok(Guard {
             version,
             one_of: self.if_match,

@@ -42,7 +42,9 @@ pub(super) async fn with_files(
             (usize::try_from(scope.app.shards.window_bytes_max()).unwrap_or(usize::MAX), None)
         }
     };
-    let (mut found, mut memory, mut bytes) = (Vec::new(), Vec::new(), text.len());
+    let mut found = Vec::new();
+    let mut memory = Vec::new();
+    let mut bytes = text.len();
     for (link, at) in links.collect::<Vec<_>>() {
         // Boxed, since nearly all requests do without it and should not take memory for it.
         let Some(file) = Box::pin(linked(scope, &link, purpose)).await? else { continue };

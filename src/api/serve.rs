@@ -79,7 +79,9 @@ pub async fn serve(listener: TcpListener, app: App, shutdown: CancellationToken)
         let connection = Connection { app: app.clone(), permit, peer, activity };
         // Each connection asks for the shutdown at every step. With a token of its own it takes no lock that
         // all of them share.
-        let (builder, shutdown, abort) = (builder.clone(), shutdown.child_token(), abort.clone());
+        let builder = builder.clone();
+        let shutdown = shutdown.child_token();
+        let abort = abort.clone();
         if is_reserved {
             tasks.spawn(connection.run_reserved(stream, builder, shutdown, abort));
         } else {
@@ -178,8 +180,8 @@ impl Connection {
         shutdown: CancellationToken,
         abort: CancellationToken,
     ) {
-        let (activity, rejected) =
-            (self.activity.clone(), self.app.metrics().connections_refused_total.clone());
+        let activity = self.activity.clone();
+        let rejected = self.app.metrics().connections_refused_total.clone();
         // After an upgrade, the connection goes on in another task.
         let _ = timeout(SHOWS_MAX, self.run(stream, builder, shutdown, abort)).await;
         if !activity.was_entitled() {
@@ -222,7 +224,8 @@ impl Connection {
     {
         let Connection { app, permit, peer, activity } = self;
         let permit = Arc::new(permit);
-        let (timeouts, metrics) = (app.limits().timeouts, app.metrics().clone());
+        let timeouts = app.limits().timeouts;
+        let metrics = app.metrics().clone();
         let service = service_fn({
             let activity = activity.clone();
             let permit = permit.clone();

@@ -85,8 +85,10 @@ fn oldest_ms(page: &HistoryPage) -> Option<u64> {
 
 /// Runs one batch, then pauses so that appends of clients get the CPU.
 pub(super) async fn paced(context: Context, ids: Vec<ConversationId>) -> Report {
-    let (shards, metrics) = (context.shards.clone(), context.metrics.clone());
-    let (begun, before) = (Instant::now(), metrics.appended_events_total.get());
+    let shards = context.shards.clone();
+    let metrics = context.metrics.clone();
+    let begun = Instant::now();
+    let before = metrics.appended_events_total.get();
     let report = run(context, ids).await;
     let appended = metrics.appended_events_total.get() - before;
     sleep(pace::pause(begun.elapsed(), appended, shards.unarchived_versions())).await;

@@ -179,7 +179,9 @@ struct Retiring<'a> {
 impl Retiring<'_> {
     /// The number of conversations that only the retired cluster has in full, and the first few of them.
     async fn not_succeeded(&mut self) -> Result<(u64, Vec<String>), WriteError> {
-        let (mut after, mut count, mut first) = (String::new(), 0, Vec::new());
+        let mut after = String::new();
+        let mut count = 0;
+        let mut first = Vec::new();
         loop {
             let page = self.page(&after).await?;
             let Some((last, _)) = page.last() else { return Ok((count, first)) };
@@ -194,7 +196,8 @@ impl Retiring<'_> {
     }
 
     async fn delete(&mut self) -> Result<u64, WriteError> {
-        let (mut after, mut conversations) = (String::new(), 0);
+        let mut after = String::new();
+        let mut conversations = 0;
         loop {
             let ids: Vec<String> = self.page(&after).await?.into_iter().map(|(id, _)| id).collect();
             let Some(last) = ids.last() else { break };

@@ -92,7 +92,8 @@ impl Eraser {
         let statistics =
             remove_statistics(self.postgres.clone(), self.progress.clone(), self.settings.migrate);
         let erasing = async {
-            let (mut backoff, failures) = (Backoff::default(), Retried::default());
+            let mut backoff = Backoff::default();
+            let failures = Retried::default();
             loop {
                 let pause = match self.pass().await {
                     Ok(()) => {
@@ -255,7 +256,8 @@ fn reason(error: &GapError) -> String {
 
 /// Returns once `pg_stats` has no samples of content. No erasure is done before that.
 async fn remove_statistics(postgres: Postgres, progress: Arc<Progress>, may_alter: bool) {
-    let (mut backoff, failures) = (Backoff::default(), Retried::default());
+    let mut backoff = Backoff::default();
+    let failures = Retried::default();
     loop {
         let removed = match postgres.prepare(false).await {
             Ok(_) => postgres.remove_statistics(may_alter).await,

@@ -148,7 +148,8 @@ impl Flusher {
             Prepared::UnderWay => return,
             Prepared::No => {
                 self.prepared = Prepared::UnderWay;
-                let (postgres, migrate) = (self.postgres.clone(), self.settings.migrate);
+                let postgres = self.postgres.clone();
+                let migrate = self.settings.migrate;
                 self.tasks.spawn(async move { Done::Prepared(postgres.prepare(migrate).await) });
                 return;
             }

@@ -15,7 +15,8 @@ const DIGITS_MAX: usize = 1_000;
 pub(super) fn holdable(json: &str) -> Cow<'_, str> {
     let bytes = json.as_bytes();
     let mut out = String::new();
-    let (mut at, mut kept) = (0, 0);
+    let mut at = 0;
+    let mut kept = 0;
     let mut replace = |from: usize, to: usize, with: &dyn Fn(&mut String)| {
         out.push_str(&json[kept..from]);
         with(&mut out);

@@ -145,7 +145,8 @@ impl Series {
         let rows = format!("SELECT version, checksum FROM {} ORDER BY version", self.ledger);
         let rows = sqlx::query(AssertSqlSafe(rows)).persistent(false).fetch_all(connection).await?;
         for (at, row) in rows.iter().enumerate() {
-            let (version, found): (i64, Vec<u8>) = (row.try_get(0)?, row.try_get(1)?);
+            let version: i64 = row.try_get(0)?;
+            let found: Vec<u8> = row.try_get(1)?;
             match self.scripts.get(at) {
                 Some((known, name, script)) if *known == version => {
                     if found != checksum(script) {

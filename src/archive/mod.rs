@@ -61,7 +61,8 @@ const MIGRATE_ATTEMPTS: u32 = 10;
 /// line for people that says what was applied.
 pub async fn migrate(url: &str, waiting: impl Fn(&SchemaError)) -> Result<String, String> {
     let postgres = postgres::Postgres::new(url, 1).map_err(|error| error.to_string())?;
-    let (mut backoff, mut attempts) = (Backoff::default(), 1);
+    let mut backoff = Backoff::default();
+    let mut attempts = 1;
     let done = loop {
         match postgres.prepare(true).await {
             Err(WriteError::Schema(locked @ SchemaError::Locked { .. })) if attempts < MIGRATE_ATTEMPTS => {

@@ -126,7 +126,8 @@ impl Planner {
     /// Takes the conversations of the next batch from the queue. They are under way until
     /// [`Planner::settle`].
     pub(super) fn next_batch(&mut self) -> Vec<ConversationId> {
-        let (mut batch, mut rows) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut rows = 0;
         while rows < self.batch_rows {
             let Some(id) = self.queue.pop_front() else { break };
             let Some(lag) = self.waiting.remove(&id) else { continue };
@@ -254,7 +255,8 @@ mod tests {
             steps in proptest::collection::vec((0u32..6, 0u32..7, any::<bool>()), 1..200)
         ) {
             let mut planner = Planner::new(2, 100);
-            let (mut flying, mut pending) = (Vec::new(), std::collections::BTreeSet::new());
+            let mut flying = Vec::new();
+            let mut pending = std::collections::BTreeSet::new();
             for (n, what, more) in steps {
                 match what {
                     0 | 1 => {

@@ -146,7 +146,8 @@ fn archived(row: &PgRow) -> Result<Archived, ReadError> {
     let parsed = ConversationId::parse(&id).map_err(|error| bad(error.to_string()))?;
     let patches = Patches::from_json(row.try_get::<Option<&str>, _>(8)?.unwrap_or("{}"));
     let queued = queue::from_json(row.try_get::<Option<&str>, _>(9)?.unwrap_or("[]"));
-    let (due, after): (Option<i64>, Option<i64>) = (row.try_get(6)?, row.try_get(7)?);
+    let due: Option<i64> = row.try_get(6)?;
+    let after: Option<i64> = row.try_get(7)?;
     let after_ms = after.map(i64::unsigned_abs);
     Ok(Archived {
         id: parsed,

@@ -62,7 +62,8 @@ impl Reconciler {
     /// Checks the groups that were not yet checked against the current database.
     async fn pass(&mut self) -> Result<(), WriteError> {
         let Some(cluster) = self.cluster.id() else { return Ok(()) };
-        let (uses, followed) = (self.postgres.uses(), self.shards.followed_for_archive());
+        let uses = self.postgres.uses();
+        let followed = self.shards.followed_for_archive();
         let was_asked = |(group, following): &(u16, u64)| {
             self.asked.get(group).is_some_and(|(asked, _)| asked == following)
         };

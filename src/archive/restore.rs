@@ -139,7 +139,8 @@ async fn send(
         for Piece { upto, mut restore, links, .. } in page {
             replay.complete(&mut restore, &links);
             if restore.end.is_some() {
-                (restore.expiry, restore.patches) = (expiry, patches.clone());
+                restore.expiry = expiry;
+                restore.patches = patches.clone();
             }
             let command = Command::new(id.clone(), *created_at_ms, Action::Restore(restore));
             let version = target.restore(command.encode()).await?;
@@ -179,7 +180,8 @@ struct Position {
 impl Rows<'_> {
     async fn next_page(&mut self) -> Result<Vec<Piece>, RestoreError> {
         use RestoreError::Rejected;
-        let (Archived { id, metadata, updated_at_ms, queued, .. }, at) = (self.archived, &mut self.position);
+        let Archived { id, metadata, updated_at_ms, queued, .. } = self.archived;
+        let at = &mut self.position;
         let rows =
             read::versions(self.connection, self.cluster, id, at.next, at.after_seq, VERSIONS_AT_A_TIME);
         let rows = rows.await.map_err(|error| error.to_string())?;
@@ -218,7 +220,8 @@ impl Rows<'_> {
     /// Reads as far as the lookahead needs, and returns to the position after `first_page`. Only the pages of
     /// long forks are read twice.
     async fn look_ahead(&mut self, first_page: &[Piece]) -> Result<Lookahead, RestoreError> {
-        let (created_at_ms, position) = (self.archived.created_at_ms, self.position);
+        let created_at_ms = self.archived.created_at_ms;
+        let position = self.position;
         let mut lookahead = Lookahead::default();
         first_page.iter().for_each(|piece| lookahead.read(created_at_ms, &piece.restore));
         while !lookahead.is_done() && !self.position.is_at_end {

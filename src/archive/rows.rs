@@ -207,8 +207,9 @@ impl EventRows {
         let body = text(&message.body)?;
         let object = format!("{{{body}}}");
         let fields: MessageFields<'_> = serde_json::from_str(&object).map_err(|error| error.to_string())?;
-        let (role, parts, metadata) =
-            (holdable_text(&fields.role), holdable(fields.parts.get()), holdable(fields.metadata.get()));
+        let role = holdable_text(&fields.role);
+        let parts = holdable(fields.parts.get());
+        let metadata = holdable(fields.metadata.get());
         let is_owned = |text: &Cow<'_, str>| matches!(text, Cow::Owned(_));
         self.escaped.push(fields.role != role || is_owned(&parts) || is_owned(&metadata));
         self.role.push(role.into_owned());
@@ -317,14 +318,17 @@ fn compaction_payload(from_seq: u64, to_seq: u64, replacement: &[StoredMessage])
         if index > 0 {
             out.push(',');
         }
-        let (body, tokens, at) = (text(&message.body)?, message.token_count, message.inserted_at_ms);
+        let body = text(&message.body)?;
+        let tokens = message.token_count;
+        let at = message.inserted_at_ms;
         // Writing to a string cannot fail.
         let _ = write!(out, r#"{{{body}{AFTER_BODY}{tokens},"inserted_at_ms":{at}"#);
         if let Some(parts) = &message.part_tokens {
             let list = |of: &dyn Fn(&(u32, u32)) -> u32| {
                 parts.iter().map(|part| of(part).to_string()).collect::<Vec<_>>().join(",")
             };
-            let (tokens, markers) = (list(&|part| part.0), list(&|part| part.1));
+            let tokens = list(&|part| part.0);
+            let markers = list(&|part| part.1);
             let _ = write!(out, r#","part_tokens":[{tokens}],"marker_tokens":[{markers}]"#);
         }
         out.push('}');

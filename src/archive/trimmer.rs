@@ -123,7 +123,8 @@ impl Trimmer {
 
     /// Trims the conversations of one entry, each as far as the archive holds it.
     async fn trim(&self, group: u16, entry: Vec<Trimmable>, pass: &mut Pass) -> Result<(), GapError> {
-        let (mut trims, mut gaps) = (Vec::with_capacity(entry.len()), Vec::new());
+        let mut trims = Vec::with_capacity(entry.len());
+        let mut gaps = Vec::new();
         for Trimmable { mut trim, events } in entry {
             let frontier = trim.upto_seq - events;
             // The newest trimmed event is checked too. If it is missing, this is not the database that holds

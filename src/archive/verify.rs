@@ -131,14 +131,16 @@ impl Verifier<'_> {
     /// Returns false if the conversation is not in the log.
     async fn one(&mut self, id: &ConversationId) -> Result<bool, String> {
         self.findings.conversations += 1;
-        let (mut first, mut after_seq) = (0, 0);
+        let mut first = 0;
+        let mut after_seq = 0;
         loop {
             let Some(page) = self.log.digests(id, first, VERSIONS_AT_A_TIME).await? else {
                 return Ok(false);
             };
             if page.first_version > first {
                 // It begins there, or was erased and created again since the last page.
-                (first, after_seq) = (page.first_version, 0);
+                first = page.first_version;
+                after_seq = 0;
             }
             let count = page.digests.len() as u64;
             if count == 0 {

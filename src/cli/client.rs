@@ -151,7 +151,9 @@ impl Client {
             (true, Some(ca)) => Some(Dialler::new(ca, &config.tls_names())?),
         };
         let key = config.api_keys.first().map(|key| key.expose().to_owned());
-        let (response_max, idle, was_reached) = (RESPONSE_MAX, Mutex::default(), AtomicBool::new(false));
+        let response_max = RESPONSE_MAX;
+        let idle = Mutex::default();
+        let was_reached = AtomicBool::new(false);
         Ok(Client {
             host,
             port,
@@ -227,7 +229,8 @@ impl Client {
         body: Bytes,
         is_first: bool,
     ) -> Result<Bytes, ClientError> {
-        let (mut attempts, mut report_at) = (1, Some(Instant::now() + QUIET_MAX));
+        let mut attempts = 1;
+        let mut report_at = Some(Instant::now() + QUIET_MAX);
         loop {
             let error = match self.exchange(method.clone(), path, body.clone()).await {
                 Err(error) if attempts < ATTEMPTS_MAX && self.may_pass(&error) => error,
@@ -314,7 +317,8 @@ impl Client {
         let request = self.request(Method::POST, path).header(header::CONTENT_TYPE, "text/event-stream");
         let request = request.body(events).map_err(|error| self.no_response(&error))?;
         let (response, _sender) = self.first_response(request).await?;
-        let (status, body) = (response.status(), self.body_of(response).await?);
+        let status = response.status();
+        let body = self.body_of(response).await?;
         if status.is_success() { Ok(body) } else { Err(self.rejected(status, &body)) }
     }
 

@@ -84,7 +84,8 @@ impl Input {
     pub(super) fn next(&mut self) -> Result<Option<Line>, String> {
         loop {
             let number = self.at.lines + 1;
-            let (mut line, left) = (Vec::new(), self.end.saturating_sub(self.at.offset));
+            let mut line = Vec::new();
+            let left = self.end.saturating_sub(self.at.offset);
             let read = self.source.by_ref().take(left).read_until(self.line_end, &mut line);
             let read = read.map_err(|error| format!("line {number}: {error}"))?;
             if read == 0 {

@@ -58,7 +58,8 @@ impl<'a> Listing<'a> {
     pub(super) async fn next(&mut self) -> Result<Option<Vec<Described>>, ClientError> {
         while !self.ended {
             let cursor = self.cursor.as_deref().map(|id| format!("&cursor={}", encoded(id)));
-            let (limit, cursor) = (self.page, cursor.unwrap_or_default());
+            let limit = self.page;
+            let cursor = cursor.unwrap_or_default();
             let query = format!("limit={limit}{}{cursor}", self.filter);
             let Page { conversations, next_cursor } = match self.rescue {
                 Some(rescue) => rescue.list(&query).await?,

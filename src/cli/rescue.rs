@@ -141,7 +141,8 @@ impl<'a> Rescue<'a> {
                 }
                 Err(error) => return Err(error),
             };
-            let (why, lost_before) = (error.to_string(), self.lost.lock().len());
+            let why = error.to_string();
+            let lost_before = self.lost.lock().len();
             let has_lost_more = || self.lost.lock().len() > lost_before;
             self.reason(error).await?;
             if !has_lost_more() {

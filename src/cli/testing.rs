@@ -33,7 +33,8 @@ pub(super) fn node_with(responses: &[(u16, &str)]) -> (Client, Asked) {
     let url = format!("http://{}", listener.local_addr().expect("it is bound"));
     let client = Client::new(Some(&url), None, &Config::for_test("unused")).expect("a URL");
     let responses = responses.iter().map(|(status, body)| (*status, Bytes::copy_from_slice(body.as_bytes())));
-    let (responses, asked): (Responses, Asked) = (Arc::new(Mutex::new(responses.collect())), Arc::default());
+    let responses: Responses = Arc::new(Mutex::new(responses.collect()));
+    let asked: Asked = Arc::default();
     tokio::spawn(serve(listener, responses, asked.clone()));
     (client, asked)
 }
@@ -41,7 +42,8 @@ pub(super) fn node_with(responses: &[(u16, &str)]) -> (Client, Asked) {
 async fn serve(listener: std::net::TcpListener, responses: Responses, asked: Asked) {
     let listener = TcpListener::from_std(listener).expect("it does not block");
     while let Ok((connection, _)) = listener.accept().await {
-        let (responses, asked) = (responses.clone(), asked.clone());
+        let responses = responses.clone();
+        let asked = asked.clone();
         let service = service_fn(move |request| respond(request, responses.clone(), asked.clone()));
         tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(connection), service));
     }

@@ -73,7 +73,8 @@ impl Keeper {
         bootstrap: &Arc<Bootstrap>,
         known: &Arc<KnownState>,
     ) -> Keeper {
-        let (node, failure) = (parts.node.clone(), parts.failure.clone());
+        let node = parts.node.clone();
+        let failure = parts.failure.clone();
         Keeper {
             me,
             node,
@@ -169,7 +170,9 @@ impl Keeper {
         let mut settled = self.settled.lock();
         let mut unsettled = Vec::new();
         for group in led {
-            let (number, version, term) = (group.number(), document.version, group.term());
+            let number = group.number();
+            let version = document.version;
+            let term = group.term();
             let is_settled = settled.get(&number).is_some_and(|settled| {
                 (settled.version, settled.term) == (version, term) && settled.at.elapsed() < SETTLED_FOR
             });
@@ -194,7 +197,8 @@ impl Keeper {
         if !group.is_leader() || !group.is_settled() {
             return None;
         }
-        let (voters, learners) = (named(group.voters()), named(group.learners()));
+        let voters = named(group.voters());
+        let learners = named(group.learners());
         let all = voters.keys().chain(learners.keys()).copied();
         let caught_up = all.filter(|replica| group.has_caught_up(*replica)).collect();
         Some(Membership { voters, learners, caught_up })

@@ -45,7 +45,8 @@ impl KnownState {
         last_seen: &Arc<LastSeen>,
         placement: watch::Sender<Arc<Placement>>,
     ) -> KnownState {
-        let (document, published) = (watch::Sender::new(None), Mutex::new(Instant::now()));
+        let document = watch::Sender::new(None);
+        let published = Mutex::new(Instant::now());
         KnownState {
             me,
             parts: parts.clone(),
@@ -218,7 +219,8 @@ mod tests {
     async fn the_replica_here_tells_of_new_states() {
         let LoneNode { parts, known, .. } = &LoneNode::start().await;
         tokio::spawn(known.clone().follow());
-        let (mut documents, mut version) = (known.subscribe(), None);
+        let mut documents = known.subscribe();
+        let mut version = None;
         for _ in 0..3 {
             version = Some(document::save(&parts.shards, version, &initial_state(1)).await.unwrap());
             let is_known = |document: &Option<Arc<Document>>| {

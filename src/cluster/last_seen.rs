@@ -98,7 +98,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_is_dead_once_it_was_missing_for_long() {
-        let (last_seen, now) = (last_seen(), Instant::now());
+        let last_seen = last_seen();
+        let now = Instant::now();
         let long_ago = now.checked_sub(2 * DEAD_AFTER).unwrap();
         let note = |reached: &[NodeId], at| last_seen.note(reached.iter().copied(), at);
         note(&[OTHER], long_ago);
@@ -114,7 +115,8 @@ mod tests {
     /// The loop has no timer: only a change of the links wakes it.
     #[tokio::test]
     async fn links_that_come_and_go_are_noted() {
-        let (last_seen, other) = (Arc::new(last_seen()), peers_of(OTHER, "b"));
+        let last_seen = Arc::new(last_seen());
+        let other = peers_of(OTHER, "b");
         tokio::spawn(last_seen.clone().note_links());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         last_seen.peers.set_targets(vec![listener.local_addr().unwrap()]);

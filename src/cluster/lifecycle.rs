@@ -64,11 +64,13 @@ impl Cluster {
         let service = ClusterService::new(Handle::current(), &bootstrap, &known, &reports, &writer, &wiped);
         let meeting = Meeting::new(me, &parts, settings.seeds, &own, &bootstrap, &known, &writer);
         let leading = Leading::new(&parts, &bootstrap, &known, &last_seen, &reports, &writer);
-        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let stop = CancellationToken::new();
+        let tasks = TaskTracker::new();
         let cluster = Cluster { bootstrap, known, keeper, control, stop, tasks };
 
         // The shards must not keep alive what holds them.
-        let (weak, node) = (Arc::downgrade(&cluster.known), parts.node.clone());
+        let weak = Arc::downgrade(&cluster.known);
+        let node = parts.node.clone();
         parts.shards.require_share(move || share::lacking(me, &node, &*weak.upgrade()?));
         let requirement = Arc::new(Requirement::new(&cluster.known, &writer));
         parts.shards.require_protocol_by(requirement.clone());

@@ -53,7 +53,8 @@ impl Meeting {
         known: &Arc<KnownState>,
         writer: &Arc<StateWriter>,
     ) -> Meeting {
-        let (peers, failure) = (parts.peers.clone(), parts.failure.clone());
+        let peers = parts.peers.clone();
+        let failure = parts.failure.clone();
         let discovery = Discovery::new(me, peers.clone(), seeds);
         Meeting {
             me,
@@ -70,9 +71,11 @@ impl Meeting {
     }
 
     pub(super) async fn run(mut self) {
-        let (mut links, mut inbound) = (self.peers.links(), self.peers.seen_inbound());
+        let mut links = self.peers.links();
+        let mut inbound = self.peers.seen_inbound();
         let mut documents = self.known.subscribe();
-        let (mut logged_at, mut checked_at) = (Instant::now(), Instant::now());
+        let mut logged_at = Instant::now();
+        let mut checked_at = Instant::now();
         loop {
             let document = self.known.document();
             let state = document.as_deref().map(|document| &document.state);
@@ -140,7 +143,8 @@ impl Meeting {
         }
         let may_be_unseen = other.is_some() && !self.own.was_seen();
         let mut now = self.own.current();
-        (now.state, now.joined_ms) = (known.state, known.joined_ms);
+        now.state = known.state;
+        now.joined_ms = known.joined_ms;
         if now == *known {
             if self.updates.succeeded() {
                 info!(event = "record_updated");
@@ -184,7 +188,8 @@ mod tests {
         document::save(&parts.shards, None, &initial_state(1)).await.unwrap();
         let is_correct = || {
             let document = known.document()?;
-            let (record, wanted) = (&document.state.nodes[me], own.current());
+            let record = &document.state.nodes[me];
+            let wanted = own.current();
             let is_correct = record.address == wanted.address && record.marker == wanted.marker;
             (is_correct && record.marker.is_some()).then_some(document.clone())
         };

@@ -50,7 +50,8 @@ pub fn next_change(placement: &GroupPlacement, actual: &Membership) -> Membershi
     if actual.matches(placement) {
         return MembershipStep::Settled;
     }
-    let (voters, mut missing) = (placement.voters(), placement.voters());
+    let voters = placement.voters();
+    let mut missing = placement.voters();
     missing.extend(placement.learners());
     missing.retain(|id, _| !actual.has(*id));
     if !missing.is_empty() {

@@ -29,7 +29,8 @@ pub(super) fn meta_voters(nodes: usize) -> usize {
 /// positions, so that a lost node's groups do not all go to the same node.
 pub(super) fn initial_placement(members: &BTreeSet<NodeId>, conversations: u16) -> Vec<GroupPlacement> {
     let members: Vec<NodeId> = members.iter().copied().collect();
-    let (nodes, width) = (members.len(), members.len().min(REPLICATION));
+    let nodes = members.len();
+    let width = members.len().min(REPLICATION);
     let mut leads = vec![0; nodes];
     let place = |hosts: &[usize], voters: usize| {
         let mut group = GroupPlacement { next_replica: 1, ..GroupPlacement::default() };

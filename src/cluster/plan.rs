@@ -58,7 +58,8 @@ impl Observed {
     /// All nodes are up, and all groups have the members that the state says.
     pub fn all_well(state: &ClusterState) -> Observed {
         let groups = (0..).zip(&state.groups).map(|(number, group)| {
-            let (voters, learners) = (group.voters(), group.learners());
+            let voters = group.voters();
+            let learners = group.learners();
             let caught_up = voters.keys().chain(learners.keys()).copied().collect();
             (number, Membership { voters, learners, caught_up })
         });
@@ -185,7 +186,8 @@ impl<'a> Planner<'a> {
 
     /// The placement that a group should have. `None` if it has it already, or if the change is not safe.
     fn wanted(&self, group: u16) -> Option<GroupPlacement> {
-        let (old, actual) = (&self.state.groups[usize::from(group)], self.seen.groups.get(&group)?);
+        let old = &self.state.groups[usize::from(group)];
+        let actual = self.seen.groups.get(&group)?;
         let count = if group == self.meta {
             meta_voters(self.active.len())
         } else {

@@ -40,7 +40,8 @@ impl Requirement {
             if document.state.needs >= KNOWS_SEALING {
                 return;
             }
-            let (saved, now) = (file.upgraded_ms(), now_ms());
+            let saved = file.upgraded_ms();
+            let now = now_ms();
             let is_upgraded = document.state.older_than(KNOWS_SEALING).is_none();
             let upgraded_ms = is_upgraded.then(|| saved.unwrap_or(now));
             if upgraded_ms != saved {

@@ -29,7 +29,8 @@ pub(super) struct ClusterService {
 
 impl Service for ClusterService {
     fn call<'a>(&'a self, from: &'a Remote, method: u16, body: Bytes) -> ResponseFuture<'a> {
-        let (service, from) = (self.clone(), from.clone());
+        let service = self.clone();
+        let from = from.clone();
         let serving = self.runtime.spawn(async move { service.serve(&from, method, body).await });
         Box::pin(served_by(serving))
     }
@@ -62,7 +63,8 @@ impl ClusterService {
                 calls::encode(&())
             }
             calls::STATUS => {
-                let (cluster, you) = (self.bootstrap.cluster(), from.address.to_string());
+                let cluster = self.bootstrap.cluster();
+                let you = from.address.to_string();
                 calls::encode(&NodeIdentity { cluster, you })
             }
             calls::CHANGE => {

@@ -325,9 +325,10 @@ impl Config {
             return reject("max_connections_per_address", self.max_connections_per_address as u64, rule);
         }
         if self.cluster_secrets.len() > CLUSTER_SECRETS_MAX {
-            let (value, rule) =
-                (format!("{} secrets", self.cluster_secrets.len()), format!("at most {CLUSTER_SECRETS_MAX}"));
-            let (name, key) = (settings::env_name("cluster_secret"), "cluster_secret");
+            let value = format!("{} secrets", self.cluster_secrets.len());
+            let rule = format!("at most {CLUSTER_SECRETS_MAX}");
+            let name = settings::env_name("cluster_secret");
+            let key = "cluster_secret";
             return Err(ConfigError::Combination { name, key, value, rule });
         }
         if let (Some(keep), None) = (self.tail_keep, &self.postgres_url) {
@@ -395,7 +396,8 @@ impl Config {
             if let Some(secret) = published {
                 let value = format!("{:?}", secret.expose());
                 let rule = "one of your own (`openssl rand -hex 32`), since this one is in the documentation";
-                let (name, rule) = (settings::env_name(key), rule.to_owned());
+                let name = settings::env_name(key);
+                let rule = rule.to_owned();
                 return Err(ConfigError::Combination { name, key, value, rule });
             }
         }
@@ -408,13 +410,15 @@ impl Config {
         if self.tls_ca.is_none() || self.tls_cert.is_some() {
             return Ok(());
         }
-        let (value, rule) = ("unset".to_owned(), "a path, because tls_ca is set".to_owned());
+        let value = "unset".to_owned();
+        let rule = "a path, because tls_ca is set".to_owned();
         Err(ConfigError::Combination { name: settings::env_name("tls_cert"), key: "tls_cert", value, rule })
     }
 
     fn check_tls(&self) -> Result<(), ConfigError> {
         let unset = |key: &'static str, other: &str| {
-            let (value, rule) = ("unset".to_owned(), format!("a path, because {other} is set"));
+            let value = "unset".to_owned();
+            let rule = format!("a path, because {other} is set");
             Err(ConfigError::Combination { name: settings::env_name(key), key, value, rule })
         };
         match (&self.tls_cert, &self.tls_key) {
@@ -521,7 +525,9 @@ impl LoadedConfig {
             // Under a random name the node would join as one more member, and the lost one would stay.
             if self.config.replace {
                 let rule = "the lost node's name, as in `fastpaca cluster status`, because replace is set";
-                let (key, value, rule) = ("node_name", "unset".to_owned(), rule.to_owned());
+                let key = "node_name";
+                let value = "unset".to_owned();
+                let rule = rule.to_owned();
                 return Err(ConfigError::Combination { name: settings::env_name(key), key, value, rule });
             }
             let name = uuid::Uuid::new_v4().to_string();

@@ -65,7 +65,8 @@ fn fault(before: &str, c: char, after: &str) -> Option<NewIdFault> {
     if is_whitespace(c) && c != ' ' {
         return Some(NewIdFault::Whitespace(number));
     }
-    let (last, next) = (before.chars().next_back(), after.chars().next());
+    let last = before.chars().next_back();
+    let next = after.chars().next();
     let may_stand = match c {
         NON_JOINER => last.is_some_and(joins) && next.is_some_and(joins),
         JOINER => {

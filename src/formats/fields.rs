@@ -178,7 +178,8 @@ pub(super) fn json_as_text(json: &str) -> String {
     if !json.contains("\\u") {
         return literal(json);
     }
-    let (mut text, mut rest) = (String::with_capacity(json.len()), json);
+    let mut text = String::with_capacity(json.len());
+    let mut rest = json;
     while let Some((start, len)) =
         rest.find('"').and_then(|at| Some((at, string_len(&rest.as_bytes()[at..])?)))
     {
@@ -224,7 +225,10 @@ pub(super) fn is_object(text: &str) -> bool {
 }
 
 fn depth(json: &str) -> usize {
-    let (mut depth, mut deepest, mut at, mut inside) = (0_usize, 0, 0, false);
+    let mut depth = 0_usize;
+    let mut deepest = 0;
+    let mut at = 0;
+    let mut inside = false;
     let bytes = json.as_bytes();
     while let Some(byte) = bytes.get(at) {
         at += 1;

@@ -76,7 +76,8 @@ struct Object<'a> {
 
 /// All slots of a stored message or of a request's body, in order.
 pub fn slots(json: &str) -> Vec<Slot<'_>> {
-    let (mut slots, mut open) = (Vec::<Slot<'_>>::new(), Vec::<Object<'_>>::new());
+    let mut slots = Vec::<Slot<'_>>::new();
+    let mut open = Vec::<Object<'_>>::new();
     for (name, token) in tokens(json) {
         match (token, open.last_mut()) {
             (Token::Open, around) => {
@@ -150,7 +151,8 @@ pub fn replaced<'a>(
     json: &'a str,
     with: impl Iterator<Item = (Range<usize>, impl AsRef<str>)>,
 ) -> Cow<'a, str> {
-    let (mut out, mut end) = (String::new(), 0);
+    let mut out = String::new();
+    let mut end = 0;
     for (at, other) in with {
         out.extend([&json[end..at.start], other.as_ref()]);
         end = at.end;
@@ -204,7 +206,8 @@ mod tests {
 
     #[test]
     fn the_files_of_every_format_are_found() {
-        let (data, url) = ("aGk/Pz8=", "data:text/csv;charset=utf-8;base64,aGk/Pz8=");
+        let data = "aGk/Pz8=";
+        let url = "data:text/csv;charset=utf-8;base64,aGk/Pz8=";
         let parts = [
             json!({"type": "image_url", "image_url": {"url": url}}),
             json!({"type": "file", "file": {"file_data": url, "filename": "a.csv"}}),
@@ -223,7 +226,8 @@ mod tests {
                     .map(|file| (file.media_type, file.bytes))
                     .collect();
                 assert_eq!(found, [(Some("text/csv".to_owned()), b"hi???".to_vec())], "{body}");
-                let (file, short) = (files(&body).next().unwrap(), without_files(&body));
+                let file = files(&body).next().unwrap();
+                let short = without_files(&body);
                 assert_eq!(
                     replaced(&short, slots(&short).into_iter().map(|slot| (slot.at, file.json))),
                     body
@@ -234,7 +238,8 @@ mod tests {
 
     #[test]
     fn each_file_has_its_own_name() {
-        let (data, url) = ("aGk=", "data:text/csv;base64,aGk=");
+        let data = "aGk=";
+        let url = "data:text/csv;base64,aGk=";
         let parts = json!([
             {"type": "file", "url": url, "title": "Sales", "filename": "a.csv"},
             {"type": "file", "file": {"file_data": url, "filename": "b.csv"}},

@@ -87,7 +87,8 @@ pub(super) enum Token {
 /// The brackets and string values of JSON text at any depth, each with the name of its field as it is
 /// written. The name is empty for the items of an array.
 pub(super) fn tokens(json: &str) -> impl Iterator<Item = (&str, Token)> {
-    let (bytes, mut at) = (json.as_bytes(), 0);
+    let bytes = json.as_bytes();
+    let mut at = 0;
     std::iter::from_fn(move || {
         let mut name = "";
         loop {

@@ -25,7 +25,8 @@ pub enum TextFault {
 pub fn check(bytes: &[u8], wraps: usize) -> Result<(&str, usize), TextFault> {
     let depth_max = KEPT_DEPTH_MAX + wraps;
     let text = std::str::from_utf8(bytes).map_err(|error| TextFault::NotUtf8(error.valid_up_to()))?;
-    let (mut depth, mut deepest) = (0_usize, 0);
+    let mut depth = 0_usize;
+    let mut deepest = 0;
     let mut at = 0;
     while let Some(&byte) = bytes.get(at) {
         match byte {

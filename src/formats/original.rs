@@ -55,7 +55,8 @@ fn message(stored: &Stored<'_>, format: Format, is_ui: bool, room: usize) -> Str
     out.push_str(r#"{"role":"#);
     out.push_str(stored.role_json);
     let untyped = stored.parts.iter().map(|part| without_type(part).0);
-    let (mut has_content, mut calls) = (false, &[][..]);
+    let mut has_content = false;
+    let mut calls = &[][..];
     match (format, stored.sent_as) {
         _ if is_ui => {
             write_list(&mut out, "parts", stored.parts.iter().map(|part| as_sent(part)));

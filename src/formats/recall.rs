@@ -127,11 +127,13 @@ impl<C: Fn(&str) -> u64> Recalled<C> {
 
 /// The passages around the rarest word of a search, each with its offset in characters.
 fn excerpts<'t>(text: &'t str, search: &str) -> Vec<(usize, &'t str)> {
-    let (lower, search) = (text.to_ascii_lowercase(), search.to_ascii_lowercase());
+    let lower = text.to_ascii_lowercase();
+    let search = search.to_ascii_lowercase();
     let words = search.split_whitespace().map(|word| word.trim_matches('"'));
     let counted = words.map(|word| (lower.matches(word).count(), word)).filter(|(count, _)| *count > 0);
     let Some((_, rarest)) = counted.min() else { return Vec::new() };
-    let (mut excerpts, mut end) = (Vec::new(), 0);
+    let mut excerpts = Vec::new();
+    let mut end = 0;
     while excerpts.len() < EXCERPTS_MAX
         && let Some(at) = lower[end..].find(rarest).map(|at| end + at).filter(|at| *at < text.len())
     {

@@ -75,9 +75,13 @@ pub struct Stored<'a> {
 impl<'a> Stored<'a> {
     /// Reads a stored message. `None` if `body` is not one.
     pub fn read(body: &'a str) -> Option<Stored<'a>> {
-        let (mut role_json, mut parts, mut sent_as, mut created_at) = (None, None, None, None);
+        let mut role_json = None;
+        let mut parts = None;
+        let mut sent_as = None;
+        let mut created_at = None;
         let mut metadata = NO_METADATA;
-        let (mut is_erased, mut sent_format) = (false, None);
+        let mut is_erased = false;
+        let mut sent_format = None;
         let mut extra_fields = Vec::new();
         for field in fields_of(body) {
             match &*field.name {
@@ -140,7 +144,8 @@ pub fn kind(part: &str) -> Cow<'_, str> {
 /// The text of a part that has no other fields, as JSON.
 pub fn text_alone(part: &str) -> Option<&str> {
     let mut fields = fields_of(part);
-    let (kind, text) = (fields.next()?, fields.next()?);
+    let kind = fields.next()?;
+    let text = fields.next()?;
     let alone =
         kind.value == r#""text""# && kind.name == "type" && text.name == "text" && fields.next().is_none();
     (alone && text.value.starts_with('"')).then_some(text.value)

@@ -42,7 +42,8 @@ impl Gather {
             self.skip -= 1;
             return;
         }
-        let (begun, waiting) = (Instant::now(), queue.waiting());
+        let begun = Instant::now();
+        let waiting = queue.waiting();
         let mut last = waiting;
         loop {
             MutexGuard::unlocked(queue, std::thread::yield_now);

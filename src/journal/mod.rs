@@ -206,7 +206,8 @@ impl Journal {
     ) -> Result<(Journal, Recovery), OpenError> {
         let parts = assemble(options, disk, start, visit)?;
         let journal = Journal { inner: Arc::new(parts.inner) };
-        let (writer, preparer) = (parts.writer, parts.preparer);
+        let writer = parts.writer;
+        let preparer = parts.preparer;
         // If the second thread cannot be started, dropping `journal` ends the first one.
         journal.spawn("journal-writer", || writer.run())?;
         journal.spawn("journal-prepare", || preparer.run())?;
@@ -385,7 +386,8 @@ impl Journal {
         let mut payload = self.read(at.segment, at.offset - header_bytes, header_bytes + len)?;
         let header = payload.split_to(FRAME_HEADER_BYTES);
         if !FrameHeader::is_of(&header, &payload) {
-            let (file, offset) = (segment_file(at.segment), at.offset);
+            let file = segment_file(at.segment);
+            let offset = at.offset;
             let text = format!("{file} is damaged at offset {offset}: an entry is not what was written");
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }

@@ -49,7 +49,8 @@ impl Writer {
 
     /// Waits for a batch and writes it. Returns false at the end.
     pub(super) fn step(&mut self) -> bool {
-        let (unproven, spare) = (&mut self.unproven, &mut self.spare);
+        let unproven = &mut self.unproven;
+        let spare = &mut self.spare;
         let Some(taken) = self.shared.next_batch(self.chain, unproven, spare, &mut self.gather) else {
             return false;
         };

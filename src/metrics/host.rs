@@ -161,8 +161,8 @@ mod tests {
         let has_cpu = platform::cpu().is_some();
         assert_eq!(value("fastpaca_host_cores") >= 1.0, has_cpu);
         assert_eq!(value("fastpaca_host_cpu_seconds_total") > 0.0, has_cpu);
-        let (all, available) =
-            (value("fastpaca_host_memory_bytes"), value("fastpaca_host_memory_available_bytes"));
+        let all = value("fastpaca_host_memory_bytes");
+        let available = value("fastpaca_host_memory_available_bytes");
         assert!(all > available && available > 0.0, "{available} of {all}");
     }
 }

@@ -35,7 +35,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn times_of_different_work_meet() {
-        let (short, long) = (Duration::from_millis(250), Duration::from_secs(1));
+        let short = Duration::from_millis(250);
+        let long = Duration::from_secs(1);
         let beats = Beats::start();
         tokio::time::advance(Duration::from_millis(600)).await;
         let mut waits = Vec::new();

@@ -54,7 +54,8 @@ impl Caller {
         }
         let room = timeout_at(deadline, self.outbox.room(bytes)).await;
         let room = room.map_err(|_| not_sent("the queue to the node is full"))?.map_err(|_| link_down())?;
-        let (id, gate) = (self.next_id.fetch_add(1, Ordering::Relaxed), Arc::new(Gate::default()));
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let gate = Arc::new(Gate::default());
         let call = Waiting { caller: self, id, gate: gate.clone(), outcome: self.register(id)? };
         self.outbox.push(id, Kind::Request { method, gate }, body, room).map_err(|_| link_down())?;
         Ok(call)

@@ -102,11 +102,12 @@ async fn write<IO: AsyncRead + AsyncWrite + Unpin>(
     metrics: &Metrics,
     pulse: &Pulse,
 ) -> String {
-    let (frames, bytes) =
-        (metrics.peer_frames_sent.of(lane as usize), metrics.peer_bytes_sent.of(lane as usize));
+    let frames = metrics.peer_frames_sent.of(lane as usize);
+    let bytes = metrics.peer_bytes_sent.of(lane as usize);
     while let Ok(first) = outbox.next().await {
         pulse.writing();
-        let (mut frame, mut turns) = (Some(first), turns_before_flush(lane));
+        let mut frame = Some(first);
+        let mut turns = turns_before_flush(lane);
         while let Some(next) = frame {
             let encoded = next.encode();
             frames.inc();

@@ -135,7 +135,8 @@ async fn attempt(shared: &Arc<PeersState>, address: SocketAddr) -> LinkState {
     }
     let held = ClaimedLink::new(shared, link.clone());
     let remote = &link.remote;
-    let (node, incarnation) = (&remote.name, remote.incarnation);
+    let node = &remote.name;
+    let incarnation = remote.incarnation;
     tracing::info!(event = "peer_link_up", node, incarnation, peer = %address, protocol = remote.protocol);
     for lane in [Lane::Log, Lane::Bulk] {
         shared.runtime_of(lane).spawn(keep_lane(shared.clone(), link.clone(), address, lane));
@@ -183,7 +184,8 @@ async fn keep_lane(shared: Arc<PeersState>, link: Arc<Link>, address: SocketAddr
                 Err(error) => error.to_string(),
             };
             shared.metrics.peer_reconnects_total.inc();
-            let (node, lane) = (&link.remote.name, lane.label());
+            let node = &link.remote.name;
+            let lane = lane.label();
             tracing::info!(event = "peer_connection_lost", node, lane, peer = %address, reason = why);
             if began.elapsed() > STABLE_AFTER {
                 backoff = Backoff::default();

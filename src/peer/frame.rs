@@ -320,7 +320,8 @@ mod tests {
             cuts in prop::collection::vec(1usize..50, 0..20),
         ) {
             let mut bodies = Reassembly::new(200, 400, 4);
-            let (mut at, mut cuts) = (0, cuts.into_iter());
+            let mut at = 0;
+            let mut cuts = cuts.into_iter();
             let mut whole = None;
             while at < body.len() {
                 prop_assert!(whole.is_none());

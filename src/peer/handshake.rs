@@ -237,7 +237,8 @@ mod tests {
 
     #[test]
     fn the_id_of_a_key_does_not_prove_that_it_is_known() {
-        let (knows, pretends) = (secrets(&["a"]), secrets(&["b"]));
+        let knows = secrets(&["a"]);
+        let pretends = secrets(&["b"]);
         // The dialling side claims the accepting side's key id, and signs with another key.
         let mut claims = hello("d", &pretends);
         claims.keys = knows.ids();

@@ -225,17 +225,20 @@ impl Hello {
     fn decode(mut bytes: &[u8]) -> Option<Hello> {
         let rest = &mut bytes;
         rest.try_get_u8().ok().filter(|format| *format == FORMAT)?;
-        let (protocol_min, protocol_max) = (rest.try_get_u16().ok()?, rest.try_get_u16().ok()?);
+        let protocol_min = rest.try_get_u16().ok()?;
+        let protocol_max = rest.try_get_u16().ok()?;
         let lane = rest.try_get_u8().ok()?;
         let lane = Lane::ALL.into_iter().find(|known| *known as u8 == lane)?;
         let node_id = rest.try_get_u128().ok()?;
-        let (instance, incarnation) = (rest.try_get_u64().ok()?, rest.try_get_u64().ok()?);
+        let instance = rest.try_get_u64().ok()?;
+        let incarnation = rest.try_get_u64().ok()?;
         let has_cluster = rest.try_get_u8().ok()? != 0;
         let cluster = rest.try_get_u128().ok().map(|cluster| has_cluster.then_some(cluster))?;
         let port = rest.try_get_u16().ok()?;
         let body_bytes_max = rest.try_get_u32().ok()?;
         let nonce = array(rest)?;
-        let (name, advertised) = (text(rest)?, text(rest)?);
+        let name = text(rest)?;
+        let advertised = text(rest)?;
         let count = usize::from(rest.try_get_u8().ok()?);
         if count > KEYS_MAX || protocol_min > protocol_max {
             return None;

@@ -258,7 +258,8 @@ mod tests {
     #[tokio::test]
     async fn requests_keep_their_order_and_responses_take_turns() {
         let large = Bytes::from(vec![1; CHUNK_BYTES_MAX + 5]);
-        let (outbox, gate) = (Outbox::new(MANY), Arc::new(Gate::default()));
+        let outbox = Outbox::new(MANY);
+        let gate = Arc::new(Gate::default());
         push(&outbox, 1, request(&gate), &[large.slice(..3), large.slice(3..)]).await;
         push(&outbox, 2, request(&Arc::default()), &[]).await;
         outbox.ping(9);
@@ -275,7 +276,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_given_up_before_its_last_chunk_is_certainly_not_served() {
-        let (outbox, gate) = (Outbox::new(MANY), Arc::new(Gate::default()));
+        let outbox = Outbox::new(MANY);
+        let gate = Arc::new(Gate::default());
         let large = Bytes::from(vec![1; 3 * CHUNK_BYTES_MAX]);
         push(&outbox, 1, request(&gate), &[large]).await;
         push(&outbox, 2, request(&Arc::default()), &[]).await;

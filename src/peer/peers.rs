@@ -237,7 +237,8 @@ impl PeersState {
         };
         drop(unproven);
         let hello = &greeted.proven.hello;
-        let (lane, response_bytes_max) = (hello.lane, hello.body_bytes_max as usize);
+        let lane = hello.lane;
+        let response_bytes_max = hello.body_bytes_max as usize;
         let remote = greeted.remote(SocketAddr::new(from.ip().to_canonical(), hello.port)).await;
         self.note_inbound(&remote);
         let outbox = Arc::new(Outbox::new(lane.queue_bytes_max()));

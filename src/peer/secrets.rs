@@ -114,7 +114,9 @@ mod tests {
 
     #[test]
     fn a_common_key_is_found_while_secrets_rotate() {
-        let (old, both, new) = (secrets(&["o"], &[]), secrets(&["n", "o"], &[]), secrets(&["n"], &[]));
+        let old = secrets(&["o"], &[]);
+        let both = secrets(&["n", "o"], &[]);
+        let new = secrets(&["n"], &[]);
         assert_eq!(old.common(&both.ids()), Some(old.ids()[0]));
         assert_eq!(both.common(&new.ids()), Some(new.ids()[0]));
         assert_eq!(old.common(&new.ids()), None);

@@ -88,8 +88,10 @@ impl Requests {
         let bytes = u32::try_from(body.len()).unwrap_or(u32::MAX).min(SERVED_BYTES_MAX);
         let slot = self.served.clone().acquire_owned().await.expect("never closed");
         let room = self.served_bytes.clone().acquire_many_owned(bytes).await.expect("never closed");
-        let (remote, outbox) = (self.remote.clone(), self.outbox.clone());
-        let (service, response_bytes_max) = (self.services.of(method), self.response_bytes_max);
+        let remote = self.remote.clone();
+        let outbox = self.outbox.clone();
+        let service = self.services.of(method);
+        let response_bytes_max = self.response_bytes_max;
         let mut call = Box::pin(async move {
             let outcome = match service {
                 Some(service) => call_service(&*service, &remote, method, body).await,

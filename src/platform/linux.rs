@@ -102,7 +102,8 @@ pub(crate) fn quota_periods() -> Option<(f64, f64)> {
 pub(crate) fn disk_use(directory: &Path) -> Option<(f64, f64)> {
     // The directory may not exist yet.
     let device = directory.ancestors().chain([Path::new(".")]).find_map(|dir| fs::metadata(dir).ok())?.dev();
-    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+    let major = rustix::fs::major(device);
+    let minor = rustix::fs::minor(device);
     let device = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
     let whole = if device.join("partition").exists() { device.join("..") } else { device };
     parse_disk(&read(whole.join("stat"))?)

@@ -111,7 +111,8 @@ fn sysctl(name: &CStr) -> Option<Vec<u8>> {
 #[cfg(target_os = "macos")]
 #[expect(unsafe_code, reason = "the structure has only integers, and the kernel writes at most its size")]
 fn process_info() -> Option<libc::proc_taskallinfo> {
-    let (pid, size) = (std::process::id() as c_int, size_of::<libc::proc_taskallinfo>() as c_int);
+    let pid = std::process::id() as c_int;
+    let size = size_of::<libc::proc_taskallinfo>() as c_int;
     let mut info: libc::proc_taskallinfo = unsafe { std::mem::zeroed() };
     let written =
         unsafe { libc::proc_pidinfo(pid, libc::PROC_PIDTASKALLINFO, 0, (&raw mut info).cast(), size) };
@@ -120,7 +121,8 @@ fn process_info() -> Option<libc::proc_taskallinfo> {
 
 #[expect(unsafe_code, reason = "the socket is open, and the kernel reads only the integer")]
 fn set_tcp_option(socket: impl AsFd, option: c_int, value: c_int) -> io::Result<()> {
-    let (fd, size) = (socket.as_fd().as_raw_fd(), size_of::<c_int>() as libc::socklen_t);
+    let fd = socket.as_fd().as_raw_fd();
+    let size = size_of::<c_int>() as libc::socklen_t;
     match unsafe { libc::setsockopt(fd, libc::IPPROTO_TCP, option, (&raw const value).cast(), size) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),

@@ -95,7 +95,8 @@ mod tests {
     #[test]
     fn the_system_reports_on_the_process_and_the_machine() {
         assert_eq!(boot_id().unwrap().len(), 36);
-        let (usage, memory) = (usage().unwrap(), memory().unwrap());
+        let usage = usage().unwrap();
+        let memory = memory().unwrap();
         assert!(usage.threads >= 1.0 && (1e6..memory.total_bytes).contains(&usage.resident_bytes));
         assert!((1.0..memory.total_bytes).contains(&memory.available_bytes), "{memory:?}");
         let age = jiff::Timestamp::now().as_second() as f64 - start_time().unwrap();
@@ -106,7 +107,8 @@ mod tests {
     #[test]
     fn the_work_of_another_thread_counts_only_for_the_process() {
         const WORK: Duration = Duration::from_millis(50);
-        let (process, own) = (process_cpu_time(), thread_cpu_time());
+        let process = process_cpu_time();
+        let own = thread_cpu_time();
         thread::spawn(|| while thread_cpu_time() < WORK {}).join().unwrap();
         assert!(process_cpu_time() - process >= WORK);
         assert!(thread_cpu_time() - own < WORK);

@@ -181,7 +181,8 @@ mod tests {
 
     #[test]
     fn a_node_that_responds_but_is_not_heard_cannot_lead() {
-        let (liveness, start) = (linked(), Instant::now());
+        let liveness = linked();
+        let start = Instant::now();
         liveness.responded(NODE, start);
         assert!(liveness.is_responsive(NODE) && !liveness.may_lead(NODE) && !liveness.others_take_appends());
         let well = Condition::default();
@@ -198,7 +199,8 @@ mod tests {
     /// This ends the rest of the elections. What comes while they do not wait must not be missed.
     #[test]
     fn broken_links_and_changed_claims_are_news() {
-        let (liveness, start) = (linked(), Instant::now());
+        let liveness = linked();
+        let start = Instant::now();
         let has_news = || liveness.changed().now_or_never().is_some();
         let claim = |claims: &[(u16, u64)]| {
             liveness.heard(NODE, 1, Condition::default(), claims.iter().copied().collect(), start);
@@ -216,7 +218,8 @@ mod tests {
 
     #[test]
     fn the_first_response_over_each_link_is_told_apart() {
-        let (liveness, start) = (linked(), Instant::now());
+        let liveness = linked();
+        let start = Instant::now();
         for _ in 0..2 {
             liveness.set_linked(NODE, true);
             let are_first = [(); 3].map(|()| liveness.responded(NODE, start));
@@ -228,7 +231,8 @@ mod tests {
     /// Otherwise no leader here would contact the node when it is back, and tell it what it missed.
     #[test]
     fn the_last_response_of_a_node_that_stops_is_not_the_first_after_its_restart() {
-        let (liveness, start) = (linked(), Instant::now());
+        let liveness = linked();
+        let start = Instant::now();
         liveness.responded(NODE, start);
         liveness.set_linked(NODE, false);
         liveness.responded(NODE, start);

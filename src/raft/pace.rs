@@ -51,7 +51,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_pace_does_not_depend_on_the_size_of_portions() {
         for portion in [50, 1_000, 1_500, 100_000] {
-            let (pace, begun) = (Pace::new(1_000_000), Instant::now());
+            let pace = Pace::new(1_000_000);
+            let begun = Instant::now();
             for _ in 0..=3_000_000 / portion {
                 pace.take(portion).await;
             }

@@ -33,7 +33,9 @@ impl Shards {
         placement: watch::Receiver<Arc<Placement>>,
     ) {
         let links = Arc::new(Client(transport));
-        let (beats, new_pins, earlier_ends) = (local.beats(), local.new_pins(), local.earlier_ends());
+        let beats = local.beats();
+        let new_pins = local.new_pins();
+        let earlier_ends = local.earlier_ends();
         if self.0.attached.set(Attached::new(local, links, placement)).is_ok() {
             let shards = || Arc::downgrade(&self.0);
             tokio::spawn(readiness::prove_replicas(shards(), beats));

@@ -69,7 +69,9 @@ impl Shards {
         source: &ConversationId,
         at_seq: u64,
     ) -> Result<Outcome, ForkError> {
-        let (shards, id, source) = (self.clone(), id.clone(), source.clone());
+        let shards = self.clone();
+        let id = id.clone();
+        let source = source.clone();
         let forking = async move { shards.pin_and_begin(&id, guard, &source, at_seq).await };
         let span = trace::begin("fork", Kind::Internal);
         let forked = tokio::spawn(trace::within(span.as_ref(), forking)).await;

@@ -112,9 +112,12 @@ impl Shards {
         }
         let mut electing = self.0.electing.lock();
         let was_electing = mem::take(&mut *electing);
-        let (mut leaderless, mut cut_off, mut behind) = (None, None, None);
+        let mut leaderless = None;
+        let mut cut_off = None;
+        let mut behind = None;
         for replica in &hosted {
-            let (group, is_caught_up) = (replica.group(), attached.is_caught_up(&**replica));
+            let group = replica.group();
+            let is_caught_up = attached.is_caught_up(&**replica);
             if was_ready && !is_caught_up {
                 continue;
             }

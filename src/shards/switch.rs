@@ -29,14 +29,16 @@ impl Shards {
         id: &ConversationId,
         relation: Relation,
     ) -> Result<Option<(Copies, u64, u64)>, ReadError> {
-        let (from_seq, to_seq) = (relation.of_seq, relation.last_named());
+        let from_seq = relation.of_seq;
+        let to_seq = relation.last_named();
         let range = EventsQuery {
             from_seq: Some(from_seq.cast_signed()),
             to_seq: Some(to_seq),
             ..EventsQuery::default()
         };
         let Some(page) = self.newest_copied(id, range).await? else { return Ok(None) };
-        let (last_seq, version) = (page.last_seq, page.version);
+        let last_seq = page.last_seq;
+        let version = page.version;
         let ranges = vec![CopiedRange { after_messages: 0, from_seq, to_seq }];
         let copies = Copies { ranges, from_bodies: from_bodies(page, true), declared: Some(relation.kind) };
         Ok(Some((copies, last_seq, version)))

@@ -175,7 +175,8 @@ fn verified(body: Bytes, at: Location) -> Result<Bytes, StoreError> {
 /// is not on disk yet is read alone, since the journal's queue can only be read within one frame.
 fn neighbours(locations: &[Location], synced: Position) -> (usize, u32) {
     let first = locations[0];
-    let (mut near, mut end) = (1, first.offset.saturating_add(first.len));
+    let mut near = 1;
+    let mut end = first.offset.saturating_add(first.len);
     for at in &locations[1..] {
         let at_end = at.offset.saturating_add(at.len);
         let follows =
@@ -184,7 +185,8 @@ fn neighbours(locations: &[Location], synced: Position) -> (usize, u32) {
         if !follows || !is_on_disk || at_end - first.offset > READ_BYTES_MAX {
             break;
         }
-        (near, end) = (near + 1, at_end);
+        near = near + 1;
+        end = at_end;
     }
     (near, end - first.offset)
 }

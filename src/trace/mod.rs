@@ -154,7 +154,8 @@ impl Span {
 
     /// Sets the times of an operation that was measured elsewhere.
     pub(crate) fn at(&mut self, begun: SystemTime, ended: SystemTime) {
-        (self.begun, self.ended) = (begun, Some(ended));
+        self.begun = begun;
+        self.ended = Some(ended);
     }
 }
 
@@ -175,7 +176,10 @@ fn parse(header: &str) -> Option<(Context, bool)> {
         let valid = part.len() == digits && part.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
         valid.then(|| u128::from_str_radix(part, 16).ok()).flatten()
     };
-    let (version, trace, span, flags) = (hex(2)?, hex(32)?, hex(16)?, hex(2)?);
+    let version = hex(2)?;
+    let trace = hex(32)?;
+    let span = hex(16)?;
+    let flags = hex(2)?;
     let context = Context { trace, span: u64::try_from(span).ok()? };
     (version != 0xff && trace != 0 && span != 0).then_some((context, flags & 1 == 1))
 }

@@ -154,7 +154,8 @@ fn prometheus_takes_the_rules_and_every_alert_fires_when_it_should() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let (rules, tests) = (dir.path().join("rules.yml"), dir.path().join("tests.yml"));
+    let rules = dir.path().join("rules.yml");
+    let tests = dir.path().join("tests.yml");
     let text = printed(&["alerts"]);
     fs::write(&rules, &text).unwrap();
     let checked = passes(Command::new("promtool").args(["check", "rules"]).arg(&rules));

@@ -11,9 +11,11 @@ use support::test_dir;
 #[test]
 fn a_calibration_is_taken_by_plans() {
     let dir = test_dir();
-    let (file, work) = (dir.path().join("calibration.toml"), dir.path().join("work"));
+    let file = dir.path().join("calibration.toml");
+    let work = dir.path().join("work");
     fs::create_dir(&work).unwrap();
-    let (file, work) = (file.to_str().unwrap(), work.to_str().unwrap());
+    let file = file.to_str().unwrap();
+    let work = work.to_str().unwrap();
     let text = printed(&["calibrate", "--seconds", "5", "--dir", work, "--output", file]);
     assert!(text.contains("appends_per_core_second = ") && text.contains(file), "{text}");
     assert_eq!(fs::read_dir(work).unwrap().count(), 0, "what was measured on is removed");

@@ -23,7 +23,8 @@ fn check(server: &Process, arguments: &[&str], environment: &[(&str, &str)]) -> 
 
 #[track_caller]
 fn verdict(output: &Output, code: i32) -> Value {
-    let (text, printed) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8_lossy(&output.stdout);
+    let printed = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{text}{printed}");
     serde_json::from_str::<Value>(&text).unwrap()["verdict"].clone()
 }

@@ -45,7 +45,8 @@ fn queries() -> Vec<(String, String)> {
 
 #[test]
 fn panels_do_not_overlap_and_have_ids_of_their_own() {
-    let (mut ids, mut cells) = (BTreeSet::new(), BTreeSet::new());
+    let mut ids = BTreeSet::new();
+    let mut cells = BTreeSet::new();
     for panel in panels() {
         assert!(ids.insert(panel["id"].as_u64().unwrap()), "{panel}");
         let at = |name: &str| panel["gridPos"][name].as_u64().unwrap();

@@ -90,8 +90,8 @@ fn a_rule_is_worked_out_for_ones_own_workload() {
         serde_json::from_str(&printed(&[&["explain", "disk.reclaiming"], &options[..]].concat())).unwrap();
     let values = rule[0]["figures"].as_array().unwrap();
     let live = values.iter().find(|step| step["name"] == "disk.live_bytes").unwrap();
-    let (worked, planned) =
-        (live["value"].as_f64().unwrap(), plan["node"]["disk"]["live_bytes"].as_f64().unwrap());
+    let worked = live["value"].as_f64().unwrap();
+    let planned = plan["node"]["disk"]["live_bytes"].as_f64().unwrap();
     assert!((worked / planned - 1.0).abs() < 1e-9, "{worked} {planned}");
 }
 
@@ -145,7 +145,8 @@ fn example(page: &str, name: &str, arguments: &[&str], lines_max: usize) {
 /// Checks the text between two markers on a page.
 #[track_caller]
 pub(super) fn part_of_the_page(page: &str, begin: &str, end: &str, part: &str) {
-    let (begin, end) = (format!("<!-- {begin} -->\n"), format!("\n<!-- end of {end} -->"));
+    let begin = format!("<!-- {begin} -->\n");
+    let end = format!("\n<!-- end of {end} -->");
     check(page, |text| {
         let (before, rest) = text.split_once(&begin).unwrap_or_else(|| panic!("the page has no {begin}"));
         let (_, after) = rest.split_once(&end).expect("the page marks where it ends");

@@ -26,7 +26,9 @@ impl Prometheus {
     /// Starts it in an existing directory with this configuration. `promtool` creates its history from
     /// `openmetrics`.
     pub(crate) fn start(dir: &Path, config: &str, openmetrics: Option<&str>) -> Prometheus {
-        let (history, data, file) = (dir.join("history.om"), dir.join("tsdb"), dir.join("prometheus.yml"));
+        let history = dir.join("history.om");
+        let data = dir.join("tsdb");
+        let file = dir.join("prometheus.yml");
         fs::write(&file, config).unwrap();
         fs::create_dir_all(&data).unwrap();
         if let Some(openmetrics) = openmetrics {

@@ -79,7 +79,8 @@ async fn check_pipes(config: impl Fn(&Process, u16) -> String) {
     if !has("nginx") {
         return;
     }
-    let (dir, port) = (test_dir(), free_port());
+    let dir = test_dir();
+    let port = free_port();
     let server = small_node(&dir).start().unwrap();
     let client = Client::of(&server);
     let _nginx = Nginx::start(dir.path(), &config(&server, port));

@@ -74,7 +74,8 @@ async fn an_agent_keeps_its_task_and_its_prefix_in_every_format() {
     let client = Client::shared(CONVERSATIONS);
     let id = begun(&client, json!("auto")).await;
     let rule = json!({"role": "user", "content": "Never push.", "metadata": {"window": {"pinned": true}}});
-    let (mut cut_versions, mut has_cleared) = (Vec::new(), false);
+    let mut cut_versions = Vec::new();
+    let mut has_cleared = false;
     for n in 0..24 {
         if n == 2 {
             client

@@ -58,7 +58,8 @@ impl Browser {
         };
         let url = page_url(&mut child, &profile.path().join("DevToolsActivePort")).await;
         let (socket, _) = connect_async(url).await.unwrap();
-        let (complaints, requested) = (Vec::new(), Vec::new());
+        let complaints = Vec::new();
+        let requested = Vec::new();
         let mut browser = Browser { child, _profile: profile, socket, calls: 0, complaints, requested };
         for domain in ["Page", "Runtime", "Log", "Network"] {
             browser.call(&format!("{domain}.enable"), json!({})).await;

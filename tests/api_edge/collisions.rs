@@ -138,9 +138,11 @@ impl User<'_> {
                 17 => self.fork().await,
                 _ => self.retry().await,
             };
-            let (seed, history) = (self.seed, &self.history);
+            let seed = self.seed;
+            let history = &self.history;
             checked.map_err(|fault| {
-                let (before, after) = (&self.before.transcript, &self.after.transcript);
+                let before = &self.before.transcript;
+                let after = &self.after.transcript;
                 format!(
                     "FASTPACA_SEED={seed}: {fault}\n{}\nbefore: {before:?}\nafter: {after:?}",
                     history.join("\n")
@@ -189,7 +191,8 @@ impl User<'_> {
 
     /// A seq of the log, often one of the last.
     fn seq(&mut self) -> u64 {
-        let (last_seq, reach) = (self.after.log.len(), *self.rng.pick(&[1, 3, 20]));
+        let last_seq = self.after.log.len();
+        let reach = *self.rng.pick(&[1, 3, 20]);
         last_seq.saturating_sub(self.rng.below(reach)) as u64
     }
 
@@ -236,12 +239,15 @@ impl User<'_> {
             let role = if *id == "a" { "user" } else { "assistant" };
             json!({"id": id, "role": role, "parts": [{"type": "text", "text": text, "state": "done"}]})
         });
-        let (replace, has_key, to_seq) =
-            (self.chance(6), self.chance(6), self.chance(4).then(|| self.rewind_target()));
+        let replace = self.chance(6);
+        let has_key = self.chance(6);
+        let to_seq = self.chance(4).then(|| self.rewind_target());
         let body = json!({"format": "ai-sdk", "events": Vec::from_iter(events), "replace": replace, "rewind_to": to_seq});
         let body = self.guarded(body, has_key);
         let Some(response) = self.send(Method::POST, "events", body).await? else { return Ok(()) };
-        let (stopped, before, after) = (self.stopped(), &self.before, &self.after);
+        let stopped = self.stopped();
+        let before = &self.before;
+        let after = &self.after;
 
         // A history that is sent again may have outdated messages, and nothing brings a redacted one back.
         let is_known = |message: &(&str, &str)| has(&before.log, *message) || before.was_redacted(message.0);
@@ -283,7 +289,8 @@ impl User<'_> {
     }
 
     async fn rewind(&mut self) -> Checked {
-        let (to_seq, has_key) = (self.rewind_target(), self.chance(5));
+        let to_seq = self.rewind_target();
+        let has_key = self.chance(5);
         let body = self.guarded(json!({"to_seq": to_seq}), has_key);
         let Some(_) = self.send(Method::POST, "rewind", body).await? else { return Ok(()) };
         self.stopped();
@@ -291,8 +298,8 @@ impl User<'_> {
     }
 
     async fn begin(&mut self) -> Checked {
-        let (path, continues) =
-            (format!("replies/r{}", self.history.len()), self.chance(5).then(|| self.seq()));
+        let path = format!("replies/r{}", self.history.len());
+        let continues = self.chance(5).then(|| self.seq());
         let body = self.guarded(json!({"format": "ai-sdk", "continues": continues}), false);
         let Some(begun) = self.send(Method::PUT, &path, body).await? else { return Ok(()) };
         let stopped = self.stopped();
@@ -300,10 +307,8 @@ impl User<'_> {
         let continued = self.after.transcript.iter().find(|event| Some(event.seq) == continues);
         check(continued.is_some() == continues.is_some(), "the reply continues an outdated save")?;
         let id = continued.map_or_else(|| self.rng.pick(&IDS).to_string(), |event| event.id.clone());
-        let (writer, text) = (
-            begun.json["writer"].as_str().unwrap().to_owned(),
-            self.chance(8).then(|| *self.rng.pick(&TEXTS)),
-        );
+        let writer = begun.json["writer"].as_str().unwrap().to_owned();
+        let text = self.chance(8).then(|| *self.rng.pick(&TEXTS));
         if let Some(text) = text {
             let chunks = json!([{"type": "start", "messageId": id}, {"type": "text-start", "id": "t"},
                 {"type": "text-delta", "id": "t", "delta": text}, {"type": "text-end", "id": "t"}, {"type": "finish"}]);
@@ -361,7 +366,9 @@ impl User<'_> {
         let fork_of = json!({"id": self.chat, "at_seq": last.seq});
         self.client.put(&fork, json!({"fork_of": fork_of})).await.expect(201);
         self.history.push(format!("fork {fork_of}"));
-        (self.chat, self.open, self.keyed) = (fork, Vec::new(), Vec::new());
+        self.chat = fork;
+        self.open = Vec::new();
+        self.keyed = Vec::new();
         let seen = self.look().await;
         self.before = std::mem::replace(&mut self.after, seen);
         check(self.after.transcript == self.before.transcript, "the fork has another transcript")

@@ -59,7 +59,8 @@ async fn the_command_shows_and_changes_the_cluster() {
 /// Creates a self-signed certificate for `name` and its key, as two files in `dir`.
 fn certificate(dir: &Path, name: &str) -> (PathBuf, PathBuf) {
     let made = rcgen::generate_simple_self_signed(vec![name.to_owned()]).unwrap();
-    let (cert, key) = (dir.join("cert"), dir.join("key"));
+    let cert = dir.join("cert");
+    let key = dir.join("key");
     std::fs::write(&cert, made.cert.pem()).unwrap();
     std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
     (cert, key)
@@ -71,7 +72,8 @@ async fn the_command_uses_https_with_trusted_nodes() {
     let (cert, key) = certificate(dir.path(), "localhost");
     let (other, _) = certificate(other.path(), "localhost");
     let mut config = Config::for_test(dir.path().join("data"));
-    (config.tls_cert, config.tls_key) = (Some(cert.clone()), Some(key.clone()));
+    config.tls_cert = Some(cert.clone());
+    config.tls_key = Some(key.clone());
     std::fs::create_dir(&config.data_dir).unwrap();
     let server = Server::start(config).await.unwrap();
     let port = server.address().port();

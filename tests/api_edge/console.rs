@@ -309,7 +309,8 @@ async fn an_operator_redacts_a_message() {
 async fn an_operator_forks_a_conversation_from_a_message() {
     let Some(mut page) = Browser::open().await else { return };
     let client = Client::shared(CONVERSATIONS);
-    let (source, id) = (fresh("source"), fresh("fork/é"));
+    let source = fresh("source");
+    let id = fresh("fork/é");
     client.create(&source).await;
     client.say_all(&source, ["one", "two", "three"].map(String::from)).await;
     page.go(&format!("http://{}/console#/conversations/{source}", client.address)).await;

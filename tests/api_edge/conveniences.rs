@@ -19,7 +19,9 @@ async fn listed(client: &Client, query: &str) -> Vec<Value> {
 async fn an_untouched_conversation_keeps_its_position_and_its_dates() {
     for words in DIALECTS {
         let client = Client::shared(words);
-        let (user, old, new) = (fresh("user"), fresh("old"), fresh("new"));
+        let user = fresh("user");
+        let old = fresh("old");
+        let new = fresh("new");
         for (id, date) in [(&old, "2001-01-01T00:00:00.000Z"), (&new, "2002-01-01T00:00:00.000Z")] {
             let settings = json!({"metadata": {"user": user}, "created_at": date, "updated_at": date});
             client.put(id, settings).await.expect(201);
@@ -37,7 +39,8 @@ async fn an_untouched_conversation_keeps_its_position_and_its_dates() {
 
 #[tokio::test]
 async fn an_event_of_data_parts_is_kept_but_never_shown_to_a_model() {
-    let (client, id) = (Client::shared(CONVERSATIONS), fresh("rated"));
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("rated");
     client.create(&id).await;
     let call = json!({"id": "c", "type": "function", "function": {"name": "look", "arguments": "{}"}});
     let note =
@@ -65,7 +68,8 @@ async fn an_event_of_data_parts_is_kept_but_never_shown_to_a_model() {
 
 #[tokio::test]
 async fn camel_case_counts_and_unknown_names_are_listed() {
-    let (client, id) = (Client::shared(CONVERSATIONS), fresh("camel"));
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("camel");
     let settings = json!({"tokenBudget": 500, "triggerRatio": 0.1, "trigger_ratio": 0.5, "expiresInSeconds": 1,
                           "budget\n€": 1, "policy": {"config": {"maxTokens": 300}}});
     let created = client.put(&id, settings).await.expect(201);

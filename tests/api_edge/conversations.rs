@@ -127,7 +127,8 @@ async fn a_conversation_is_erased_when_its_time_is_over() {
         let client = Client::shared(words);
         // A busy machine may need more than one attempt to be on time.
         for attempt in 0.. {
-            let (kept, id) = (fresh("kept"), fresh("expiring"));
+            let kept = fresh("kept");
+            let id = fresh("expiring");
             client.put(&kept, json!({"expires_in_seconds": 1})).await.expect(201);
             client.put(&kept, json!({"expires_in_seconds": null})).await.expect(200);
             let begun = Instant::now();
@@ -426,7 +427,8 @@ async fn every_write_takes_if_version_in_the_body_and_in_the_query() {
         (Method::DELETE, "?", json!({})),
         (Method::DELETE, "?erase=true&", json!({})),
     ] {
-        let (path, guarded) = (format!("{id}{path}"), format!("{id}{path}if_version=7"));
+        let path = format!("{id}{path}");
+        let guarded = format!("{path}if_version=7");
         client.send(method.clone(), &guarded, body.clone()).await.expect(409);
         for (version, path, status) in
             [(json!(7), &path, 409), (json!("7"), &path, 400), (json!(1), &guarded, 400)]
@@ -440,7 +442,8 @@ async fn every_write_takes_if_version_in_the_body_and_in_the_query() {
 
 #[tokio::test]
 async fn the_order_by_creation_ignores_later_changes() {
-    let (client, user) = (Client::shared(CONVERSATIONS), fresh("creator"));
+    let client = Client::shared(CONVERSATIONS);
+    let user = fresh("creator");
     for (name, year) in [("a", 2022), ("b", 2020), ("c", 2021), ("d", 2023)] {
         let settings = json!({"created_at": format!("{year}-01-01T00:00:00Z"), "metadata": {"user": user}});
         client.put(&format!("{user}-{name}"), settings).await.expect(201);
@@ -450,7 +453,8 @@ async fn the_order_by_creation_ignores_later_changes() {
         support::client::Response::of(client.raw(Method::GET, &format!("/v1/conversations?{query}")))
     };
     for filter in [format!("metadata.user={user}"), format!("prefix={user}-")] {
-        let (mut names, mut cursor) = (String::new(), String::new());
+        let mut names = String::new();
+        let mut cursor = String::new();
         loop {
             client.say(&format!("{user}-b"), "changed", 1).await;
             let page = list(format!("order=created&limit=1&{filter}{cursor}")).await.expect(200).json;

@@ -90,7 +90,8 @@ async fn an_edit_keeps_role_id_and_tool_calls() {
     let tool =
         |id, state| json!({"type": "tool-pay", "toolCallId": id, "state": state, "input": {}, "output": 1});
     let reply = |parts: Value| json!({"role": "assistant", "parts": parts});
-    let (paid, approved) = (tool("a", "output-available"), tool("b", "approval-responded"));
+    let paid = tool("a", "output-available");
+    let approved = tool("b", "approval-responded");
     let mut first = reply(json!([paid, approved]));
     first["id"] = json!("m");
     let id = chat(&client, "ai-sdk", json!([first])).await;

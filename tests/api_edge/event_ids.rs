@@ -74,7 +74,8 @@ async fn only_the_new_messages_of_a_batch_are_appended() {
             assert_eq!(response["deduped"] == true, status == 200);
             assert_eq!(response["token_estimates"].as_array().unwrap().len(), seqs.len());
         }
-        let (new, other) = (message("e", "hello"), message("c", "another"));
+        let new = message("e", "hello");
+        let other = message("c", "another");
         let rejected = append_all(&client, &id, &[&new, &other]).await;
         rejected.fails(409, "event_id_taken");
         assert_eq!(rejected.json["seq"], 4);

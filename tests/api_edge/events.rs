@@ -128,7 +128,8 @@ async fn parts_of_a_message_are_bounded() {
         let id = fresh("parts");
         client.create(&id).await;
         let message = |parts: usize| json!({"role": "user", "parts": vec![json!({"type": "x"}); parts]});
-        let (most, beyond) = (message(1_024), message(1_025));
+        let most = message(1_024);
+        let beyond = message(1_025);
         client.post(&id, json!({words.event: most})).await.expect(201);
         client.post(&id, json!({words.events: [most]})).await.expect(201);
         let compact = async |messages: Value| {
@@ -250,7 +251,8 @@ async fn concurrent_appends_get_contiguous_seqs() {
     let id = fresh("concurrent");
     client.create(&id).await;
     let responses = join_all((0..64).map(|n| {
-        let (client, id) = (client.clone(), id.clone());
+        let client = client.clone();
+        let id = id.clone();
         async move { client.say(&id, &format!("{n}"), 1).await.json["seq"].as_u64().unwrap() }
     }));
     let mut seqs = responses.await;

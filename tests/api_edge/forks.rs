@@ -38,7 +38,8 @@ async fn shown(client: &Client, id: &str) -> Value {
 async fn a_fork_continues_independently() {
     for words in DIALECTS {
         let client = Client::shared(words);
-        let (source, id) = (fresh("source"), fresh("fork"));
+        let source = fresh("source");
+        let id = fresh("fork");
         let settings = json!({"metadata": {"user": "42"}, "token_budget": 900, "expires_in_seconds": 3_600});
         client.put(&source, settings).await.expect(201);
         client.say_all(&source, ["one", "two", "three", "four"].map(String::from)).await;
@@ -67,7 +68,8 @@ async fn a_fork_continues_independently() {
 async fn what_cannot_be_forked_is_rejected() {
     for words in DIALECTS {
         let client = Client::shared(words);
-        let (source, id) = (fresh("source"), fresh("fork"));
+        let source = fresh("source");
+        let id = fresh("fork");
         fork(&client, &source, 0, &id).await.fails(404, "not_found");
         client.create(&source).await;
         client.say(&source, "one", 1).await;
@@ -89,7 +91,8 @@ async fn source_and_fork_can_each_be_erased() {
     for batch in 0..3 {
         client.say_all(&source, (0..500).map(|n| format!("event {batch}.{n}"))).await;
     }
-    let (events, window) = (log(&client, &source).await, shown(&client, &source).await);
+    let events = log(&client, &source).await;
+    let window = shown(&client, &source).await;
     fork(&client, &source, 1_500, &first).await.expect(201);
     fork(&client, &source, 1_500, &second).await.expect(201);
     // Most of them are not copied yet.
@@ -108,7 +111,8 @@ async fn source_and_fork_can_each_be_erased() {
 #[tokio::test]
 async fn what_one_of_them_forgets_the_other_may_keep() {
     let client = Client::shared(CONVERSATIONS);
-    let (source, id) = (fresh("source"), fresh("fork"));
+    let source = fresh("source");
+    let id = fresh("fork");
     client.create(&source).await;
     client.say_all(&source, ["one", "two", "three"].map(String::from)).await;
     let before = log(&client, &source).await;
@@ -123,7 +127,8 @@ async fn what_one_of_them_forgets_the_other_may_keep() {
 #[tokio::test]
 async fn a_fork_knows_the_messages_of_its_source() {
     let client = Client::shared(CONVERSATIONS);
-    let (source, id) = (fresh("source"), fresh("fork"));
+    let source = fresh("source");
+    let id = fresh("fork");
     client.create(&source).await;
     let message =
         |n: u32| json!({"id": format!("msg-{n}"), "role": "user", "parts": [{"type": "text", "text": "hi"}]});
@@ -140,7 +145,8 @@ async fn a_fork_knows_the_messages_of_its_source() {
 #[tokio::test]
 async fn a_fork_with_too_large_summaries_is_told_so() {
     let server = crate::harness::TestServer::start(|config| {
-        (config.body_max_bytes, config.batch_body_max_bytes) = (256 << 10, 256 << 10);
+        config.body_max_bytes = 256 << 10;
+        config.batch_body_max_bytes = 256 << 10;
     });
     let client = Client::new(CONVERSATIONS, server.address);
     client.create("source").await;

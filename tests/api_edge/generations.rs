@@ -130,7 +130,8 @@ async fn an_etag_or_a_version_of_the_old_generation_fits_no_new_one() {
     for words in DIALECTS {
         let client = Client::shared(words);
         let (id, etag) = second_generation(&client).await;
-        let (metadata, log) = (format!("{id}/metadata"), client.log(&id));
+        let metadata = format!("{id}/metadata");
+        let log = client.log(&id);
         for (method, path, body) in [
             (Method::PUT, &id, json!({})),
             (Method::PATCH, &metadata, json!({"a": 1})),

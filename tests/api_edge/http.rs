@@ -133,7 +133,9 @@ async fn writes_can_be_conditional() {
 
     let event = json!({"event": {"role": "user", "content": "a"}, "idempotency_key": "k"});
     let summary = json!({"replacement": [{"role": "system", "content": "s"}]});
-    let (log, compact, metadata) = (client.log(&id), format!("{id}/compact"), format!("{id}/metadata"));
+    let log = client.log(&id);
+    let compact = format!("{id}/compact");
+    let metadata = format!("{id}/metadata");
     let seen = client.get(&format!("{id}/window")).await.expect(200).header("etag").to_owned();
     let seen = ("if-match", seen.as_str());
     write(Method::POST, log.clone(), seen, event.clone()).await.expect(201);

@@ -80,7 +80,8 @@ async fn a_cursor_is_safe_in_a_url_as_it_is() {
     for id in &ids {
         client.create(&encoded(id)).await;
     }
-    let (mut listed, mut cursor) = (Vec::new(), String::new());
+    let mut listed = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = list(&client, &format!("?prefix={prefix}:&limit=1{cursor}")).await;
         let conversations = page["conversations"].as_array().unwrap();

@@ -26,7 +26,8 @@ async fn a_sync_does_what_the_list_says_or_is_rejected() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let seeds = number("FASTPACA_SEED").map_or(0..number("SEEDS").unwrap_or(12), |seed| seed..seed + 1);
     let mut apps: Vec<App> = seeds.map(App::new).collect();
-    let (old, new) = (Server::start(), Server::start());
+    let old = Server::start();
+    let new = Server::start();
     let [backup, erasures] =
         ["backup", "erasures"].map(|name| old.dir.path().join(name).display().to_string());
 
@@ -126,7 +127,9 @@ struct App {
 impl App {
     fn new(seed: u64) -> App {
         let (list, stale, paid, redacted, dates, base, shares, history) = Default::default();
-        let (id, has_ids, rng) = (format!("seed{seed}"), seed.is_multiple_of(2), Rng::new(seed));
+        let id = format!("seed{seed}");
+        let has_ids = seed.is_multiple_of(2);
+        let rng = Rng::new(seed);
         App { id, has_ids, rng, list, stale, paid, redacted, dates, base, shares, history }
     }
 
@@ -161,7 +164,8 @@ impl App {
         for word in self.redacted.clone().difference(&backed_up.redacted) {
             self.forget(word);
         }
-        (self.paid, self.dates) = (backed_up.paid, backed_up.dates);
+        self.paid = backed_up.paid;
+        self.dates = backed_up.dates;
         let message = if self.has_ids { self.message(true) } else { Message::repeated() };
         self.list.push(message);
         self.sync(client).await;
@@ -231,7 +235,8 @@ impl App {
             .iter()
             .filter(|event| event["erased"] != true)
         {
-            let (word, state) = (text_of(event).to_owned(), event["parts"][1]["state"].as_str());
+            let word = text_of(event).to_owned();
+            let state = event["parts"][1]["state"].as_str();
             let is_paid = state.map(|state| state == "output-available");
             if is_paid == Some(true) && self.paid.insert(word.clone()) {
                 self.dates.remove(&word);
@@ -255,7 +260,8 @@ impl App {
         let whole = json!({"format": format, "create": {}, "rewind": true, "fingerprint": true, "messages": messages});
         if let Some(base) = self.base.take() {
             let mut partial = whole.clone();
-            (partial["partial"], partial["messages"]) = (json!(true), json!([messages.last()]));
+            partial["partial"] = json!(true);
+            partial["messages"] = json!([messages.last()]);
             partial["base_version"] = base["version"].clone();
             partial["base_fingerprint"] = base["fingerprint"].clone();
             let response = self.send(client, Method::POST, "sync", partial).await;
@@ -337,8 +343,10 @@ impl App {
     async fn share(&mut self, client: &Client) {
         let mut claims = client.get(&format!("{}/fingerprint", self.id)).await.expect(200).json;
         // Each guest has a rate limit of their own.
-        (claims["aud"], claims["sub"]) = (json!("fastpaca-share"), json!(fresh("guest")));
-        (claims["conversation"], claims["exp"]) = (json!(self.id), json!(jwt::after(900.0)));
+        claims["aud"] = json!("fastpaca-share");
+        claims["sub"] = json!(fresh("guest"));
+        claims["conversation"] = json!(self.id);
+        claims["exp"] = json!(jwt::after(900.0));
         let token = jwt::sign(&json!({"alg": "HS256", "kid": "web"}), &claims, SECRET);
         self.history.push(format!("shared {claims}"));
         let words = self.transcript(client).await.into_iter().map(|message| message.word);

@@ -215,7 +215,8 @@ async fn the_rate_is_limited() {
         config.rate_limit_burst = 5;
     });
     let client = Client::new(CONVERSATIONS, server.address);
-    let (mut limited, began) = (0, std::time::Instant::now());
+    let mut limited = 0;
+    let began = std::time::Instant::now();
     for _ in 0..20 {
         let response = client.get("absent").await;
         if response.status == 429 {

@@ -22,7 +22,8 @@ fn number_after(text: &str, words: &str) -> Option<u64> {
 
 #[tokio::test]
 async fn a_model_follows_the_placeholder_to_what_was_cleared() {
-    let (client, id) = (Client::shared(CONVERSATIONS), fresh("recall"));
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("recall");
     let output = |n| format!("{0}/srv/größe/report-{n}.csv {0}", "wörd ".repeat(300));
     let rounds = (0..30).flat_map(|n| round(&format!("c{n}"), "list", "files", &output(n)));
     let events: Vec<_> = [json!({"role": "user", "content": "Tidy up."})].into_iter().chain(rounds).collect();
@@ -35,7 +36,8 @@ async fn a_model_follows_the_placeholder_to_what_was_cleared() {
     assert!(request.contains("The tool recall_conversation can search them."));
 
     let seq = number_after(&request, "recall_conversation with seq ").unwrap();
-    let (mut offset, mut read) = (Some(0), String::new());
+    let mut offset = Some(0);
+    let mut read = String::new();
     while let Some(from) = offset {
         let page = recall(&client, &id, &format!("seq={seq}&offset={from}&max_tokens=300")).await;
         assert!(page.chars().count() <= 4 * 300);
@@ -44,7 +46,8 @@ async fn a_model_follows_the_placeholder_to_what_was_cleared() {
     }
     assert_eq!(read, format!("[result of a tool]\n{}", output((seq - 3) / 2).trim_end()));
 
-    let (mut before, mut found) = (Some(0), 0);
+    let mut before = Some(0);
+    let mut found = 0;
     while let Some(seq) = before {
         let hits = recall(&client, &id, &format!("q=REPORT-1&before={seq}&max_tokens=700")).await;
         found += hits.matches("/srv/größe/report-1").count();
@@ -55,7 +58,8 @@ async fn a_model_follows_the_placeholder_to_what_was_cleared() {
 
 #[tokio::test]
 async fn only_what_a_request_could_send_is_recalled() {
-    let (client, id) = (Client::shared(CONVERSATIONS), fresh("recall"));
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("recall");
     let hidden = json!([{"type": "reasoning", "text": "otter"}, {"type": "data-note", "data": "otter"}]);
     let otter = json!({"role": "user", "content": "An otter."});
     let events =

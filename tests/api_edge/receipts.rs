@@ -153,7 +153,8 @@ async fn a_reported_overflow_makes_the_next_request_fit_under_any_policy() {
         client.put(&id, json!({"policy": policy})).await.expect(200);
         let call = json!({"context_tokens": 16_000, "output_tokens": 1_000});
         let rejected = fit(&client, &id, &call).await;
-        let (path, receipt) = (format!("{id}/overflow"), &rejected["receipt"]);
+        let path = format!("{id}/overflow");
+        let receipt = &rejected["receipt"];
         let other = json!({"receipt": receipt, "error": {"message": "Rate limit reached"}});
         client.send(Method::POST, &path, other).await.fails(400, "not_an_overflow");
         client.send(Method::POST, &path, json!({"receipt": "changed"})).await.fails(400, "invalid_request");

@@ -112,7 +112,8 @@ async fn oversized_arguments_are_shortened_in_every_format_and_stay_an_object() 
 
 #[tokio::test]
 async fn a_policy_may_reject_oversized_results() {
-    let (client, id) = (Client::shared(CONVERSATIONS), fresh("rejected"));
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("rejected");
     client.put(&id, json!({"policy": {"config": {"oversized_results": "reject"}}})).await.expect(201);
     client.say(&id, "Why?", 3).await;
     let [round, ..] = rounds(&"module compiled\n".repeat(4_000));
@@ -123,7 +124,8 @@ async fn a_policy_may_reject_oversized_results() {
 /// A server whose windows may have 12 MiB, which is room for six of these photos.
 fn server_and_photo() -> (TestServer, Value) {
     let server = TestServer::start(|config| {
-        (config.batch_body_max_bytes, config.body_max_bytes) = (2 << 20, 2 << 20);
+        config.batch_body_max_bytes = 2 << 20;
+        config.body_max_bytes = 2 << 20;
         config.upload_bytes_per_second = Some(1 << 30);
     });
     let url = format!("data:image/jpeg;base64,{}", "/9j/".repeat(475_000));
@@ -144,7 +146,8 @@ fn placeholders(window: &Value) -> usize {
 #[tokio::test]
 async fn the_oldest_photos_become_placeholders() {
     let (server, photo) = server_and_photo();
-    let (client, id) = (Client::new(CONVERSATIONS, server.address), fresh("photos"));
+    let client = Client::new(CONVERSATIONS, server.address);
+    let id = fresh("photos");
     client.put(&id, json!({"token_budget": 100_000})).await.expect(201);
     for _ in 0..8 {
         client.post(&id, photo.clone()).await.expect(201);
@@ -162,7 +165,8 @@ async fn the_oldest_photos_become_placeholders() {
 #[tokio::test]
 async fn with_cut_to_photos_go_in_batches() {
     let (server, photo) = server_and_photo();
-    let (client, id) = (Client::new(CONVERSATIONS, server.address), fresh("batches"));
+    let client = Client::new(CONVERSATIONS, server.address);
+    let id = fresh("batches");
     client
         .put(&id, json!({"token_budget": 100_000, "policy": {"config": {"cut_to": 0.6}}}))
         .await
@@ -180,7 +184,8 @@ async fn with_cut_to_photos_go_in_batches() {
 
 #[tokio::test]
 async fn an_old_request_stays_the_same_when_cut_to_changes() {
-    let (client, id) = (Client::shared(CONVERSATIONS), fresh("old-request"));
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("old-request");
     let settings = |cut_to: f64| json!({"token_budget": 1_000_000, "policy": {"config": {"cut_to": cut_to}}});
     client.put(&id, settings(0.5)).await.expect(201);
     let image = json!({"type": "image_url", "image_url": {"url": "https://example.com/a.png"}});
@@ -196,7 +201,8 @@ async fn an_old_request_stays_the_same_when_cut_to_changes() {
 
 #[tokio::test]
 async fn a_request_may_name_its_estimator() {
-    let (client, id) = (Client::shared(CONVERSATIONS), fresh("estimator"));
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("estimator");
     let message = json!({"role": "user", "content": "twelve chars"});
     let append =
         |estimator: Value| client.post(&id, json!({"create": {}, "event": message, "estimator": estimator}));

@@ -33,7 +33,8 @@ impl User {
 
     /// The rows of all pages.
     async fn rows(&self, query: &str) -> Vec<Value> {
-        let (mut rows, mut cursor) = (Vec::new(), String::new());
+        let mut rows = Vec::new();
+        let mut cursor = String::new();
         loop {
             let mut page = self.page(&format!("{query}{cursor}")).await.expect(200).json;
             rows.append(page["conversations"].as_array_mut().unwrap());
@@ -180,7 +181,8 @@ async fn a_cursor_stops_inside_a_long_conversation() {
     assert_eq!(user.names("q=first+last").await, "long older");
     assert_eq!(user.names("q=first+absent").await, "");
 
-    let (mut pages, mut cursor) = (Vec::new(), String::new());
+    let mut pages = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = user.client.get(&format!("{id}/events?q=st{cursor}")).await.expect(200).json;
         pages.push(user.client.seqs(&page));

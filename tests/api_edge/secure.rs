@@ -34,12 +34,14 @@ async fn connect(address: SocketAddr, pem: &str, protocol: &[u8]) -> std::io::Re
 #[tokio::test]
 async fn https_is_served_with_both_versions_of_http() {
     let made = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).unwrap();
-    let (pem, dir) = (made.cert.pem(), tempfile::tempdir().unwrap());
+    let pem = made.cert.pem();
+    let dir = tempfile::tempdir().unwrap();
     let mut config = Config::for_test(dir.path());
     let [cert, key] = ["cert", "key"].map(|file| dir.path().join(file));
     std::fs::write(&cert, &pem).unwrap();
     std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
-    (config.tls_cert, config.tls_key) = (Some(cert), Some(key));
+    config.tls_cert = Some(cert);
+    config.tls_key = Some(key);
     let server = Server::start(config).await.unwrap();
 
     let mut stream = connect(server.address(), &pem, b"http/1.1").await.unwrap();

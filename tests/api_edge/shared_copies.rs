@@ -8,7 +8,8 @@ use crate::harness::{CONVERSATIONS, Client, fresh};
 
 #[tokio::test]
 async fn the_copy_has_only_what_the_link_shows() {
-    let (client, owner) = (Client::shared(CONVERSATIONS), fresh("owner"));
+    let client = Client::shared(CONVERSATIONS);
+    let owner = fresh("owner");
     let thinking = json!({"type": "thinking", "thinking": "thought", "signature": "s"});
     let events = json!([
         {"role": "system", "content": "instructions"},
@@ -38,8 +39,8 @@ async fn the_copy_has_only_what_the_link_shows() {
         let log = client.get(&format!("{guest}/events")).await;
         assert!(!log.text.contains("secret"), "{}", log.text);
         assert_eq!(["thought", "instructions"].map(|text| log.text.contains(text)), shown, "{}", log.text);
-        let (copy, original) =
-            (client.get(&format!("{guest}/events/q")).await, client.get(&format!("{owner}/events/q")).await);
+        let copy = client.get(&format!("{guest}/events/q")).await;
+        let original = client.get(&format!("{owner}/events/q")).await;
         assert_eq!(
             (text_of(&copy.json), &copy.json["created_at"]),
             ("question", &original.json["inserted_at"])

@@ -84,7 +84,8 @@ impl Events {
     pub(crate) async fn next(&mut self) -> Option<(u64, Value)> {
         loop {
             while let Some((block, rest)) = self.buffer.split_once("\n\n") {
-                let (block, rest) = (block.to_owned(), rest.to_owned());
+                let block = block.to_owned();
+                let rest = rest.to_owned();
                 self.buffer = rest;
                 let field =
                     |name: &str| block.lines().find_map(|line| line.strip_prefix(name)).map(str::to_owned);
@@ -106,7 +107,8 @@ async fn replay_then_live_without_a_seam() {
         client.create(&id).await;
         client.say_all(&id, (1..=300).map(|n| n.to_string())).await;
         let writer = tokio::spawn({
-            let (client, id) = (client.clone(), id.clone());
+            let client = client.clone();
+            let id = id.clone();
             async move {
                 for n in 301..=400 {
                     client.say(&id, &n.to_string(), 1).await;
@@ -562,7 +564,8 @@ async fn an_event_above_the_current_limit_is_delivered() {
 
 #[tokio::test]
 async fn an_unknown_websocket_version_is_told_the_supported_one() {
-    let (client, id) = (Client::shared(CONVERSATIONS), fresh("version"));
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("version");
     client.create(&id).await;
     let handshake = client
         .request(Method::GET, &format!("{id}/stream"))

@@ -280,14 +280,17 @@ async fn a_summary_without_text_may_cover_what_was_cleared() {
 #[tokio::test]
 async fn racing_summarisers_read_every_standing_message_and_no_other() {
     let chat = Chat::with_budget(8_000).await;
-    let (mut gone, mut read, mut seq) = (BTreeSet::new(), BTreeSet::new(), 0);
+    let mut gone = BTreeSet::new();
+    let mut read = BTreeSet::new();
+    let mut seq = 0;
     for turn in 0..40_u64 {
         let text = |seq: u64, tokens| format!("#{seq}# {}", words(tokens));
         let mut messages = vec![said("user", &text(seq + 1, 10))];
         for n in 0..[0, 2, 0, 0, 9][turn as usize % 5] {
             messages.extend(round(&format!("c{seq}-{n}"), &text(seq + 3 + 2 * n, 700)));
         }
-        let (asked, reply) = (seq + 1, seq + messages.len() as u64 + 1);
+        let asked = seq + 1;
+        let reply = seq + messages.len() as u64 + 1;
         messages.push(said("assistant", &text(reply, [2, 300, 4_000, 40, 900, 9, 1_500][turn as usize % 7])));
         chat.append(messages).await;
         seq = reply;

@@ -216,11 +216,13 @@ async fn a_history_may_have_more_messages_than_an_append() {
 #[tokio::test]
 async fn tabs_that_race_leave_the_transcript_of_a_plain_list() {
     for seed in 0..24 {
-        let (chat, mut rng) = (Chat::new(), Rng::new(seed));
+        let chat = Chat::new();
+        let mut rng = Rng::new(seed);
         chat.sync("", json!({})).await.expect(201);
         let (mut model, mut tabs): (Vec<&str>, [Vec<&str>; 2]) = Default::default();
         for step in 0..24 {
-            let (tab, text) = (&mut tabs[rng.below(2)], *rng.pick(&["q", "qq", "a", "aa"]));
+            let tab = &mut tabs[rng.below(2)];
+            let text = *rng.pick(&["q", "qq", "a", "aa"]);
             match rng.below(8) {
                 0 => tab.clone_from(&model),
                 1 => {
@@ -317,7 +319,9 @@ async fn a_deleted_turn_leaves_what_others_have_appended() {
 
 #[tokio::test]
 async fn a_link_to_an_erased_file_is_never_stored() {
-    let (source, fork, other) = (Chat::new(), Chat::new(), Chat::new());
+    let source = Chat::new();
+    let fork = Chat::new();
+    let other = Chat::new();
     let url = "data:image/gif;base64,R0lGODlhAQABAAAAACw=";
     let photo = json!({"role": "user", "content": [{"type": "image_url", "image_url": {"url": url}}]});
     source.sync("", json!({"messages": [photo]})).await.expect(201);

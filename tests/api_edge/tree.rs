@@ -38,7 +38,8 @@ async fn the_log_is_the_tree_of_the_model_also_after_a_restore_and_an_import() {
         messages.filter(|it| it.is_redacted == is_redacted).flat_map(|it| &it.words).collect()
     };
     // A fork and its source keep what only the other has redacted.
-    let (kept, redacted) = (words(false), words(true));
+    let kept = words(false);
+    let redacted = words(true);
     let gone = Vec::from_iter(redacted.difference(&kept));
     assert_eq!(words_in(first.data_dir(), &gone), [""; 0], "a word begins with its seed");
     let messages = users.iter().flat_map(|user| &user.chat.messages);
@@ -166,8 +167,10 @@ impl Chat {
 
     /// Adds a message, and returns it as the OpenAI SDK has it.
     fn add(&mut self, parent: Option<usize>, kind: Kind, id: &str, word: &str) -> Value {
-        let (words, patched) = (vec![word.into()], Map::new());
-        let (original, edit_of) = (self.messages.len(), None);
+        let words = vec![word.into()];
+        let patched = Map::new();
+        let original = self.messages.len();
+        let edit_of = None;
         self.messages.push(Message {
             parent,
             original,
@@ -206,8 +209,8 @@ impl Chat {
 
     /// Whether a later save has replaced this reply.
     fn is_outdated(&self, message: usize) -> bool {
-        let (Message { kind, id, parent, .. }, later) =
-            (&self.messages[message], &self.messages[message + 1..]);
+        let Message { kind, id, parent, .. } = &self.messages[message];
+        let later = &self.messages[message + 1..];
         *kind == Kind::Reply
             && later.iter().any(|it| (&it.id, &it.parent) == (id, parent))
             && later.iter().all(|it| it.edit_of != Some(message))
@@ -244,8 +247,8 @@ impl Chat {
     fn check_events<'a>(&self, events: impl IntoIterator<Item = &'a Value>, what: &str) -> Vec<usize> {
         let check = |event: &Value| {
             let at = self.at(number(&event["seq"]));
-            let (message, mut metadata) =
-                (&self.messages[at], event["metadata"].as_object().unwrap().clone());
+            let message = &self.messages[at];
+            let mut metadata = event["metadata"].as_object().unwrap().clone();
             metadata.remove("reply");
             let expected = (message.text(), &json!(message.id), &message.patched);
             // A redacted tool result reads `erased`.
@@ -422,7 +425,8 @@ impl User {
 
     /// Removes one of the last messages and what follows it from the model's transcript.
     fn cut(&mut self) -> (usize, usize) {
-        let (length, reach) = (self.chat.now.path.len(), *self.rng.pick(&[1, 2, 3, 20]));
+        let length = self.chat.now.path.len();
+        let reach = *self.rng.pick(&[1, 2, 3, 20]);
         let kept = length - 1 - self.rng.below(reach.min(length));
         let first_cut = self.chat.now.path[kept].0;
         self.chat.cut(kept);
@@ -446,8 +450,10 @@ impl User {
 
     /// Names the message by its ID, or by any seq that it has had.
     async fn edit_in_place(&mut self, client: &Client) {
-        let (word, chat) = (self.word(), &mut self.chat);
-        let (path, at) = (chat.now.path.clone(), self.rng.below(chat.now.path.len()));
+        let word = self.word();
+        let chat = &mut self.chat;
+        let path = chat.now.path.clone();
+        let at = self.rng.below(chat.now.path.len());
         let old = chat.messages[path[at].0].clone();
         if old.is_redacted {
             return;
@@ -460,9 +466,11 @@ impl User {
         }
         chat.cut(at);
         let mut event = chat.add(old.parent, old.kind, &old.id, &word);
-        let (seq, new) = (chat.past.len(), chat.messages.last_mut().unwrap());
+        let seq = chat.past.len();
+        let new = chat.messages.last_mut().unwrap();
         new.words.extend(old.patched.values().map(|word| word.as_str().unwrap().to_owned()));
-        (new.edit_of, new.patched) = (Some(path[at].0), old.patched);
+        new.edit_of = Some(path[at].0);
+        new.patched = old.patched;
         for (later, _) in &path[at + 1..] {
             chat.messages.push(Message {
                 parent: chat.last(),
@@ -492,7 +500,8 @@ impl User {
         let to_seq = *self.rng.pick(among);
         let response = self.send(client, Method::POST, "/switch", json!({"to_seq": to_seq})).await.json;
         let chat = &mut self.chat;
-        let (target, before) = (chat.at(to_seq), chat.now.path.clone());
+        let target = chat.at(to_seq);
+        let before = chat.now.path.clone();
         let branch = chat.branch(target);
         let shared = before.iter().zip(&branch).take_while(|((old, _), new)| old == *new).count();
         chat.cut(shared);
@@ -535,7 +544,8 @@ impl User {
         let mut open = [self.begin(client).await, self.begin(client).await];
         open.rotate_left(self.rng.below(2));
         for (path, writer) in open {
-            let (id, word) = (self.name(), self.word());
+            let id = self.name();
+            let word = self.word();
             let body = json!({"events": [self.chat.add(parent, Kind::Reply, &id, &word)]});
             self.send(client, Method::POST, &format!("{path}/end?writer={writer}"), body).await;
         }
@@ -548,7 +558,8 @@ impl User {
 
     /// Summarises the transcript up to the end of a turn.
     async fn summarise(&mut self, client: &Client) {
-        let (word, chat) = (self.word(), &mut self.chat);
+        let word = self.word();
+        let chat = &mut self.chat;
         let lengths = chat.now.summaries.last().map_or(0, |(covered, _)| *covered) + 1..=chat.now.path.len();
         let ends_turn = |length: &usize| chat.messages[chat.now.path[length - 1].0].kind == Kind::Reply;
         let lengths = Vec::from_iter(lengths.filter(ends_turn));
@@ -566,8 +577,10 @@ impl User {
 
     /// Continues in a fork at any event.
     async fn fork(&mut self, client: &Client) {
-        let (source, name) = (self.chat.clone(), self.name());
-        let (chat, at_seq) = (&mut self.chat, source.past.len() - self.rng.below(source.past.len().min(12)));
+        let source = self.chat.clone();
+        let name = self.name();
+        let chat = &mut self.chat;
+        let at_seq = source.past.len() - self.rng.below(source.past.len().min(12));
         chat.id = format!("chat-{}-{name}", self.seed);
         chat.past.truncate(at_seq);
         chat.now = chat.past[at_seq - 1].clone();
@@ -579,8 +592,10 @@ impl User {
     }
 
     async fn patch(&mut self, client: &Client) {
-        let (seq, word) = (1 + self.rng.below(self.chat.past.len()), self.word());
-        let (at, key) = (self.chat.at(seq), *self.rng.pick(&["rating", "note"]));
+        let seq = 1 + self.rng.below(self.chat.past.len());
+        let word = self.word();
+        let at = self.chat.at(seq);
+        let key = *self.rng.pick(&["rating", "note"]);
         if self.chat.messages[at].is_redacted {
             return;
         }
@@ -601,12 +616,14 @@ impl User {
     async fn redact(&mut self, client: &Client) {
         let chat = &mut self.chat;
         let seq = 1 + self.rng.below(chat.past.len());
-        let (at, id) = (chat.at(seq), chat.messages[self.rng.pick(&chat.now.path).0].id.clone());
+        let at = chat.at(seq);
+        let id = chat.messages[self.rng.pick(&chat.now.path).0].id.clone();
         let name = if self.rng.below(3) == 0 { id } else { seq.to_string() };
         let original = chat.messages[at].original;
         for message in &mut chat.messages {
             if message.id == name || message.original == original && name == seq.to_string() {
-                (message.is_redacted, message.patched) = (true, Map::new());
+                message.is_redacted = true;
+                message.patched = Map::new();
             }
         }
         let mut response = self.send(client, Method::DELETE, &format!("/events/{name}"), json!({})).await;

@@ -45,7 +45,8 @@ async fn start(client: &Client, turns: usize, settings: Value) -> String {
 
 #[tokio::test]
 async fn the_last_response_does_not_show_in_the_next() {
-    let (client, mut rng) = (Client::shared(CONVERSATIONS), Rng::new(52));
+    let client = Client::shared(CONVERSATIONS);
+    let mut rng = Rng::new(52);
     let id = start(&client, 60, json!({"token_budget": 6_000, "policy": {"strategy": "manual"}})).await;
     for number in 60..130 {
         let last_seq = client.get(&id).await.expect(200).json["last_seq"].as_u64().unwrap();

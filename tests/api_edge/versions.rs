@@ -52,7 +52,8 @@ impl Chat {
 
     /// All events of the transcript, without their seqs.
     async fn transcript(&self) -> Vec<Value> {
-        let (mut events, mut page) = (Vec::new(), json!({"next_cursor": 0, "has_more": true}));
+        let mut events = Vec::new();
+        let mut page = json!({"next_cursor": 0, "has_more": true});
         while page["has_more"] == true {
             let cursor = &page["next_cursor"];
             page = self.get(&format!("/events?include_taken_back=false&limit=1000&cursor={cursor}")).await;
@@ -123,7 +124,8 @@ async fn a_sync_takes_a_copy_for_the_event_of_its_base() {
     let chat = Chat { client: Client::shared(CONVERSATIONS), id: fresh("versions") };
     let sync = async |texts: &[&str], mut body: Value| {
         let message = |text: &&str| json!({"role": if text.starts_with('q') { "user" } else { "assistant" }, "content": text});
-        (body["format"], body["messages"]) = (json!("openai-chat"), texts.iter().map(message).collect());
+        body["format"] = json!("openai-chat");
+        body["messages"] = texts.iter().map(message).collect();
         chat.post("sync", body).await.json
     };
     let base = sync(&["q1", "a1", "q2"], json!({"create": {}})).await["version"].take();
@@ -144,7 +146,8 @@ async fn a_sync_takes_a_copy_for_the_event_of_its_base() {
 #[tokio::test]
 async fn a_rating_changes_only_the_version_and_the_page() {
     let chat = Chat::new().await;
-    let (before, window) = (chat.get("").await, chat.get("/window").await);
+    let before = chat.get("").await;
+    let window = chat.get("/window").await;
     let message = chat.get("/events/a?format=ai-sdk").await["message"].take();
     let rated = chat.patch("a", json!({"rating": 5})).await.expect(200).json;
     assert_eq!(rated, json!({"version": 3, "seq": 2, "metadata": {"rating": 5}}));
@@ -170,7 +173,8 @@ async fn a_rating_follows_a_message_that_a_sync_advances() {
     let mut call = json!({"type": "tool-f", "toolCallId": "c", "state": "input-available", "input": {}});
     chat.post("sync", history(call.clone())).await.expect(201);
     chat.patch("a", json!({"rating": 5})).await.expect(200);
-    (call["state"], call["output"]) = (json!("output-available"), json!(1));
+    call["state"] = json!("output-available");
+    call["output"] = json!(1);
     chat.post("sync", history(call)).await.expect(201);
     let saved = chat.get("/events/a").await;
     assert_eq!((&saved["seq"], &saved["metadata"]["rating"]), (&json!(3), &json!(5)));

@@ -67,7 +67,8 @@ async fn chat(client: &Client, id: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_erasure_after_a_restore_waits_until_the_old_cluster_is_retired() {
     let Some(mut world) = World::start() else { return };
-    let (erased, kept) = (chat(&world.client, "erased").await, chat(&world.client, "kept").await);
+    let erased = chat(&world.client, "erased").await;
+    let kept = chat(&world.client, "kept").await;
     world.archive_is_the_log().await;
     let old = world.cluster_id().await;
     world.process.kill();
@@ -97,7 +98,8 @@ async fn a_test_copy_deletes_nothing_of_the_live_cluster() {
     for id in ["erased", "redacted", "kept"] {
         chat(&world.client, id).await;
     }
-    let (live, dir) = (world.cluster_id().await, test_dir());
+    let live = world.cluster_id().await;
+    let dir = test_dir();
     let backup = dir.path().join("backup").display().to_string();
     assert!(fastpaca(&["backup", &backup, "--url", &world.process.url("")], &world.url).status.success());
     world.client.append("kept", "after the backup").await.expect(201);

@@ -120,7 +120,8 @@ async fn a_pending_vacuum_survives_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_under_way_brings_nothing_back() {
     let Some(world) = World::start() else { return };
-    let (id, said) = (word(), word());
+    let id = word();
+    let said = word();
     world.client.create(&id).await;
     world.archive_is_the_log().await;
     world.postgres.sql(
@@ -154,7 +155,8 @@ async fn a_batch_under_way_brings_nothing_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_erasure_waits_for_a_postgres_that_is_down() {
     let Some(mut world) = World::start() else { return };
-    let (id, said) = (word(), word());
+    let id = word();
+    let said = word();
     world.client.create(&id).await;
     world.append(std::slice::from_ref(&id), &said).await;
     world.archive_is_the_log().await;
@@ -235,7 +237,8 @@ async fn an_erasure_that_fails_holds_up_no_other_group() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_leaves_out_the_content_of_a_redacted_message() {
     let Some(mut world) = World::start() else { return };
-    let (said, chat) = (word(), ["chat".to_owned()]);
+    let said = word();
+    let chat = ["chat".to_owned()];
     world.client.create("chat").await;
     world.append(&chat, &said).await;
     world.append(&chat, "stays").await;
@@ -260,7 +263,8 @@ async fn a_restore_leaves_out_the_content_of_a_redacted_message() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_is_sent_again_holds_nothing_up() {
     let Some(world) = World::start() else { return };
-    let (said, events) = (word(), "/v1/conversations/chat/events");
+    let said = word();
+    let events = "/v1/conversations/chat/events";
     world.client.create("chat").await;
     let request = json!({"event": message(&said), "idempotency_key": "job-1"});
     world.client.post(events, &request).await.expect(201);
@@ -303,7 +307,9 @@ async fn a_redaction_reaches_the_copies_and_the_patched_metadata_of_a_trimmed_me
     let Some(postgres) = Postgres::start() else { return };
     let url = postgres.url();
     let world = World::over(postgres, url, |node| node.with_env("FASTPACA_TAIL_KEEP", "20"));
-    let (client, said, chat) = (&world.client, word(), "/v1/conversations/chat");
+    let client = &world.client;
+    let said = word();
+    let chat = "/v1/conversations/chat";
     let texts: Vec<String> =
         (0..300).map(|n| if n == 1 { said.clone() } else { format!("text {n}") }).collect();
     let narrow = json!({"policy": {"strategy": "last_n", "config": {"limit": 20}}});
@@ -315,7 +321,8 @@ async fn a_redaction_reaches_the_copies_and_the_patched_metadata_of_a_trimmed_me
     for listing in [format!("{chat}/events?q={said}"), format!("/v1/conversations?q={said}")] {
         assert_eq!(client.get(&listing).await.expect(200).json["trimmed"], true);
     }
-    let (comment, patch) = (json!({"comment": said}), format!("{chat}/events/2/metadata"));
+    let comment = json!({"comment": said});
+    let patch = format!("{chat}/events/2/metadata");
     client.request(Method::PATCH, &patch, Some(&comment)).await.unwrap().expect(200);
     client.post(&format!("{chat}/rewind"), &json!({"to_seq": 1})).await.expect(200);
     client.post(&format!("{chat}/switch"), &json!({"to_seq": 2})).await.expect(200);

@@ -172,10 +172,11 @@ async fn killed_between_the_rows_and_the_watermark() {
 /// node sees it close, and Postgres sees nothing at all.
 async fn relay(mut node: TcpStream, postgres_port: u16, cut: Arc<AtomicBool>) {
     let mut postgres = TcpStream::connect(("127.0.0.1", postgres_port)).await.unwrap();
-    let ((mut from_node, mut to_node), (mut from_postgres, mut to_postgres)) =
-        (node.split(), postgres.split());
+    let (mut from_node, mut to_node) = node.split();
+    let (mut from_postgres, mut to_postgres) = postgres.split();
     let upwards = async {
-        let (mut buffer, mut is_batch) = (vec![0; 1 << 16], false);
+        let mut buffer = vec![0; 1 << 16];
+        let mut is_batch = false;
         while let Ok(read @ 1..) = from_node.read(&mut buffer).await {
             let has = |text: &str| memmem::find(&buffer[..read], text.as_bytes()).is_some();
             is_batch = has("INSERT INTO fastpaca.conversations") || is_batch && !has("BEGIN");
@@ -200,7 +201,8 @@ async fn relay(mut node: TcpStream, postgres_port: u16, cut: Arc<AtomicBool>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn postgres_ends_a_transaction_whose_link_died() {
     let Some(postgres) = Postgres::start() else { return };
-    let (listener, port) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), postgres.port());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = postgres.port();
     let url =
         postgres.url().replace(&format!("127.0.0.1:{port}"), &listener.local_addr().unwrap().to_string());
     let cut = Arc::new(AtomicBool::new(false));

@@ -12,7 +12,8 @@ async fn leaders_change_while_they_write() {
     let Some((mut cluster, clients)) = archiving_cluster(&postgres, 3, &[]) else { return };
     let ids = create_conversations(&clients[0], "led", 24).await;
     for cycle in 0..cycles(2) as usize {
-        let (dead, client) = (cycle % 3, &clients[(cycle + 1) % 3]);
+        let dead = cycle % 3;
+        let client = &clients[(cycle + 1) % 3];
         for n in 0..6 {
             if n == 3 {
                 cluster.kill(dead);

@@ -34,7 +34,8 @@ fn create_schema(postgres: &Postgres, scripts: usize) {
 
 /// Has Postgres take samples of rows with this word in every text column, then deletes the rows.
 fn leave_in_statistics(postgres: &Postgres, word: &str) {
-    let (cluster, json) = ("gen_random_uuid()", format!("'[\"{word}\"]'"));
+    let cluster = "gen_random_uuid()";
+    let json = format!("'[\"{word}\"]'");
     postgres.sql(&format!(
         "INSERT INTO fastpaca.events SELECT {cluster}, '{word}', n, n, now(), 1, false, '{word}', {json}, {json},
              NULL, NULL, '{word}', '' FROM generate_series(1, 9) AS n;
@@ -60,7 +61,8 @@ fn statistics_with(postgres: &Postgres, word: &str) -> u64 {
 fn released_schemas_are_upgraded_and_lose_their_samples_of_content() {
     let Some(postgres) = Postgres::start() else { return };
     for scripts in RELEASED {
-        let (before, after) = (word(), word());
+        let before = word();
+        let after = word();
         create_schema(&postgres, scripts);
         leave_in_statistics(&postgres, &before);
         assert_eq!(statistics_with(&postgres, &before), 12);
@@ -81,7 +83,8 @@ fn released_schemas_are_upgraded_and_lose_their_samples_of_content() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_erasure_waits_while_a_view_keeps_samples_from_being_removed() {
     let Some(postgres) = Postgres::start() else { return };
-    let (url, said) = (postgres.url(), word());
+    let url = postgres.url();
+    let said = word();
     create_schema(&postgres, RELEASED[1]);
     leave_in_statistics(&postgres, &said);
     postgres.sql("CREATE VIEW public.report AS SELECT body FROM fastpaca.events");

@@ -10,7 +10,8 @@ use crate::world::{World, fastpaca, text};
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_database_with_the_right_certificate_is_written_to() {
     let certificate = || rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).unwrap();
-    let (made, other) = (certificate(), certificate());
+    let made = certificate();
+    let other = certificate();
     let key = made.signing_key.serialize_pem();
     let Some(postgres) = Postgres::start_secured(&made.cert.pem(), &key) else { return };
     let dir = tempfile::tempdir().unwrap();
@@ -71,7 +72,8 @@ fn public_authorities_are_trusted_only_if_none_is_named() {
     ] {
         public.distinguished_name.push(part, DnValue::PrintableString(name.try_into().unwrap()));
     }
-    let (issuer, key) = (Issuer::new(public, KeyPair::generate().unwrap()), KeyPair::generate().unwrap());
+    let issuer = Issuer::new(public, KeyPair::generate().unwrap());
+    let key = KeyPair::generate().unwrap();
     let claimed = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap().signed_by(&key, &issuer).unwrap();
     let Some(postgres) = Postgres::start_secured(&claimed.pem(), &key.serialize_pem()) else { return };
     let dir = tempfile::tempdir().unwrap();

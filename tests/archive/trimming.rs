@@ -385,7 +385,9 @@ async fn a_backup_leaves_out_what_the_archive_cannot_return() {
     restart_trimming(&mut world);
     trimmed_to(&world, 5 * EVENT_RUN).await;
     world.client.create("short").await;
-    let (dir, node, archive) = (test_dir(), world.process.url(""), world.url.clone());
+    let dir = test_dir();
+    let node = world.process.url("");
+    let archive = world.url.clone();
     let back_up = |name: &str| {
         let file = dir.path().join(name);
         let output = fastpaca(&["backup", "--local", "--url", &node, file.to_str().unwrap()], &archive);

@@ -176,7 +176,8 @@ fn metadata_and_parts_are_never_interpreted() {
     run(&["put", "z"]);
 
     assert_eq!(run(&["list"]).lines().count(), 4);
-    let (listed, exported) = (run(&["list", "--json"]), run(&["export", "--all"]));
+    let listed = run(&["list", "--json"]);
+    let exported = run(&["export", "--all"]);
     assert_eq!((listed.lines().count(), exported.lines().count()), (4, 4 + 3));
     for metadata in &kept {
         let verbatim = format!(r#""metadata":{metadata},"#);

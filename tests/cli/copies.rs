@@ -19,7 +19,8 @@ fn named(id: usize, text: usize) -> Value {
 }
 
 fn event(rng: &mut Rng) -> Value {
-    let (id, text) = (format!("call_{}", rng.below(2)), "word ".repeat(1 + rng.below(20)));
+    let id = format!("call_{}", rng.below(2));
+    let text = "word ".repeat(1 + rng.below(20));
     let call = json!({"id": id, "type": "function", "function": {"name": "stock", "arguments": "{}"}});
     match rng.below(9) {
         0..3 => json!({"role": "user", "content": text}),
@@ -37,7 +38,8 @@ async fn chat(client: &Client, mut id: String, mut rng: Rng) {
     for step in 0..STEPS {
         let path = format!("/v1/conversations/{id}");
         let last_seq = client.get(&path).await.json["last_seq"].as_u64().unwrap() as usize;
-        let (seq, near) = (1 + rng.below(last_seq), last_seq.saturating_sub(rng.below(4)).max(1));
+        let seq = 1 + rng.below(last_seq);
+        let near = last_seq.saturating_sub(rng.below(4)).max(1);
         let summary = json!([{"role": "user", "content": format!("summary {step}")}]);
         let (method, route, body) = match rng.below(28) {
             _ if step == STEPS / 2 && rng.below(2) == 0 => {
@@ -123,7 +125,8 @@ async fn behaviour(client: &Client) -> BTreeMap<String, Value> {
 async fn queued_messages_are_imported_once() {
     let dirs = [(); 2].map(|()| test_dir());
     let [from, to] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
-    let (original, copy) = (Client::of(&from), Client::of(&to));
+    let original = Client::of(&from);
+    let copy = Client::of(&to);
     let call = json!({"role": "assistant", "parts": [{"type": "tool_call", "id": "a", "name": "find"}]});
     for (id, first) in [("call", call), ("reply", named(0, 0))] {
         let path = format!("/v1/conversations/{id}");
@@ -155,7 +158,8 @@ async fn queued_messages_are_imported_once() {
 async fn an_import_keeps_the_token_counts_of_parts() {
     let dirs = [(); 2].map(|()| test_dir());
     let [from, to] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
-    let (original, copy) = (Client::of(&from), Client::of(&to));
+    let original = Client::of(&from);
+    let copy = Client::of(&to);
     let function = json!({"name": "search_the_timetable", "arguments": r#"{"to": "Naxos"}"#});
     let calls = json!([{"id": "c", "type": "function", "function": function}]);
     let call = json!({"role": "assistant", "content": "Let me look that up.", "tool_calls": calls});
@@ -178,8 +182,8 @@ async fn an_import_keeps_the_token_counts_of_parts() {
     }
     fed(asking(&to, &["import"]), succeeds(&mut asking(&from, &["export", "--all"])));
     for path in windows {
-        let (original, copy) =
-            (original.get(&path).await.expect(200).json, copy.get(&path).await.expect(200).json);
+        let original = original.get(&path).await.expect(200).json;
+        let copy = copy.get(&path).await.expect(200).json;
         for field in ["request", "used_tokens"] {
             assert!(
                 !original[field].is_null() && original[field] == copy[field],
@@ -196,7 +200,8 @@ async fn copies_are_imported_as_copies() {
     let dirs = [(); 2].map(|()| test_dir());
     let nodes = [0, 1].map(|at| small_node(&dirs[at]));
     let [from, to] = [0, 1].map(|at| nodes[at].start().unwrap());
-    let (original, copy) = (Client::of(&from), Client::of(&to));
+    let original = Client::of(&from);
+    let copy = Client::of(&to);
     let function = json!({"name": "find", "arguments": "{}"});
     let call = json!({"role": "assistant", "tool_calls": [{"id": "call_0", "type": "function", "function": function}]});
     let result = |text: &str| json!({"role": "tool", "tool_call_id": "call_0", "content": text});
@@ -279,7 +284,8 @@ async fn an_imported_conversation_behaves_like_the_original() {
     fed(asking(&to, &["import"]), &export);
     assert!(succeeds(&mut asking(&to, &["export", "--all"])) == imported, "a second import changes nothing");
 
-    let (original, copy) = (behaviour(&client).await, behaviour(&Client::of(&to)).await);
+    let original = behaviour(&client).await;
+    let copy = behaviour(&Client::of(&to)).await;
     let differing: Vec<&String> =
         original.keys().filter(|read| original.get(*read) != copy.get(*read)).collect();
     if let Some(first) = differing.first() {

@@ -401,7 +401,8 @@ fn an_import_pairs_results_with_the_same_calls() {
         assert_eq!(left_out(&to), left_out(&from));
     }
     // Older exports have only `taken_back`.
-    let (older, export) = (Desk::new(), succeeds(&mut from.run(&["export", "a"])));
+    let older = Desk::new();
+    let export = succeeds(&mut from.run(&["export", "a"]));
     fed(older.run(&["import"]), export.replace(r#""edits":"#, r#""unknown":"#));
     assert_eq!(left_out(&older), left_out(&from));
 }
@@ -521,7 +522,8 @@ fn only_their_owner_can_read_messages() {
     let desk = Desk::new();
     succeeds(&mut desk.run(&["put", "a"]));
     succeeds(&mut desk.run(&["append", "a", "quince"]));
-    let (backup, export) = (desk.dir.path().join("a.backup"), desk.dir.path().join("a.ndjson"));
+    let backup = desk.dir.path().join("a.backup");
+    let export = desk.dir.path().join("a.ndjson");
     succeeds(desk.run(&["backup"]).arg(&backup));
     succeeds(desk.run(&["export", "a", "--output"]).arg(&export));
     let data = desk.dir.path().join("data");

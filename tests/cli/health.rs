@@ -27,7 +27,8 @@ fn health_is_told_by_the_exit_code() {
 
 #[test]
 fn a_node_listens_on_the_port_given_and_shows_an_address_that_works() {
-    let (dir, port) = (test_dir(), free_port().to_string());
+    let dir = test_dir();
+    let port = free_port().to_string();
     let serve = format!(r#"exec "$0" serve --port {port}"#);
     let node = small_node(&dir).with_program(["sh", "-c", &serve].map(str::to_owned).into());
     let address = format!("127.0.0.1:{port}");

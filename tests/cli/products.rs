@@ -169,7 +169,8 @@ async fn a_zip_of_chatgpt_reads_as_its_owner_saw_it() {
         json!([chatgpt("empty", "root", &[]), chatgpt("more", "q", &[("q", "root", "user", Value::Null)])])
             .to_string();
     let library = json!([{"file_id": "file_4", "file_name": "r.png", "library_artifact_type": "report", "origination_message_id": "a3"}]);
-    let (library, big) = (library.to_string(), vec![0; (5 << 20) + 1]);
+    let library = library.to_string();
+    let big = vec![0; (5 << 20) + 1];
     let files: [(&str, &[u8]); 9] = [
         ("conversations-000.json", first.as_bytes()),
         ("conversations-001.json", second.as_bytes()),
@@ -200,7 +201,8 @@ async fn a_zip_of_chatgpt_reads_as_its_owner_saw_it() {
         format!("a3 | r.png {PNG_URL}"),
     ];
     assert_eq!(desk.parts("bees").await, parts);
-    let (described, reply) = (desk.get("bees").await, desk.transcript("bees").await.remove(1));
+    let described = desk.get("bees").await;
+    let reply = desk.transcript("bees").await.remove(1);
     assert_eq!(described["metadata"], json!({"imported_from": "ChatGPT", "title": "Bees"}));
     let dates = [&described["created_at"], &reply["created_at"], &described["updated_at"]];
     assert_eq!(dates, ["2001-09-09T01:46:40.000Z", "2001-09-09T01:46:47.000Z", "2001-09-09T01:46:52.000Z"]);
@@ -314,7 +316,8 @@ async fn a_chat_of_open_webui_has_parts_instead_of_markup() {
 async fn a_repeated_import_adds_what_is_new_on_any_branch() {
     let desk = Desk::new();
     for seed in 0..4 {
-        let (mut rng, id) = (Rng::new(seed), format!("chat-{seed}"));
+        let mut rng = Rng::new(seed);
+        let id = format!("chat-{seed}");
         let parents = Vec::from_iter((0..24).map(|at: usize| at.checked_sub(1 + rng.below(3))));
         let names = Vec::from_iter((0..24).map(|at| format!("m{at}")));
         for count in [8, 16, 24] {

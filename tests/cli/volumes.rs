@@ -36,8 +36,10 @@ impl World {
         let acknowledged: Arc<Vec<AtomicU64>> = Arc::new(ids.iter().map(|_| AtomicU64::new(0)).collect());
         let stop = Arc::new(AtomicBool::new(false));
         let loads = (0..ids.len()).map(|at| {
-            let (client, id) = (client.clone(), ids[at].clone());
-            let (acknowledged, stop) = (acknowledged.clone(), stop.clone());
+            let client = client.clone();
+            let id = ids[at].clone();
+            let acknowledged = acknowledged.clone();
+            let stop = stop.clone();
             tokio::spawn(async move {
                 let text = "x".repeat(4_000);
                 while !stop.load(Ordering::Relaxed) {
@@ -96,7 +98,8 @@ async fn is_a_past_of(client: &Client, original: &Client, ids: &[String]) -> Vec
             seqs.push(0);
             continue;
         }
-        let (copied, mut whole) = (client.log(id).await, original.log(id).await);
+        let copied = client.log(id).await;
+        let mut whole = original.log(id).await;
         whole.truncate(copied.len());
         assert!(copied == whole, "{id} has another past");
         seqs.push(copied.len() as u64);
@@ -106,7 +109,8 @@ async fn is_a_past_of(client: &Client, original: &Client, ids: &[String]) -> Vec
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_atomic_snapshot_has_all_acknowledged_events() {
-    let (dir, copies) = (test_dir(), test_dir());
+    let dir = test_dir();
+    let copies = test_dir();
     let world = World::start(&dir).await;
     let mut snapshots = Vec::new();
     for number in 0..3 {
@@ -131,7 +135,8 @@ async fn an_atomic_snapshot_has_all_acknowledged_events() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_torn_copy_is_rejected_or_has_an_earlier_state() {
-    let (dir, copies) = (test_dir(), test_dir());
+    let dir = test_dir();
+    let copies = test_dir();
     let world = World::start(&dir).await;
     let mut torn = Vec::new();
     for (name, index_first) in [("index-first", true), ("journal-first", false), ("again", false)] {

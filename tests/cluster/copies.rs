@@ -59,7 +59,8 @@ async fn switches_wipes_forks_snapshots_and_restores_keep_each_body_once() {
     // A backup has a body for each copy. They become one when the journal is next reclaimed.
     let dir = test_dir();
     let node = sealing(small_settings(Node::in_dir(dir.path())));
-    let (restored, backup) = (node.start().unwrap(), dir.path().join("backup"));
+    let restored = node.start().unwrap();
+    let backup = dir.path().join("backup");
     let url = format!("http://{}", cluster.addresses().all()[0]);
     for (arguments, url) in [(&["backup"][..], url), (&["restore", "--from-backup"], restored.url(""))] {
         let output =

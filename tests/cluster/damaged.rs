@@ -30,7 +30,8 @@ async fn a_leader_with_a_damaged_message_lets_another_replica_refill_a_node() {
         leader.is_some()
     })
     .await;
-    let (damaged, replaced) = (leader.unwrap(), (leader.unwrap() + 1) % 3);
+    let damaged = leader.unwrap();
+    let replaced = (leader.unwrap() + 1) % 3;
     let [file] = &sealed_files(&cluster, damaged)[..] else { panic!("one conversation takes one file") };
     let mut bytes = fs::read(file).unwrap();
     *bytes.last_mut().unwrap() ^= 1;

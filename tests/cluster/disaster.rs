@@ -167,7 +167,8 @@ async fn two_of_five_disks_and_an_earlier_backup_lead_back_to_five_nodes() {
     append_to_all(&cluster, &ids, "old").await;
     succeeds(&cluster, 0, &["backup", "nightly"]);
     append_to_all(&cluster, &ids, "new").await;
-    let (mut hosts, mut survivors) = (Vec::new(), Vec::new());
+    let mut hosts = Vec::new();
+    let mut survivors = Vec::new();
     for node in 0..5 {
         let replicas = cluster.client(node).get("/internal/digests").await.expect(200).json;
         if replicas["groups"]["0"].is_null() { &mut survivors } else { &mut hosts }.push(node);

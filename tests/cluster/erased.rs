@@ -133,8 +133,8 @@ async fn only_its_own_nodes_have_the_id_of_a_source_or_a_fork() {
     for (source, fork) in sources.iter().zip(&forks) {
         client.create(source).await;
         client.append(source, "hello").await.expect(201);
-        let (path, fork_of) =
-            (format!("/v1/conversations/{fork}"), json!({"fork_of": {"id": source, "at_seq": 1}}));
+        let path = format!("/v1/conversations/{fork}");
+        let fork_of = json!({"fork_of": {"id": source, "at_seq": 1}});
         let forked = client.ask_until(Method::PUT, &path, Some(&fork_of), |response| response.status != 503);
         forked.await.expect(201);
     }

@@ -50,7 +50,8 @@ async fn forks_read_the_same_while_they_are_copied_and_nodes_are_killed() {
         let events: Vec<Value> = (0..BATCH).map(|n| message(&text(n))).collect();
         client.post(&format!("{source}/events"), &json!({"events": events})).await.expect(201);
     }
-    let (events, shown) = (log(&client, "source").await, window(&client, "source").await);
+    let events = log(&client, "source").await;
+    let shown = window(&client, "source").await;
     assert_eq!(events.len(), BATCHES * BATCH);
 
     for fork in FORKS {

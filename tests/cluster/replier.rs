@@ -83,7 +83,8 @@ impl Replier {
         let reader = tokio::spawn(read(self.run.addresses.clone(), stream, rng, total));
 
         let mut acknowledged = BTreeMap::new();
-        let (mut writer, mut may_be_fenced) = (None, false);
+        let mut writer = None;
+        let mut may_be_fenced = false;
         // A repeated beginning names no writer, so that is a reason to take over, too.
         for round in 0..1 + self.rng.below(2) {
             if round > 0 || begun.json["writer"].is_null() {
@@ -127,7 +128,8 @@ impl Replier {
         let joined = events.split_off(events.len().saturating_sub(queued.len()));
         ensure!(joined.iter().map(text_of).eq(&queued), "queued {queued:?}, but {joined:?} have joined");
         let is_ours = |event: &Value| {
-            let (metadata, report) = (&event["metadata"], &event["metadata"]["reply"]);
+            let metadata = &event["metadata"];
+            let report = &event["metadata"]["reply"];
             let has_reason = metadata["interrupted"] != "failed" || report["error"]["message"] == path;
             metadata["job"] == name && report["finish_reason"].is_string() && has_reason
         };
@@ -224,7 +226,8 @@ impl Replier {
 
     /// Repeats a request at any node until it is accepted or rejected. All of them are safe to repeat.
     async fn send(&mut self, method: Method, path: &str, body: Value) -> Result<Response, String> {
-        let (path, body) = (format!("{}{path}", self.path), Some(&body).filter(|body| !body.is_null()));
+        let path = format!("{}{path}", self.path);
+        let body = Some(&body).filter(|body| !body.is_null());
         let deadline = Instant::now() + GIVE_UP;
         self.was_repeated = false;
         loop {

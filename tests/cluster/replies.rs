@@ -14,7 +14,8 @@ use support::word;
 const NODES: usize = 4;
 
 async fn ask(client: &Client, method: Method, path: &str, body: Value) -> Response {
-    let (path, body) = (format!("/v1/conversations/{path}"), Some(&body).filter(|body| !body.is_null()));
+    let path = format!("/v1/conversations/{path}");
+    let body = Some(&body).filter(|body| !body.is_null());
     client.ask_until(method, &path, body, |response| response.status < 500).await
 }
 

@@ -66,7 +66,8 @@ async fn a_volume_from_the_past_is_rejected_until_it_is_replaced() {
 async fn a_copy_made_since_the_last_restore_marker_gets_back_what_it_lacks() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = Cluster::start(Shape::of(NODES)).expect("loopback needs nothing special");
-    let (client, restored) = (cluster.client(1), cluster.client(2));
+    let client = cluster.client(1);
+    let restored = cluster.client(2);
     let events_there = async |version: u64| {
         let path = format!("/v1/conversations/kept/events?consistency=local&min_version={version}");
         restored.ask_until(Method::GET, &path, None, |response| response.status == 200).await

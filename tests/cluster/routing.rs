@@ -28,7 +28,8 @@ async fn every_node_names_the_leader_and_renders_the_same_turns() {
     let mut labels = Vec::new();
     for numbers in [0..41, 41..43, 43..45] {
         let body = json!({"events": numbers.map(said).collect::<Vec<_>>()});
-        let (path, is_done) = ("/v1/conversations/chat/events", |response: &Response| response.status < 500);
+        let path = "/v1/conversations/chat/events";
+        let is_done = |response: &Response| response.status < 500;
         assert!(clients[0].ask_until(Method::POST, path, Some(&body), is_done).await.is_success());
         let version = get(&clients[0], "/v1/conversations/chat").await.json["version"].take();
         let path = "/v1/conversations/chat/window?format=anthropic";

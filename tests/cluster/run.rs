@@ -134,7 +134,8 @@ impl Load {
         for (number, id) in load.run.ids.iter().enumerate() {
             let (end, ended) = watch::channel(None);
             let rng = rng.split(1_000 + number as u64);
-            let (addresses, history) = (load.run.addresses.clone(), load.run.history.clone());
+            let addresses = load.run.addresses.clone();
+            let history = load.run.history.clone();
             load.followers.push(tokio::spawn(follow(addresses, id.clone(), rng, history, ended)));
             load.ends.push(end);
         }
@@ -235,7 +236,8 @@ impl Load {
         for (sender, end) in self.ends.iter().zip(ends) {
             sender.send_replace(Some(end.version));
         }
-        let (mut connections, mut shown) = (0, Vec::new());
+        let mut connections = 0;
+        let mut shown = Vec::new();
         let followers = self.followers.drain(..).zip(&self.run.ids).zip(ends).enumerate();
         for (conversation, ((follower, id), end)) in followers {
             let abort = follower.abort_handle();

@@ -19,7 +19,8 @@ async fn a_batch_that_one_node_rejects_stops_no_group() {
     cluster.set(0, "FASTPACA_SEGMENT_BYTES", "64MiB");
     cluster.start_all();
     cluster.wait_ready();
-    let (id, client) = (led_by(&cluster, 0, "batches").await, cluster.client(0));
+    let id = led_by(&cluster, 0, "batches").await;
+    let client = cluster.client(0);
     client.create(&id).await;
     let events: Vec<Value> = (0..MESSAGES).map(|_| message(&"x".repeat(MESSAGE_BYTES))).collect();
     let rejected = client.post(&format!("/v1/conversations/{id}/events"), &json!({"events": events})).await;

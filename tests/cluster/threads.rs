@@ -26,7 +26,8 @@ fn runtime() -> Runtime {
 fn hold_threads(runtime: &Runtime, lock: &Arc<RwLock<()>>) {
     let (tell, told) = std::sync::mpsc::channel();
     for _ in 0..THREADS {
-        let (lock, tell) = (lock.clone(), tell.clone());
+        let lock = lock.clone();
+        let tell = tell.clone();
         runtime.spawn(async move {
             tell.send(()).unwrap();
             drop(lock.read());
@@ -45,7 +46,8 @@ fn other_nodes_take_over_from_a_node_with_blocked_threads() {
     for (index, address) in addresses.iter().enumerate() {
         let mut config = Config::for_test(dir.path().join(index.to_string()));
         std::fs::create_dir(&config.data_dir).unwrap();
-        (config.node_name, config.listen) = (format!("node-{index}"), *address);
+        config.node_name = format!("node-{index}");
+        config.listen = *address;
         config.cluster_seeds = addresses.iter().map(ToString::to_string).collect();
         config.cluster_secrets = vec![Secret::new("of this test")];
         let runtime = runtime();

@@ -36,7 +36,8 @@ async fn links_speak_the_newest_version_that_both_ends_know() {
     for (node, other, version) in
         links.into_iter().flat_map(|(a, b, version)| [(a, b, version), (b, a, version)])
     {
-        let (other, version) = (format!("\"node-{}\"", other + 1), format!("\"protocol\":{version}"));
+        let other = format!("\"node-{}\"", other + 1);
+        let version = format!("\"protocol\":{version}");
         cluster.wait_logged(node, &["peer_link_up", &other, &version]).await;
     }
     for (name, versions) in ["node-1", "node-2", "node-3"].into_iter().zip(spoken) {
@@ -61,7 +62,8 @@ async fn a_version_that_is_too_new_is_rejected_until_others_are_upgraded() {
 
     cluster.terminate(2);
     let (oldest, newest) = PROTOCOLS;
-    let (first_new, last_new) = (newest + 1, newest + 2);
+    let first_new = newest + 1;
+    let last_new = newest + 2;
     speak(&mut cluster, 2, (first_new, last_new));
     cluster.spawn(2);
     cluster.wait_listening(2);
@@ -178,7 +180,8 @@ async fn nothing_is_queued_while_an_older_node_is_a_member() {
     cluster.start_all();
     cluster.wait_ready();
     cluster.wait_view("known", |view| protocol_of(view, "node-3") == Some(older)).await;
-    let (client, path) = (cluster.client(0), "/v1/conversations/chat");
+    let client = cluster.client(0);
+    let path = "/v1/conversations/chat";
     client.create("chat").await;
     let body = json!({"event": {"role": "user", "content": "Hi."}, "if_replying": "queue"});
     let rejected = client.post(&format!("{path}/events"), &body).await;
@@ -195,7 +198,8 @@ async fn usage_is_accepted_while_pins_and_auto_wait_for_all_nodes() {
     cluster.start_all();
     cluster.wait_ready();
     cluster.wait_view("known", |view| protocol_of(view, "node-3") == Some(older)).await;
-    let (client, path) = (cluster.client(0), "/v1/conversations/chat");
+    let client = cluster.client(0);
+    let path = "/v1/conversations/chat";
     let reply =
         |metadata: Value| json!({"event": {"role": "assistant", "content": "Hi.", "metadata": metadata}});
     client.create("chat").await;
@@ -228,7 +232,8 @@ async fn edits_and_the_order_by_creation_wait_for_all_nodes() {
     cluster.start_all();
     cluster.wait_ready();
     cluster.wait_view("known", |view| protocol_of(view, "node-3") == Some(older)).await;
-    let (client, path) = (cluster.client(0), "/v1/conversations/chat");
+    let client = cluster.client(0);
+    let path = "/v1/conversations/chat";
     client.create("chat").await;
     client.append("chat", "Helo.").await.expect(201);
     let removal = json!({"from_seq": 1, "to_seq": 1, "replacement": [], "whole_rounds": true});
@@ -310,7 +315,8 @@ async fn replace_under_load(
 ) -> Vec<(String, Vec<Value>)> {
     let mut forks = Vec::new();
     for (index, node) in nodes.iter().enumerate() {
-        let (client, stop) = (cluster.client((index + 1) % NODES), Arc::new(AtomicBool::new(false)));
+        let client = cluster.client((index + 1) % NODES);
+        let stop = Arc::new(AtomicBool::new(false));
         let writers = ledger.write(&client, ids, 4);
         let forking = tokio::spawn(fork_and_erase(client, stop.clone()));
         ledger.acknowledged_more(&writers, 200).await;
@@ -334,7 +340,8 @@ async fn fork_and_erase(client: Client, stop: Arc<AtomicBool>) -> Vec<(String, V
     let erase = async |path: &str| client.request(Method::DELETE, path, None).await.unwrap().expect(202).json;
     let mut forks = Vec::new();
     while !stop.load(Ordering::Relaxed) {
-        let (source, fork) = (word(), word());
+        let source = word();
+        let fork = word();
         let path = format!("/v1/conversations/{source}");
         let events = json!({"create": {}, "events": vec![message("hello"); 5]});
         client.post(&format!("{path}/events"), &events).await.expect(201);

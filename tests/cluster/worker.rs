@@ -312,7 +312,8 @@ impl Worker {
                 .await;
         }
         let text = format!("{}.0", self.name());
-        (body["rewind_to"], body["event"]) = (json!(to_seq), message(&text));
+        body["rewind_to"] = json!(to_seq);
+        body["event"] = message(&text);
         let request = Request::Regenerate { if_version: version, to_seq, texts: vec![text] };
         self.change(conversation, request, "events", &body).await;
     }
@@ -405,7 +406,8 @@ impl Worker {
             return;
         };
         let at_seq = self.rng.below(last_seq.min(FORKED_MAX) as usize + 1) as u64;
-        let (name, source) = (self.name(), &self.run.ids[conversation]);
+        let name = self.name();
+        let source = &self.run.ids[conversation];
         let id = format!("{source}-fork-{name}");
         let path = format!("/v1/conversations/{id}");
         let body = json!({"fork_of": {"id": source, "at_seq": at_seq}});
@@ -481,7 +483,8 @@ impl Worker {
     }
 
     fn saw(&self, operation: &Operation, response: &Response) -> Outcome {
-        let (version, last_seq) = (response.json["version"].as_u64(), response.json["last_seq"].as_u64());
+        let version = response.json["version"].as_u64();
+        let last_seq = response.json["last_seq"].as_u64();
         match (response.status, &operation.request, version, last_seq, response.json["events"].as_array()) {
             (200, Request::ReadTail { .. }, _, _, Some(events)) => {
                 Outcome::SawTail(events.iter().map(seq_and_text).collect())
@@ -517,7 +520,8 @@ impl Worker {
         body: Option<&Value>,
     ) -> Attempt {
         let addresses = self.run.addresses.all();
-        let (is_write, is_first) = (method != Method::GET, operation.attempts == 0);
+        let is_write = method != Method::GET;
+        let is_first = operation.attempts == 0;
         operation.node = match is_write && is_first {
             true => self.number % addresses.len(),
             false => self.rng.below(addresses.len()),

@@ -38,7 +38,8 @@ async fn broken_under_load(calls: &str, error: &str) {
     drop(injected);
     writers.ended().await;
     assert!(status.code().is_some_and(|code| code != 0), "it ended with {status}");
-    let (counts, log) = (ledger.counts(), process.log_end());
+    let counts = ledger.counts();
+    let log = process.log_end();
 
     let process = node.start().unwrap();
     ledger.check(&Client::of(&process)).await;

@@ -15,7 +15,8 @@ async fn killed_under_load_and_while_starting() {
     let node = small_node(&dir);
     let ledger = Ledger::default();
     let conversations = create_conversations(&Client::of(&node.start().unwrap()), "crash", 40).await;
-    let (cycles, mut lost) = (cycles(3), 0);
+    let cycles = cycles(3);
+    let mut lost = 0;
     for cycle in 0..cycles {
         // Kill the server during its start, at a different moment in each cycle.
         let mut starting = node.spawn().unwrap();

@@ -99,7 +99,8 @@ async fn disk_space_is_freed_and_nothing_is_lost() {
     let mut process = node.start().unwrap();
     let client = Client::of(&process);
     let conversations = create_conversations(&client, "kept", CONVERSATIONS).await;
-    let (writers, churning) = (ledger.write(&client, &conversations, 2), churn(&client));
+    let writers = ledger.write(&client, &conversations, 2);
+    let churning = churn(&client);
     until("there are segments to reclaim", async || segments(&node).0 >= 8).await;
     writers.stop().await;
     churning.abort();
@@ -159,14 +160,16 @@ async fn killed_at(calls: &str, points: &[u64]) {
 
 async fn killed_once_at_each(calls: &str, points: &[u64]) {
     let dir = test_dir();
-    let (node, ledger) = (reclaiming_node(&dir), Ledger::default());
+    let node = reclaiming_node(&dir);
+    let ledger = Ledger::default();
     let conversations =
         create_conversations(&Client::of(&node.start().unwrap()), "point", CONVERSATIONS).await;
     let mut kills = 0;
     for (run, point) in points.iter().enumerate() {
         let mut process = node.start().unwrap();
         let client = Client::of(&process);
-        let (writers, churning) = (ledger.write(&client, &conversations, 2), churn(&client));
+        let writers = ledger.write(&client, &conversations, 2);
+        let churning = churn(&client);
         reclaims(&client, &mut process, 1.0).await;
         let injected = Injected::into(&process, calls, &format!("signal=SIGKILL:when={point}"));
         let ended = tokio::time::timeout(RECLAIMS_MAX, async {
@@ -221,7 +224,8 @@ async fn a_power_cut_while_reclaiming() {
         return;
     }
     let dir = test_dir();
-    let (node, ledger) = (reclaiming_node(&dir), Ledger::default());
+    let node = reclaiming_node(&dir);
+    let ledger = Ledger::default();
     let mut recording = Recording::of(node.data_dir());
     let log = dir.path().join("recorded");
     let mut process = node.spawn_under(&strace_to(&log)).unwrap();
@@ -229,7 +233,8 @@ async fn a_power_cut_while_reclaiming() {
     let client = Client::of(&process);
     let conversations = create_conversations(&client, "power", CONVERSATIONS).await;
     let created = SystemTime::now();
-    let (writers, churning) = (ledger.write(&client, &conversations, 2), churn(&client));
+    let writers = ledger.write(&client, &conversations, 2);
+    let churning = churn(&client);
     reclaims(&client, &mut process, RECLAIMED_MIN).await;
     process.kill();
     writers.ended().await;

@@ -59,7 +59,8 @@ async fn fill(client: &Client, ledger: &Ledger) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_replaced_leaves_the_disk_under_load() {
     let dir = test_dir();
-    let (node, ledger) = (wiping_node(&dir), Ledger::default());
+    let node = wiping_node(&dir);
+    let ledger = Ledger::default();
     let mut process = node.start().unwrap();
     let conversations = fill(&Client::of(&process), &ledger).await;
     process.kill();
@@ -127,7 +128,8 @@ async fn a_wipe_that_was_cut_short_is_made_up_for() {
         return;
     }
     let dir = test_dir();
-    let (node, ledger) = (wiping_node(&dir), Ledger::default());
+    let node = wiping_node(&dir);
+    let ledger = Ledger::default();
     let mut recording = Recording::of(node.data_dir());
     let logs = ["first", "second"].map(|name| dir.path().join(name));
     let mut process = node.spawn_under(&strace_to(&logs[0])).unwrap();

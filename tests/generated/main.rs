@@ -28,7 +28,8 @@ fn here(file: &str) -> PathBuf {
 #[track_caller]
 fn run(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?} ends with {}:\n{out}\n{err}", output.status);
     out.into_owned()
 }
@@ -85,7 +86,8 @@ impl Task {
         let messages: Value = serde_json::from_slice(&fs::read(here("messages.json")).unwrap()).unwrap();
         client.post("/v1/conversations/plain/events", &json!({"events": messages})).await.expect(201);
         let [generated, plain] = ["generated", "plain"].map(|id| client.log(id));
-        let (generated, plain) = (Value::from(generated.await), Value::from(plain.await));
+        let generated = Value::from(generated.await);
+        let plain = Value::from(plain.await);
         assert_eq!(lost(&plain, &generated), None, "of what was sent");
         assert_eq!(read.len(), 5);
         for (path, read) in read {

@@ -52,7 +52,8 @@ impl Chat<'_> {
 
     /// Saves [`MESSAGE`], and returns its seq.
     async fn save(&self, role: &str, text: &str, mut options: Value) -> Value {
-        (options["format"], options["event"]) = (json!("ai-sdk"), ui(MESSAGE, role, text));
+        options["format"] = json!("ai-sdk");
+        options["event"] = ui(MESSAGE, role, text);
         self.post("events", options).await["seq"].take()
     }
 
@@ -64,7 +65,8 @@ impl Chat<'_> {
     async fn stream(&self, reply: &str, text: &str, continues: Value) -> String {
         let begin = json!({"format": "ai-sdk", "continues": continues, "idle_seconds": 600});
         let begun = self.send(Method::PUT, &format!("replies/{reply}"), begin).await;
-        let (writer, next) = (begun["writer"].as_str().unwrap_or("0"), &begun["next"]);
+        let writer = begun["writer"].as_str().unwrap_or("0");
+        let next = &begun["next"];
         let chunks = json!([
             {"type": "start", "messageId": MESSAGE}, {"type": "text-start", "id": "t"},
             {"type": "text-delta", "id": "t", "delta": text}, {"type": "text-end", "id": "t"}, {"type": "finish"},
@@ -112,7 +114,8 @@ pub(crate) async fn finished(client: &Client, prefix: &str) -> Vec<String> {
         ids.push(format!("{prefix}-{name}"));
         Chat::new(client, format!("{prefix}-{name}")).await
     };
-    let (plain, replace) = (|| json!({}), || json!({"replace": true}));
+    let plain = || json!({});
+    let replace = || json!({"replace": true});
     let edit =
         |to_seq: u64| json!({"replace": true, "rewind_to": to_seq, "idempotency_key": to_seq.to_string()});
 

@@ -88,7 +88,8 @@ async fn check_recorded_responses(server: &Process, version: &Path) {
 async fn check_responses(server: &Process, version: &Path, adjust: fn(&mut Value)) {
     let responses = File::open(version.join("answers.jsonl.zst")).unwrap();
     let responses = BufReader::new(zstd::Decoder::new(responses).unwrap());
-    let (mut held, mut differing) = (0, Vec::new());
+    let mut held = 0;
+    let mut differing = Vec::new();
     for line in responses.lines() {
         let mut asked: Value = serde_json::from_str(&line.unwrap()).unwrap();
         let path = asked["path"].as_str().unwrap().to_owned();

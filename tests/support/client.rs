@@ -41,7 +41,8 @@ impl Response {
 
     /// Reads the body of a response whose head has arrived.
     pub async fn read(response: reqwest::Response) -> reqwest::Result<Response> {
-        let (status, headers) = (response.status().as_u16(), response.headers().clone());
+        let status = response.status().as_u16();
+        let headers = response.headers().clone();
         let text = response.text().await?;
         let json = serde_json::from_str(&text).unwrap_or(Value::Null);
         Ok(Response { status, headers, text, json })

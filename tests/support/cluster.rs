@@ -163,7 +163,8 @@ impl Cluster {
         let mut clock = None;
         if self.shape.clocks {
             let (shiftable, shifted) = Clock::of(node, &dir)?;
-            (clock, node) = (Some(shiftable), shifted);
+            clock = Some(shiftable);
+            node = shifted;
         }
         let mut disk = None;
         if self.shape.disks {
@@ -204,7 +205,8 @@ impl Cluster {
 
     /// Starts an additional node, whose seeds are the first nodes.
     pub fn add(&mut self) -> usize {
-        let (seeds, index) = (self.seeds(), self.prepare_another());
+        let seeds = self.seeds();
+        let index = self.prepare_another();
         self.give_seeds(index, &seeds);
         self.spawn(index);
         index

@@ -93,9 +93,12 @@ impl Ledger {
     /// the last one has a response, and ends when the server cannot be reached.
     pub fn write(&self, client: &Client, conversations: &[String], writers: u64) -> Writers {
         let stop = Arc::new(AtomicBool::new(false));
-        let (mut tasks, mut handles) = (JoinSet::new(), Vec::new());
+        let mut tasks = JoinSet::new();
+        let mut handles = Vec::new();
         for _ in 0..writers {
-            let (ledger, client, conversations) = (self.clone(), client.clone(), conversations.to_vec());
+            let ledger = self.clone();
+            let client = client.clone();
+            let conversations = conversations.to_vec();
             let stop = Arc::clone(&stop);
             handles.push(tasks.spawn(async move {
                 while !stop.load(Ordering::Relaxed) && ledger.append(&client, &conversations).await {}

@@ -55,7 +55,8 @@ impl Network {
 
     /// The bridge has its own namespace, so that the machine's firewall does not filter it.
     fn build(&self) -> Result<(), String> {
-        let (switch, uplink) = (self.switch(), &self.tag);
+        let switch = self.switch();
+        let uplink = &self.tag;
         run(&["ip", "netns", "add", &switch])?;
         in_namespace(&switch, &["ip", "link", "add", BRIDGE, "type", "bridge"])?;
         in_namespace(&switch, &["ip", "link", "set", BRIDGE, "up"])?;
@@ -67,7 +68,9 @@ impl Network {
     }
 
     fn build_host(&self, host: usize) -> Result<(), String> {
-        let (switch, namespace, port) = (self.switch(), self.namespace(host), format!("host{host}"));
+        let switch = self.switch();
+        let namespace = self.namespace(host);
+        let port = format!("host{host}");
         run(&["ip", "netns", "add", &namespace])?;
         let pair = ["type", "veth", "peer", "name", "eth0", "netns", &namespace];
         in_namespace(&switch, &[&["ip", "link", "add", &port][..], &pair].concat())?;
@@ -113,7 +116,8 @@ impl Network {
 
     /// Delays everything that the hosts send, also to the test. Returns false if the kernel has no netem.
     pub fn delay(&self, delay_ms: u32, jitter_ms: u32) -> bool {
-        let (delay, jitter) = (format!("{delay_ms}ms"), format!("{jitter_ms}ms"));
+        let delay = format!("{delay_ms}ms");
+        let jitter = format!("{jitter_ms}ms");
         let netem = ["tc", "qdisc", "replace", "dev", "eth0", "root", "netem", "delay", &delay, &jitter];
         (0..self.hosts).all(|host| self.inside(host, &netem).is_ok())
     }

@@ -88,7 +88,8 @@ pub enum Unsynced {
 impl Recording {
     /// A recording of the files below `root`, which must not exist when the first recorded run begins.
     pub fn of(root: &Path) -> Recording {
-        let (names, positions) = (HashMap::from([(root.to_owned(), Named::Directory)]), HashMap::new());
+        let names = HashMap::from([(root.to_owned(), Named::Directory)]);
+        let positions = HashMap::new();
         Recording { root: root.to_owned(), operations: Vec::new(), names, files: 0, positions, lines: 0 }
     }
 
@@ -233,7 +234,8 @@ impl Recording {
     }
 
     fn renamed(&mut self, from: &[u8], to: &[u8]) -> Option<Vec<Change>> {
-        let (from, to) = (path_from(from), path_from(to));
+        let from = path_from(from);
+        let to = path_from(to);
         rename(&mut self.names, &from, &to).then(|| vec![Change::Rename { from, to }])
     }
 

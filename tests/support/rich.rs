@@ -31,7 +31,8 @@ pub async fn fill(client: &Client, name: &str) -> Vec<String> {
         client.post(&format!("{path}/compact"), &summary).await.expect(200);
         let policy = json!({"token_budget": 6_000, "policy": {"strategy": "strip_tool_results", "config": {"limit": 50}}});
         client.put(&path, &policy).await.expect(200);
-        let (patched, patch) = (format!("{path}/metadata"), json!({"n": 2}));
+        let patched = format!("{path}/metadata");
+        let patch = json!({"n": 2});
         client.request(reqwest::Method::PATCH, &patched, Some(&patch)).await.unwrap().expect(200);
         client.append(id, "after all that").await.expect(201);
     }

@@ -58,7 +58,8 @@ impl Bench {
 
     pub(super) fn kill(&mut self, cluster: &mut Cluster, conversations: &[u64]) -> Result<(), Error> {
         self.report.title("A node is killed under load");
-        let (mut led, mut others) = (Gaps::new([]), Gaps::new([]));
+        let mut led = Gaps::new([]);
+        let mut others = Gaps::new([]);
         for round in 0..self.scale.rounds {
             let node = round % NODES;
             let killed = self.kill_one(cluster, conversations, node)?;
@@ -102,7 +103,8 @@ impl Bench {
         let even_after = cluster.settle()?;
         let end = watch.now();
         let seen = watch.stop()?;
-        let (first, led) = (Moment(0), |group: usize| leaders[group] == node);
+        let first = Moment(0);
+        let led = |group: usize| leaders[group] == node;
         let gaps = |from: Moment, to: Moment, wanted: &dyn Fn(usize) -> bool| {
             let of_group =
                 |(group, history): (usize, &History)| wanted(group).then(|| history.longest_gap(from, to));
@@ -127,7 +129,8 @@ impl Bench {
     pub(super) fn stop(&mut self, cluster: &mut Cluster, conversations: &[u64]) -> Result<(), Error> {
         self.report.title("A node is stopped under load");
         let mut all = Gaps::new([]);
-        let (mut failed, mut failed_there) = (Failures::new(), Failures::new());
+        let mut failed = Failures::new();
+        let mut failed_there = Failures::new();
         for round in 0..self.scale.rounds {
             let stopped = self.stop_one(cluster, conversations, round % NODES)?;
             all.add(stopped.gaps);
@@ -162,8 +165,10 @@ impl Bench {
         let seen = watch.stop()?;
         let (elsewhere, there) = seen.split_at(conversations.len());
         let gaps = |from, to| Gaps::new(elsewhere.iter().map(|history| history.longest_gap(from, to)));
-        let (before, gaps) = (gaps(Moment(0), stopping), gaps(stopping, end));
-        let (failed, failed_there) = (failures(elsewhere, stopping, end), failures(there, stopping, end));
+        let before = gaps(Moment(0), stopping);
+        let gaps = gaps(stopping, end);
+        let failed = failures(elsewhere, stopping, end);
+        let failed_there = failures(there, stopping, end);
         let name = format!("node-{}", node + 1);
         let rate = crate::watch::rate(&seen, Moment(0), stopping);
         self.report.detail(&format!("{name}: appends per second before"), format!("{rate:.0}"));

@@ -14,7 +14,8 @@ const RESTED_MAX: f64 = 1.5;
 impl Bench {
     pub(super) fn idle(&mut self) -> Result<(), Error> {
         let cluster = Cluster::start(self.temp_dir()?)?;
-        let (at, written) = (cluster.at(), 0..self.scale.written_conversations);
+        let at = cluster.at();
+        let written = 0..self.scale.written_conversations;
         let heartbeats = || -> Result<Vec<f64>, Error> {
             (0..NODES).map(|node| cluster.metric(node, "fastpaca_heartbeats_total")).collect()
         };
@@ -47,7 +48,8 @@ impl Bench {
             format!("≤ {}", percent(IDLE_CORE_MAX)),
             Verdict::of(most(idle) <= IDLE_CORE_MAX),
         );
-        let (written, rest) = (self.scale.written_conversations, self.scale.rest.as_secs());
+        let written = self.scale.written_conversations;
+        let rest = self.scale.rest.as_secs();
         let label = format!("the same in {rest} s after writing to {written} conversations");
         self.report.value(&label, percent(most(resting)));
         let ratio = rested.iter().sum::<f64>() / idle.iter().sum::<f64>();

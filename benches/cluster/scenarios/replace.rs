@@ -82,7 +82,8 @@ impl Bench {
         }
         let (copied, copy_end) = copy;
         let mut speed = |what, bytes: f64, seconds: f64| {
-            let (size, speed) = (megabytes(bytes as u64), bytes / seconds / 1e6);
+            let size = megabytes(bytes as u64);
+            let speed = bytes / seconds / 1e6;
             self.report.value(what, format!("{size} in {seconds:.1} s, {speed:.0} MB/s"));
             speed
         };
@@ -95,7 +96,8 @@ impl Bench {
             ("afterwards, three nodes", even, end),
             ("during the plain copy", end, copy_end),
         ] {
-            let (rate, p99) = (rate(seen, from, to), p99_ms(seen, from, to));
+            let rate = rate(seen, from, to);
+            let p99 = p99_ms(seen, from, to);
             self.report.detail(&format!("appends, {what}"), format!("{rate:.0} a second, p99 {p99:.1} ms"));
         }
         self.report.detail("attempts that failed", in_words(&failures(seen, Moment(0), end)));
@@ -109,7 +111,8 @@ impl Bench {
     /// As many clients as the other scenarios have connections, over all conversations, at the nodes that
     /// keep running.
     fn crowd_of_all(&self, cluster: &Cluster) -> Crowd {
-        let (step, at) = (CONNECTIONS, cluster.others(REPLACED));
+        let step = CONNECTIONS;
+        let at = cluster.others(REPLACED);
         let client = |number: usize| {
             let mut addresses = at.clone();
             addresses.rotate_left(number % at.len());

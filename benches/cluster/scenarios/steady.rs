@@ -37,13 +37,15 @@ impl Bench {
         request: Request,
         connections: usize,
     ) -> Result<[Load; 3], Error> {
-        let (all, leaders) = (0..self.scale.conversations, servers.cluster.leaders()?);
+        let all = 0..self.scale.conversations;
+        let leaders = servers.cluster.leaders()?;
         let led: Vec<u64> =
             all.clone().filter(|number| leaders[group_of_number(*number)] == LEADER).collect();
         if led.is_empty() {
             return Err("a node leads nothing".into());
         }
-        let (at, led) = (servers.cluster.at(), Conversations::These(led));
+        let at = servers.cluster.at();
+        let led = Conversations::These(led);
         let through = |node| self.timed(&at.through(node), request, led.clone(), connections);
         Ok([self.timed(&servers.single.at(), request, all, connections), through(LEADER), through(FOLLOWER)])
     }

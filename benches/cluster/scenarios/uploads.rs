@@ -21,14 +21,16 @@ impl Bench {
     pub(super) fn uploads(&mut self) -> Result<(), Error> {
         let cluster = self.cluster_with(0..self.scale.conversations)?;
         cluster.settle()?;
-        let (at, leaders) = (cluster.at(), cluster.leaders()?);
+        let at = cluster.at();
+        let leaders = cluster.leaders()?;
         let small = self.timed(&at, APPEND, 0..self.scale.conversations, CONNECTIONS);
         let alone = small.measure()?;
         let (uploaded, during) = std::thread::scope(|threads| {
             let measuring = threads.spawn(|| small.measure());
             (block_on(upload_until(|| measuring.is_finished(), &at.addresses)), measuring.join())
         });
-        let (measured, uploaded) = ([alone, during.map_err(|_| "the measurement panicked")??], uploaded?);
+        let measured = [alone, during.map_err(|_| "the measurement panicked")??];
+        let uploaded = uploaded?;
 
         self.report.title(&format!("Small appends while {UPLOADERS} clients upload messages of 8 MiB"));
         self.report.rows(["without uploads", "with uploads"], &measured);
@@ -51,7 +53,8 @@ async fn upload_until(is_over: impl Fn() -> bool, nodes: &[SocketAddr]) -> Resul
     let body = format!(r#"{{"event":{{"role":"user","content":[{part}]}}}}"#);
     let mut uploaders = Vec::new();
     for (number, address) in nodes.iter().cycle().take(UPLOADERS).enumerate() {
-        let (id, mut request) = (Id(number as u64), Vec::new());
+        let id = Id(number as u64);
+        let mut request = Vec::new();
         http::render(&mut request, format_args!("POST /v1/conversations/{id}/events"), "", body.as_bytes())?;
         uploaders.push((*address, request, 0));
     }

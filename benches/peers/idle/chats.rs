@@ -50,7 +50,8 @@ impl<'a> Chats<'a> {
         let spare = text.len().checked_sub(needed).ok_or_else(|| {
             format!("{count} conversations need {needed} bytes of text, and the files have {}", text.len())
         })?;
-        let (mut texts, mut start) = (Vec::new(), 0);
+        let mut texts = Vec::new();
+        let mut start = 0;
         for chat in sizes.chunks(MESSAGES) {
             for size in chat {
                 texts.push(&text[text.floor_char_boundary(start)..text.floor_char_boundary(start + size)]);
@@ -71,7 +72,8 @@ impl<'a> Chats<'a> {
 
     pub(super) fn messages(&self, chat: u64) -> Vec<Message<'a>> {
         let message = |index: usize| {
-            let (turn, place) = (index / TURN.len(), index % TURN.len());
+            let turn = index / TURN.len();
+            let place = index % TURN.len();
             let id = format!("call_{:08x}", Random::new(chat << 8 | turn as u64).below(u64::MAX));
             let role = TURN[place].0;
             let tool = if place == CALL {

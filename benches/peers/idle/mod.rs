@@ -74,7 +74,8 @@ impl Bench<'_> {
             load().timed(self.common.longest()).measure()?;
             load().timed(3 * self.common.longest()).measure()
         };
-        let (mut rounds, mut ended_early) = (Vec::new(), 0);
+        let mut rounds = Vec::new();
+        let mut ended_early = 0;
         for _ in 0..self.common.rounds() {
             let mut copy = self.node.copy(self.common)?;
             copy.0.at().create(active.clone(), CONNECTIONS)?;
@@ -93,7 +94,9 @@ impl Bench<'_> {
     }
 
     fn disk(&mut self, tables: &Tables) -> Result<(), Error> {
-        let (count, text, theirs) = (self.chats.count(), self.chats.text_bytes(), tables.disk_bytes()?);
+        let count = self.chats.count();
+        let text = self.chats.text_bytes();
+        let theirs = tables.disk_bytes()?;
         self.report.title(&format!(
             "Disk for {count} idle conversations of {MESSAGES} messages, with {} of text",
             megabytes(text)
@@ -116,7 +119,8 @@ impl Bench<'_> {
         let mut shuffled: Vec<u64> = (0..self.chats.count()).collect();
         shuffled.sort_by_cached_key(|chat| Random::new(*chat).below(u64::MAX));
         for (these, connections) in shuffled.chunks(shuffled.len() / 2).zip([1, 16]) {
-            let (read, chats) = (Request::Page { in_format: false }, Conversations::These(these.to_vec()));
+            let read = Request::Page { in_format: false };
+            let chats = Conversations::These(these.to_vec());
             let ours = self.node.0.at().load(read, chats, connections).measure()?.cpu_us();
             let theirs = tables.read_us(these, connections)?;
             self.report.value(&format!("Fastpaca, connections: {connections}"), format_args!("{ours:.0} µs"));
@@ -129,7 +133,8 @@ impl Bench<'_> {
 
     /// Each measurement searches the chats of another user, which no cache of Fastpaca has.
     fn search(&mut self, tables: &Tables) -> Result<(), Error> {
-        let (count, text) = (self.chats.count() / USERS, megabytes(self.chats.text_bytes() / USERS));
+        let count = self.chats.count() / USERS;
+        let text = megabytes(self.chats.text_bytes() / USERS);
         self.report.title(&format!("A search of {count} idle conversations with {text} that finds nothing"));
         self.node.0.restart(&[])?;
         let ours = median_ms(|user| search_ms(&self.node.0.at(), user, &format!("{ABSENT}&q_in=all"), 0))?;
@@ -164,7 +169,8 @@ impl Bench<'_> {
             self.cost(&format!("second erasure with {text} of text"), &second);
             Ok::<_, Error>([first.bytes, second.bytes])
         };
-        let (usual, tenfold) = (erasures(&pair[0])?, erasures(&pair[1])?);
+        let usual = erasures(&pair[0])?;
+        let tenfold = erasures(&pair[1])?;
         self.report.at_most("bytes written by the first, × the usual", ratio(tenfold[0], usual[0]), 1.2);
         self.report.at_most("bytes written by the second, × the usual", ratio(tenfold[1], usual[1]), 1.2);
         Ok(())
@@ -201,7 +207,9 @@ impl Bench<'_> {
     }
 
     fn cost(&mut self, label: &str, cost: &Cost) {
-        let (written, time, cpu) = (cost.bytes as f64 / 1e6, seconds(cost.time), seconds(cost.cpu));
+        let written = cost.bytes as f64 / 1e6;
+        let time = seconds(cost.time);
+        let cpu = seconds(cost.cpu);
         self.report
             .value(label, format_args!("{written:.1} MB written in {time}, {cpu} of the server's CPU"));
     }

@@ -126,7 +126,8 @@ impl IdleNode {
     /// Erases a chat and waits for the wipe. The short deadline lifts the limit on the wipe's pace.
     pub(super) fn erase(&self, chat: u64) -> Result<Cost, Error> {
         let written = self.written_when_quiet()?;
-        let (wipes, cpu) = (self.logged("wipe_finished").len(), cpu_time(self.0.process.pid())?);
+        let wipes = self.logged("wipe_finished").len();
+        let cpu = cpu_time(self.0.process.pid())?;
         self.0.at().load(Request::Erase, Conversations::These(vec![chat]), 1).send()?;
         self.wait_for("wipe_finished", wipes + 1)?;
         let elapsed_ms = self.logged("wipe_finished")[wipes]["elapsed_ms"].as_u64();
@@ -144,7 +145,8 @@ impl IdleNode {
         if let Some(previous) = since {
             command.arg("--since").arg(previous);
         }
-        let (begin, cpu) = (Instant::now(), cpu_time(self.0.process.pid())?);
+        let begin = Instant::now();
+        let cpu = cpu_time(self.0.process.pid())?;
         let output = command.output()?;
         if !output.status.success() {
             return Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr)).into());
@@ -154,7 +156,8 @@ impl IdleNode {
     }
 
     pub(super) fn disk(&self) -> Disk {
-        let (mut disk, journal) = (Disk::default(), self.0.node.data_dir().join("journal"));
+        let mut disk = Disk::default();
+        let journal = self.0.node.data_dir().join("journal");
         for path in support::files::files(self.0.node.data_dir()) {
             let part = if path.extension().is_some_and(|extension| extension == "sealed") {
                 &mut disk.sealed
@@ -188,7 +191,8 @@ impl IdleNode {
     /// it has passed to `write` since its start. The kernel's `write_bytes` would be many times too high: it
     /// counts a whole folio of up to 2 MiB after each sync, though only the changed blocks reach the disk.
     fn written_when_quiet(&self) -> Result<u64, Error> {
-        let (begin, mut last) = (Instant::now(), None);
+        let begin = Instant::now();
+        let mut last = None;
         while begin.elapsed() < WAIT_MAX {
             let dirtied = self.io("write_bytes")?;
             if last.replace(dirtied) == Some(dirtied) {

@@ -39,11 +39,13 @@ impl Client {
         self.stream.write_all(&self.outbox).await?;
         self.outbox.clear();
         self.inbox.clear();
-        let (mut left, mut at) = (std::mem::take(&mut self.queued), 0);
+        let mut left = std::mem::take(&mut self.queued);
+        let mut at = 0;
         while left > 0 {
             let (number, end) = self.number(at).await?;
             let kind = self.inbox[at];
-            (left, at) = (left - 1, end);
+            left = left - 1;
+            at = end;
             if kind == b'*' {
                 left += number;
             } else if kind == b'$' {
@@ -58,7 +60,8 @@ impl Client {
     /// Reads the line at an offset: an integer, or the length of an array or a string. Returns the number and
     /// the offset after the line.
     async fn number(&mut self, start: usize) -> Result<(usize, usize), Error> {
-        let (mut number, mut at) = (0, start);
+        let mut number = 0;
+        let mut at = start;
         loop {
             self.receive(at + 1).await?;
             match self.inbox[at] {

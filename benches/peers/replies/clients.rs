@@ -21,7 +21,9 @@ pub(super) type Chunk = [u8; CHUNK_BYTES];
 
 pub(super) fn chunk(stamp_us: u64) -> Chunk {
     let mut chunk = [b'x'; CHUNK_BYTES];
-    (chunk[0], chunk[1], chunk[CHUNK_BYTES - 1]) = (b'"', SIGIL, b'"');
+    chunk[0] = b'"';
+    chunk[1] = SIGIL;
+    chunk[CHUNK_BYTES - 1] = b'"';
     chunk[2..2 + STAMP_DIGITS].copy_from_slice(format!("{stamp_us:0STAMP_DIGITS$}").as_bytes());
     chunk
 }
@@ -207,7 +209,8 @@ impl Reader {
                 client.exchange(visit).await?;
             }
         }
-        let (mut stamps, mut searched) = (Vec::new(), self.received.len());
+        let mut stamps = Vec::new();
+        let mut searched = self.received.len();
         for at in memchr::memchr_iter(SIGIL, &self.received) {
             match self.received.get(at + 1..=at + STAMP_DIGITS) {
                 Some(digits) => stamps.push(str::from_utf8(digits)?.parse()?),

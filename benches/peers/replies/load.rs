@@ -70,15 +70,16 @@ impl Load<'_> {
             Batcher { writer, offset, chunks: 0, batches: 0 }
         };
         let mut batchers: Vec<Batcher> = writers.into_iter().enumerate().map(batcher).collect();
-        let (run, length) = (Run::start(WARM_UP), WARM_UP + self.measure);
+        let run = Run::start(WARM_UP);
+        let length = WARM_UP + self.measure;
         let chunks = length.div_duration_f64(CHUNK_EVERY) as u32;
         let next = |batcher: &mut Batcher| {
             let due = (CHUNK_EVERY * batcher.chunks).max(self.batch_every * batcher.batches);
             (batcher.chunks < chunks).then_some((batcher.offset + due, ()))
         };
         let write = async |batcher: &mut Batcher, ()| {
-            let (now, times) =
-                (run.now(), (batcher.chunks..chunks).map(|at| batcher.offset + CHUNK_EVERY * at));
+            let now = run.now();
+            let times = (batcher.chunks..chunks).map(|at| batcher.offset + CHUNK_EVERY * at);
             let batch: Vec<_> =
                 times.take_while(|due| *due <= now).map(|due| chunk(due.as_micros() as u64)).collect();
             batcher.chunks += batch.len() as u32;
@@ -91,7 +92,8 @@ impl Load<'_> {
             tokio::try_join!(run.observe(self.measure, cpu), run.paced(&mut batchers, next, write), reading)
         };
         let ([(since, before), (until, after)], (), ()) = timeout(length + DRAIN_MAX, running).await??;
-        let (cores, outcome) = ((after - before).div_duration_f64(until - since), run.outcome(length));
+        let cores = (after - before).div_duration_f64(until - since);
+        let outcome = run.outcome(length);
 
         drop(readers);
         let batches: u32 = batchers.iter().map(|batcher| batcher.batches).sum();
@@ -119,11 +121,13 @@ async fn pair(
 
 /// The median time of a reply's first chunk to its reader, and that of an append, on idle nodes.
 pub(super) async fn first_chunk(addresses: &[SocketAddr], times: usize) -> Result<[Duration; 2], Error> {
-    let (mut chunks, mut appends) = (Vec::new(), Vec::new());
+    let mut chunks = Vec::new();
+    let mut appends = Vec::new();
     for number in 0..times {
         let (mut writer, mut reader) = pair(Protocol::Requests, addresses, number).await?;
         sleep(PAUSE).await;
-        let (begun, first) = (Instant::now(), [chunk(0)]);
+        let begun = Instant::now();
+        let first = [chunk(0)];
         let arrived = async {
             while reader.stamps().await?.is_empty() {}
             Ok(begun.elapsed())
@@ -135,7 +139,8 @@ pub(super) async fn first_chunk(addresses: &[SocketAddr], times: usize) -> Resul
         let path = format!("/v1/conversations/appended-{number}");
         connection.call(format_args!("PUT {path}"), "", b"{}").await?;
         sleep(PAUSE).await;
-        let (begun, event) = (Instant::now(), br#"{"event":{"role":"user","content":"Hello"}}"#);
+        let begun = Instant::now();
+        let event = br#"{"event":{"role":"user","content":"Hello"}}"#;
         connection.call(format_args!("POST {path}/events"), "", event).await?;
         appends.push(begun.elapsed());
     }

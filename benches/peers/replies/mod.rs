@@ -67,7 +67,8 @@ pub(crate) fn run(common: &Common) -> Result<(), Error> {
 
 /// Measures only how many replies three nodes carry.
 pub(crate) fn capacity(common: &Common) -> Result<(), Error> {
-    let (mut bench, cluster) = (Bench::new(common)?, Cluster::start(common.temp_dir()?)?);
+    let mut bench = Bench::new(common)?;
+    let cluster = Cluster::start(common.temp_dir()?)?;
     bench.report.title("Replies on three nodes");
     bench.capacity(&cluster.at());
     Ok(())
@@ -102,7 +103,8 @@ pub(crate) fn retention(common: &Common) -> Result<(), Error> {
     bench.report.value("measured after", format!("{:.0?}", ended.elapsed()));
     let mut sizes = Vec::new();
     for (node, replies) in nodes.iter().zip(FINISHED) {
-        let (disk, memory) = (disk_bytes(node), node.resident_bytes()?);
+        let disk = disk_bytes(node);
+        let memory = node.resident_bytes()?;
         let [chunks, on_disk, in_memory] =
             [(replies * CHUNKS * CHUNK_BYTES) as u64, disk, memory].map(megabytes);
         let values = format!("{chunks} of chunks written; disk {on_disk}, memory {in_memory}");

@@ -54,7 +54,8 @@ impl<C: Client> Load<C> {
         };
         // A warm-up, because caches hold what the previous variant has read.
         closed_loop(Extent::AtLeast(length / 5), &mut self.clients, turn).await?;
-        let (server, own) = (Cpu::of(&self.pids), Cpu::of(&[std::process::id()]));
+        let server = Cpu::of(&self.pids);
+        let own = Cpu::of(&[std::process::id()]);
         let outcome = closed_loop(Extent::AtLeast(length), &mut self.clients, turn).await?;
         let server_cpu = Cpu::of(&self.pids).since(&server);
         if server_cpu.is_zero() {

@@ -233,8 +233,8 @@ impl Case<'_> {
         let goal =
             GOALS.iter().find(|(tokens, _)| *tokens == self.tokens && self.clients == 1 && self.nodes == 1);
         for (variant, one) in others {
-            let (what, ratio) =
-                (format!("CPU × Redis: {name}, {}", variant.label()), one.cpu_us() / redis.cpu_us());
+            let what = format!("CPU × Redis: {name}, {}", variant.label());
+            let ratio = one.cpu_us() / redis.cpu_us();
             match goal.filter(|_| variant.has_goal()) {
                 Some((_, most)) => report.at_most(&what, ratio, *most),
                 None => report.value(&what, format!("{ratio:.2}")),

@@ -37,7 +37,8 @@ impl Bench {
             let load = self.timed(&at, request, 1, CONNECTIONS);
             self.compare_with_key(&format!("Reads of {what}"), load, Load::measure, see, READ_MAX)?;
         }
-        let (what, load) = (format!("Messages to {READERS} websockets"), self.timed(&at, APPEND, 1, READERS));
+        let what = format!("Messages to {READERS} websockets");
+        let load = self.timed(&at, APPEND, 1, READERS);
         self.compare_with_key(&what, load, readers::measure, "text", FANOUT_MAX)
     }
 
@@ -51,7 +52,8 @@ impl Bench {
         most: f64,
     ) -> Result<(), Error> {
         let token = |user: usize| {
-            let (sub, id) = (user.to_string(), Id(0).to_string());
+            let sub = user.to_string();
+            let id = Id(0).to_string();
             let claims = json!({"aud": "fastpaca", "sub": sub, "exp": jwt::after(3_000.0), "conversation": id, "see": see});
             jwt::sign(&json!({"alg": "HS256", "kid": "web"}), &claims, SECRET)
         };

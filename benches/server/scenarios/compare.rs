@@ -66,11 +66,13 @@ impl Bench {
         let formats: Vec<Option<usize>> = iter::once(None).chain((0..Format::ALL.len()).map(Some)).collect();
         let mut measured = vec![Vec::new(); formats.len()];
         // So few that the messages of all of them stay in the server's cache.
-        let (count, turns) = (self.conversations / 4, self.common.rounds() * WINDOW_TURNS);
+        let count = self.conversations / 4;
+        let turns = self.common.rounds() * WINDOW_TURNS;
         for order in ORDERS {
             let servers = in_order(order, |build| {
                 let server = self.server_with(|node| node.with_server(programs[build]))?;
-                let (at, fill) = (server.at(), Request::append(MESSAGES, MESSAGE_BYTES));
+                let at = server.at();
+                let fill = Request::append(MESSAGES, MESSAGE_BYTES);
                 at.create(0..count, PREPARING_CONNECTIONS)?;
                 at.load(fill, 0..count, PREPARING_CONNECTIONS).send()?;
                 Ok(server)
@@ -97,7 +99,8 @@ impl Bench {
 
 /// Calls `of` for both builds in this order. Returns its results, that for this build first.
 fn in_order<T>(order: Builds, of: impl Fn(usize) -> Result<T, Error>) -> Result<[T; 2], Error> {
-    let (first, last) = (of(order[0])?, of(order[1])?);
+    let first = of(order[0])?;
+    let last = of(order[1])?;
     Ok(if order[0] == 0 { [first, last] } else { [last, first] })
 }
 
@@ -117,7 +120,8 @@ fn quartiles(measured: Vec<Turn>) -> String {
         values
     };
     let ratios = sorted(|[ours, theirs]| ours / theirs);
-    let (ours, theirs) = (quantile(&sorted(|turn| turn[0]), 0.5), quantile(&sorted(|turn| turn[1]), 0.5));
+    let ours = quantile(&sorted(|turn| turn[0]), 0.5);
+    let theirs = quantile(&sorted(|turn| turn[1]), 0.5);
     let [low, middle, high] = [0.25, 0.5, 0.75].map(|share| quantile(&ratios, share));
     format!("{ours:7.1} µs {theirs:7.1} µs {middle:6.2} × ({low:.2} to {high:.2})")
 }
@@ -125,6 +129,7 @@ fn quartiles(measured: Vec<Turn>) -> String {
 /// The value below which this share of the values lies, between two of them if need be.
 fn quantile(sorted: &[f64], share: f64) -> f64 {
     let at = share * (sorted.len() - 1) as f64;
-    let (below, above) = (sorted[at.floor() as usize], sorted[at.ceil() as usize]);
+    let below = sorted[at.floor() as usize];
+    let above = sorted[at.ceil() as usize];
     below + (above - below) * at.fract()
 }

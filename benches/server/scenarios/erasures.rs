@@ -17,7 +17,8 @@ const P99_MAX: f64 = 1.3;
 
 impl Bench {
     pub(super) fn erasures(&mut self) -> Result<(), Error> {
-        let (kept, rounds) = (self.conversations, self.common.rounds() as u64);
+        let kept = self.conversations;
+        let rounds = self.common.rounds() as u64;
         let erased = ERASED * kept;
         let all = kept + rounds * erased;
         let (_server, at) = self.server(all)?;

@@ -40,7 +40,8 @@ impl Bench {
         let ratio = resident as f64 / without as f64;
         self.report.at_most("resident with an indexed key, × without", ratio, RESIDENT_MAX);
 
-        let (at, of_user) = (server.at(), Request::NewestOf { users });
+        let at = server.at();
+        let of_user = Request::NewestOf { users };
         for connections in [1, CONNECTIONS] {
             // Over few conversations, the same ones are read again and again.
             let load = |request, conversations| self.timed(&at, request, conversations, connections);
@@ -93,7 +94,8 @@ impl Bench {
     /// Compares appends with and without an indexed key.
     fn indexed_appends(&mut self) -> Result<(), Error> {
         let servers = [self.server_with(|node| node)?, self.server_with(by_user)?];
-        let (both, count) = (servers.each_ref().map(Single::at), self.conversations);
+        let both = servers.each_ref().map(Single::at);
+        let count = self.conversations;
         for at in &both {
             at.load(Request::CreateFor { users: count }, 0..count, PREPARING_CONNECTIONS).send()?;
         }

@@ -25,8 +25,8 @@ impl Bench {
     pub(super) fn idle(&mut self) -> Result<(), Error> {
         let core = self.idle_core(&self.server_with(|node| node)?)?;
         self.report.title("A server with nothing to do");
-        let (target, verdict) =
-            (format!("< {:.0} %", IDLE_CORE_MAX * 100.0), Verdict::of(core < IDLE_CORE_MAX));
+        let target = format!("< {:.0} %", IDLE_CORE_MAX * 100.0);
+        let verdict = Verdict::of(core < IDLE_CORE_MAX);
         self.report.target("idle CPU, of one core", format!("{:.2} %", core * 100.0), target, verdict);
         Ok(())
     }
@@ -46,7 +46,8 @@ impl Bench {
     pub(super) fn memory(&mut self) -> Result<Single, Error> {
         // By default, this cache grows with the machine's memory.
         let server = self.server_with(|node| node.with_env("FASTPACA_MESSAGE_CACHE_BYTES", "48MiB"))?;
-        let (at, count) = (server.at(), self.many_conversations);
+        let at = server.at();
+        let count = self.many_conversations;
         self.report.title(&format!(
             "Memory and disk of {count} conversations of {FEW} messages of {SHORT_MESSAGE_BYTES} bytes"
         ));
@@ -60,7 +61,8 @@ impl Bench {
         self.report.below("resident", few_resident, RESIDENT_BYTES_MAX, megabytes);
         self.report_disk(&server, "disk per byte of message", few_bytes);
 
-        let (begin, growth) = (Instant::now(), self.common.size(5_000_000_000, 20_000_000));
+        let begin = Instant::now();
+        let growth = self.common.size(5_000_000_000, 20_000_000);
         let peak = self.grow(&server, growth)?;
         self.report.value(&format!("grown by {} in", megabytes(growth)), seconds(begin.elapsed()));
         let grown_resident = self.settled_resident(&server)?;
@@ -80,8 +82,10 @@ impl Bench {
     fn grow(&self, server: &Single, bytes: u64) -> Result<u64, Error> {
         /// The history is appended in this many parts. The memory is read after each.
         const PIECES: u64 = 20;
-        let (requests, count) = (bytes / (BATCH * MESSAGE_BYTES) as u64, self.many_conversations);
-        let (append, mut peak) = (Request::append(BATCH, MESSAGE_BYTES), 0);
+        let requests = bytes / (BATCH * MESSAGE_BYTES) as u64;
+        let count = self.many_conversations;
+        let append = Request::append(BATCH, MESSAGE_BYTES);
+        let mut peak = 0;
         for first in (0..PIECES).map(|piece| piece * count / PIECES) {
             let load = server.at().load(append, first..first + count / PIECES, CONNECTIONS);
             load.requests(requests / PIECES).scattered().send()?;

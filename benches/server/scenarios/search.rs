@@ -32,7 +32,8 @@ impl Bench {
     pub(super) fn search(&mut self) -> Result<(), Error> {
         let chats = self.common.size(2_000, 40);
         let mut server = self.server_with(|node| node.with_env("FASTPACA_INDEXED_METADATA", "user"))?;
-        let (at, all) = (server.at(), chats * USERS);
+        let at = server.at();
+        let all = chats * USERS;
         let own = Conversations::These((0..all).step_by(USERS as usize).collect());
         let append = |events| Request::append(events, TEXT_BYTES + FRAME_BYTES);
         at.load(Request::CreateFor { users: USERS }, 0..all, PREPARING_CONNECTIONS).send()?;
@@ -49,7 +50,8 @@ impl Bench {
         if let Some(postgres) = Postgres::start() {
             fill(&postgres, all)?;
             let [unicode, ascii] = ["C.utf8", "C"].map(|it| median_ms(|_| ilike_ms(&postgres, it)));
-            let (unicode, ascii) = (unicode?, ascii?);
+            let unicode = unicode?;
+            let ascii = ascii?;
             self.report.value("ILIKE", format_args!("{unicode:.1} ms"));
             self.report.value("ILIKE that folds only ASCII", format_args!("{ascii:.1} ms"));
             self.report.at_most("a search that finds nothing, × ILIKE", absent / unicode, ABSENT_MAX);
@@ -75,7 +77,8 @@ impl Bench {
         at.create(written.clone(), PREPARING_CONNECTIONS)?;
         let appends = at.load(APPEND, written, CONNECTIONS).timed(self.common.longest());
         let round = |_| {
-            let (alone, is_over) = (appends.measure()?, AtomicBool::new(false));
+            let alone = appends.measure()?;
+            let is_over = AtomicBool::new(false);
             std::thread::scope(|scope| {
                 let searches = scope.spawn(|| {
                     while !is_over.load(Ordering::Relaxed) {
@@ -100,7 +103,8 @@ impl Bench {
 
 /// Gives Postgres as much text, with each user's rows side by side, which suits it best.
 fn fill(postgres: &Postgres, conversations: u64) -> Result<(), Error> {
-    let (file, mut random) = (tempfile::NamedTempFile::new()?, Random::new(0));
+    let file = tempfile::NamedTempFile::new()?;
+    let mut random = Random::new(0);
     let mut rows = BufWriter::new(file.as_file());
     for user in 0..USERS {
         for chat in (user..conversations).step_by(USERS as usize) {

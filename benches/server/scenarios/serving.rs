@@ -20,13 +20,15 @@ impl Bench {
     pub(super) fn appends(&mut self) -> Result<(), Error> {
         let count = self.conversations;
         let floor_dir = self.common.temp_dir()?;
-        let (noop, floor) = (Reference::noop(None)?, Reference::floor(floor_dir.path())?);
+        let noop = Reference::noop(None)?;
+        let floor = Reference::floor(floor_dir.path())?;
         let (_server, at) = self.server(count)?;
         let measure = |connections| {
             let loads = [(&floor.at, APPEND), (&noop.at, APPEND), (&at, APPEND), (&at, APPEND_UNCOUNTED)];
             self.in_turns(loads.map(|(at, request)| self.timed(at, request, count, connections)))
         };
-        let (many, one) = (measure(CONNECTIONS)?, measure(1)?);
+        let many = measure(CONNECTIONS)?;
+        let one = measure(1)?;
 
         let title = format!("Durable single appends, {MESSAGE_BYTES} bytes, {count} conversations");
         let labels = ["floor", "no-op", "fastpaca, own token counts", "fastpaca, counted here"];
@@ -37,7 +39,8 @@ impl Bench {
         let verdict = if worth >= 0.5 { Verdict::Pass } else { Verdict::Void };
         self.report.target("rate of the floor, × no-op", format!("{worth:.2}"), "≥ 0.5", verdict);
         for (name, fastpaca) in [("own token counts", own), ("counted here", counted)] {
-            let (rate, p99) = (fastpaca.rate() / floor.rate(), fastpaca.p99_us() / floor.p99_us());
+            let rate = fastpaca.rate() / floor.rate();
+            let p99 = fastpaca.p99_us() / floor.p99_us();
             self.report.at_least(&format!("append rate, {name}, × floor"), rate, RATE_OF_FLOOR_MIN);
             self.report.at_most(&format!("append p99, {name}, × floor"), p99, 3.0);
         }
@@ -65,9 +68,11 @@ impl Bench {
         self.report.row("the same bytes appended to a file", &file, BATCH as u64, &file);
         self.report.row("fastpaca, own token counts", &own, BATCH as u64, &file);
         self.report.row("fastpaca, counted here", &counted, BATCH as u64, &file);
-        let (rate, floor) = (own.rate() * BATCH as f64, file.rate() * BATCH as f64);
+        let rate = own.rate() * BATCH as f64;
+        let floor = file.rate() * BATCH as f64;
         let least = BATCH_EVENTS_PER_SECOND.min(0.5 * floor);
-        let (target, verdict) = (format!("≥ {least:.0}"), Verdict::of(rate >= least));
+        let target = format!("≥ {least:.0}");
+        let verdict = Verdict::of(rate >= least);
         self.report.target("batch appends, events per second", format!("{rate:.0}"), target, verdict);
         Ok(())
     }
@@ -82,7 +87,8 @@ impl Bench {
             file.append(&body).await;
             Ok(Response::default())
         };
-        let (extent, before) = (Extent::AtLeast(self.common.longest() / 3), cpu_time(std::process::id())?);
+        let extent = Extent::AtLeast(self.common.longest() / 3);
+        let before = cpu_time(std::process::id())?;
         let outcome = block_on(closed_loop(extent, &mut [(); CONNECTIONS], append))?;
         let cpu_of_each = vec![cpu_time(std::process::id())? - before];
         Ok(Measured { outcome, cpu_of_each, load_cpu: Duration::ZERO })
@@ -118,7 +124,8 @@ impl Bench {
             "Windows of the newest 50 of {} messages, {bytes} bytes a response, {count} conversations, {CONNECTIONS} connections",
             2 * BATCH
         ));
-        let (ratio, cold_p99_ms) = (hot.rate() / noop.rate(), cold.p99_us() / 1e3);
+        let ratio = hot.rate() / noop.rate();
+        let cold_p99_ms = cold.p99_us() / 1e3;
         let labels = ["no-op of the same size", "fastpaca, hot", "fastpaca, each once after a restart"];
         self.report.rows(labels, &[noop, hot, cold]);
         self.report.at_least("window rate, hot, × no-op", ratio, 0.6);

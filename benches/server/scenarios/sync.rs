@@ -10,7 +10,8 @@ const SYNC_MAX: f64 = 3.0;
 
 impl Bench {
     pub(super) fn sync(&mut self) -> Result<(), Error> {
-        let (chats, rounds) = (self.common.size(40, 4), self.common.size(20, 2) as usize);
+        let chats = self.common.size(40, 4);
+        let rounds = self.common.size(20, 2) as usize;
         let (_server, at) = self.server(chats)?;
         let cpu_us = |request| Ok::<_, Error>(at.load(request, 0..chats, 1).measure()?.cpu_us());
         cpu_us(Request::Sync { messages: KNOWN })?;

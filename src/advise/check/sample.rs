@@ -116,7 +116,8 @@ pub(super) mod tests {
     use super::*;
 
     pub(in crate::advise::check) fn sampled(before: &str, after: &str) -> NodeSamples {
-        let (before, after) = (Sample::parse(before), Sample::parse(after));
+        let before = Sample::parse(before);
+        let after = Sample::parse(after);
         NodeSamples { name: "n".into(), before, after, seconds: 10.0, at: 1_000_000.0 }
     }
 

@@ -33,7 +33,8 @@ fn the_formula_of_every_rule_gives_the_values_of_the_plan() {
     let plans: Vec<_> =
         plans().into_iter().map(|plan| (Facts::of(&plan), Formulas::of(&plan), plan)).collect();
     for rule in RULES {
-        let (mut made, mut found) = (BTreeSet::new(), BTreeSet::new());
+        let mut made = BTreeSet::new();
+        let mut found = BTreeSet::new();
         for (facts, formulas, plan) in &plans {
             for step in formulas.worked(rule).map(|worked| worked.steps).unwrap_or_default() {
                 // Names without a dot are intermediate values.

@@ -194,7 +194,8 @@ mod tests {
     }
 
     fn reached() -> Reached {
-        let (appends, windows) = (requests(), requests());
+        let appends = requests();
+        let windows = requests();
         Reached { seconds: 20.0, appends, windows, streams_due: 10, streams_open: 10, ..Reached::default() }
     }
 

@@ -37,7 +37,8 @@ pub fn report(trial: &Trial) -> Document {
 fn reached(reached: &Reached) -> Section {
     let seconds = reached.seconds;
     let row = |what: &str, requests: &Requests, signal: Signal| {
-        let ([due, completed, failed], limit) = (requests.shown(seconds), of(signal));
+        let [due, completed, failed] = requests.shown(seconds);
+        let limit = of(signal);
         let [p50, p95, p99] = [requests.p50_ms, requests.p95_ms, requests.p99_ms].map(|ms| limit.show(ms));
         [what.to_owned(), due, completed, failed, p50, p95, p99, limit.show(limit.first_limit())]
     };

@@ -89,8 +89,9 @@ impl Access {
     fn verify_link(&self, path: &str, link: &str) -> Option<(Principal, u64)> {
         let (until, rest) = link.split_once('.')?;
         let (name, tag) = rest.split_once('.')?;
-        let (until, name, tag) =
-            (until.parse().ok()?, URL_SAFE_NO_PAD.decode(name).ok()?, URL_SAFE_NO_PAD.decode(tag).ok()?);
+        let until = until.parse().ok()?;
+        let name = URL_SAFE_NO_PAD.decode(name).ok()?;
+        let tag = URL_SAFE_NO_PAD.decode(tag).ok()?;
         let principal = match std::str::from_utf8(&name).ok()? {
             "" => Principal::Root,
             name => Principal::Key(self.named.as_ref()?.by_name(name)?),

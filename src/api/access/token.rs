@@ -65,7 +65,8 @@ impl Token {
 
     /// Whether the token may be used now, and in this carrier.
     pub(super) fn check_use(&self, carrier: Carrier, is_stream: bool) -> Result<(), ApiError> {
-        let (claims, now) = (&self.claims, now_ms());
+        let claims = &self.claims;
+        let now = now_ms();
         if now > claims.expires_ms.saturating_add(LEEWAY_MS) {
             return Err(ApiError::TokenExpired);
         }

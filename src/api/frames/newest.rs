@@ -167,7 +167,8 @@ mod tests {
     #[test]
     fn an_entry_goes_with_its_last_stream() {
         let followed = Followed::default();
-        let (first, second) = (followed.join(audience("a")), followed.join(audience("a")));
+        let first = followed.join(audience("a"));
+        let second = followed.join(audience("a"));
         assert!(Arc::ptr_eq(&first, &second));
         let other = followed.join(audience("b"));
         assert!(!Arc::ptr_eq(&first, &other));

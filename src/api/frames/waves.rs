@@ -72,12 +72,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_task_that_woke_after_a_crowd_runs_before_most_of_it() {
-        let (waves, passed) = (Waves::default(), Arc::new(AtomicUsize::new(0)));
+        let waves = Waves::default();
+        let passed = Arc::new(AtomicUsize::new(0));
         // The second crowd comes after the task that released the first has ended.
         for before in [0, TASKS] {
             let mut crowd = JoinSet::new();
             for _ in 0..TASKS {
-                let (waves, passed) = (waves.clone(), passed.clone());
+                let waves = waves.clone();
+                let passed = passed.clone();
                 crowd.spawn(async move {
                     waves.turn(TASKS).await;
                     passed.fetch_add(1, Relaxed);

@@ -93,7 +93,8 @@ pub(crate) async fn append(
     // The messages are copies. They take over the body's share of the memory limit.
     body.bytes = Bytes::new();
     scope.app.uploads.admit(&messages).await?;
-    let (is_batch, mut conditions) = (options.is_batch, conditions.with_if_replying(options.if_replying)?);
+    let is_batch = options.is_batch;
+    let mut conditions = conditions.with_if_replying(options.if_replying)?;
     options.queues = conditions.take_queue(options.queues)?;
     let started = Instant::now();
     let has_ids = !options.event_ids.is_empty();

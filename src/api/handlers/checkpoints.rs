@@ -52,7 +52,9 @@ pub(crate) async fn read(
         key: format!("{:016x}", entry.key),
         data: entry.data.map(|data| STANDARD.encode(data)),
     });
-    let (reset, cursor, has_more) = (page.is_reset, text_of(page.cursor), page.has_more);
+    let reset = page.is_reset;
+    let cursor = text_of(page.cursor);
+    let has_more = page.has_more;
     Ok(response::json(
         StatusCode::OK,
         &CheckpointPage { reset, entries: entries.collect(), cursor, has_more },
@@ -67,7 +69,9 @@ pub(crate) async fn write(
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
     let (change, if_version) = request::checkpoints(&body.bytes)?;
-    let (seen, added, creates) = (change.cursor, change.add.len() as u64, change.create.is_some());
+    let seen = change.cursor;
+    let added = change.add.len() as u64;
+    let creates = change.create.is_some();
     let action = Action::WriteCheckpoints(Box::new(change));
     let outcome = if creates {
         conditions.propose_or_create(&scope, &id, if_version, action).await?

@@ -201,7 +201,8 @@ impl Compaction {
         range: CompactRange,
         if_version: Option<u64>,
     ) -> Result<Outcome, ApiError> {
-        let (replacement, read_version) = (self.replacement.clone(), self.options.read_version);
+        let replacement = self.replacement.clone();
+        let read_version = self.options.read_version;
         Ok(scope
             .app
             .shards

@@ -55,7 +55,8 @@ pub(crate) async fn edit(
         let message = request.read(&json, dialect)?;
         let content = message.event_id.map_or(1, |own| own.content);
         let message = counter.count(vec![message], request.estimator)?.remove(0);
-        let (idempotency, from_bodies) = (request.idempotency, FromBodies::default());
+        let idempotency = request.idempotency;
+        let from_bodies = FromBodies::default();
         let edit = EditEvent { seq: old.seq, at_version, message, content, idempotency, from_bodies };
         Ok((edit, request.if_version, request.if_replying))
     };

@@ -92,8 +92,9 @@ pub(crate) async fn read(
         messages.iter_mut().for_each(|message| message.part_tokens.clear());
     }
     let patches = patches.into_iter().map(|(seq, patch)| {
-        let (after_seq, seq, metadata) =
-            (last_seq.unwrap_or(seq), Some(seq), Some(serde_json::from_slice(&patch)?));
+        let after_seq = last_seq.unwrap_or(seq);
+        let seq = Some(seq);
+        let metadata = Some(serde_json::from_slice(&patch)?);
         Ok(Edit { r#type: "metadata", after_seq, from_seq: seq, to_seq: seq, metadata, ..Edit::default() })
     });
     let edits = edits.into_iter().filter_map(|edit| Edit::of(edit, &messages)).chain(patches);
@@ -122,7 +123,8 @@ pub(crate) async fn relate(
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
     let (relation, appends, if_version) = request::relation(&body.bytes)?;
-    let (mut action, mut if_version) = (Action::Relate(relation), conditions.if_version(if_version)?);
+    let mut action = Action::Relate(relation);
+    let mut if_version = conditions.if_version(if_version)?;
     if appends {
         let planned = scope.app.shards.plan_copies(&id, relation).await?;
         let (copies, last_seq, current) = planned.ok_or(ApiError::NotFound)?;

@@ -171,7 +171,8 @@ pub(crate) struct EventRequest {
 
 impl FromQuery for EventRequest {
     fn from_query(params: &Query<'_>) -> Result<EventRequest, ApiError> {
-        let (with_versions, links) = (params.flag("versions", false)?, params.wants_links()?);
+        let with_versions = params.flag("versions", false)?;
+        let links = params.wants_links()?;
         Ok(EventRequest {
             format: params.format()?,
             options: ReadOptions::from_query(params)?,
@@ -204,8 +205,8 @@ pub(super) async fn find(
         seq = found.earlier.into_iter().chain(seq).rfind(|seq| *seq <= last_seq);
     }
     let Some(seq) = seq else { return Ok((None, as_fresh)) };
-    let (page, viewer) =
-        (scope.events(id, EventsQuery::only(seq), as_fresh).await?, scope.viewer(id, false)?);
+    let page = scope.events(id, EventsQuery::only(seq), as_fresh).await?;
+    let viewer = scope.viewer(id, false)?;
     Ok((page.events.iter().find_map(|event| Some(viewer.event(event)?.seq)), as_fresh))
 }
 

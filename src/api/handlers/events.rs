@@ -340,7 +340,8 @@ impl FromRequestParts<Scope> for EventsRequest {
 
     async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<EventsRequest, ApiError> {
         let params = &Query::new(head.uri.query());
-        let (search, links) = (params.search(scope.principal.view())?.map(Box::new), params.wants_links()?);
+        let search = params.search(scope.principal.view())?.map(Box::new);
+        let links = params.wants_links()?;
         let branch = params.number("branch", 0..=u64::MAX)?.map(Selection::Branch);
         let searched = params.searched_versions()?.filter(|_| search.is_some());
         if branch.is_some() && searched.is_some() {
@@ -382,7 +383,8 @@ impl FromRequestParts<Scope> for EventsRequest {
         if wait.is_some() && (cursor.is_none() || !ascending) {
             return Err(ApiError::InvalidRequest("wait needs a cursor and order=asc".into()));
         }
-        let (format, options) = (params.format()?, ReadOptions::from_query(params)?);
+        let format = params.format()?;
+        let options = ReadOptions::from_query(params)?;
         Ok(EventsRequest { query, named, found_at: None, format, links, options, wait })
     }
 }

@@ -63,7 +63,9 @@ pub(super) async fn lines(
     check_generation(&first, found_at)?;
     check_branch(&query, &first)?;
     fix_range(&mut query, first.last_seq);
-    let (shards, version, first_version) = (scope.app.shards.clone(), first.version, first.first_version);
+    let shards = scope.app.shards.clone();
+    let version = first.version;
+    let first_version = first.first_version;
     let mut export = Export {
         shards,
         viewer: scope.viewer(&id, links)?,
@@ -164,7 +166,8 @@ impl Export {
     }
 
     fn broken_off(&self, why: &BrokenOff) -> io::Error {
-        let (id, seq) = (self.id.as_str(), self.query.cursor);
+        let id = self.id.as_str();
+        let seq = self.query.cursor;
         match why {
             BrokenOff::Unreadable(error) => {
                 tracing::error!(event = "export_broken_off", conversation_id = id, seq, %error);

@@ -149,8 +149,9 @@ pub(crate) struct HistoryFrom {
 
 impl FromQuery for HistoryFrom {
     fn from_query(params: &Query<'_>) -> Result<HistoryFrom, ApiError> {
-        let (version, key, keys) =
-            (number(params, "version")?, number(params, "key")?, number(params, "keys")?);
+        let version = number(params, "version")?;
+        let key = number(params, "key")?;
+        let keys = number(params, "keys")?;
         let seen = CheckpointCursor { epoch: number(params, "epoch")?, number: number(params, "entry")? };
         let checkpoints = (seen.epoch > 0).then_some(seen);
         Ok(HistoryFrom { cursor: Cursor { version, key, keys, checkpoints }, id: id(params)? })
@@ -169,7 +170,8 @@ impl FromQuery for Groups {
             let numbers = params.text(name)?.unwrap_or_default().split_terminator(',');
             numbers.map(|number| whole_number(name, number, 0..=GROUPS - 1)).collect()
         };
-        let (current, stale) = (groups("current")?, groups("stale")?);
+        let current = groups("current")?;
+        let stale = groups("stale")?;
         Ok(Groups { stale: stale.difference(&current).copied().collect(), current: Vec::from_iter(current) })
     }
 }
@@ -180,7 +182,8 @@ pub(crate) struct ErasuresSince(ErasuresQuery);
 impl FromQuery for ErasuresSince {
     fn from_query(params: &Query<'_>) -> Result<ErasuresSince, ApiError> {
         let group = group(params)?;
-        let (after, since_ms) = (number(params, "after")?, number(params, "since_ms")?);
+        let after = number(params, "after")?;
+        let since_ms = number(params, "since_ms")?;
         let is_local = ReadOptions::from_query(params)?.consistency == Consistency::Local;
         Ok(ErasuresSince(ErasuresQuery { group, after, since_ms, is_local }))
     }

@@ -39,7 +39,8 @@ pub(crate) async fn list(State(scope): State<Scope>, _: AcceptsJson, uri: Uri) -
     }
     let Some(mut search) = search else { return respond(&scope, &scope.app.shards.list(query).await?) };
     search.searcher = scope.principal.searcher((&query.prefix, &query.metadata));
-    let (order, metadata_keys) = (query.order, scope.principal.visible_metadata().map(<[String]>::to_vec));
+    let order = query.order;
+    let metadata_keys = scope.principal.visible_metadata().map(<[String]>::to_vec);
     let page = scope
         .app
         .shards

@@ -35,8 +35,8 @@ pub(crate) async fn report(
 ) -> Result<Response, ApiError> {
     let OverflowReport { receipt, overflow, added_tokens, if_version } = OverflowReport::parse(&body.bytes)?;
     let overflow = overflow.ok_or(ApiError::NotAnOverflow)?;
-    let (max_tokens, context_tokens) =
-        (overflow.max_tokens(receipt, added_tokens.into()), overflow.context_tokens);
+    let max_tokens = overflow.max_tokens(receipt, added_tokens.into());
+    let context_tokens = overflow.context_tokens;
     match conditions.propose(&scope, &id, if_version, Action::Overflow { max_tokens }).await? {
         Outcome::Written(Written { version, .. }) => {
             Ok(response::json(StatusCode::OK, &OverflowRecorded { version, max_tokens, context_tokens }))

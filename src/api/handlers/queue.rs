@@ -71,7 +71,8 @@ pub(crate) async fn read(
     Params(options): Params<ReadOptions>,
     uri: Uri,
 ) -> Result<Response, ApiError> {
-    let (format, viewer) = (Query::new(uri.query()).format()?, scope.viewer(&id, false)?);
+    let format = Query::new(uri.query()).format()?;
+    let viewer = scope.viewer(&id, false)?;
     let QueuePage { version, state, messages } =
         scope.app.shards.queue(&id, options).await?.ok_or(ApiError::NotFound)?;
     let as_event = |Queued { number, queued_at_ms, message, .. }| StoredEvent {

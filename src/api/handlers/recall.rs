@@ -78,7 +78,8 @@ async fn find(
     let search = Search { searcher: scope.principal.searcher(id), ..search };
     let mut has_skipped_trimmed = false;
     for _ in 0..SCANS_MAX {
-        let (words, search) = (search.text.clone(), Some(Box::new(search.clone())));
+        let words = search.text.clone();
+        let search = Some(Box::new(search.clone()));
         let query =
             EventsQuery { cursor, descending: true, limit: HITS_MAX, search, ..EventsQuery::default() };
         let page = events(scope, id, query, options).await?;

@@ -41,7 +41,9 @@ pub(super) async fn create(
     let (event_ids, messages) = scope.app.body_parser.parse(&list, read).await?;
     scope.app.uploads.admit(&messages).await?;
     // Without messages, no key is remembered by which a retry could be told from another conversation.
-    let (is_empty, idempotency, create) = (messages.is_empty(), Some(shared.idempotency()), Some(settings));
+    let is_empty = messages.is_empty();
+    let idempotency = Some(shared.idempotency());
+    let create = Some(settings);
     let write = Write { messages, event_ids, idempotency, create, keep_ids: true, ..Write::default() };
     match conditions
         .if_absent()
@@ -65,8 +67,9 @@ pub(super) async fn create(
 
 /// The messages that the token shows, as a JSON array.
 async fn shown(scope: &Scope, shared: &SharedVersion) -> Result<Bytes, ApiError> {
-    let (shards, options, limit_bytes) =
-        (&scope.app.shards, ReadOptions::default(), scope.app.limits.batch_bytes);
+    let shards = &scope.app.shards;
+    let options = ReadOptions::default();
+    let limit_bytes = scope.app.limits.batch_bytes;
     if shared.fingerprint.is_some()
         && shards.fingerprint(&shared.id, shared.at_version, options).await? != shared.fingerprint
     {
@@ -78,7 +81,8 @@ async fn shown(scope: &Scope, shared: &SharedVersion) -> Result<Bytes, ApiError>
         limit_bytes: 1 << 20,
         ..EventsQuery::default()
     };
-    let (mut messages, mut bytes) = (Vec::new(), 0);
+    let mut messages = Vec::new();
+    let mut bytes = 0;
     loop {
         let page = shards.events(&shared.id, query.clone(), options).await?.ok_or(ApiError::NotFound)?;
         for event in &page.events {

@@ -91,7 +91,8 @@ pub(crate) async fn sync(
     let body = returned::with_files(&scope, body, Purpose::Sync(&id)).await?;
     let request = scope.app.body_parser.parse(&body, |bytes, _| Ok(SyncRequest::parse(bytes)?)).await?;
     let mut conditions = conditions.with_if_replying(request.if_replying)?;
-    let (if_version, query) = (conditions.take_version(request.if_version)?, request.query);
+    let if_version = conditions.take_version(request.if_version)?;
+    let query = request.query;
     let request = Arc::new(request);
     let mut syncing = Syncing { scope: &scope, id: &id, body: &body, request, query, conditions, if_version };
     for _ in 0..ATTEMPTS_MAX {
@@ -185,7 +186,8 @@ impl Syncing<'_> {
 
     async fn plan(&self, log: Option<ComparedLog>) -> Result<Planned, ApiError> {
         self.check_base(log.as_ref()).await?;
-        let (request, bytes_max) = (self.request.clone(), self.scope.app.limits.body_bytes);
+        let request = self.request.clone();
+        let bytes_max = self.scope.app.limits.body_bytes;
         let version = log.as_ref().map(|log| log.version);
         let is_base_erased =
             self.query.base_version.is_some() && log.as_ref().is_none_or(|log| !log.has_base);
@@ -226,7 +228,8 @@ impl Syncing<'_> {
                 return Ok(Synced { version, ..response });
             }
             self.scope.app.uploads.admit(&write.messages).await?;
-            let (changes, action) = (write.changes_transcript(), Action::Write(Box::new(write)));
+            let changes = write.changes_transcript();
+            let action = Action::Write(Box::new(write));
             let guarded = if version.is_some() { conditions.clone() } else { conditions.clone().if_absent() };
             let written = match guarded.propose_or_create(self.scope, self.id, version, action).await? {
                 Outcome::Written(written) => written,
@@ -280,7 +283,8 @@ fn is_earlier(written: &Written, version: Option<u64>) -> bool {
 
 impl Synced {
     fn repeating(Written { seqs, version, created, .. }: Written) -> Synced {
-        let (seq, created) = (seqs.last().copied(), created.then_some(true));
+        let seq = seqs.last().copied();
+        let created = created.then_some(true);
         Synced { version, seq, appended: seqs, created, deduped: Some(true), ..Synced::default() }
     }
 }
@@ -293,13 +297,15 @@ fn plan(
     may_copy: bool,
     one_bytes_max: usize,
 ) -> Result<Planned, NotParsed> {
-    let (version, events) = (log.map(|log| log.version), log.map_or(&[][..], |log| &log.events));
+    let version = log.map(|log| log.version);
+    let events = log.map_or(&[][..], |log| &log.events);
     counter.may_read(events.iter().map(|event| event.message.len()).sum())?;
     let events = events.iter().map(|event| match str::from_utf8(&event.message) {
         Ok(message) => Ok(event.with(message)),
         Err(error) => Err(ApiError::Internal(format!("stored message {}: {error}", event.seq))),
     });
-    let (events, messages) = (events.collect::<Result<Vec<_>, _>>()?, request.messages(bytes));
+    let events = events.collect::<Result<Vec<_>, _>>()?;
+    let messages = request.messages(bytes);
     let history = request.history(&messages);
     let plan = sync::plan(history, &events).or_else(|why| {
         // An invalid message differs from every event.
@@ -321,7 +327,8 @@ fn plan(
         if event_ids.iter().all(Option::is_none) {
             event_ids.clear();
         }
-        let (keep_ids, messages) = (!event_ids.is_empty(), counter.count(batch, request.estimator)?);
+        let keep_ids = !event_ids.is_empty();
+        let messages = counter.count(batch, request.estimator)?;
         // The comparison has decided what is new, so the write deduplicates nothing.
         writes.push(Write { messages, event_ids, keep_ids, copies, ..Write::default() });
     }

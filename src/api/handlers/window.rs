@@ -54,17 +54,20 @@ async fn respond(
     cached: ConditionalGet,
     call: Option<&Received>,
 ) -> Result<Response, ApiError> {
-    let (started, mut window) = (Instant::now(), request.window);
+    let started = Instant::now();
+    let mut window = request.window;
     // The guard and the condition refer to the current version. The window itself may be of an older one.
     let described = scope.app.shards.describe(id, window.options).await?.ok_or(ApiError::NotFound)?;
-    let (current, revision) = (described.version, Revision::from(&described));
+    let current = described.version;
+    let revision = Revision::from(&described);
     request.check_version(current)?;
     if cached.has(revision) {
         return Ok(cached.not_modified(revision));
     }
     let mut model = request.model.clone();
     if let Some(call) = call {
-        let (format, asked) = (window.target.map(|target| target.format), window.query.budget_tokens);
+        let format = window.target.map(|target| target.format);
+        let asked = window.query.budget_tokens;
         scope.app.shards.check_knows_auto()?;
         let (whole, posted_model) =
             WholeRequest::read(&scope.app.body_parser, call, format, described.token_budget, asked).await?;
@@ -159,7 +162,8 @@ pub(crate) struct WindowRequest {
 impl FromQuery for WindowRequest {
     fn from_query(params: &Query<'_>) -> Result<WindowRequest, ApiError> {
         let format = params.format()?;
-        let (strict, names) = (params.flag("strict", false)?, params.flag("names", false)?);
+        let strict = params.flag("strict", false)?;
+        let names = params.flag("names", false)?;
         if strict && format != Some(Format::OpenaiChat) {
             return Err(ApiError::InvalidRequest("strict=true requires format=openai-chat".into()));
         }

@@ -93,7 +93,8 @@ mod tests {
         for line_end in ["\n", "\r\n", "\r"] {
             let stream = stream.replace('\n', line_end);
             for size in 1..=stream.len() {
-                let (mut reader, mut events) = (EventReader::default(), Vec::new());
+                let mut reader = EventReader::default();
+                let mut events = Vec::new();
                 for mut piece in stream.as_bytes().chunks(size) {
                     events.extend(std::iter::from_fn(|| reader.next(&mut piece)));
                 }

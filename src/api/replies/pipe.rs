@@ -103,7 +103,9 @@ struct Pipe {
 impl Pipe {
     /// Writes the whole body, and ends the reply.
     async fn relay(&self, inlet: &mut Inlet, from: u64) -> Result<ReplyInfo, ApiError> {
-        let (app, id, reply) = (&self.scope.app, &self.id, &self.reply.id);
+        let app = &self.scope.app;
+        let id = &self.id;
+        let reply = &self.reply.id;
         let next = match self.write_all(inlet, from).await {
             Err(ApiError::ReplyEnded(_)) => return read::ended(&self.scope, id, &self.reply).await,
             written => written?,
@@ -240,7 +242,8 @@ impl Inlet {
         while let Some(event) = self.events.next(&mut bytes) {
             self.push(event, scope)?;
         }
-        let (held, bytes_max) = (self.events.held_bytes(), scope.app.limits.body_bytes);
+        let held = self.events.held_bytes();
+        let bytes_max = scope.app.limits.body_bytes;
         if held > bytes_max + "data: ".len() {
             return Err(chunk_too_large(bytes_max));
         }

@@ -46,8 +46,8 @@ pub(crate) async fn open(
         if is_current { None } else { Some(ReplyName::from_request_parts(&mut head, &scope).await?.0) };
     let query = Query::new(head.uri.query());
     let lens = Lens::new(scope.principal.view(), &query)?;
-    let (from, after_version) =
-        (query.number("from", 0..=u64::MAX)?, query.number("after_version", 0..=u64::MAX)?);
+    let from = query.number("from", 0..=u64::MAX)?;
+    let after_version = query.number("after_version", 0..=u64::MAX)?;
     // A client that reconnects automatically repeats the URL, whose `current` may now mean another reply.
     let resumed =
         last_event_id(&head.headers)?.filter(|(reply, _)| named.as_ref().is_none_or(|id| id == reply));
@@ -202,7 +202,9 @@ impl Replay {
 
     /// If there is no memory for the block, the chunks are read again later.
     fn chunks_block(&mut self, from: u64, chunks: &[Bytes]) -> Result<Bytes, ReadError> {
-        let (app, format, reply) = (&self.scope.app, self.focus.format(), self.reply.id.as_str());
+        let app = &self.scope.app;
+        let format = self.focus.format();
+        let reply = self.reply.id.as_str();
         let mut block = Vec::with_capacity(chunks.iter().map(|chunk| chunk.len() + reply.len() + 32).sum());
         let mut attempts = self.attempts.clone();
         for (chunk, number) in chunks.iter().zip(from..) {

@@ -148,7 +148,8 @@ pub(crate) async fn chunks(
     }
     let _permit = StreamPermit::to_write_reply(&scope)?;
     let BatchBody(body) = BatchBody::from_request(request, &scope).await?;
-    let (whole, bytes_max) = (body.bytes.clone(), scope.app.limits.body_bytes);
+    let whole = body.bytes.clone();
+    let bytes_max = scope.app.limits.body_bytes;
     let parse = move |_: &[u8], _: &Counter<'_>| Ok(request::chunks(&whole, writer.format, bytes_max)?);
     let chunks = scope.app.body_parser.parse(&body, parse).await?;
     // With a default, every batch but the first would be skipped as a repetition.
@@ -184,7 +185,8 @@ pub(super) async fn commit(
     from: u64,
     chunks: &[Bytes],
 ) -> Result<ChunksWritten, ApiError> {
-    let (started, metrics) = (Instant::now(), &scope.app.metrics);
+    let started = Instant::now();
+    let metrics = &scope.app.metrics;
     let sampled = sampled(scope, id, reply, writer, from, chunks).await?;
     let stored = sampled.as_deref().unwrap_or(chunks);
     let with_receipts = with_receipts(scope, stored).await;

@@ -70,7 +70,8 @@ fn is_object(kind: &Value) -> bool {
 }
 
 fn document() -> OpenApi {
-    let (mut paths, mut components) = (Paths::new(), Components::new());
+    let mut paths = Paths::new();
+    let mut components = Components::new();
     // The mixed dialect is left out: the document already has each of its routes twice.
     for route in routes::api().filter(|route| route.dialect != Dialect::Mixed) {
         let Some(doc) = route.doc else { continue };
@@ -124,7 +125,8 @@ mod tests {
     /// compile it, and guess one of several alternatives.
     #[test]
     fn schemas_are_of_the_kind_that_generated_clients_keep_whole() {
-        let (mut objects, mut integers) = (0, 0);
+        let mut objects = 0;
+        let mut integers = 0;
         visit(&json(), &mut |schema| {
             let kind = schema.get("type").map(|kinds| kinds.get(0).unwrap_or(kinds));
             let is = |wanted: &str| kind.is_some_and(|kind| kind == wanted);

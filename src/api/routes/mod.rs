@@ -60,7 +60,8 @@ where
     H: Handler<T, Scope, Future = BoxFuture<'static, Response>>,
 {
     let handler = Arc::new(move |request, scope| handler.clone().call(request, scope));
-    let (template, dialect) = (Template(path), Dialect::Conversations);
+    let template = Template(path);
+    let dialect = Dialect::Conversations;
     Route { method, template, dialect, right, class, doc: None, handler }
 }
 

@@ -95,7 +95,8 @@ impl Source {
         // somebody follows a conversation.
         let watcher = shards.watch(&id)?;
         let described = shards.describe(&id, ReadOptions::default()).await?.ok_or(ApiError::NotFound)?;
-        let (first_version, current) = (described.first_version, described.version);
+        let first_version = described.first_version;
+        let current = described.version;
         let position = cursor.unwrap_or(current).clamp(first_version, current);
         let newest = scope.app.followed.join((id.clone(), scope.dialect, viewer.clone(), include_events));
         let mut source = Source {

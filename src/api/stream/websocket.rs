@@ -83,7 +83,8 @@ pub(super) fn respond(
         .write_buffer_size(WRITE_BUFFER_BYTES)
         .max_write_buffer_size(WRITE_BUFFER_BYTES_MAX);
     let connection = request.extensions_mut().remove::<Arc<ConnectionPermit>>();
-    let (upgrade, Scope { app, principal, .. }) = (hyper::upgrade::on(request), scope.clone());
+    let upgrade = hyper::upgrade::on(request);
+    let Scope { app, principal, .. } = scope.clone();
     tokio::spawn(async move {
         let _held = (permit, connection);
         let Ok(upgraded) = upgrade.await else { return };
@@ -192,7 +193,8 @@ async fn write(
 
 /// Writes a frame as one text message.
 async fn feed(sink: &mut SplitSink<WebSocket, Message>, frame: Frame) -> Result<(), Error> {
-    let (mut rest, mut kind) = (frame.text, Data::Text);
+    let mut rest = frame.text;
+    let mut kind = Data::Text;
     while rest.len() > FRAGMENT_BYTES {
         let fragment = Fragment::message(rest.split_to(FRAGMENT_BYTES), OpCode::Data(kind), false);
         sink.feed(Message::Frame(fragment)).await?;

@@ -106,13 +106,15 @@ mod tests {
         let text: Vec<u8> = (0..=255).cycle().take(1_000).collect();
         for written in [1, 9, 10, 11, 640] {
             let mut body = Gathered::for_http1(guarded(Body::from(text.clone()), 10, || ()));
-            let (mut sizes, mut sent) = (Vec::new(), Vec::new());
+            let mut sizes = Vec::new();
+            let mut sent = Vec::new();
             while let Some(frame) = body.frame().await {
                 let mut pieces = frame.unwrap().into_data().ok().unwrap();
                 sizes.push(pieces.remaining());
                 while pieces.has_remaining() {
                     let mut slices = [IoSlice::new(&[]); PIECES_MAX];
-                    let (count, before) = (pieces.chunks_vectored(&mut slices), sent.len());
+                    let count = pieces.chunks_vectored(&mut slices);
+                    let before = sent.len();
                     sent.extend(slices[..count].iter().flat_map(|slice| slice.iter().copied()).take(written));
                     pieces.advance(sent.len() - before);
                 }

@@ -60,7 +60,8 @@ pub(crate) struct Timeouts {
 impl Limits {
     pub(crate) fn of(config: &Config) -> Limits {
         let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
-        let (rate, burst) = (config.rate_limit_per_second, config.rate_limit_burst);
+        let rate = config.rate_limit_per_second;
+        let burst = config.rate_limit_burst;
         Limits {
             body_bytes: bytes(config.body_max_bytes),
             batch_bytes: bytes(config.batch_body_max_bytes),

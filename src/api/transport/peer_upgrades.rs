@@ -91,7 +91,8 @@ impl PeerUpgrades {
         let here = self.unproven.admit(from.ip()).ok_or_else(closed)?;
         let slot = self.slots.clone().try_acquire_owned().map_err(|_| closed())?;
         let unproven = Unproven { _here: here, _connection: connection };
-        let (upgrade, closing) = (hyper::upgrade::on(request), self.closing.clone());
+        let upgrade = hyper::upgrade::on(request);
+        let closing = self.closing.clone();
         self.open.spawn(async move {
             let _slot = slot;
             let running = async {
@@ -149,7 +150,8 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound");
         let (client, accepted) = tokio::join!(tokio::net::TcpStream::connect(address), listener.accept());
-        let ((stream, from), upgrades) = (accepted.expect("accepted"), upgrades.clone());
+        let (stream, from) = accepted.expect("accepted");
+        let upgrades = upgrades.clone();
         let service = hyper::service::service_fn(move |request| {
             let accepted = upgrades.respond(request, from, connection().1);
             let response = accepted.unwrap_or_else(axum::response::IntoResponse::into_response);

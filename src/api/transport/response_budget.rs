@@ -90,7 +90,8 @@ impl ResponseBudget {
     /// Waits in line. A short wait is no shortage, since clients that read soon free their memory.
     async fn reserve_block(self: Arc<Self>, bytes: u32) -> Reserved {
         let take = async |limit: Arc<Semaphore>| limit.acquire_many_owned(bytes).await.expect("never closed");
-        let (of_streams, all) = (self.of_streams.clone(), self.all.clone());
+        let of_streams = self.of_streams.clone();
+        let all = self.all.clone();
         let mut reserved =
             pin!(async { Reserved { of_streams: take(of_streams).await, _of_all: take(all).await } });
         loop {
@@ -121,7 +122,8 @@ impl StreamMemory {
         if bytes.len() <= SMALL_BYTES_MAX {
             return Some(bytes.into());
         }
-        let (budget, hash) = (&self.budget, xxh3_64(&bytes));
+        let budget = &self.budget;
+        let hash = xxh3_64(&bytes);
         let weight = bytes.len().min(budget.bytes_max as usize / 2);
         let reserved = self.reserved.take().filter(|reserved| reserved.of_streams.num_permits() >= weight);
         let known = budget.blocks.lock().get(&hash).and_then(Weak::upgrade);

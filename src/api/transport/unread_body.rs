@@ -63,7 +63,8 @@ impl UnreadBody {
             _ => DISCARD_BYTES_MAX,
         };
         let Some(mut body) = self.rest.lock().take() else { return };
-        let (deadline, mut read) = (Instant::now() + self.time_max, 0);
+        let deadline = Instant::now() + self.time_max;
+        let mut read = 0;
         while read < bytes_max {
             match timeout_at(deadline, body.frame()).await {
                 Ok(Some(Ok(frame))) => read += frame.data_ref().map_or(0, Bytes::len),

@@ -67,7 +67,8 @@ impl Uploads {
 
     /// Returns when an upload of this size may begin.
     fn reserve(&self, bytes: usize) -> Result<Instant, ApiError> {
-        let (mut due, now) = (self.due.lock(), Instant::now());
+        let mut due = self.due.lock();
+        let now = Instant::now();
         let wait = due.saturating_duration_since(now + BURST);
         if wait > self.wait_max {
             let why = "too many large messages are waiting (FASTPACA_UPLOAD_BYTES_PER_SECOND)";

@@ -325,7 +325,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_shortage_cuts_off_stalled_clients_early_but_no_node() {
         for (is_node, after) in [(false, 3 * STALL_MAX), (true, LONG)] {
-            let (shortage, (stream, _client)) = (Shortage::default(), tokio::io::duplex(1));
+            let shortage = Shortage::default();
+            let (stream, _client) = tokio::io::duplex(1);
             let activity = Arc::new(Activity::new(shortage.clone()));
             if is_node {
                 activity.set_entitled();

@@ -40,7 +40,8 @@ impl Delta {
     pub(crate) fn parse(token: &str) -> Result<Delta, ApiError> {
         let parsed = || {
             let (count, digests) = token.split_once('.')?;
-            let (count, bytes) = (count.parse::<u32>().ok()? as usize, URL_SAFE_NO_PAD.decode(digests).ok()?);
+            let count = count.parse::<u32>().ok()? as usize;
+            let bytes = URL_SAFE_NO_PAD.decode(digests).ok()?;
             let digests = bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
             (bytes.len() == blocks(count).len() * size_of::<u64>()).then_some(Delta { count, digests })
         };
@@ -56,7 +57,8 @@ impl Delta {
     fn write(&self, response: &WindowResponse) -> serde_json::Result<Vec<u8>> {
         let outline = response.with_sections_as(SECTION);
         let outlined = serde_json::from_slice::<Lists<'_>>(&outline)?.into_list();
-        let (mut entries, mut sections) = (Vec::new(), response.sections.iter());
+        let mut entries = Vec::new();
+        let mut sections = response.sections.iter();
         for json in outlined.iter().map(|entry| entry.get()) {
             if json != SECTION {
                 entries.push((json.as_bytes(), xxh3_64(json.as_bytes())));
@@ -70,7 +72,8 @@ impl Delta {
         let start = outlined.first().map_or(0, |first| range_in(&outline, first).start);
         let end = outlined.last().map_or(0, |last| range_in(&outline, last).end);
 
-        let (mut json, mut at) = (outline[..start].to_vec(), 0);
+        let mut json = outline[..start].to_vec();
+        let mut at = 0;
         let follows = |a: &Option<usize>, b: &Option<usize>| a.is_some_and(|a| *b == Some(a + 1));
         for run in self.old_positions(&digests).chunk_by(follows) {
             json.extend((at > 0).then_some(b','));
@@ -120,7 +123,8 @@ impl fmt::Display for Delta {
 
 /// Cuts a list into blocks, taking them from its end and its start in turn.
 fn blocks(count: usize) -> Vec<Range<usize>> {
-    let (mut blocks, mut rest) = (Vec::new(), 0..count);
+    let mut blocks = Vec::new();
+    let mut rest = 0..count;
     while !rest.is_empty() {
         let size = rest.len().min(1 << (blocks.len() / 2));
         if blocks.len().is_multiple_of(2) {
@@ -179,7 +183,8 @@ impl RollingDigests {
     const BASE: u64 = 0x0e37_79b9_7f4a_7c15;
 
     fn of(entries: impl Iterator<Item = u64>) -> RollingDigests {
-        let (mut prefixes, mut powers) = (vec![0], vec![1]);
+        let mut prefixes = vec![0];
+        let mut powers = vec![1];
         for (at, entry) in entries.enumerate() {
             prefixes.push((Self::product(prefixes[at], Self::BASE) + entry % Self::PRIME) % Self::PRIME);
             powers.push(Self::product(powers[at], Self::BASE));

@@ -40,7 +40,8 @@ impl WindowResponse {
         let reused_bytes: usize = gaps.iter().map(|gap| gap.section.json.len()).sum();
         let section_bytes = section_bytes(reused_bytes + json.len());
         let expected = gaps.len() + boundaries.len().min(json.len() / section_bytes + 1);
-        let (mut sections, mut buffers) = (Vec::with_capacity(expected), Vec::with_capacity(expected + 2));
+        let mut sections = Vec::with_capacity(expected);
+        let mut buffers = Vec::with_capacity(expected + 2);
         // `json[..done]` is in `buffers`. Each buffer is a copy, so that a section keeps no other memory
         // alive.
         let mut done = 0;
@@ -93,7 +94,8 @@ impl WindowResponse {
 
     /// The JSON with one `placeholder` instead of the entries of each section.
     pub(super) fn with_sections_as(&self, placeholder: &str) -> Vec<u8> {
-        let (mut json, mut sections) = (Vec::new(), self.sections.iter().peekable());
+        let mut json = Vec::new();
+        let mut sections = self.sections.iter().peekable();
         for buffer in self.buffers.iter() {
             if sections.next_if(|section| section.json.as_ptr() == buffer.as_ptr()).is_some() {
                 json.push(b',');

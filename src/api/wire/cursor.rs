@@ -128,7 +128,8 @@ mod tests {
     fn a_cursor_belongs_to_one_order() {
         let at = |time, id| ListPosition::new(time, ConversationId::parse(id).unwrap());
         for id in ["chat", "17.a", "1700000000.123456", "users/7", "000000001700000000000.chat"] {
-            let (by_id, by_time) = (at(0, id), at(1_700_000_000_000, id));
+            let by_id = at(0, id);
+            let by_time = at(1_700_000_000_000, id);
             let cursors = [after(ListOrder::Id, &by_id), after_id(id), after(ListOrder::Updated, &by_time)];
             let read = |order| cursors.each_ref().map(|cursor| parse(order, cursor));
             assert_eq!(read(ListOrder::Id), [Some(by_id.clone()), Some(by_id), None], "{id}");

@@ -87,7 +87,8 @@ pub(super) fn note_read(position: usize) {
 
 fn note_ignored(field: &str) {
     _ = NOTES.try_with(|notes| {
-        let (fields, field) = (&mut notes.borrow_mut().ignored_fields, beginning(field));
+        let fields = &mut notes.borrow_mut().ignored_fields;
+        let field = beginning(field);
         if fields.len() < LISTED_MAX && !fields.iter().any(|noted| noted == field) {
             fields.push(field.to_owned());
         }

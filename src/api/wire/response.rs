@@ -281,7 +281,8 @@ pub(crate) fn listing<'a>(
     caller: &Principal,
     rows: impl ExactSizeIterator<Item = (&'a ConversationId, &'a Description, Option<&'a Hit>)>,
 ) -> (Json, usize) {
-    let (mut json, mut count) = (Json::with_capacity(rows.len() * 512 + 64), 0);
+    let mut json = Json::with_capacity(rows.len() * 512 + 64);
+    let mut count = 0;
     json.raw(r#"{""#).raw(dialect.resources()).raw(r#"":["#);
     for (id, description, hit) in rows {
         if json.len() > LISTING_BYTES_MAX {

@@ -65,11 +65,13 @@ impl Timestamps {
     pub(crate) fn push(&mut self, out: &mut Vec<u8>, ms: u64) {
         let ms = ms.min(LAST_MS);
         // Both fit into 32 bits, in which divisions are cheaper.
-        let (days, in_day) = ((ms / DAY_MS) as u32, (ms % DAY_MS) as u32);
+        let days = (ms / DAY_MS) as u32;
+        let in_day = (ms % DAY_MS) as u32;
         if days != self.days {
             *self = Timestamps::of(days);
         }
-        let (seconds, ms) = (in_day / 1_000, in_day % 1_000);
+        let seconds = in_day / 1_000;
+        let ms = in_day % 1_000;
         let words = [
             self.date[0],
             self.date[1] | two(seconds / 3_600, 3) | char(b':', 5) | two(seconds / 60 % 60, 6),
@@ -133,7 +135,8 @@ mod tests {
 
     #[test]
     fn each_has_its_own_date() {
-        let (mut timestamps, mut out) = (Timestamps::new(), Vec::new());
+        let mut timestamps = Timestamps::new();
+        let mut out = Vec::new();
         [DAY_MS, DAY_MS + 1, 0].into_iter().for_each(|ms| timestamps.push(&mut out, ms));
         assert_eq!(out, b"1970-01-02T00:00:00.000Z1970-01-02T00:00:00.001Z1970-01-01T00:00:00.000Z");
     }

@@ -120,7 +120,8 @@ fn fsyncs(dir: &Path, length: Duration) -> Result<(f64, f64), Error> {
     let (journal, _) = Journal::open(options, disk, ScanFrom::Beginning, &mut |_| Ok(()))?;
     let payload = [0x5A; MESSAGE_BYTES];
     let runtime = Builder::new_current_thread().build()?;
-    let (begin, mut appends) = (Instant::now(), 0u16);
+    let begin = Instant::now();
+    let mut appends = 0u16;
     while begin.elapsed() < length {
         appends = appends.wrapping_add(1);
         let draft = [NewFrame { kind: FrameKind::Entry, group: appends % 256, payload: &[&payload] }];
@@ -142,7 +143,8 @@ fn fsyncs(dir: &Path, length: Duration) -> Result<(f64, f64), Error> {
 fn tokens(config: &Config, length: Duration) -> Result<f64, Error> {
     let estimator = Estimator::new(&config.token_estimator)?;
     let text: String = PROSE.chars().cycle().take(TEXT_BYTES).collect();
-    let (begin, mut counted) = (Instant::now(), 0u64);
+    let begin = Instant::now();
+    let mut counted = 0u64;
     while begin.elapsed() < length {
         counted += u64::from(estimator.count(&text));
     }
@@ -178,10 +180,15 @@ impl Rig {
         config.data_dir = home.join("data");
         config.listen = ([127, 0, 0, 1], 0).into();
         config.node_name = "calibration".to_owned();
-        (config.api_keys, config.cluster_seeds, config.cluster_secrets) =
-            (Vec::new(), Vec::new(), Vec::new());
-        (config.tls_cert, config.tls_key, config.tls_ca, config.metrics_public) = (None, None, None, true);
-        (config.rate_limit_per_second, config.advertise_addr) = (0, None);
+        config.api_keys = Vec::new();
+        config.cluster_seeds = Vec::new();
+        config.cluster_secrets = Vec::new();
+        config.tls_cert = None;
+        config.tls_key = None;
+        config.tls_ca = None;
+        config.metrics_public = true;
+        config.rate_limit_per_second = 0;
+        config.advertise_addr = None;
         fs::create_dir_all(&config.data_dir)?;
         let mut builder = Builder::new_multi_thread();
         if config.worker_threads > 0 {
@@ -246,10 +253,13 @@ impl Rig {
         count_max: Option<usize>,
     ) -> Result<Cost, Error> {
         self.asking.block_on(async {
-            let (stored, next, begin) = (self.stored_bytes().await?, std::cell::Cell::new(0), Instant::now());
+            let stored = self.stored_bytes().await?;
+            let next = std::cell::Cell::new(0);
+            let begin = Instant::now();
             let cpu = server_cpu_seconds();
             let client = async |_| {
-                let (mut client, mut bytes) = (self.connect().await?, 0);
+                let mut client = self.connect().await?;
+                let mut bytes = 0;
                 while begin.elapsed() < length && count_max.is_none_or(|most| next.get() < most) {
                     let number = next.replace(next.get() + 1);
                     let (method, path, body) = request(number);
@@ -258,7 +268,8 @@ impl Rig {
                 Ok::<_, Error>(bytes)
             };
             let bytes = try_join_all((0..clients).map(client)).await?;
-            let (seconds, cpu_seconds) = (begin.elapsed().as_secs_f64(), server_cpu_seconds() - cpu);
+            let seconds = begin.elapsed().as_secs_f64();
+            let cpu_seconds = server_cpu_seconds() - cpu;
             Ok(Cost {
                 count: next.get() as f64,
                 seconds,

@@ -221,7 +221,8 @@ fn site(args: &PlanArgs, nodes: u64) -> Result<Site, Failed> {
     if !args.binary.starts_with('/') {
         return Err(BadInput::value("binary", &args.binary, "an absolute path").into());
     }
-    let (image, binary) = (args.image.clone(), args.binary.clone());
+    let image = args.image.clone();
+    let binary = args.binary.clone();
     Ok(Site { image, binary, hosts, api_key: secret()?, cluster_secret: secret()? })
 }
 

@@ -62,7 +62,8 @@ impl TodayArgs {
     }
 
     fn observe(&self, settings: &LoadedConfig, base: &Workload) -> Result<Today, Failed> {
-        let (ca, config) = (self.ca.as_deref(), settings.config());
+        let ca = self.ca.as_deref();
+        let config = settings.config();
         let nodes = Nodes::new(&self.node_urls, ca, config)?;
         let prometheus = Nodes::prometheus(self.prometheus.as_deref(), ca, config)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -89,7 +89,8 @@ async fn one(args: &AppendArgs, client: &Client) -> Result<String, String> {
         return Err("the message is empty, and was not appended: what is in the log stays there".to_owned());
     }
     check_is_one_message(args, &content)?;
-    let (role, metadata) = (args.role.as_deref().unwrap_or("user"), args.metadata.object());
+    let role = args.role.as_deref().unwrap_or("user");
+    let metadata = args.metadata.object();
     // With --close, one request does it all. So it may be repeated, although nothing can be created or
     // appended afterwards. Without it, nodes of older versions can serve the command too.
     let extras = match (args.close, args.create) {
@@ -184,7 +185,8 @@ async fn many(args: &AppendArgs, client: &Client) -> Result<String, String> {
 
 /// Checks every line before the first one is sent. Returns the last batch.
 fn check(input: &mut Input, from_line: u64) -> Result<Option<Batch>, String> {
-    let (mut batches, mut last) = (Batches::after(0), None);
+    let mut batches = Batches::after(0);
+    let mut last = None;
     while let Some(line) = input.next()? {
         recognise::check_event(&line.text).map_err(|why| format!("line {}: {why}", line.number))?;
         if line.number >= from_line {

@@ -106,7 +106,8 @@ pub(crate) struct Run<'a> {
 impl<'a> Run<'a> {
     /// The first run with these lines, or the resumption of it.
     pub(crate) fn first(client: &'a Client, id: &str) -> Run<'a> {
-        let (done, id) = (Appended::default(), id.to_owned());
+        let done = Appended::default();
+        let id = id.to_owned();
         Run {
             client,
             id,
@@ -208,7 +209,8 @@ impl<'a> Run<'a> {
         let Some(Generation { created_at, version }) = &self.generation else {
             return self.post(batch, self.repetition, "").await;
         };
-        let (mut version, mut attempts) = (*version, 1);
+        let mut version = *version;
+        let mut attempts = 1;
         // Every attempt requires the version that was seen. Without one, it could get into a conversation
         // that has begun since.
         loop {
@@ -220,7 +222,8 @@ impl<'a> Run<'a> {
             let there: Conversation = self.client.read(&path_of(&self.id)).await?;
             if there.created_at != *created_at {
                 let said = "the conversation was erased meanwhile, and another one has its id".to_owned();
-                let (code, current_version) = ("conflict".to_owned(), Some(there.version));
+                let code = "conflict".to_owned();
+                let current_version = Some(there.version);
                 return Err(ClientError::Rejected { status: 409, code, current_version, said });
             }
             version = there.version;
@@ -238,7 +241,8 @@ impl<'a> Run<'a> {
 
     /// Names the rejected line, or the lines of the batch if the server does not say which one.
     fn explain(&self, batch: &Batch, error: ClientError) -> String {
-        let (first, last) = (batch.lines[0], batch.lines[batch.lines.len() - 1]);
+        let first = batch.lines[0];
+        let last = batch.lines[batch.lines.len() - 1];
         let why = match &error {
             ClientError::Rejected { said, .. } => rejected_event(said).and_then(|(index, why)| {
                 let line = batch.lines.get(index)?;
@@ -296,7 +300,8 @@ mod tests {
                     "policy":{{"strategy":"manual"}},"created_at":"{created_at}","updated_at":"3"}}"#
             )
         };
-        let (first, second) = (described("1", 7), described("2", 9));
+        let first = described("1", 7);
+        let second = described("2", 9);
         let conflict = (409, r#"{"error":"conflict","current_version":7}"#);
         let (client, asked) = node_with(&[conflict, (200, first.as_str()), conflict, (200, second.as_str())]);
         let generation = Generation { created_at: "1".to_owned(), version: 5 };
@@ -349,7 +354,8 @@ mod tests {
         let last = Batch { first: 501, events: "{}".to_owned(), lines: vec![503] };
         let mut run = Run::first(&client, "a");
         assert_eq!(run.how_to_resume(&last), "", "nothing was sent");
-        (run.done.events, run.line) = (500, 502);
+        run.done.events = 500;
+        run.line = 502;
         assert!(run.how_to_resume(&last).contains("500 events up to line 502 are stored: --from-line 503 "));
         run.lost = Some(1);
         assert!(run.how_to_resume(&last).contains("the same command once more"));

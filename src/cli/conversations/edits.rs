@@ -62,7 +62,8 @@ pub(super) struct Range {
 
 impl From<Range> for Edit {
     fn from(Range { from_seq, to_seq }: Range) -> Edit {
-        let (kind, replacement) = (Kind::RewoundRange, Vec::new());
+        let kind = Kind::RewoundRange;
+        let replacement = Vec::new();
         Edit { kind, after_seq: to_seq, from_seq, to_seq, of_seq: 0, metadata: None, replacement }
     }
 }

@@ -113,7 +113,8 @@ pub(crate) async fn erase(args: &EraseArgs, config: &Config) -> Result<String, F
     if !args.yes && !is_confirmed(&prompt)? {
         return Err("nothing was erased".to_owned().into());
     }
-    let (mut erasures, mut missing) = (Vec::new(), None);
+    let mut erasures = Vec::new();
+    let mut missing = None;
     while !left.is_empty() {
         for id in &left {
             match erase_one(&client, id).await {

@@ -173,7 +173,9 @@ async fn one(
     let begun = beginning(described, &edits, &queue.field)
         .and_then(|line| write(show::line(line.as_bytes()).as_bytes()));
     begun.map_err(|error| Stopped::At(FailedAt::Here(error)))?;
-    let (mut next, mut to_seq, mut retries) = (1, *last_seq, rescue.retries());
+    let mut next = 1;
+    let mut to_seq = *last_seq;
+    let mut retries = rescue.retries();
     while next <= *last_seq {
         let before = next;
         let mut write_event = |line: &[u8]| {

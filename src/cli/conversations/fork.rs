@@ -41,7 +41,8 @@ pub(crate) async fn run(args: &ForkArgs, config: &Config) -> Result<String, Fail
     })?;
     let forked: Conversation = parse(&response, &path)?;
     if forked.last_seq < at_seq {
-        let (new, node) = (show::on_one_line(&args.new), client.name());
+        let new = show::on_one_line(&args.new);
+        let node = client.name();
         return Err(format!(
             "{new}: {node} cannot fork yet, and has put it without events: upgrade all nodes"
         )

@@ -32,7 +32,8 @@ pub(super) struct Exported {
 
 impl Exported {
     pub(super) async fn of(rescue: &Rescue<'_>, described: &Described) -> Result<Exported, ClientError> {
-        let (text, mut exported) = (described.text.get(), Exported::default());
+        let text = described.text.get();
+        let mut exported = Exported::default();
         // A row of a listing says whether there is a queue.
         if get_field(text, "replying").is_some() && get_field(text, "queue").is_none() {
             return Ok(exported);
@@ -85,7 +86,8 @@ pub(super) async fn import(
     if items(list).any(|message| waiting.iter().any(|own| own == message)) {
         return Ok(version);
     }
-    let (path, key) = (format!("{}/events?copy=true", path_of(id)), crc32c::crc32c(list.as_bytes()));
+    let path = format!("{}/events?copy=true", path_of(id));
+    let key = crc32c::crc32c(list.as_bytes());
     let body = format!(
         r#"{{"events":{list},"if_replying":"queue","keep_ids":{keeps_ids},"idempotency_key":"import-queue-{key}"}}"#
     );

@@ -62,12 +62,14 @@ struct Outcome {
 }
 
 pub(crate) async fn run(args: &ReplyArgs, config: &Config) -> Result<String, Failed> {
-    let (client, format) = (args.node.client(config)?, args.format.to_ascii_lowercase());
+    let client = args.node.client(config)?;
+    let format = args.format.to_ascii_lowercase();
     let reply = args.reply.clone().unwrap_or_else(|| format!("cli-{}", uuid::Uuid::new_v4().simple()));
     let path = format!("{}/replies/{}", path_of(&args.id), encoded(&reply));
     let metadata = args.metadata.object().unwrap_or_else(|| "null".to_owned());
     // Nobody else knows a new id, so if the request is repeated, it takes over from its first attempt.
-    let (if_replying, take_over) = (&args.if_replying, args.reply.is_none());
+    let if_replying = &args.if_replying;
+    let take_over = args.reply.is_none();
     let body = format!(
         r#"{{"format":"{format}","metadata":{metadata},"if_replying":"{if_replying}","take_over":{take_over}}}"#
     );
@@ -125,7 +127,8 @@ fn relay_input(is_text: bool, sender: &mpsc::Sender<Bytes>) {
 
 /// Hands text to `take` as it arrives, in whole characters, until `take` returns `false`.
 fn read_text(mut input: impl BufRead, mut take: impl FnMut(&str) -> bool) -> io::Result<()> {
-    let (mut bytes, mut line) = (Vec::new(), 1);
+    let mut bytes = Vec::new();
+    let mut line = 1;
     match Encoding::of(input.fill_buf()?) {
         Encoding::Utf8 { mark } => input.consume(mark),
         Encoding::Utf16 { .. } => {

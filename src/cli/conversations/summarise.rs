@@ -54,7 +54,8 @@ impl PlanArgs {
         let sizes: Vec<_> =
             sizes.iter().filter_map(|(name, size)| Some(format!("{name}={}", (*size)?))).collect();
         let path = format!("{}/compaction?{}", path_of(id), sizes.join("&"));
-        let (mut report, mut stale) = (String::new(), 0);
+        let mut report = String::new();
+        let mut stale = 0;
         loop {
             let planned = client.patiently(Method::GET, &path, Bytes::new()).await;
             let planned = planned.map_err(|error| error.about(id))?;

@@ -13,7 +13,8 @@ const DEFAULT_URL: &str = "http://127.0.0.1:4000";
 /// Says where the API, the console and the data are, and who has access. `program` is the server's program as
 /// it was called: what a newcomer has just built is not yet where the shell looks for commands.
 pub(crate) fn text(program: &str, config: &Config) -> String {
-    let (program, url) = (show::argument(program), url_of(config));
+    let program = show::argument(program);
+    let url = url_of(config);
     let data = path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
     let console = if config.console { format!("{url}/console") } else { "off (FASTPACA_CONSOLE)".to_owned() };
     let access = match config.api_keys.len() {

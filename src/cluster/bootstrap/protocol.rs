@@ -161,7 +161,9 @@ impl BootstrapProtocol {
     /// a cluster. `None` is for a node without seeds, which bootstraps a cluster of its own.
     pub fn restore(me: NodeId, cluster_size: Option<usize>, durable: Durable) -> BootstrapProtocol {
         let view = View { complete: cluster_size.is_none(), nodes: BTreeMap::new() };
-        let (cluster_size, granted, actions) = (cluster_size.unwrap_or(1), BTreeSet::new(), Vec::new());
+        let cluster_size = cluster_size.unwrap_or(1);
+        let granted = BTreeSet::new();
+        let actions = Vec::new();
         BootstrapProtocol { me, cluster_size, may_bootstrap: true, durable, view, granted, actions }
     }
 

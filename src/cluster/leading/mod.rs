@@ -55,7 +55,8 @@ impl Leading {
         reports: &Arc<Reports>,
         writer: &Arc<StateWriter>,
     ) -> Leading {
-        let (node, shards) = (parts.node.clone(), parts.shards.clone());
+        let node = parts.node.clone();
+        let shards = parts.shards.clone();
         Leading {
             node,
             shards,

@@ -28,7 +28,8 @@ fn the_same_seed_gives_the_same_trace() {
 
 #[test]
 fn a_node_alone_bootstraps_a_cluster_immediately() {
-    let (me, cluster) = (NodeId(1), ClusterId(9));
+    let me = NodeId(1);
+    let cluster = ClusterId(9);
     let mut node = BootstrapProtocol::restore(me, None, Durable::Nothing);
     let actions = node.on(Event::Tick, cluster);
     let members = BTreeSet::from([me]);
@@ -50,7 +51,9 @@ fn a_node_with_seeds_waits_for_all_of_them() {
 
 #[test]
 fn a_replacement_only_joins() {
-    let (attempt, lowest, me) = (ClusterId(9), NodeId(1), NodeId(2));
+    let attempt = ClusterId(9);
+    let lowest = NodeId(1);
+    let me = NodeId(2);
     let seeing =
         |node, cluster| Event::Saw(View { complete: true, nodes: BTreeMap::from([(node, cluster)]) });
     for size in [None, Some(1), Some(2)] {

@@ -74,7 +74,8 @@ fn a_move_ends_when_the_leader_has_lost_the_new_node() {
     }
     let next = plan(&waiting, &seen).unwrap();
     for group in &cut {
-        let (was, is) = (&before.groups[usize::from(*group)], &next.groups[usize::from(*group)]);
+        let was = &before.groups[usize::from(*group)];
+        let is = &next.groups[usize::from(*group)];
         assert_eq!(was.voters(), is.voters());
     }
     let others = moves(&plan(&next, &seen).unwrap());
@@ -124,7 +125,8 @@ fn a_protocol_version_counts_once_all_nodes_speak_it() {
     }
     assert!(state.older_than(2).is_none() && state.older_than(3).is_some());
     let removed = state.nodes.values_mut().next().unwrap();
-    (removed.protocol, removed.state) = ((1, 1), NodeState::Removed);
+    removed.protocol = (1, 1);
+    removed.state = NodeState::Removed;
     assert!(state.older_than(2).is_none(), "removed nodes do not count");
 }
 

@@ -14,7 +14,8 @@ fn the_document() {
     let mut state = initial_state(3);
     state.nodes.get_mut(&NodeId(2)).unwrap().state = NodeState::Draining;
     let third = state.nodes.get_mut(&NodeId(3)).unwrap();
-    (third.incarnation, third.marker) = (None, None);
+    third.incarnation = None;
+    third.marker = None;
     state.groups[1].replicas[0].role = Role::Leaving;
     let text = state.encode();
     let (head, groups) = text.split_once("\"groups\":").unwrap();
@@ -62,7 +63,8 @@ fn a_requirement_raises_the_format() {
     let mut state = initial_state(2);
     state.needs = PROTOCOLS.1;
     let text = state.encode();
-    let (newest, cluster) = (PROTOCOLS.1, state.cluster);
+    let newest = PROTOCOLS.1;
+    let cluster = state.cluster;
     assert!(text.starts_with(&format!(r#"{{"format":2,"cluster":"{cluster}","needs":{newest},"nodes":"#)));
     assert_eq!(ClusterState::decode(&text).unwrap(), state);
     let later = text.replace(&format!(r#""needs":{newest}"#), r#""needs":999"#);
@@ -94,7 +96,9 @@ fn documents_are_small() {
 
 #[test]
 fn what_a_node_remembers() {
-    let (coordinator, attempt, cluster) = (NodeId(1), ClusterId(0xf), ClusterId(0xf));
+    let coordinator = NodeId(1);
+    let attempt = ClusterId(0xf);
+    let cluster = ClusterId(0xf);
     let members = BTreeSet::from([NodeId(1), NodeId(2)]);
     let both = r#"["00000000000000000000000000000001","00000000000000000000000000000002"]"#;
     let id = "0000000000000000000000000000000f";

@@ -37,7 +37,9 @@ pub(in crate::cluster) struct LoneNode {
 
 impl LoneNode {
     pub(in crate::cluster) async fn start() -> LoneNode {
-        let (me, dir, failure) = (NodeId(1), tempfile::tempdir().unwrap(), Failure::default());
+        let me = NodeId(1);
+        let dir = tempfile::tempdir().unwrap();
+        let failure = Failure::default();
         let node = Arc::new(start_node(me, dir.path(), failure.clone()).await);
         let peers = PeerSettings::new(me.0, "a");
         let peers = Peers::start(peers, Handle::current(), Handle::current(), Metrics::new());

@@ -59,7 +59,8 @@ impl World {
         let nodes = records(count);
         let placement = initial_placement(&nodes.keys().copied().collect(), groups);
         let member = |group: &GroupPlacement| {
-            let (voters, learners) = (group.voters(), group.learners());
+            let voters = group.voters();
+            let learners = group.learners();
             let caught_up = voters.keys().chain(learners.keys()).copied().collect();
             Membership { voters, learners, caught_up }
         };
@@ -154,7 +155,8 @@ impl World {
     }
 
     fn converge(&mut self, group: usize) -> bool {
-        let (placement, actual) = (&self.state.groups[group], &self.actual[group]);
+        let placement = &self.state.groups[group];
+        let actual = &self.actual[group];
         let mut next = actual.clone();
         match next_change(placement, actual) {
             MembershipStep::Settled | MembershipStep::Wait => return false,

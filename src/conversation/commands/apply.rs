@@ -312,7 +312,8 @@ impl ChangeTo<'_> {
     }
 
     fn patch_untouched(&mut self, patch: &Bytes) -> Result<Effects, Stopped> {
-        let (updated_at_ms, expiry) = (self.conversation.updated_at_ms, self.conversation.generation.expiry);
+        let updated_at_ms = self.conversation.updated_at_ms;
+        let expiry = self.conversation.generation.expiry;
         let Effects { changed, sealed_changes, .. } = self.patch(patch)?;
         self.conversation.updated_at_ms = updated_at_ms;
         self.conversation.generation.expiry = expiry;
@@ -350,7 +351,8 @@ impl ChangeTo<'_> {
         if_version: Option<u64>,
     ) -> Result<Effects, Stopped> {
         if let Some(first) = self.applied_before(idempotency)? {
-            let (first_seq, last_seq) = (first.first_seq, first.last_seq());
+            let first_seq = first.first_seq;
+            let last_seq = first.last_seq();
             let outcome = Outcome::Appended {
                 first_seq,
                 last_seq,
@@ -474,7 +476,8 @@ impl ChangeTo<'_> {
             return Vec::new();
         }
         let changes = std::mem::take(&mut conversation.changes);
-        let (number, before) = (conversation.sealed_change_runs, conversation.sealed_changes);
+        let number = conversation.sealed_change_runs;
+        let before = conversation.sealed_changes;
         conversation.sealed_change_runs += 1;
         conversation.sealed_changes += changes.len() as u64;
         vec![ChangeRun::new(number, before, changes)]

@@ -162,7 +162,8 @@ pub(crate) fn read_entries(
 ) -> Result<Vec<CheckpointEntry>, CodecError> {
     let mut entries = Vec::new();
     for _ in 0..input.count()? {
-        let (head, (data, location)) = (CheckpointEntry::read_head(input)?, read_body(input, base)?);
+        let head = CheckpointEntry::read_head(input)?;
+        let (data, location) = read_body(input, base)?;
         // In a snapshot, an empty body stands for one that was sent before.
         if data.is_empty() {
             return Err(CodecError::Invalid("empty entry of a checkpoint"));
@@ -184,7 +185,8 @@ mod tests {
     fn write(cursor: CheckpointCursor, remove: &[u64], add: impl IntoIterator<Item = u64>) -> Action {
         let entry =
             |key| CheckpointEntry { key, is_lazy: false, copy_of: None, data: Bytes::from_static(b"x") };
-        let (remove, add) = (remove.iter().copied().collect(), add.into_iter().map(entry).collect());
+        let remove = remove.iter().copied().collect();
+        let add = add.into_iter().map(entry).collect();
         Action::WriteCheckpoints(Box::new(WriteCheckpoints { cursor, remove, add, create: None }))
     }
 
@@ -193,7 +195,8 @@ mod tests {
     fn mirrors_that_follow_their_cursors_equal_the_model() {
         let mut real = Harness::new();
         real.apply(put());
-        let (mut model, mut rejected) = (Vec::<u64>::new(), 0);
+        let mut model = Vec::<u64>::new();
+        let mut rejected = 0;
         let mut clients = [(); 2].map(|()| (CheckpointCursor::default(), Vec::<u64>::new()));
         for step in 0..2_000_u64 {
             let random = xxhash_rust::xxh3::xxh3_64(&step.to_le_bytes()).to_le_bytes().map(u64::from);

@@ -54,8 +54,8 @@ impl ChangeTo<'_> {
             return Err(Rejection::StaleSummary.into());
         }
         let read_version = conversation.inner(read_version);
-        let (from, to) =
-            (range.from.unwrap_or(1), range.to.map_or_else(|| self.log().last_seq_at(read_version), Ok)?);
+        let from = range.from.unwrap_or(1);
+        let to = range.to.map_or_else(|| self.log().last_seq_at(read_version), Ok)?;
         for change in self.log().changes(read_version + 1..)? {
             let touches_range = match change?.1.kind {
                 ChangeKind::Compaction(Summary { from_seq, to_seq, .. })
@@ -106,7 +106,8 @@ impl ChangeTo<'_> {
         let Some(across) = summaries.get_mut(at).filter(|summary| summary.from_seq < seq) else {
             return Ok(());
         };
-        let (from, to) = (across.from_seq, across.to_seq);
+        let from = across.from_seq;
+        let to = across.to_seq;
         if !across.is_rewound() {
             let message = format!("a restored summary cuts through the summary of {from} to {to}");
             return Err(Rejection::InvalidRange { message, covering: Some((from, to)) });
@@ -125,7 +126,8 @@ impl ChangeTo<'_> {
     ) -> Result<(u64, u64), Rejection> {
         let conversation = &self.conversation;
         let last_seq = conversation.last_seq;
-        let (from_seq, to_seq) = (range.from.unwrap_or(1), range.to.unwrap_or(last_seq));
+        let from_seq = range.from.unwrap_or(1);
+        let to_seq = range.to.unwrap_or(last_seq);
         let invalid = |message: String, covering| Err(Rejection::InvalidRange { message, covering });
         if last_seq == 0 {
             return invalid("there is nothing to compact yet".to_owned(), None);
@@ -141,7 +143,8 @@ impl ChangeTo<'_> {
         };
         let mut range = (from_seq, to_seq);
         for summary in conversation.summaries.iter().filter(cut) {
-            let (from, to) = (summary.from_seq, summary.to_seq);
+            let from = summary.from_seq;
+            let to = summary.to_seq;
             if !summary.is_rewound() {
                 let message = format!(
                     "from_seq {from_seq} to to_seq {to_seq} cuts through the summary of {from} to {to}"
@@ -164,7 +167,9 @@ pub(crate) fn check_room(
     replacement: &[NewMessage],
     counted: Counted,
 ) -> Result<(), Rejection> {
-    let (mut count, mut ranges, mut messages) = (1, usize::from(replacement.is_empty()), replacement.len());
+    let mut count = 1;
+    let mut ranges = usize::from(replacement.is_empty());
+    let mut messages = replacement.len();
     let mut parts: usize = replacement.iter().map(|message| message.parts.len()).sum();
     for summary in summaries[..replaced.start].iter().chain(&summaries[replaced.end..]) {
         count += 1;

@@ -163,8 +163,9 @@ impl<'a> Copier<'a> {
         let ids = if has_ids { outside.event_ids(&command.id, seqs.clone())? } else { Vec::new() };
         let mut ids = ids.into_iter().peekable();
         for seq in seqs {
-            let (meta, original, new_seq) =
-                (self.events.get(seq)?, self.relations.original(seq), plan.next_seq());
+            let meta = self.events.get(seq)?;
+            let original = self.relations.original(seq);
+            let new_seq = plan.next_seq();
             let relink = |CallRef { back, part }| {
                 let call = seq.checked_sub(back.into())?;
                 let back = new_seq.checked_sub(place(call)?)?;
@@ -207,10 +208,12 @@ impl ChangeTo<'_> {
     ) -> Result<(), Stopped> {
         let Copies { ranges, from_bodies, declared } = &write.copies;
         let mut copier = Copier::new(self, from_bodies, *declared != Some(RelationKind::Copy))?;
-        let (relations, transcript) = (copier.relations, self.log().transcript()?);
+        let relations = copier.relations;
+        let transcript = self.log().transcript()?;
         let tree = self.conversation.tree(&self.entry.command.id, self.entry.outside)?;
 
-        let (mut places, mut count) = (BTreeMap::new(), 0);
+        let mut places = BTreeMap::new();
+        let mut count = 0;
         for range in ranges {
             self.has_event(range.to_seq)?;
             for seq in range.from_seq..=range.to_seq {
@@ -233,7 +236,8 @@ impl ChangeTo<'_> {
         };
 
         // As long as the copies follow a branch that exists, they are its nodes.
-        let (mut parent, mut position) = (Some(relations.node(last_kept)), 0);
+        let mut parent = Some(relations.node(last_kept));
+        let mut position = 0;
         for range in ranges {
             for at in position..range.after_messages {
                 plan.append(write.event_id(at));
@@ -382,7 +386,8 @@ impl FromBodies {
         if with_trimmed {
             read.read_version = input.varint()?;
             for _ in 0..input.count()? {
-                let (original, (body, location)) = (input.varint()?, read_body(input, base)?);
+                let original = input.varint()?;
+                let (body, location) = read_body(input, base)?;
                 if read.trimmed.last_key_value().is_some_and(|(last, _)| *last >= original) {
                     return Err(CodecError::Invalid("order of trimmed bodies"));
                 }

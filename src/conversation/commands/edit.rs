@@ -68,7 +68,8 @@ impl ChangeTo<'_> {
     /// Sets `redacted` if the entry may have brought a redacted text to the disk again.
     fn edit_once(&mut self, edit: &EditEvent, redacted: &mut Option<u64>) -> Result<Effects, Stopped> {
         let written = |seq, version, deduped| {
-            let (seqs, token_counts) = (vec![seq], vec![edit.message.token_count]);
+            let seqs = vec![seq];
+            let token_counts = vec![edit.message.token_count];
             Outcome::Written(Written { seqs, token_counts, version, created: false, deduped })
         };
         if edit.at_version < self.conversation.first_version() {
@@ -96,7 +97,8 @@ impl ChangeTo<'_> {
         };
         self.check_writable(false)?;
         let (plan, new_seq) = self.plan_edit(edit, old_seq)?;
-        let (patch, joined) = (self.patch_to_share(old_seq)?, self.joined_after(&plan)?);
+        let patch = self.patch_to_share(old_seq)?;
+        let joined = self.joined_after(&plan)?;
         self.check_no_reply(Some(old_seq))?;
         let appended = (plan.next_seq() - 1 - self.conversation.last_seq) as usize;
         let versions = 1 + appended + plan.relation_count();
@@ -124,8 +126,12 @@ impl ChangeTo<'_> {
 
     fn target(&self, edit: &EditEvent) -> Result<Target, Stopped> {
         self.has_event(edit.seq)?;
-        let (log, relations, new) = (self.log(), self.relations()?, self.entry.locations[0]);
-        let (transcript, redacted, mut events) = (log.transcript()?, log.redacted(..)?, log.events());
+        let log = self.log();
+        let relations = self.relations()?;
+        let new = self.entry.locations[0];
+        let transcript = log.transcript()?;
+        let redacted = log.redacted(..)?;
+        let mut events = log.events();
         let shown = |seq: u64| relations.instances(seq).into_iter().rfind(|it| transcript.contains(*it));
         let mut is_same =
             |seq| events.get(seq).map(|at| (at.location.len, at.location.crc) == (new.len, new.crc));
@@ -156,7 +162,8 @@ impl ChangeTo<'_> {
     /// Also returns the seq of the new message.
     fn plan_edit(&self, edit: &EditEvent, old_seq: u64) -> Result<(Plan, u64), Stopped> {
         let Applying { command, outside, locations, .. } = *self.entry;
-        let (relations, transcript) = (self.relations()?, self.log().transcript()?);
+        let relations = self.relations()?;
+        let transcript = self.log().transcript()?;
         let mut from_bodies = edit.from_bodies.clone();
         let calls = self.conversation.calls.ids();
         from_bodies.call_ids.extend(calls.map(|(seq, part, id)| ((relations.original(seq), part), id)));
@@ -169,11 +176,13 @@ impl ChangeTo<'_> {
                 && transcript.contains(relation.from_seq)
                 && transcript.contains(relation.of_seq)
         }) {
-            let (one, other) = (reply.of_seq, reply.from_seq);
+            let one = reply.of_seq;
+            let other = reply.from_seq;
             return Err(invalid(format!("replies {one} and {other} are side by side: switch to one first")));
         }
         let mut plan = Plan::new(self.conversation);
-        let (seqs, first_copy) = (Vec::from_iter(transcript.after(first_seq - 1)), plan.next_seq());
+        let seqs = Vec::from_iter(transcript.after(first_seq - 1));
+        let first_copy = plan.next_seq();
         let place = |seq: u64| seqs.binary_search(&seq).ok().map(|at| first_copy + at as u64);
         let relate = |seq: u64| match seq < old_seq {
             true => (RelationKind::Copy, relations.node(seq)),
@@ -192,7 +201,9 @@ impl ChangeTo<'_> {
                     invalid(format!("an edit must keep the calls and results of event {old_seq}"))
                 })?;
             copier.edited = Some((old_seq, parts));
-            let (message, location, inserted_at_ms) = (edit.message.clone(), locations[0], self.at_ms);
+            let message = edit.message.clone();
+            let location = locations[0];
+            let inserted_at_ms = self.at_ms;
             let own = outside.event_ids(&command.id, old_seq..old_seq + 1)?.pop();
             plan.append_copy(
                 PlannedCopy { message, links: Some(links), location, inserted_at_ms },
@@ -206,7 +217,9 @@ impl ChangeTo<'_> {
 
     /// The newest event up to `seq` such that no result from there on belongs to an earlier call.
     fn first_to_rewind(&self, transcript: &Transcript<'_>, seq: u64) -> Result<u64, Stopped> {
-        let (mut first, mut at, mut events) = (seq, transcript.last_upto(u64::MAX), self.log().events());
+        let mut first = seq;
+        let mut at = transcript.last_upto(u64::MAX);
+        let mut events = self.log().events();
         while at >= first {
             first = events
                 .get(at)?
@@ -221,7 +234,8 @@ impl ChangeTo<'_> {
     /// The queued messages that still await a reply, with the seqs that the plan gives them.
     fn joined_after(&self, plan: &Plan) -> Result<Option<Joined>, Stopped> {
         let Some(joined) = self.conversation.joined() else { return Ok(None) };
-        let (transcript, Range { start, end }) = (self.log().transcript()?, joined.seqs.clone());
+        let transcript = self.log().transcript()?;
+        let Range { start, end } = joined.seqs.clone();
         if plan.rewound.as_ref().is_none_or(|rewound| start <= rewound.upto_seq) {
             return Ok(Some(joined.clone()));
         }
@@ -251,7 +265,9 @@ fn inherited_links(
     let old = (0..).zip(old.parts.listed().unwrap_or_default()).map(|(at, part)| (at, part.tool));
     let mut old = Vec::from_iter(old.filter(|(_, link)| *link != ToolLink::None));
     old.dedup_by(|(_, next), (_, link)| next == link && matches!(link, ToolLink::Result(Some(_))));
-    let (mut old, mut links, mut calls) = (old.into_iter(), Vec::new(), BTreeMap::new());
+    let mut old = old.into_iter();
+    let mut links = Vec::new();
+    let mut calls = BTreeMap::new();
     let mut last = (ToolRef::None, ToolLink::None);
     for (position, part) in (0..).zip(&new.parts) {
         let is_continued = matches!(last, (ToolRef::Result(Some(_)), ToolLink::Result(Some(_))));

@@ -62,11 +62,14 @@ impl ChangeTo<'_> {
     ) -> Result<Effects, Stopped> {
         self.has_event(seq)?;
         let entry = self.entry;
-        let (id, outside) = (&entry.command.id, entry.outside);
+        let id = &entry.command.id;
+        let outside = entry.outside;
         let first_open = self.conversation.open_first_seq();
         let mut events = self.log().events();
-        let (mut placeholders, mut runs) = (Vec::new(), Vec::<EventRun>::new());
-        let (mut idempotency_put, mut event_ids) = (Vec::new(), Vec::new());
+        let mut placeholders = Vec::new();
+        let mut runs = Vec::<EventRun>::new();
+        let mut idempotency_put = Vec::new();
+        let mut event_ids = Vec::new();
         for &instance in instances {
             let Some(redacted) = events.get(instance)?.with_body_of(stand_in, entry.locations[0]) else {
                 if instance != seq {
@@ -126,7 +129,8 @@ impl ChangeTo<'_> {
     /// erasure names the original, since every backup that has the message has that instance.
     fn redacted_outcome(&self, instances: &[u64]) -> Effects {
         let Applying { index, command, .. } = *self.entry;
-        let (at_ms, conversation) = (command.now_ms, &*self.conversation);
+        let at_ms = command.now_ms;
+        let conversation = &*self.conversation;
         let covers = |summary: &&Summary| {
             !summary.is_rewound()
                 && instances.iter().any(|seq| (summary.from_seq..=summary.to_seq).contains(seq))
@@ -246,7 +250,8 @@ mod tests {
             }))
         };
         let written = |version, deduped| {
-            let (seqs, token_counts) = (vec![1], vec![5]);
+            let seqs = vec![1];
+            let token_counts = vec![5];
             Outcome::Written(Written { seqs, token_counts, version, created: false, deduped })
         };
         assert_eq!(real.apply(write(1, 8)), written(1, false));
@@ -256,7 +261,8 @@ mod tests {
         stand_in.parts[0].kind = PartKind::new("data-erased").unwrap();
         for version in [EVENT_RUN + 2, EVENT_RUN + 3] {
             let outcome = real.apply(Action::Redact { seq: 1, stand_in: stand_in.clone(), at_version: None });
-            let (index, summaries) = (real.index, Vec::new());
+            let index = real.index;
+            let summaries = Vec::new();
             assert_eq!(outcome, Outcome::Redacted { index, version, summaries });
         }
         // By its key, whatever it says now, and by its own id.

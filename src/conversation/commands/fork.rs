@@ -71,7 +71,8 @@ pub(crate) fn begin(
     // In this order, each one covers those before it that it overlaps.
     let history = fork.rewound.iter().cloned().chain(superseded).chain(summaries);
     let history = history.filter(|summary| fork.lineage.is_empty() || !summary.is_rewound());
-    let (mut change, mut sealed_changes) = (entry.change_to(&mut forked), Vec::new());
+    let mut change = entry.change_to(&mut forked);
+    let mut sealed_changes = Vec::new();
     for inherited in &fork.lineage {
         change.conversation.version = inherited.version - 1;
         sealed_changes.extend(change.record(inherited.kind.clone()));
@@ -133,7 +134,8 @@ impl ChangeTo<'_> {
     /// that have changed.
     fn locate_bodies(&mut self, first_seq: u64) -> Result<Vec<EventRun>, HistoryError> {
         let located = self.body_locations(first_seq)?;
-        let (conversation, entry) = (&mut *self.conversation, self.entry);
+        let conversation = &mut *self.conversation;
+        let entry = self.entry;
         let open_first_seq = conversation.open_first_seq();
         let sealed = run_of(first_seq)..open_first_seq.min(first_seq + entry.locations.len() as u64);
         let mut runs = Vec::new();

@@ -8,7 +8,8 @@ impl ChangeTo<'_> {
     /// Open replies do not matter, so that their writers can call the model again. A retry changes nothing.
     pub(crate) fn overflow(&mut self, max_tokens: u64) -> Result<Effects, Stopped> {
         self.may_write(None)?;
-        let (last_seq, kind) = (self.conversation.last_seq, ChangeKind::Overflow { max_tokens });
+        let last_seq = self.conversation.last_seq;
+        let kind = ChangeKind::Overflow { max_tokens };
         let version = self.conversation.version;
         let newest = self.log().changes(version..=version)?.next_back().transpose()?;
         if newest.is_some_and(|(_, newest)| newest.kind == kind) {

@@ -30,8 +30,8 @@ impl ChangeTo<'_> {
         self.may_write(None)?;
         self.has_event(change.seq)?;
         let relations = self.log().relations()?;
-        let (original, seq) =
-            (relations.original(change.seq), relations.instances(change.seq).pop().unwrap_or(change.seq));
+        let original = relations.original(change.seq);
+        let seq = relations.instances(change.seq).pop().unwrap_or(change.seq);
         let patches = self.conversation.patches();
         let before = patches.get(original).map_or(&b"{}"[..], |patch| patch);
         let Some(patch) = merge(before, &change.patch, change.keeps_nulls)?.map(Bytes::from) else {
@@ -64,7 +64,8 @@ impl PatchEvent {
     }
 
     pub(crate) fn read_from(input: &mut Reader) -> Result<PatchEvent, CodecError> {
-        let (seq, at_version) = (input.varint()?, input.varint()?);
+        let seq = input.varint()?;
+        let at_version = input.varint()?;
         Ok(PatchEvent { seq, at_version, patch: input.bytes()?, keeps_nulls: input.flag()? })
     }
 }

@@ -56,7 +56,8 @@ impl ChangeTo<'_> {
         let pins = &mut self.conversation.generation.pins;
         let before = pins.len();
         pins.retain(|other| other != pin);
-        let (left, changed) = (pins.len() as u32, pins.len() < before);
+        let left = pins.len() as u32;
+        let changed = pins.len() < before;
         if changed {
             self.conversation.changed_index = self.entry.index;
         }

@@ -146,7 +146,8 @@ impl Plan {
         if change.conversation.patches().is_empty() {
             return Ok(());
         }
-        let (id, outside) = (&change.entry.command.id, change.entry.outside);
+        let id = &change.entry.command.id;
+        let outside = change.entry.outside;
         for (seq, own) in &self.new_ids {
             if self.relations.at(*seq).is_none()
                 && let Some((before, _)) = outside.events_with(id, own.id)?.pop()
@@ -300,7 +301,8 @@ impl ChangeTo<'_> {
         if self.entry.command.rules == Rules::Protocol7 {
             return self.plan_as_protocol_7(write, created);
         }
-        let (transcript, mut plan) = (self.transcript()?, Plan::new(self.conversation));
+        let transcript = self.transcript()?;
+        let mut plan = Plan::new(self.conversation);
         let revisions = self.revisions(write, &transcript)?;
         if let Some(seqs) = repetition(write, &revisions, &transcript) {
             seqs.into_iter().for_each(|seq| plan.reuse(seq));
@@ -414,7 +416,8 @@ fn repetition(
         // One of the messages directly follows a rewind that this write could have made.
         Some(to_seq) => {
             revisions.iter().flat_map(|revisions| revisions.repeated(write.replace)).any(|revision| {
-                let (before, kept) = (revision.seq - 1, transcript.last_upto(revision.seq - 1));
+                let before = revision.seq - 1;
+                let kept = transcript.last_upto(revision.seq - 1);
                 kept < before
                     && u64::try_from(to_seq).ok().is_none_or(|to_seq| (kept..before).contains(&to_seq))
             })

@@ -16,7 +16,8 @@ use crate::{Conversation, HistoryError, Summary};
 
 impl ChangeTo<'_> {
     pub(super) fn plan_as_protocol_7(&self, write: &Write, created: bool) -> Result<Plan, Stopped> {
-        let (conversation, entry) = (&*self.conversation, self.entry);
+        let conversation = &*self.conversation;
+        let entry = self.entry;
         let mut plan = Plan::new(conversation);
         plan.rewound = self.rewind_of(write).or_else(|e| self.check_writable(created).and(Err(e)))?;
         let upto_seq = plan.rewound.as_ref().map_or(u64::MAX, |rewound| rewound.upto_seq);

@@ -128,16 +128,19 @@ impl ChangeTo<'_> {
         if self.conversation.hold(queue.interrupted_upto).is_none() {
             return Ok(None);
         }
-        let (before, mut first_number) = (queue.waiting.len(), number);
+        let before = queue.waiting.len();
+        let mut first_number = number;
         for at in plan.new_positions() {
-            let (event_id, message) = (write.event_id(at), write.messages[at].clone());
+            let event_id = write.event_id(at);
+            let message = write.messages[at].clone();
             let has_id = |queued: &&Queued| queued.event_id.zip(event_id).is_some_and(|(a, b)| a.id == b.id);
             let known = if write.keep_ids { None } else { queue.messages().find(has_id) };
             match known.map(|known| (known.number, known.event_id)) {
                 Some((number, same)) if same == event_id => first_number = number,
                 Some(_) => return Err(QueueRejection::IdTaken.into()),
                 None => {
-                    let (queued_at_ms, request) = (self.at_ms, write.idempotency);
+                    let queued_at_ms = self.at_ms;
+                    let request = write.idempotency;
                     queue.push(
                         Queued { number, queued_at_ms, request, event_id, message },
                         self.entry.locations[at],
@@ -155,7 +158,8 @@ impl ChangeTo<'_> {
     /// The calls up to this seq will get no result: they were redacted, or their reply did not complete. The
     /// record forgets a reply after some minutes, so the proposer has also looked at the newest messages.
     fn interrupted_upto(&self, seen_by_proposer: u64) -> Result<u64, HistoryError> {
-        let (conversation, log) = (&*self.conversation, self.log());
+        let conversation = &*self.conversation;
+        let log = self.log();
         let Some(oldest) = conversation.awaited_calls().next() else { return Ok(0) };
         let redacted = log.redacted(oldest..)?;
         let redacted = conversation.awaited_calls().filter(|seq| redacted.contains(seq)).max();
@@ -179,7 +183,8 @@ impl ChangeTo<'_> {
     }
 
     fn queued(&self, number: u64, changed: bool) -> Effects {
-        let (version, state) = (self.conversation.version(), self.conversation.queue_state());
+        let version = self.conversation.version();
+        let state = self.conversation.queue_state();
         Effects { changed, ..Effects::of(Outcome::Queued { number, version, state, changed }) }
     }
 
@@ -190,7 +195,8 @@ impl ChangeTo<'_> {
         mut messages: impl Iterator<Item = &'m NewMessage>,
         event_ids: &[Option<EventId>],
     ) -> Result<(), Rejection> {
-        let (queued, version) = (self.conversation.queued(), self.conversation.version());
+        let queued = self.conversation.queued();
+        let version = self.conversation.version();
         let overtakes = !queued.is_empty()
             && self.conversation.open_replies() == 0
             && messages.any(begins_turn)
@@ -203,7 +209,8 @@ impl ChangeTo<'_> {
     /// Rejects a rewind that stops replies, if that stop makes messages join. The rewind would remove them.
     /// An edit copies them.
     pub(super) fn check_rewinds_none_queued(&self) -> Result<(), Rejection> {
-        let (command, conversation) = (self.entry.command, &*self.conversation);
+        let command = self.entry.command;
+        let conversation = &*self.conversation;
         if matches!(command.action, Action::Edit(_)) {
             return Ok(());
         }
@@ -249,7 +256,8 @@ impl ChangeTo<'_> {
         let Some(mut queue) = self.conversation.queue.take_if(|queue| !queue.waiting.is_empty()) else {
             return Ok(());
         };
-        let (last_at, first_seq) = (self.conversation.version, self.conversation.last_seq + 1);
+        let last_at = self.conversation.version;
+        let first_seq = self.conversation.last_seq + 1;
         effects.sealed_changes.extend(self.record(ChangeKind::Queue(QueueChange::Joined)));
         for request in std::mem::take(&mut queue.waiting).chunk_by(|a, b| a.0.number == b.0.number) {
             self.remember_queued(request[0].0.request, request.len(), effects, |record| record)?;
@@ -311,7 +319,8 @@ impl ChangeTo<'_> {
         let mut effects = self.queued(0, false);
         self.join(&mut effects)?;
         let seqs = self.conversation.joined().map_or(0..0, |joined| joined.seqs.clone()).collect();
-        let (version, deduped) = (self.conversation.version(), !effects.changed);
+        let version = self.conversation.version();
+        let deduped = !effects.changed;
         let written = Written { seqs, token_counts: Vec::new(), version, created: false, deduped };
         Ok(Effects { outcome: Outcome::Written(written), ..effects })
     }
@@ -328,10 +337,12 @@ impl ChangeTo<'_> {
             .for_each(|queue| queue.waiting.retain(|(it, _)| it.number != number));
         self.conversation.drop_empty_queue();
         let sealed_changes = self.record(ChangeKind::Queue(QueueChange::Withdrawn { queued: number }));
-        let (id, seq) = (&self.entry.command.id, self.conversation.last_seq + 1);
+        let id = &self.entry.command.id;
+        let seq = self.conversation.last_seq + 1;
         let redacted_event = Some(ErasureRecord::of_repeated_event(id, seq, self.at_ms));
         let mut effects = Effects { sealed_changes, redacted_event, ..self.queued(number, true) };
-        let (version, body) = (self.conversation.inner(number), IdempotencyRecord::ERASED);
+        let version = self.conversation.inner(number);
+        let body = IdempotencyRecord::ERASED;
         self.remember_queued(request, 0, &mut effects, |record| IdempotencyRecord {
             version,
             body,

@@ -18,9 +18,11 @@ impl ChangeTo<'_> {
         self.may_write(None)?;
         self.has_event(from_seq)?;
         self.has_event(to_seq)?;
-        let (transcript, mut events) = (self.log().transcript()?, self.log().events());
+        let transcript = self.log().transcript()?;
+        let mut events = self.log().events();
         let invalid = |message| Err(Rejection::InvalidRange { message, covering: None }.into());
-        let (mut range, mut scanned) = ((from_seq, to_seq), (0, 0));
+        let mut range = (from_seq, to_seq);
+        let mut scanned = (0, 0);
         for _ in 0..SCANS_MAX {
             if range == scanned {
                 break;

@@ -61,7 +61,8 @@ fn restored(
     entry: &Applying<'_>,
     effects: &mut Effects,
 ) -> Result<Conversation, Stopped> {
-    let (index, mut locations) = (entry.index, entry.locations);
+    let index = entry.index;
+    let mut locations = entry.locations;
     let mut versions = restore.versions.iter();
     let mut conversation = match conversation {
         Some(conversation) => conversation,
@@ -323,7 +324,8 @@ mod tests {
 
     #[test]
     fn a_restored_conversation_equals_the_original() {
-        let (real, mut restored) = (original(), Harness::new());
+        let real = original();
+        let mut restored = Harness::new();
         for (piece, version) in pieces(real.now_ms).into_iter().zip([0, 100, 143]) {
             assert_eq!(restored.apply(Action::Restore(piece.clone())), Outcome::Restored { version });
             // A piece that is sent again is rejected, because the conversation has moved on.
@@ -354,7 +356,8 @@ mod tests {
     /// The older summary is in a run of changes that the same piece fills.
     #[test]
     fn what_was_rewound_stays_so() {
-        let (mut real, mut restored) = (Harness::new(), Harness::new());
+        let mut real = Harness::new();
+        let mut restored = Harness::new();
         real.apply(put());
         real.apply(append((0..140).map(text).collect()));
         let compact = |from, to, replacement| {
@@ -409,7 +412,8 @@ mod tests {
     }
 
     fn key(number: u8) -> ([u8; 16], IdempotencyRecord) {
-        let (body, at_ms) = ([1; 16], 5);
+        let body = [1; 16];
+        let at_ms = 5;
         let record = IdempotencyRecord {
             first_seq: 1,
             count: 140,
@@ -553,7 +557,8 @@ mod tests {
         fn a_restore_obeys_the_same_rules_as_commands(
             first_version in select(&FIRST_VERSIONS[..]), pieces in vec(vec(version(), 1..5), 1..12),
         ) {
-            let (mut client, mut restored) = (Harness::of_generation(first_version), Harness::new());
+            let mut client = Harness::of_generation(first_version);
+            let mut restored = Harness::new();
             client.apply(put());
             let versions = vec![RestoredVersion::Change(ChangeKind::Created(Arc::default()))];
             restored.apply(Action::Restore(Restore { first_version, versions, ..Restore::default() }));

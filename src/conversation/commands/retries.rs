@@ -79,7 +79,8 @@ impl ChangeTo<'_> {
             created: false,
             rewound: None,
         });
-        let (id, outside) = (&self.entry.command.id, self.entry.outside);
+        let id = &self.entry.command.id;
+        let outside = self.entry.outside;
         let remembered = conversation.keys.remember(id, request.key, record, outside)?;
         conversation.changed_index = self.entry.index;
         Ok(remembered)
@@ -115,7 +116,8 @@ pub(crate) fn returned_seqs(
     appended: RangeInclusive<u64>,
     entry: &Applying<'_>,
 ) -> Result<Vec<u64>, HistoryError> {
-    let (first_seq, last_seq) = (*appended.start(), *appended.end());
+    let first_seq = *appended.start();
+    let last_seq = *appended.end();
     // Without ids, nothing tells which older events the first request has named.
     let is_all_appended = !write.copies.is_empty() || last_seq + 1 - first_seq == write.messages.len() as u64;
     if write.event_ids.is_empty() || is_all_appended {

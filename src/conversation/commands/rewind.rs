@@ -94,7 +94,9 @@ impl ChangeTo<'_> {
         let upto_seq = self.last_seq_kept(to_seq)?;
         let rewound = self.plan_rewind(upto_seq, counted)?;
         self.check_no_reply(Some(upto_seq))?;
-        let (from_seq, to_seq, earlier) = (rewound.upto_seq + 1, rewound.to_seq, rewound.earlier.clone());
+        let from_seq = rewound.upto_seq + 1;
+        let to_seq = rewound.to_seq;
+        let earlier = rewound.earlier.clone();
         let changes = rewound.changes();
         let with_range = |record| IdempotencyRecord { rewound: Some((from_seq, to_seq)), ..record };
         let remembered = self.remember(idempotency, 0, changes.into(), with_range)?;

@@ -88,18 +88,21 @@ impl ChangeTo<'_> {
 
     fn plan_switch(&self, switch: &Switch) -> Result<(Plan, u64), Stopped> {
         let Applying { command, outside, .. } = *self.entry;
-        let (id, conversation) = (&command.id, &*self.conversation);
+        let id = &command.id;
+        let conversation = &*self.conversation;
         command.guard.check(Some(conversation))?;
         self.may_write(None)?;
         self.has_event(switch.to_seq)?;
         let mut copier = Copier::new(self, &switch.from_bodies, false)?;
-        let (tree, relations) = (conversation.tree(id, outside)?, conversation.relations(id, outside)?);
+        let tree = conversation.tree(id, outside)?;
+        let relations = conversation.relations(id, outside)?;
         let later_revision = if switch.knows_revisions { tree.later_revision(switch.to_seq)? } else { None };
         let to_seq = later_revision.unwrap_or(switch.to_seq);
         let branch = tree.branch(to_seq);
         let target = Path::new(&branch, relations);
         let current = Path::new(&self.log().transcript()?, relations);
-        let (common, first_copy) = (target.common(&current), conversation.last_seq + 1);
+        let common = target.common(&current);
+        let first_copy = conversation.last_seq + 1;
         // Where an event of the branch is after the switch.
         let moved = |seq: u64| match target.position_of(seq)? {
             position if position < common => Some(current.span_from(position)?.seq),
@@ -189,10 +192,8 @@ impl ChangeTo<'_> {
     /// Rejects if the transcript has one of the messages. Returns whether all are removed already.
     fn check_removal(&self, Relation { from_seq, to_seq, .. }: Relation) -> Result<bool, Stopped> {
         let Applying { command, outside, .. } = *self.entry;
-        let (tree, relations) = (
-            self.conversation.tree(&command.id, outside)?,
-            self.conversation.relations(&command.id, outside)?,
-        );
+        let tree = self.conversation.tree(&command.id, outside)?;
+        let relations = self.conversation.relations(&command.id, outside)?;
         let originals: BTreeSet<u64> = (from_seq..=to_seq).map(|seq| relations.original(seq)).collect();
         let transcript = self.log().transcript()?;
         if let Some(seq) = transcript.after(0).find(|seq| originals.contains(&relations.original(*seq))) {

@@ -84,7 +84,8 @@ pub(super) fn create_unless_erased(
     settings: Option<&Put>,
     entry: &Applying<'_>,
 ) -> Result<Conversation, Stopped> {
-    let (command, settings) = (entry.command, settings.ok_or(Rejection::NotFound)?);
+    let command = entry.command;
+    let settings = settings.ok_or(Rejection::NotFound)?;
     if let Some(erasure) = entry.outside.erasure(&command.id)?.filter(|erasure| !erasure.expired) {
         let retry_after_ms = (erasure.at_ms + STAYS_ERASED_MS).saturating_sub(command.now_ms);
         if retry_after_ms > 0 {
@@ -114,7 +115,8 @@ impl ChangeTo<'_> {
         if write.replace || write.keep_ids && plan.rewound.is_some() {
             plan.keep_patches(self)?;
         }
-        let (appended, rewinds) = (plan.all_appended(&write.messages).count(), plan.rewound.is_some());
+        let appended = plan.all_appended(&write.messages).count();
+        let rewinds = plan.rewound.is_some();
         let patch = write.metadata.as_ref();
         let metadata = patch.map_or(Ok(None), |patch| merged(&self.conversation.metadata, patch));
         let closes = write.close && self.conversation.status == Status::Active;
@@ -130,7 +132,8 @@ impl ChangeTo<'_> {
         }
         let number = self.conversation.version() + 1 + u64::from(metadata.is_some());
         if let Some(queued) = self.plan_queued(write, &plan, number)? {
-            let (changed, sealed_changes) = (metadata.is_some(), self.set_metadata(metadata));
+            let changed = metadata.is_some();
+            let sealed_changes = self.set_metadata(metadata);
             let mut effects = self.enqueue(queued);
             effects.sealed_changes.splice(..0, sealed_changes);
             return Ok(Effects { changed: changed || effects.changed, ..effects });
@@ -353,7 +356,8 @@ mod tests {
             ..Write::default()
         };
         let written = |seqs: &[u64], deduped| {
-            let (seqs, token_counts) = (seqs.to_vec(), vec![5; seqs.len()]);
+            let seqs = seqs.to_vec();
+            let token_counts = vec![5; seqs.len()];
             Outcome::Written(Written { seqs, token_counts, version: 2, created: false, deduped })
         };
         assert_eq!(apply_to(&mut real, &first), written(&[1, 2], false));

@@ -43,7 +43,8 @@ impl Fork {
 
     pub fn decode(bytes: Bytes) -> Result<Fork, CodecError> {
         let (mut input, format) = Reader::up_to(bytes, FORMAT_WITH_PINNED)?;
-        let (has_superseded, has_lineage) = (format != FORMAT, format >= FORMAT_WITH_LINEAGE);
+        let has_superseded = format != FORMAT;
+        let has_lineage = format >= FORMAT_WITH_LINEAGE;
         let base = FrameLocation::default();
         let fork = Fork::read_from(&mut input, has_superseded, has_lineage, base, &mut Vec::new())?;
         input.expect_end()?;

@@ -18,7 +18,8 @@ pub(super) struct Lineage {
 
 impl Lineage {
     pub(super) fn of(source: Log<'_>, at_seq: u64) -> Result<Lineage, HistoryError> {
-        let (mut lineage, mut rewound) = (Lineage::default(), RewoundSet::default());
+        let mut lineage = Lineage::default();
+        let mut rewound = RewoundSet::default();
         for change in source.changes(..)? {
             let (after_seq, change) = change?;
             let after_seq = after_seq.min(at_seq);
@@ -33,7 +34,8 @@ impl Lineage {
                 (_, Some(ChangedRange::Rewound((from_seq, _)))) if from_seq <= at_seq => {
                     // Without the summaries that once separated them, rewound ranges are joined. A restore
                     // checks each rewind against those.
-                    let (from_seq, to_seq) = (rewound.at_or_after(from_seq), rewound.at_or_before(after_seq));
+                    let from_seq = rewound.at_or_after(from_seq);
+                    let to_seq = rewound.at_or_before(after_seq);
                     if to_seq == at_seq {
                         lineage.rewound_at = Some(change.version);
                     }

@@ -35,8 +35,11 @@ impl Inherited {
             let summaries = cut_off(source.summaries.clone(), at_seq);
             return Ok(Inherited { summaries, ..Inherited::default() });
         }
-        let (mut in_force, mut rewound) = (InForce::upto(at_seq), InForce::upto(0));
-        let (mut superseded, mut bytes, mut redacted) = (Vec::new(), 0, inherited_placeholders(log, at_seq)?);
+        let mut in_force = InForce::upto(at_seq);
+        let mut rewound = InForce::upto(0);
+        let mut superseded = Vec::new();
+        let mut bytes = 0;
+        let mut redacted = inherited_placeholders(log, at_seq)?;
         for change in log.changes(..)?.rev() {
             let (_, Change { version, kind }) = change?;
             if let ChangeKind::Redacted { seq } = kind {
@@ -124,7 +127,8 @@ fn covered_parts(rewound: &[Summary], summaries: &[Summary], superseded: &[Summa
     };
     let mut parts = Vec::new();
     for range in rewound {
-        let (mut from_seq, end) = (range.from_seq, range.to_seq + 1);
+        let mut from_seq = range.from_seq;
+        let end = range.to_seq + 1;
         for next in edges.range(from_seq + 1..end).copied().chain([end]) {
             if is_covered(from_seq) {
                 parts.push(Summary::rewound(from_seq, next - 1));

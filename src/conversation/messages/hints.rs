@@ -101,7 +101,8 @@ pub(crate) fn read_head(input: &mut Reader) -> Result<(RoleKind, Hints, u8), Cod
 }
 
 fn read_receipt(input: &mut Reader) -> Result<Receipt, CodecError> {
-    let (prefix, tokens) = (input.fixed_u32()?, input.varint_u32()?);
+    let prefix = input.fixed_u32()?;
+    let tokens = input.varint_u32()?;
     let messages = u16::try_from(input.varint()?).ok().and_then(NonZeroU16::new);
     Ok(Receipt { prefix, tokens, messages: messages.ok_or(CodecError::Invalid("receipt"))? })
 }

@@ -217,7 +217,8 @@ impl MessageMeta {
         location: Location,
         at_ms: u64,
     ) -> Self {
-        let (side, tool_use) = (Side::of(role, &parts), PackedToolUse::of(role, &parts));
+        let side = Side::of(role, &parts);
+        let tool_use = PackedToolUse::of(role, &parts);
         let hints = Hints::NONE;
         MessageMeta { location, inserted_at_ms: at_ms, parts, token_count, role, hints, side, tool_use }
     }

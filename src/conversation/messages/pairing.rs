@@ -173,7 +173,8 @@ impl RecentCalls {
     /// with one id, only the newest can get another result, so the others are forgotten too.
     pub(crate) fn forget(&mut self, seq: u64) {
         let mut ids = BTreeSet::new();
-        let (mut resolved, mut pending) = (0, 0);
+        let mut resolved = 0;
+        let mut pending = 0;
         let mut newest_first = std::mem::take(&mut self.calls);
         newest_first.reverse();
         newest_first.retain(|call| {
@@ -249,7 +250,8 @@ impl RecentCalls {
         }
         let exchange = input.varint()?;
         let mut calls = Vec::with_capacity(count);
-        let (mut seq, mut oldest) = (0u64, 0);
+        let mut seq = 0u64;
+        let mut oldest = 0;
         for _ in 0..count {
             seq = seq.checked_add(input.varint()?).filter(|seq| *seq <= last_seq).ok_or(INVALID)?;
             let part = input.varint_u32()?;
@@ -310,7 +312,8 @@ impl RecentCalls {
             }
         }
         recent.calls.retain(|call| !is_rewound(call.seq));
-        let (mut resolved, mut pending) = (0, 0);
+        let mut resolved = 0;
+        let mut pending = 0;
         recent.calls.reverse();
         recent.calls.retain(|call| {
             let (count, max) = if call.resolved {
@@ -512,7 +515,9 @@ mod tests {
                 0..40,
             ),
         ) {
-            let (mut linked, mut scanned, mut seq) = (RecentCalls::default(), RecentCalls::default(), 0);
+            let mut linked = RecentCalls::default();
+            let mut scanned = RecentCalls::default();
+            let mut seq = 0;
             for (gap, tools) in messages {
                 seq += gap;
                 let message = NewMessage { role: RoleKind::User, ..message(&tools) };

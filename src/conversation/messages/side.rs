@@ -26,7 +26,9 @@ impl Side {
     }
 
     fn of_parts(speaker: Side, parts: &[StoredPart]) -> Option<Side> {
-        let (mut results, mut named, mut others) = (false, false, false);
+        let mut results = false;
+        let mut named = false;
+        let mut others = false;
         for part in parts.iter().filter(|part| !is_silent(&part.kind)) {
             let is_result = is_result_for_others(part);
             results |= is_result;

@@ -68,7 +68,8 @@ mod tests {
 
     #[test]
     fn only_what_fits_into_two_bytes_is_summed_up() {
-        let (text, call) = (|| part("text", ToolLink::None), || part("tool_call", ToolLink::Call));
+        let text = || part("text", ToolLink::None);
+        let call = || part("tool_call", ToolLink::Call);
         let result = |back, call| part("tool_result", ToolLink::Result(Some(CallRef { back, part: call })));
         for (parts, expected) in [
             (vec![text(), text()], ToolUse::None),

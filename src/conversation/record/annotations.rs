@@ -114,7 +114,8 @@ impl Annotations {
     }
 
     pub(crate) fn read_from(input: &mut Reader) -> Result<Annotations, CodecError> {
-        let (patches, has_replies_side_by_side) = (Patches::read_from(input)?, input.flag()?);
+        let patches = Patches::read_from(input)?;
+        let has_replies_side_by_side = input.flag()?;
         let flags @ ..4 = input.u8()? else { return Err(CodecError::Invalid("flag")) };
         Ok(Annotations {
             patches,

@@ -73,7 +73,8 @@ impl Conversation {
     ) -> Result<Option<Vec<Compared<EventRef>>>, HistoryError> {
         let log = Log::new(self, id, history);
         let version = if self.has_version(base_version) { self.inner(base_version) } else { 0 };
-        let (now, base_end) = (log.transcript()?, log.last_seq_at(version)?);
+        let now = log.transcript()?;
+        let base_end = log.last_seq_at(version)?;
         let relations = self.relations(id, history)?;
         // An earlier transcript takes every change to find.
         let needs_base = !matches!(start, BaseStart::End) || !relations.since(base_end + 1).is_empty();
@@ -126,7 +127,8 @@ impl Conversation {
         if self.summaries.is_empty() || !self.has_version(base_version) {
             return Ok(Vec::new());
         }
-        let (tree, relations) = (self.tree(id, context)?, self.relations(id, context)?);
+        let tree = self.tree(id, context)?;
+        let relations = self.relations(id, context)?;
         let then = self.transcript_at(id, context, base_version)?;
         let listed = || compared.iter().filter(|event| event.age != Age::Earlier);
         let in_base: BTreeSet<u64> =
@@ -139,7 +141,8 @@ impl Conversation {
             gaps.flat_map(|(from, to)| spans(*from, *to, &RewoundSet::NONE, relations).into_iter().rev());
         let nodes =
             spans.filter(|span| span.node == span.seq).flat_map(|span| (span.seq..span.seq + span.len).rev());
-        let (mut events, mut found) = (Events::new(self, id, context), Vec::new());
+        let mut events = Events::new(self, id, context);
+        let mut found = Vec::new();
         for node in nodes.filter(|node| !in_base.contains(&relations.original(*node))).take(limit) {
             let event = events.get(node)?.event(node);
             // A sync must not need the archive for a branch that it most likely does not want.
@@ -158,7 +161,8 @@ impl Conversation {
 impl Compared<EventRef> {
     /// An event that is rewound.
     fn of(message: EventRef, age: Age, relations: &Relations) -> Self {
-        let (seq, is_trimmed) = (message.seq, !message.location.is_local());
+        let seq = message.seq;
+        let is_trimmed = !message.location.is_local();
         Compared {
             seq,
             age,

@@ -58,7 +58,8 @@ impl<D> CheckpointEntry<D> {
 
 impl CheckpointEntry<()> {
     pub(crate) fn read_head(input: &mut Reader) -> Result<Self, CodecError> {
-        let (key, is_lazy) = (input.fixed_u64()?, input.flag()?);
+        let key = input.fixed_u64()?;
+        let is_lazy = input.flag()?;
         Ok(CheckpointEntry { key, is_lazy, copy_of: read_some(input, Reader::fixed_u64)?, data: () })
     }
 }
@@ -140,7 +141,8 @@ impl Conversation {
         bytes_max: u64,
     ) -> CheckpointsPage<Option<Location>> {
         let all = self.checkpoints.as_ref().map_or(&[][..], |checkpoints| &checkpoints.entries[..]);
-        let (cursor, is_by_key) = (self.checkpoint_cursor(), !query.keys.is_empty());
+        let cursor = self.checkpoint_cursor();
+        let is_by_key = !query.keys.is_empty();
         let is_reset = all.is_empty() || query.cursor.epoch != cursor.epoch;
         let after = if is_reset || is_by_key { 0 } else { query.cursor.number };
         let later = &all[all.partition_point(|(number, _)| *number <= after)..];

@@ -27,8 +27,10 @@ impl Conversation {
     ) -> Result<(Vec<LogEdit>, Vec<SummaryAt>), HistoryError> {
         let log = Log::new(self, id, history);
         let mut old_fork = OldFork::of(log)?;
-        let (mut edits, mut summaries) = (Vec::new(), Vec::new());
-        let (mut in_force, mut has_settings) = (InForce::upto(u64::MAX), false);
+        let mut edits = Vec::new();
+        let mut summaries = Vec::new();
+        let mut in_force = InForce::upto(u64::MAX);
+        let mut has_settings = false;
         for change in log.changes(..=self.inner(at_version))?.rev() {
             let (after_seq, Change { version, kind }) = change?;
             let version = self.outer(version);

@@ -43,7 +43,8 @@ impl Conversation {
         if !self.has_version(version) {
             return Ok(None);
         }
-        let (log, relations) = (Log::new(self, id, history), self.relations(id, history)?);
+        let log = Log::new(self, id, history);
+        let relations = self.relations(id, history)?;
         let mut hash = Xxh3Default::new();
         let mut add = |a: u64, b: u64| hash.update([a.to_le_bytes(), b.to_le_bytes()].as_flattened());
         let mut seq = log.last_seq_at(self.inner(version))?;

@@ -69,7 +69,8 @@ impl<'a> Events<'a> {
                     continue 'next;
                 }
             }
-            let (first, last) = (run_of(seq), (run_of(seq) + EVENT_RUN - 1).min(to));
+            let first = run_of(seq);
+            let last = (run_of(seq) + EVENT_RUN - 1).min(to);
             let metas = &self.run_up_to(last)?[(seq - first) as usize..];
             (seq..).zip(metas).for_each(|(seq, meta)| visit(seq, meta));
             seq = last + 1;
@@ -223,7 +224,8 @@ impl<'a> Log<'a> {
             return Ok(self.last_chunk());
         }
         // Binary search. The first sealed run begins with creation, which is version 0, so it always matches.
-        let (mut low, mut high) = (0, self.last_chunk());
+        let mut low = 0;
+        let mut high = self.last_chunk();
         while high - low > 1 {
             let middle = low + (high - low) / 2;
             if begins_by(self.chunk(middle)?.changes()) {

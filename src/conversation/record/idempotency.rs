@@ -283,7 +283,8 @@ mod tests {
 
     #[test]
     fn keeps_the_newest_thousand_and_all_of_ten_minutes() {
-        let (mut keys, mut index) = (KeyWindow::default(), Index::default());
+        let mut keys = KeyWindow::default();
+        let mut index = Index::default();
         // First one key per second: ten minutes hold 600. Then ten per second: ten minutes hold 6,000.
         let times: Vec<u64> =
             (0..2_000).map(|n| n * 1_000).chain((0..8_000).map(|n| 2_000_000 + n * 100)).collect();
@@ -302,7 +303,8 @@ mod tests {
 
     #[test]
     fn rejects_beyond_the_bound_until_the_oldest_may_go() {
-        let (mut keys, mut index) = (KeyWindow::default(), Index::default());
+        let mut keys = KeyWindow::default();
+        let mut index = Index::default();
         let id = ConversationId::parse("chat").unwrap();
         let record = |at_ms| IdempotencyRecord {
             first_seq: 1,

@@ -274,7 +274,8 @@ pub fn version_after_event(
 /// The version that appended event `seq`, as the record counts it. The event must exist.
 pub(crate) fn version_of_event(log: Log<'_>, seq: u64) -> Result<u64, HistoryError> {
     // Binary search for the version that appended the event. It cannot be lower than its seq.
-    let (mut low, mut high) = (seq, log.conversation.version);
+    let mut low = seq;
+    let mut high = log.conversation.version;
     while low < high {
         let middle = low + (high - low) / 2;
         if log.last_seq_at(middle)? < seq {

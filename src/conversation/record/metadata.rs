@@ -64,7 +64,8 @@ pub(crate) fn merged(metadata: &[u8], patch: &[u8]) -> Result<Option<Bytes>, Rej
 /// Like [`merged`], at any length. With `keeps_nulls`, `null` is a value like any other.
 pub(crate) fn merge(metadata: &[u8], patch: &[u8], keeps_nulls: bool) -> Result<Option<Vec<u8>>, Rejection> {
     let mut result = fields(metadata)?;
-    let (end, mut changed) = (result.len(), false);
+    let end = result.len();
+    let mut changed = false;
     for (key, (position, new)) in fields(patch)? {
         let removes = new == "null" && !keeps_nulls;
         match result.entry(key) {

@@ -242,7 +242,8 @@ impl Queue {
         }
         queue.interrupted_upto = input.varint()?;
         queue.joined = read_some(input, |input| {
-            let (first_at, last_at) = (input.varint()?, input.varint()?);
+            let first_at = input.varint()?;
+            let last_at = input.varint()?;
             Ok(Joined { first_at, last_at, seqs: input.varint()?..input.varint()? })
         })?;
         Ok(queue)

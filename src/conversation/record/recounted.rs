@@ -47,7 +47,8 @@ impl Conversation {
         for (position, summary) in self.summaries.iter().enumerate() {
             let metas = &summary.replacement;
             let Some(metas) = recount(Batch::kept(summary.from_seq, metas), metas) else { continue };
-            let (copy, recounted) = (copy.to_mut(), Summary { replacement: metas.into(), ..summary.clone() });
+            let copy = copy.to_mut();
+            let recounted = Summary { replacement: metas.into(), ..summary.clone() };
             // Windows of earlier versions find their summaries here.
             for change in &mut copy.changes {
                 if matches!(&change.kind, ChangeKind::Compaction(stored) if stored == summary) {

@@ -150,7 +150,9 @@ impl Relations {
     pub(crate) fn copies_of(&self, kind: RelationKind, set: &RewoundSet) -> Vec<(u64, u64)> {
         let mut ranges = Vec::new();
         for copy in self.0.iter().filter(|relation| relation.kind == kind) {
-            let (first, last, offset) = (copy.of_seq, copy.last_named(), copy.from_seq - copy.of_seq);
+            let first = copy.of_seq;
+            let last = copy.last_named();
+            let offset = copy.from_seq - copy.of_seq;
             let overlapping = set.since(first).iter().take_while(|(from, _)| *from <= last);
             ranges.extend(overlapping.map(|(from, to)| (first.max(*from) + offset, last.min(*to) + offset)));
         }

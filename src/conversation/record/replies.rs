@@ -170,7 +170,8 @@ impl Reply {
         if from >= self.info.next {
             return (Vec::new(), 0);
         }
-        let (mut locations, mut bytes) = (Vec::new(), 0);
+        let mut locations = Vec::new();
+        let mut bytes = 0;
         for piece in &self.pieces[first..] {
             bytes += piece.location.len as usize;
             if bytes > CHUNK_PAGE_BYTES && !locations.is_empty() {

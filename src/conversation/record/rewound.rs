@@ -32,7 +32,8 @@ impl RewoundSet {
     /// The last seq that remains without the newest `count` other events up to `last_seq`. 0 if there are not
     /// as many.
     pub fn before_newest(&self, count: u64, last_seq: u64) -> u64 {
-        let (mut seq, mut left) = (last_seq, count);
+        let mut seq = last_seq;
+        let mut left = count;
         let begun = self.ranges.partition_point(|(from_seq, _)| *from_seq <= last_seq);
         for (from_seq, to_seq) in self.ranges[..begun].iter().rev() {
             let in_transcript = seq.saturating_sub(*to_seq);

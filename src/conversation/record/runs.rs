@@ -372,7 +372,8 @@ impl Summary {
 
 /// Reads the first and the last seq of a range of events.
 fn read_range(input: &mut Reader) -> Result<(u64, u64), CodecError> {
-    let (from_seq, to_seq) = (input.varint()?, input.varint()?);
+    let from_seq = input.varint()?;
+    let to_seq = input.varint()?;
     if from_seq == 0 || from_seq > to_seq || to_seq > MAX_COUNT {
         return Err(CodecError::Invalid("range of events"));
     }

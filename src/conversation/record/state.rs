@@ -426,8 +426,10 @@ impl Conversation {
     pub fn peek(beginning: Bytes) -> Result<ArchiveProgress, CodecError> {
         let (mut input, format) = Reader::up_to(beginning, FORMAT_WITH_PIN)?;
         input.u8()?;
-        let (version, last_seq) = (input.varint()?, input.varint()?);
-        let (_created_at_ms, _updated_at_ms) = (input.varint()?, input.varint()?);
+        let version = input.varint()?;
+        let last_seq = input.varint()?;
+        let _created_at_ms = input.varint()?;
+        let _updated_at_ms = input.varint()?;
         let _changed_index = input.varint()?;
         let archived_version = if format >= 2 { input.optional()? } else { None };
         let trimmed_seq = if format >= FORMAT_TRIMMED { input.varint()? } else { 0 };

@@ -80,7 +80,8 @@ impl Conversation {
         id: &'a ConversationId,
         ids: &'a dyn EventIds,
     ) -> Result<Tree<'a>, HistoryError> {
-        let (log, relations) = (Log::new(self, id, ids), self.relations(id, ids)?);
+        let log = Log::new(self, id, ids);
+        let relations = self.relations(id, ids)?;
         let (cuts, parents, removed, children) = Default::default();
         let mut tree = Tree { log, ids, relations, cuts, parents, removed, children };
         if self.summaries.is_empty() {
@@ -151,7 +152,8 @@ impl Tree<'_> {
 
     /// Every message of every branch, once: as its event in the transcript, or else as its newest one.
     pub fn all_versions(&self) -> Result<Transcript<'static>, HistoryError> {
-        let (current, mut nodes) = (self.log.transcript()?, self.removed.clone());
+        let current = self.log.transcript()?;
+        let mut nodes = self.removed.clone();
         for parent in self.listed_children().keys() {
             let versions = self.versions_after(*parent)?;
             for (child, _) in self.revisions_after(*parent)? {
@@ -164,7 +166,8 @@ impl Tree<'_> {
         in_no_branch.extend(nodes.ranges());
         in_no_branch.sort_unstable();
 
-        let (mut chosen, mut originals) = (Vec::new(), RewoundSet::default());
+        let mut chosen = Vec::new();
+        let mut originals = RewoundSet::default();
         let others = self.by_original(&in_no_branch.into_iter().collect()).into_iter().rev();
         for (seq, (first, last)) in self.by_original(&current.skipped).into_iter().chain(others) {
             let unseen = spans(first, last, &originals, &Relations::default());
@@ -194,7 +197,8 @@ impl Tree<'_> {
     /// For each of these events, the seqs of its versions: the oldest first, itself included. Empty if there
     /// is no other.
     pub fn versions(&self, seqs: impl Iterator<Item = u64>) -> Result<Vec<Vec<u64>>, HistoryError> {
-        let (mut events, mut by_parent) = (self.log.events(), BTreeMap::new());
+        let mut events = self.log.events();
+        let mut by_parent = BTreeMap::new();
         let versions_of = |seq: u64| {
             let node = self.relations.node(seq);
             let siblings = match by_parent.entry(self.parent(node)) {
@@ -223,7 +227,8 @@ impl Tree<'_> {
         let was_followed = |seq: u64| {
             seq < self.log.conversation.last_seq && self.parents.get(&(seq + 1)).is_none_or(|it| *it == seq)
         };
-        let (mut events, mut versions) = (self.log.events(), Vec::new());
+        let mut events = self.log.events();
+        let mut versions = Vec::new();
         for (child, newest) in self.revisions_after(self.relations.node(seq))? {
             if child == newest
                 || events.get(child)?.role == RoleKind::User
@@ -255,7 +260,10 @@ impl Tree<'_> {
             children.insert(parent + 1);
         }
         let has_revisions = children.len() > 1 && self.log.conversation.events_with_id() > 0;
-        let (mut revisions, mut newest, mut run, mut ids) = (Vec::new(), BTreeMap::new(), 0, BTreeMap::new());
+        let mut revisions = Vec::new();
+        let mut newest = BTreeMap::new();
+        let mut run = 0;
+        let mut ids = BTreeMap::new();
         for seq in children.into_iter().rev() {
             if has_revisions && run != run_of(seq) {
                 run = run_of(seq);
@@ -365,7 +373,8 @@ mod tests {
                     _ => Action::Compact { range, replacement: Vec::new(), if_version: None },
                 });
             }
-            let (tree, current) = (chat.current().tree(&chat.id, &chat.store).unwrap(), chat.log().transcript().unwrap());
+            let tree = chat.current().tree(&chat.id, &chat.store).unwrap();
+            let current = chat.log().transcript().unwrap();
             let kept = (1..=current.last_seq).filter(|seq| !tree.is_removed(*seq)).chain(current.after(0));
             let by_original: BTreeMap<u64, u64> = kept.map(|seq| (tree.relations.original(seq), seq)).collect();
             let mut expected = Vec::from_iter(by_original.into_values());

@@ -39,7 +39,8 @@ impl Chunks {
     }
 
     pub fn decode(stored: Bytes) -> Result<Chunks, CodecError> {
-        let (mut rest, mut count) = (&stored[..], 0);
+        let mut rest = &stored[..];
+        let mut count = 0;
         while !rest.is_empty() {
             rest = split_first(rest).ok_or(CodecError::Truncated)?.1;
             count += 1;
@@ -111,7 +112,8 @@ pub struct ChunkWrite {
 impl ChunkWrite {
     /// Encodes an entry with only this write.
     pub fn encode(&self) -> Bytes {
-        let (id, reply) = (self.id.as_str().as_bytes(), self.reply.as_str().as_bytes());
+        let id = self.id.as_str().as_bytes();
+        let reply = self.reply.as_str().as_bytes();
         let mut out = Writer::new(FORMAT, 32 + id.len() + reply.len() + self.chunks.stored.len());
         out.bytes(id);
         out.bytes(reply);
@@ -135,7 +137,9 @@ impl ChunkWrite {
     pub fn is_first(encoded: &Bytes) -> bool {
         let peek = || {
             let mut input = Reader::new(encoded.clone(), FORMAT)?;
-            let (_id, _reply, _writer) = (input.bytes()?, input.bytes()?, input.varint()?);
+            let _id = input.bytes()?;
+            let _reply = input.bytes()?;
+            let _writer = input.varint()?;
             input.varint()
         };
         peek() == Ok(0)
@@ -156,8 +160,10 @@ impl ChunkWrite {
         let mut input = Reader::new(bytes, FORMAT)?;
         let mut writes = Vec::new();
         while input.expect_end().is_err() {
-            let (id, reply) = (input.id()?, read_reply_id(&mut input)?);
-            let (writer, from) = (input.varint()?, input.varint()?);
+            let id = input.id()?;
+            let reply = read_reply_id(&mut input)?;
+            let writer = input.varint()?;
+            let from = input.varint()?;
             let (chunks, location) = Chunks::read_from(&mut input, base)?;
             writes.push((ChunkWrite { id, reply, writer, from, chunks }, location));
         }

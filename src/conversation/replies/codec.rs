@@ -82,7 +82,8 @@ impl Replies {
     pub(crate) fn read_details(&mut self, input: &mut Reader) -> Result<(), CodecError> {
         for reply in &mut self.list {
             reply.details = read_some(input, |input| {
-                let (began_at, versions_made) = (input.varint()?, input.varint()?);
+                let began_at = input.varint()?;
+                let versions_made = input.varint()?;
                 Ok(Details { began_at, versions_made, note: read_some(input, read_location)? })
             })?;
         }
@@ -147,6 +148,8 @@ pub(crate) fn write_location(out: &mut Writer, location: &Location) {
 }
 
 pub(crate) fn read_location(input: &mut Reader) -> Result<Location, CodecError> {
-    let (segment, offset, len) = (input.varint_u32()?, input.varint_u32()?, input.varint_u32()?);
+    let segment = input.varint_u32()?;
+    let offset = input.varint_u32()?;
+    let len = input.varint_u32()?;
     Ok(Location { segment, offset, len, crc: input.fixed_u32()? })
 }

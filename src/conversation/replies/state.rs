@@ -138,7 +138,9 @@ impl Replies {
 
     /// Forgets early what does not fit the bounds for ended replies.
     pub(crate) fn make_room(&mut self) {
-        let (mut ended, mut pieces, mut seqs) = (0, 0, 0);
+        let mut ended = 0;
+        let mut pieces = 0;
+        let mut seqs = 0;
         for at in (0..self.list.len()).rev() {
             let reply = &mut self.list[at];
             if reply.is_unfinished() {

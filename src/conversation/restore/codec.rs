@@ -160,7 +160,8 @@ impl Restore {
         for _ in 0..input.count()? {
             let tag = input.u8()?;
             if tag == EVENTS {
-                let (inserted_at_ms, messages) = (input.varint()?, read_messages(input, base, locations)?);
+                let inserted_at_ms = input.varint()?;
+                let messages = read_messages(input, base, locations)?;
                 versions.push(RestoredVersion::Events { inserted_at_ms, messages });
                 continue;
             }

@@ -127,7 +127,9 @@ impl DoneErasures {
 
     pub fn decode(bytes: Bytes) -> Result<DoneErasures, CodecError> {
         let mut input = Reader::new(bytes, FORMAT)?;
-        let (changed_index, forgotten, forgotten_ms) = (input.varint()?, input.varint()?, input.varint()?);
+        let changed_index = input.varint()?;
+        let forgotten = input.varint()?;
+        let forgotten_ms = input.varint()?;
         let count = input.count()?;
         if count > PORTIONS_MAX {
             return Err(CodecError::Invalid("number of portions"));
@@ -140,7 +142,9 @@ impl DoneErasures {
 
 impl DonePortion {
     fn read_from(input: &mut Reader) -> Result<DonePortion, CodecError> {
-        let (upto_index, count, at_ms) = (input.varint()?, input.varint()?, input.varint()?);
+        let upto_index = input.varint()?;
+        let count = input.varint()?;
+        let at_ms = input.varint()?;
         let names = input.count()?;
         let left_with = (0..names).map(|_| input.text().map(str::to_owned)).collect::<Result<_, _>>()?;
         Ok(DonePortion { upto_index, count, at_ms, left_with })

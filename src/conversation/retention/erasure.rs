@@ -74,9 +74,13 @@ impl ErasureRecord {
 
     pub fn decode(bytes: Bytes) -> Result<ErasureRecord, CodecError> {
         let mut input = Reader::new(bytes, RECORD_FORMAT)?;
-        let (id, seq) = (input.digest()?, input.varint()?);
-        let (next_version, index, at_ms) = (input.varint()?, input.varint()?, input.varint()?);
-        let (named_ms, flags) = (input.varint()?, input.u8()?);
+        let id = input.digest()?;
+        let seq = input.varint()?;
+        let next_version = input.varint()?;
+        let index = input.varint()?;
+        let at_ms = input.varint()?;
+        let named_ms = input.varint()?;
+        let flags = input.u8()?;
         if flags & !(ARCHIVED | EXPIRED) != 0 {
             return Err(CodecError::Invalid("flags"));
         }
@@ -123,7 +127,8 @@ impl ErasuresDone {
 
     pub fn decode(bytes: Bytes) -> Result<ErasuresDone, CodecError> {
         let mut input = Reader::new(bytes, FORMAT_DONE)?;
-        let (upto_index, at_ms) = (input.varint()?, input.varint()?);
+        let upto_index = input.varint()?;
+        let at_ms = input.varint()?;
         let count = input.count()?;
         if count > MAX_LEFT_WITH {
             return Err(CodecError::Invalid("number of nodes"));

@@ -268,7 +268,8 @@ mod tests {
             };
             Trims::new(1_000, vec![trim("b", 300, of_b), trim("a", 128, None)]).encode()
         };
-        let (trims, named) = (|changes| with_system(changes, None), with_system(Some(7), Some(5)));
+        let trims = |changes| with_system(changes, None);
+        let named = with_system(Some(7), Some(5));
         assert_eq!(&named[..], b"\x87\xe8\x07\x02\x01a\x80\x01\x07\x00\x01b\xac\x02\x07\x05");
         let decoded = GroupCommand::decode(named.clone(), FrameLocation::default()).unwrap();
         assert_eq!(decoded.required_protocol(), 13);
@@ -346,14 +347,16 @@ mod tests {
         let all =
             EventRange { from_seq: 1, to_seq: 600, newest_first: false, limit: 600, limit_bytes: u64::MAX };
         let events = |real: &Harness| plan_events(real.current(), &real.id, &real.store, &all).unwrap();
-        let (before, digest) = (events(&real), real.current().logical_digest());
+        let before = events(&real);
+        let digest = real.current().logical_digest();
         let run = real.store.event_run(&real.id, 1).unwrap().logical_digest();
         assert_eq!(real.trim(0, u64::MAX), 512);
         let after = events(&real);
         for (before, after) in before.iter().zip(&after) {
             let trimmed = (2..=512).contains(&after.seq);
             assert_eq!(after.location.is_local(), !trimmed, "a leading system message stays");
-            let (mut before, mut after) = (*before, *after);
+            let mut before = *before;
+            let mut after = *after;
             before.location.forget_position();
             after.location.forget_position();
             assert_eq!(before, after);

@@ -94,7 +94,8 @@ impl Agent {
         for _ in 0..turns {
             self.add(said(10 + rng.below(60) as u32), 0);
             for _ in 0..rng.below(6) {
-                let (id, tokens) = (self.requests.len() as u64, 30 + rng.below(600));
+                let id = self.requests.len() as u64;
+                let tokens = 30 + rng.below(600);
                 self.reply(call(id, 30));
                 self.add(result(id, tokens as u32), tokens * percent / 100);
             }
@@ -105,7 +106,8 @@ impl Agent {
     /// How many requests do not begin with the one before. Checks that their cuts say so.
     fn cuts(&self) -> usize {
         let is_cut = |pair: &&[(WindowPlan, u64)]| {
-            let (before, plan) = (&pair[0].0, &pair[1].0);
+            let before = &pair[0].0;
+            let plan = &pair[1].0;
             let begins = plan.messages.starts_with(&before.messages);
             assert!(begins || plan.cut.unwrap().version > before.version, "{before:#?}\n{plan:#?}");
             !begins
@@ -234,7 +236,8 @@ fn wrong_billed_inputs_neither_block_nor_empty_the_window() {
 #[test]
 fn another_budget_and_other_tools_use_what_was_learned() {
     let mut agent = Agent::new(0, |billed_input, _| billed_input);
-    let (rng, mut sizes) = (&mut Rng::new(6), Vec::new());
+    let rng = &mut Rng::new(6);
+    let mut sizes = Vec::new();
     for _ in 0..40 {
         agent.work(1, 40, rng);
         for budget in [BUDGET - 2_500, BUDGET + 2_500] {

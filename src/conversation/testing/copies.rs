@@ -89,8 +89,8 @@ impl Chat {
 
     /// The transcript. A message with versions is followed by all of them.
     fn page(&self) -> String {
-        let (tree, seqs) =
-            (self.real.current().tree(&self.real.id, &self.real.store).unwrap(), self.real.transcript_seqs());
+        let tree = self.real.current().tree(&self.real.id, &self.real.store).unwrap();
+        let seqs = self.real.transcript_seqs();
         let shown = |(seq, versions): (&u64, Vec<u64>)| match versions
             .iter()
             .map(|seq| self.name(*seq))
@@ -165,7 +165,8 @@ fn an_edit_keeps_every_result_with_its_call_at_any_distance() {
     chat.edit(5, "r1.");
     assert_eq!([end + 3, end + 4].map(|seq| chat.call_of(seq)), [Some(end + 1), Some(end + 2)]);
 
-    let (mut longer, end) = (message("c0."), chat.real.current().last_seq());
+    let mut longer = message("c0.");
+    let end = chat.real.current().last_seq();
     longer.parts.insert(0, message("a").parts.remove(0));
     chat.edit_to(2, "c0.", longer);
     let link = chat.meta(end + 3).parts.listed().unwrap()[0].tool;
@@ -286,7 +287,9 @@ fn a_fork_gets_each_body_once() {
     let mut source = Chat::new("q1 a1");
     source.write(0, "q9 2");
     (0..200).for_each(|step| drop(source.switch(1 + step % 2 * 2)));
-    let (conversation, id, store) = (source.real.current(), &source.real.id, &source.real.store);
+    let conversation = source.real.current();
+    let id = &source.real.id;
+    let store = &source.real.store;
     let at_seq = conversation.last_seq();
     let begun = conversation.plan_fork(id, store, at_seq).unwrap().finish(Vec::new(), &[]);
     let mut fork = Chat { real: Harness::new(), names: source.names.clone() };

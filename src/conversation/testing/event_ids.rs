@@ -81,7 +81,8 @@ impl Model {
             });
             return self.written(seqs.collect(), first.version, true);
         }
-        let (mut events, mut seqs) = (self.events.clone(), Vec::new());
+        let mut events = self.events.clone();
+        let mut seqs = Vec::new();
         for own in messages {
             let known = own.and_then(|own| newest(&events, own.id)).filter(|seq| !self.is_rewound(*seq));
             match known {
@@ -199,7 +200,8 @@ proptest! {
         first_version in select(&FIRST_VERSIONS[..]), ops in vec(op(), 1..40), late in vec(op(), 0..6),
         rules in select(&[Rules::Protocol7, Rules::Current][..]),
     ) {
-        let (mut real, mut model) = (Harness { rules, ..Harness::of_generation(first_version) }, Model::default());
+        let mut real = Harness { rules, ..Harness::of_generation(first_version) };
+        let mut model = Model::default();
         real.apply(put());
         for op in ops.into_iter().chain([Op::Tombstone]).chain(late) {
             run(&mut real, &mut model, op);
@@ -227,7 +229,8 @@ fn restored_ids_are_known() {
     assert_eq!(outcome, Outcome::Restored { version: 2 });
 
     let known = |seq: u64, tokens| {
-        let (seqs, token_counts) = (vec![seq], vec![tokens]);
+        let seqs = vec![seq];
+        let token_counts = vec![tokens];
         Outcome::Written(Written { seqs, token_counts, version: 2, created: false, deduped: true })
     };
     assert_eq!(

@@ -323,7 +323,8 @@ fn what_was_rewound_does_not_return_in_a_fork() {
 
 /// Appends events, and after each makes the change that `changes` has for it, if the rules allow that.
 fn amended(changes: &[(u8, u64, u64)]) -> (Harness, Vec<NewMessage>) {
-    let (mut chat, mut messages) = (created(0), Vec::new());
+    let mut chat = created(0);
+    let mut messages = Vec::new();
     for (last_seq, &(which, back, length)) in (1..).zip(changes) {
         messages.push(message(last_seq, 0, 0));
         chat.apply(append(messages[messages.len() - 1..].to_vec()));

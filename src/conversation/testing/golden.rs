@@ -97,7 +97,8 @@ fn execute(real: &mut Harness, bodies: &mut Vec<Bytes>, command: &str) -> String
         }
         "archive" => {
             real.index += 1;
-            let (index, version) = (real.index, options.number("version").unwrap());
+            let index = real.index;
+            let version = options.number("version").unwrap();
             let moved = real.conversation.as_mut().unwrap().mark_archived(index, version);
             format!("{}\n", if moved { "archived" } else { "archived already" })
         }

@@ -177,7 +177,8 @@ impl Harness {
         let changes = self.current().changes_so_far();
         let planned = self.current().trimmable(&self.id, &self.store, keep).unwrap();
         let (most, system_seq) = planned.map_or((0, None), |trim| (trim.upto_seq, trim.system_seq));
-        let (id, upto_seq) = (self.id.clone(), most.min(upto_seq));
+        let id = self.id.clone();
+        let upto_seq = most.min(upto_seq);
         self.apply_trim(keep, Trim { id, upto_seq, changes: Some(changes), system_seq })
     }
 
@@ -309,6 +310,7 @@ pub(super) fn put() -> Action {
 
 /// An edit without a key.
 pub(super) fn edit_of(seq: u64, message: NewMessage) -> EditEvent {
-    let (content, from_bodies) = (crc32c::crc32c(&message.body).into(), FromBodies::default());
+    let content = crc32c::crc32c(&message.body).into();
+    let from_bodies = FromBodies::default();
     EditEvent { seq, at_version: 0, message, content, idempotency: None, from_bodies }
 }

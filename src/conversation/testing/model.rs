@@ -236,7 +236,8 @@ impl Model {
             .iter()
             .map(|event| event.message.clone())
             .collect();
-        let (mut events, mut rewound) = (0, Vec::new());
+        let mut events = 0;
+        let mut rewound = Vec::new();
         for item in &self.items[..=version as usize] {
             match item {
                 ModelItem::Event(seq) => events = *seq,

@@ -99,7 +99,8 @@ impl Model {
     }
 
     fn queue(&mut self, real: &mut Harness, key: u8) {
-        let (before, outcome) = (real.current().version(), real.apply(queueing(key)));
+        let before = real.current().version();
+        let outcome = real.apply(queueing(key));
         if let Some(number) = self.accepted.get(&key) {
             assert_eq!(real.current().version(), before);
             match outcome {
@@ -188,7 +189,8 @@ impl Model {
 proptest! {
     #[test]
     fn queued_messages_join_once_and_in_order(ops in vec(op(), 0..250), is_later: bool) {
-        let (mut real, mut model) = (Harness::of_generation(FIRST_VERSIONS[usize::from(is_later)]), Model::default());
+        let mut real = Harness::of_generation(FIRST_VERSIONS[usize::from(is_later)]);
+        let mut model = Model::default();
         real.apply(put());
         for op in ops {
             model.step(&mut real, op);
@@ -204,7 +206,8 @@ proptest! {
 
 #[test]
 fn a_full_queue_takes_no_more() {
-    let (mut real, mut model) = (Harness::new(), Model::default());
+    let mut real = Harness::new();
+    let mut model = Model::default();
     real.apply(put());
     model.step(&mut real, Op::Begin);
     (1..40).for_each(|key| model.step(&mut real, Op::Queue(key)));

@@ -33,7 +33,9 @@ impl Chat {
     fn new(policy: &'static str, seed: u64, has_receipts: bool) -> Chat {
         let reasoning = Some(ReasoningRule::Bound);
         let query = WindowQuery { for_request: true, reasoning, ..WindowQuery::default() };
-        let (real, rng, bound_to) = (begun(policy), Rng::new(seed), HashMap::new());
+        let real = begun(policy);
+        let rng = Rng::new(seed);
+        let bound_to = HashMap::new();
         Chat { real, rng, query, has_receipts, bound_to, bodies: 0, sent: 0, stored: 0 }
     }
 
@@ -50,7 +52,8 @@ impl Chat {
 
     /// Checks a request as Claude does. Returns its messages, and the last one with reasoning.
     fn check(&mut self, plan: &WindowPlan) -> (Vec<Seen>, Option<u32>) {
-        let (mut seen, mut previous) = (Vec::new(), None);
+        let mut seen = Vec::new();
+        let mut previous = None;
         for message in &plan.messages {
             let crc = message.location.crc;
             let mut edits =
@@ -97,7 +100,8 @@ impl Chat {
     fn turn(&mut self, meanwhile: fn(&mut Chat)) {
         self.add(spoken(RoleKind::User, "text", ToolRef::None, 40));
         for _ in 0..self.rng.below(3) {
-            let (id, tokens) = (Some(self.bodies), 30 + self.rng.below(900) as u32);
+            let id = Some(self.bodies);
+            let tokens = 30 + self.rng.below(900) as u32;
             self.reply(spoken(RoleKind::Other, "tool_use", ToolRef::Call(id), 30), meanwhile);
             self.add(spoken(RoleKind::User, "tool_result", ToolRef::Result(id), tokens));
         }

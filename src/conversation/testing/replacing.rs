@@ -92,7 +92,8 @@ proptest! {
     #[test]
     fn writes_of_protocol_7_apply_as_they_did(ops in vec(op(), 1..60)) {
         let mut real = Harness { rules: Rules::Protocol7, ..Harness::new() };
-        let (mut chat, mut sent) = (Chat::default(), Vec::new());
+        let mut chat = Chat::default();
+        let mut sent = Vec::new();
         real.apply(put());
         for op in ops {
             let request = match op {
@@ -112,7 +113,8 @@ proptest! {
                     continue;
                 }
                 Op::Summarise => {
-                    let (range, replacement) = (CompactRange::default(), vec![text(1)]);
+                    let range = CompactRange::default();
+                    let replacement = vec![text(1)];
                     real.apply(Action::Compact { range, replacement, if_version: None });
                     continue;
                 }

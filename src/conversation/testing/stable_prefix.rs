@@ -120,7 +120,8 @@ fn the_version_of_the_cut_tells_of_rounds_that_go_and_of_late_results() {
         r#"{"strategy":"last_n","config":{"max_tokens":200}}"#,
         r#"{"strategy":"last_n","config":{"limit":3}}"#,
     ] {
-        let (mut chat, mut requests) = (begun(policy), Requests { count: 0, stable: 0, before: None });
+        let mut chat = begun(policy);
+        let mut requests = Requests { count: 0, stable: 0, before: None };
         for messages in [vec![said(50)], vec![call(1), result(1)], vec![call(2), result(2)]] {
             chat.apply(append(messages));
             requests.ask(&chat);
@@ -132,8 +133,8 @@ fn the_version_of_the_cut_tells_of_rounds_that_go_and_of_late_results() {
         vec![said(50), call(1), said(10)],
         vec![said(50), joined(call(0), call(1)), joined(result(0), said(10))],
     ] {
-        let (mut chat, mut requests) =
-            (begun(r#"{"strategy":"manual"}"#), Requests { count: 0, stable: 0, before: None });
+        let mut chat = begun(r#"{"strategy":"manual"}"#);
+        let mut requests = Requests { count: 0, stable: 0, before: None };
         for messages in [interrupted, vec![result(1)], vec![call(2), result(2)], vec![said(10)]] {
             chat.apply(append(messages));
             requests.ask(&chat);
@@ -241,7 +242,8 @@ fn what_was_rewound_leaves_no_trace() {
         r#"{"strategy":"auto"}"#,
     ] {
         let mut rng = Rng::new(5);
-        let (mut plain, mut corrected) = (begun(policy), begun(policy));
+        let mut plain = begun(policy);
+        let mut corrected = begun(policy);
         // For each message of the first chat, its seq in the other one.
         let mut seqs = vec![1];
         for turn in 0..60 {

@@ -152,7 +152,9 @@ impl Log<'_> {
             RoleKind::User => Who::User,
             RoleKind::Other => Who::Assistant,
         };
-        let (mut results, mut named, mut others) = (0, 0, 0);
+        let mut results = 0;
+        let mut named = 0;
+        let mut others = 0;
         for (n, part) in self.parts(seq).iter().enumerate().filter(|(_, part)| !is_silent(&part.kind)) {
             let own = self.links.get(&(seq, n)).is_some_and(|call| call.0 == seq);
             if self.is_result((seq, n)) && !own && !is_whole_exchange(&part.kind) {
@@ -211,7 +213,8 @@ impl Log<'_> {
             }
         }
         for stretch in stretches {
-            let (mut begins_turn, mut next) = (vec![false; stretch.len()], stretch.len());
+            let mut begins_turn = vec![false; stretch.len()];
+            let mut next = stretch.len();
             for at in (0..stretch.len()).rev() {
                 if stretch[at].who == Who::User && !self.is_interjection(&stretch, at, next) {
                     begins_turn[at] = true;
@@ -225,7 +228,8 @@ impl Log<'_> {
                     || begins_turn[at - 1]
                     || speaks(said) && (!speaks(&stretch[at - 1]) || said.plain && stretch[at - 1].plain);
                 if begins {
-                    let (is_user_message, first) = (begins_turn[at], at == 0);
+                    let is_user_message = begins_turn[at];
+                    let first = at == 0;
                     let said = Vec::new();
                     pieces.push(Piece {
                         said,
@@ -428,7 +432,8 @@ impl Choice {
             | Strategy::SkipParts { bounds, .. } => (bounds.limit, bounds.max_tokens.unwrap_or(u64::MAX)),
             Strategy::Manual | Strategy::Auto(_) => (u64::MAX, u64::MAX),
         };
-        let (live, blocks) = (Vec::new(), Vec::new());
+        let live = Vec::new();
+        let blocks = Vec::new();
         Choice { budget, max_tokens, limit, used: 0, count: 0, forced: false, skipped: 0, live, blocks }
     }
 
@@ -636,7 +641,8 @@ fn shorten(pieces: &mut [Piece], room: u64, max_tokens: u64) {
 /// Shortens the results. If even their shortest form would not fit, shortens the arguments first.
 fn shorten_round(piece: &mut Piece, room: u64, max_tokens: u64) {
     type Parts = fn(&mut Said) -> &mut Vec<u64>;
-    let (results, arguments): (Parts, Parts) = (|said| &mut said.results, |said| &mut said.arguments);
+    let results: Parts = |said| &mut said.results;
+    let arguments: Parts = |said| &mut said.arguments;
     let capped = |piece: &mut Piece, parts: Parts, cap: u64| -> u64 {
         let shown = piece.said.iter_mut().filter(|said| !said.gone);
         shown.flat_map(|said| parts(said).clone()).map(|tokens| tokens.min(cap)).sum()

@@ -68,7 +68,8 @@ pub(super) fn assemble(parts: WindowParts<'_>, explain: bool) -> Result<WindowPl
         pinned: discounts.pinned.messages.iter().peekable(),
         alone: Vec::new(),
     };
-    let (mut next_between, mut cleared) = (0, Vec::new());
+    let mut next_between = 0;
+    let mut cleared = Vec::new();
     for (line, choice) in turns.lines.iter().zip(&choices).rev() {
         if line.seq >= next_between {
             let is_shown = *choice == Choice::In && !editor.is_emptied(line);

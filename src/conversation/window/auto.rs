@@ -180,7 +180,8 @@ impl Replay<'_, '_> {
     /// Reads the steps since the last forced cut, and a budget's worth before it. Returns the position of
     /// the forced cut, or `None` if that was the whole log.
     fn read(&mut self) -> Result<Option<usize>, HistoryError> {
-        let (view, budget) = (self.turns.view, self.bounds.budget);
+        let view = self.turns.view;
+        let budget = self.bounds.budget;
         let apart = (budget / TOKENS_PER_MESSAGE_APART).clamp(FORCED_CUTS_APART.start, FORCED_CUTS_APART.end);
         let apart = apart.next_power_of_two();
         let forced_cut_seq = view.nth_live(view.live_count() / apart * apart);
@@ -189,10 +190,12 @@ impl Replay<'_, '_> {
         self.turns.lines.reserve(expected);
         self.steps.reserve(expected);
         // Steps after the forced cut, and the tokens and messages before it.
-        let (mut after, mut tokens, mut messages) = (0, 0, 0);
+        let mut after = 0;
+        let mut tokens = 0;
+        let mut messages = 0;
         while let Some(round) = self.turns.next_round()? {
-            let (is_after, begins_turn) =
-                (self.first_seq(&round.lines) > forced_cut_seq, round.begins_turn());
+            let is_after = self.first_seq(&round.lines) > forced_cut_seq;
+            let begins_turn = round.begins_turn();
             let size = self.push(round)?;
             if is_after {
                 after += 1;
@@ -264,7 +267,8 @@ impl Replay<'_, '_> {
     /// Tokens of the window, with the surplus that its next billed input is likely to add. The rate also
     /// stands in for billed inputs that were stale, or for other windows.
     fn predicted(&self) -> u64 {
-        let (rate, counted) = (&self.billed_inputs.rate, self.window.tokens - self.window.surplus);
+        let rate = &self.billed_inputs.rate;
+        let counted = self.window.tokens - self.window.surplus;
         let billed = self.window.surplus + rate.surplus_of(rate.unbilled.min(counted));
         counted + billed.max(rate.surplus_of(counted))
     }
@@ -298,7 +302,8 @@ impl Replay<'_, '_> {
     /// Learns from the billed input of the reply at this position, if it has one. Up to a forced cut, the
     /// window before it is unknown.
     fn learn(&mut self, at: usize, knows_window: bool) -> Result<(), HistoryError> {
-        let (bounds, lines) = (self.bounds, &self.turns.lines[self.steps[at].round.lines.clone()]);
+        let bounds = self.bounds;
+        let lines = &self.turns.lines[self.steps[at].round.lines.clone()];
         if let Some(first) =
             bounds.first_billed_input.filter(|first| !self.window.has_base && first.seq <= lines[0].seq)
         {
@@ -421,11 +426,14 @@ impl Replay<'_, '_> {
         let left = self
             .room()
             .saturating_sub(required + self.billed_inputs.rate.surplus_of(self.steps[newest].tokens));
-        let (referred_to, most_for_reply) =
-            (self.referred_to(newest), required + self.billed_inputs.rate.fitting(left));
+        let referred_to = self.referred_to(newest);
+        let most_for_reply = required + self.billed_inputs.rate.fitting(left);
         let older = left as f64 * self.bounds.cut_to;
-        let (most, most_whole) = (required + older as u64, required + (older * WHOLE_SHARE) as u64);
-        let (mut first, mut first_whole, mut tokens) = (newest, newest, self.steps[newest].tokens);
+        let most = required + older as u64;
+        let most_whole = required + (older * WHOLE_SHARE) as u64;
+        let mut first = newest;
+        let mut first_whole = newest;
+        let mut tokens = self.steps[newest].tokens;
         for at in (self.window.first..newest).rev() {
             let others = tokens + self.user_tokens(at);
             if at >= self.window.first_whole {
@@ -443,7 +451,8 @@ impl Replay<'_, '_> {
             tokens += self.steps[at].tokens;
         }
         let tokens = tokens + self.user_tokens(first);
-        let (steps, user_message) = (&self.steps, self.steps[first].user_message);
+        let steps = &self.steps;
+        let user_message = self.steps[first].user_message;
         let window = &mut self.window;
         window
             .with_surplus
@@ -460,7 +469,8 @@ impl Replay<'_, '_> {
 
     /// Clears the results of a step. Its surplus goes with them.
     fn clear(&mut self, at: usize) -> Result<(), HistoryError> {
-        let (mut tokens, mut saved) = (0, 0);
+        let mut tokens = 0;
+        let mut saved = 0;
         for position in self.steps[at].round.lines.clone() {
             let line = self.turns.lines[position];
             if line.is_listed && !self.turns.discounts.pinned.contains(line.seq) {

@@ -390,7 +390,8 @@ fn cut_seq(segments: &[Segment], last_seq: u64) -> u64 {
 /// leading system message do not count. `by_first_rules`: in the window as the first release planned it.
 pub(super) fn first_shown(log: Log<'_>, by_first_rules: bool) -> Result<u64, HistoryError> {
     let Log { conversation, id, history } = log;
-    let (query, messages_max) = (WindowQuery::default(), u64::MAX);
+    let query = WindowQuery::default();
+    let messages_max = u64::MAX;
     let (plan, system_seq) = if by_first_rules {
         let plan = first_rules::plan(&View::current(log), &query, messages_max);
         (plan, conversation.leading_system.as_ref().map(|_| 1))

@@ -54,7 +54,8 @@ impl Room {
     fn cap(self, parts: &[LongPart], others: u64) -> Option<u32> {
         let left = self.tokens.checked_sub(others)?;
         let target = left.min(self.tokens.min(self.max_tokens) / SHARE);
-        let (mut fits, mut exceeds) = (PART_TOKENS_MIN, u32::MAX);
+        let mut fits = PART_TOKENS_MIN;
+        let mut exceeds = u32::MAX;
         while exceeds - fits > 1 {
             let middle = fits.midpoint(exceeds);
             if total(parts, middle) <= target { fits = middle } else { exceeds = middle }
@@ -81,7 +82,8 @@ impl Room {
         round: &Round,
         is_shown: impl Fn(u32, usize) -> bool,
     ) -> Result<(Vec<LongPart>, Vec<LongPart>), HistoryError> {
-        let (mut results, mut others) = (Vec::new(), Vec::new());
+        let mut results = Vec::new();
+        let mut others = Vec::new();
         for position in round.lines.clone() {
             let line = turns.lines[position];
             if turns.discounts.pinned.contains(line.seq) {

@@ -70,10 +70,13 @@ impl<'a> TranscriptReader<'a> {
     }
 
     pub(super) fn opening(&mut self, reserved: u64) -> Result<Opening, HistoryError> {
-        let (mut opening, mut seq) = (Opening::default(), 0);
+        let mut opening = Opening::default();
+        let mut seq = 0;
         // Tokens before the current message, and before the assistant's current output.
-        let (mut tokens, mut before_reply) = (0, 0);
-        let (mut has_user_spoken, mut is_task_complete) = (false, false);
+        let mut tokens = 0;
+        let mut before_reply = 0;
+        let mut has_user_spoken = false;
+        let mut is_task_complete = false;
         for _ in 0..OPENING_MESSAGES_MAX {
             seq = self.rewound.at_or_after(seq + 1);
             if seq > self.last_seq || is_task_complete && opening.first_billed_input.is_some() {
@@ -103,7 +106,8 @@ impl<'a> TranscriptReader<'a> {
 
     /// The seqs of the messages that were appended as pinned, from `first_seq` on.
     pub(super) fn pinned(&mut self, first_seq: u64, messages_max: u64) -> Result<Vec<u64>, PlanError> {
-        let (mut seqs, rewound) = (Vec::new(), &self.rewound);
+        let mut seqs = Vec::new();
+        let rewound = &self.rewound;
         let add = |seq, meta: &MessageMeta| {
             if meta.hints.is_pinned && !rewound.contains(seq) {
                 seqs.push(seq);
@@ -121,8 +125,10 @@ impl<'a> TranscriptReader<'a> {
     fn alone(&mut self, seq: u64) -> Result<Option<(PlannedMessage, u32)>, HistoryError> {
         let meta = self.events.get(seq)?.clone();
         let listed = meta.parts.listed().unwrap_or_default();
-        let (mut parts, mut calls) = (Vec::new(), Vec::new());
-        let (mut token_count, mut is_left) = (meta.token_count, meta.parts.listed().is_none());
+        let mut parts = Vec::new();
+        let mut calls = Vec::new();
+        let mut token_count = meta.token_count;
+        let mut is_left = meta.parts.listed().is_none();
         for (index, part) in listed.iter().enumerate() {
             let edit = match part.tool {
                 _ if is_silent(&part.kind) || is_whole_exchange(&part.kind) => PartEdit::Keep,
@@ -195,7 +201,8 @@ impl Pinned {
                 largest.map(|of| OverBudget { seq: of.seq, token_count: of.token_count, budget_tokens });
             return Ok(Pinned { changed_by, over_budget, ..Pinned::default() });
         }
-        let (mut shortened, mut shortened_by) = (Vec::new(), ChangedBy::Nothing);
+        let mut shortened = Vec::new();
+        let mut shortened_by = ChangedBy::Nothing;
         for seq in
             task.iter().flat_map(|opening| &opening.task).filter(|seq| seqs.binary_search(seq).is_err())
         {

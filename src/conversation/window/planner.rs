@@ -87,7 +87,8 @@ impl<'p> Planner<'p> {
         messages_max: u64,
     ) -> Result<Planner<'p>, PlanError> {
         let policy = &view.settings.policy;
-        let (bounds, behaviour) = (policy.strategy().bounds(), policy.behaviour());
+        let bounds = policy.strategy().bounds();
+        let behaviour = policy.behaviour();
         let is_replayed = matches!(behaviour.cuts, Cuts::ByReplay(_));
         let mut budget = query.budget_tokens.unwrap_or(view.settings.token_budget);
         // Only the replay can tell for how long an overflow applies. Otherwise it ends with the next message.
@@ -100,7 +101,8 @@ impl<'p> Planner<'p> {
             limit: bounds.limit,
             messages_max,
         };
-        let (rules, system) = (Rules::of(policy), leading_system(view)?);
+        let rules = Rules::of(policy);
+        let system = leading_system(view)?;
         let (pinned, opening) = Default::default();
         let mut planner = Planner {
             view,
@@ -214,7 +216,8 @@ impl<'p> Planner<'p> {
         let changed_by = selection.dropped_by.max(selection.shortened_by).max(auto.cut.moved_by);
         let billed_seq =
             auto.learned.billed_seq.filter(|seq| changed_by.max(self.changed_by) < ChangedBy::Message(*seq));
-        let (markers, names_recall) = (Vec::new(), query.names_recall);
+        let markers = Vec::new();
+        let names_recall = query.names_recall;
         let mut parts = WindowParts {
             view,
             turns,
@@ -287,7 +290,8 @@ impl<'p> Planner<'p> {
         round_room: Room,
         summaries: &[PlannedSummary],
     ) -> Result<StableCut, PlanError> {
-        let (caps, first_seq) = (self.caps, self.first_seq());
+        let caps = self.caps;
+        let first_seq = self.first_seq();
         let taken = summaries.iter().map(|summary| summary.tokens).sum::<u64>() + self.pinned_tokens();
         let step = |whole: u64| ((1.0 - share) * whole as f64) as u64;
         let bounds = StableBounds {
@@ -311,7 +315,8 @@ impl<'p> Planner<'p> {
         summaries: &[PlannedSummary],
         editor: &Editor<'_>,
     ) -> Result<AutoCut, PlanError> {
-        let (budget, pinned) = (self.caps.tokens(), self.pinned_tokens());
+        let budget = self.caps.tokens();
+        let pinned = self.pinned_tokens();
         // A summary that cannot fit takes no room.
         let add = |sum: u64, tokens: u64| if pinned + sum + tokens < budget { sum + tokens } else { sum };
         let changed = self.view.last_change()?;

@@ -85,7 +85,8 @@ impl WindowParts<'_> {
         let most = markers_max.min((room / u64::from(token_count)) as usize);
         let mut extras = self.extras().into_iter().peekable();
         // Where the window has come to, and whether it ends with a round.
-        let (mut shown_upto, mut follows_round) = (0, false);
+        let mut shown_upto = 0;
+        let mut follows_round = false;
         for position in (0..self.turns.lines.len()).rev() {
             if !self.selection.has(position) {
                 continue;
@@ -113,7 +114,8 @@ impl WindowParts<'_> {
 
     /// Adds a marker if anything for the model lies between these two seqs.
     fn mark_gap(&mut self, after: u64, before: u64, most: usize) -> Result<(), HistoryError> {
-        let (mut seq, mut notes) = (before - 1, 0);
+        let mut seq = before - 1;
+        let mut notes = 0;
         while seq > after && self.markers.len() < most {
             let inserted_at_ms = match self.view.covering(seq) {
                 Some(range) if range.is_rewound() => {
@@ -152,8 +154,8 @@ impl WindowParts<'_> {
     ) -> Result<Digest, HistoryError> {
         let mut extras = self.extras().into_iter().peekable();
         let WindowParts { turns, editor, selection, shortened, names_recall, .. } = self;
-        let (mut signed, mut shortened) =
-            (editor.signed.iter().rev().peekable(), shortened.iter().peekable());
+        let mut signed = editor.signed.iter().rev().peekable();
+        let mut shortened = shortened.iter().peekable();
         let mut response = digest;
         for (position, line) in turns.lines.iter().enumerate().rev() {
             if !selection.has(position) || editor.is_emptied(line) {

@@ -66,8 +66,10 @@ impl WindowParts<'_> {
     ) -> Result<(Digest, u64), HistoryError> {
         let mut replies = Vec::new();
         let digest = self.digest(preamble, |before| replies.push(before))?;
-        let (mut rebound, mut is_disproved) = (0, false);
-        let (mut has_run_begun, mut has_run_ended) = (false, false);
+        let mut rebound = 0;
+        let mut is_disproved = false;
+        let mut has_run_begun = false;
+        let mut has_run_ended = false;
         let mut signed = std::mem::take(&mut self.editor.signed).into_iter().peekable();
         for before in replies.iter().rev() {
             let seq = self.turns.lines[before.position].seq;

@@ -114,14 +114,17 @@ impl Selector<'_, '_> {
         if newest.begins_turn() {
             return Ok((finished, newest.is_user_message.then(|| newest.clone())));
         }
-        let (mut read, mut too_large, mut has_skipped) = (Size::default(), 0, false);
+        let mut read = Size::default();
+        let mut too_large = 0;
+        let mut has_skipped = false;
         while let Some(mut round) = self.turns.next_round()? {
             self.edit(&mut round, false, false)?;
             if round.is_user_message {
                 self.join_first_rounds(&mut finished);
                 return Ok((finished, Some(round)));
             }
-            let (is_first, is_cut_off) = (round.is_first, self.is_cut_from_turn(&round));
+            let is_first = round.is_first;
+            let is_cut_off = self.is_cut_from_turn(&round);
             match self.selection.room(round.size) {
                 Fit::Never(_) => too_large += 1,
                 Fit::Enough | Fit::TooLittle(_) => read = read.plus(round.size),
@@ -470,7 +473,8 @@ impl Selector<'_, '_> {
             self.check_messages()?;
             self.choose_regular()?;
             turn.clear();
-            let (mut size, mut is_whole) = (Size::default(), true);
+            let mut size = Size::default();
+            let mut is_whole = true;
             while let Some(mut round) = self.turns.next_round()? {
                 if self.is_cut_from_turn(&round) {
                     return Ok(self.choose_divided(&turn, round)?);
@@ -539,7 +543,8 @@ impl Selector<'_, '_> {
         if room.tokens == 0 || self.rules.skips_text {
             return Ok(());
         }
-        let (cut, keeps_parts) = (self.stable_cut.map_or(0, |cut| cut.seq), self.rules.keep_all());
+        let cut = self.stable_cut.map_or(0, |cut| cut.seq);
+        let keeps_parts = self.rules.keep_all();
         let is_whole = |line: &Line| smaller_room(self.smaller_rooms, line).is_none();
         let wanted = |line: &Line| line.seq >= cut && (keeps_parts || !line.is_listed) && is_whole(line);
         let (lines, size) = self.turns.pass_regular(room, wanted)?;

@@ -68,7 +68,8 @@ pub(super) fn cut(
     bounds: &StableBounds,
 ) -> Result<StableCut, HistoryError> {
     let Some(mut round) = turns.next_round()? else { return Ok(StableCut::default()) };
-    let (view, newest) = (turns.view, turns.lines[0].seq);
+    let view = turns.view;
+    let newest = turns.lines[0].seq;
     let total = Size {
         tokens: transcript_tokens(view, &mut turns.events, origin + 1, newest)?
             .saturating_sub(turns.discounts.pinned.stored_tokens(origin + 1..=newest)),
@@ -194,7 +195,8 @@ fn transcript_tokens(
 
 /// Tokens of the messages from `from` to `to`, as counted when they were appended.
 fn tokens_between(events: &mut Events<'_>, from: u64, to: u64) -> Result<u64, HistoryError> {
-    let (mut in_runs, mut others) = (0, 0);
+    let mut in_runs = 0;
+    let mut others = 0;
     let add_run = |outline: &Outline| {
         in_runs += outline.tokens;
         true

@@ -197,8 +197,11 @@ impl<'a> Turns<'a> {
             return Ok(None);
         }
         let is_user_message = self.lines[start].side == Side::User;
-        let (mut end, mut spoken, mut newest_call) = (start, false, 0);
-        let (mut size, mut is_listed) = (Size::default(), false);
+        let mut end = start;
+        let mut spoken = false;
+        let mut newest_call = 0;
+        let mut size = Size::default();
+        let mut is_listed = false;
         let is_first = loop {
             end += 1;
             let is_last = !self.reach(end)?;
@@ -218,7 +221,8 @@ impl<'a> Turns<'a> {
                     _ => self.newest_call_of(line.seq)?,
                 });
             }
-            let (line, older) = (&self.lines[end - 1], &self.lines[end]);
+            let line = &self.lines[end - 1];
+            let older = &self.lines[end];
             let ends = match older.side {
                 Side::Assistant => line.side == Side::Assistant && line.is_plain() && older.is_plain(),
                 _ if spoken => true,
@@ -241,7 +245,9 @@ impl<'a> Turns<'a> {
         wanted: impl Fn(&Line) -> bool,
     ) -> Result<(Range<usize>, Size), HistoryError> {
         let start = self.position.returned;
-        let (mut end, mut read, mut regular) = (start, Size::default(), Regular::default());
+        let mut end = start;
+        let mut read = Size::default();
+        let mut regular = Regular::default();
         let mut passed = (start..start, read);
         'turns: while self.reach(end)? {
             let stretch = self.lines[start].stretch;
@@ -304,7 +310,9 @@ impl<'a> Turns<'a> {
     /// Skips to the first round of the turn that is being read: `next_round` returns that one, and then the
     /// user message. Returns false if there is no user message. Then nothing is skipped.
     pub(super) fn skip_to_first_round(&mut self) -> Result<bool, HistoryError> {
-        let (before, lines, skipped) = (self.position, self.lines.len(), self.skipped.len());
+        let before = self.position;
+        let lines = self.lines.len();
+        let skipped = self.skipped.len();
         let Some(user_message) = self.find_user_message()? else { return Ok(false) };
         let user_message = self.lines[user_message.lines.start];
         self.lines.truncate(lines);
@@ -328,7 +336,9 @@ impl<'a> Turns<'a> {
     /// lines need not have been read.
     pub(super) fn first_round_after(&mut self, user_message: &Line) -> Result<FirstRound, HistoryError> {
         let mut first = FirstRound { last_seq: user_message.seq, size: Size::default(), is_signed: false };
-        let (mut seq, mut size, mut before) = (user_message.seq, first.size, None);
+        let mut seq = user_message.seq;
+        let mut size = first.size;
+        let mut before = None;
         while let Some(newer) = self.view.next_newer(seq) {
             let meta = self.events.get(newer)?;
             size = size.plus(Size { tokens: self.discounts.tokens(newer, meta).into(), messages: 1 });
@@ -360,7 +370,8 @@ impl<'a> Turns<'a> {
         let end = self.position.returned;
         self.reach(end)?;
         let line = &self.lines[end - 1];
-        let (size, is_listed) = (line.size(), line.is_listed);
+        let size = line.size();
+        let is_listed = line.is_listed;
         Ok(Some(Round { lines: end - 1..end, size, is_listed, is_user_message: true, is_first: false }))
     }
 
@@ -369,7 +380,8 @@ impl<'a> Turns<'a> {
         if line.side != Side::User {
             return Ok(false);
         }
-        let (mut later, mut seq) = (Vec::new(), line.seq);
+        let mut later = Vec::new();
+        let mut seq = line.seq;
         while let Some(newer) = self.view.next_newer(seq) {
             match self.events.get(newer)?.side() {
                 Some(Side::Assistant) => break,
@@ -391,7 +403,8 @@ impl<'a> Turns<'a> {
     /// Whether the message at `seq` is an interjection: the call at `call_seq` was waiting for its result.
     /// This is so if that call is in the assistant's last words before `seq`.
     fn is_interjection(&mut self, seq: u64, call_seq: u64) -> Result<bool, HistoryError> {
-        let (mut spoken, mut after) = (false, seq);
+        let mut spoken = false;
+        let mut after = seq;
         while after > call_seq.max(1) {
             let before = after - 1;
             match self.view.covering(before) {

@@ -41,7 +41,8 @@ impl<'a> View<'a> {
     /// `version` is as clients know it. One of an earlier generation counts as the creation. `None`: the
     /// current one.
     pub(super) fn at(version: Option<u64>, log: Log<'a>) -> Result<View<'a>, PlanError> {
-        let (conversation, current) = (log.conversation, log.conversation.version);
+        let conversation = log.conversation;
+        let current = log.conversation.version;
         match version.map(|version| conversation.inner(version)) {
             Some(requested) if requested > current => Err(PlanError::VersionInFuture {
                 requested: conversation.outer(requested),
@@ -66,7 +67,8 @@ impl<'a> View<'a> {
     /// Reads every change up to `version`, the newest first. The newest settings count.
     fn past(version: u64, log: Log<'a>) -> Result<View<'a>, HistoryError> {
         let conversation = log.conversation;
-        let (mut settings, mut in_force) = (None, InForce::upto(u64::MAX));
+        let mut settings = None;
+        let mut in_force = InForce::upto(u64::MAX);
         for change in log.changes(..=version)?.rev() {
             let (_, change) = change?;
             if let ChangeKind::Created(then) | ChangeKind::Settings(then) = &change.kind {
@@ -89,8 +91,10 @@ impl<'a> View<'a> {
     /// if this lifts a summary, since all messages that are left were there before it. But a copy that a
     /// switch has appended is as old as its original, which may also have seen the lifted summary.
     pub(super) fn last_change(&self) -> Result<Changed, HistoryError> {
-        let (mut newest, mut upto_seq) = (0, u64::MAX);
-        let (mut copied_upto, mut oldest_original) = (0, u64::MAX);
+        let mut newest = 0;
+        let mut upto_seq = u64::MAX;
+        let mut copied_upto = 0;
+        let mut oldest_original = u64::MAX;
         for change in self.log.changes(..=self.version)?.rev() {
             let (last_seq, change) = change?;
             let changes_the_beginning = match &change.kind {

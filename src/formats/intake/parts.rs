@@ -126,7 +126,8 @@ fn in_content<'a>(sent: &Sent<'a>, format: Option<Format>) -> Result<Found<'a>, 
         b'[' => {
             let (parts, is_bare) = list(content.value, Format::Bedrock, format)?;
             if let Some(last) = parts.last().filter(|last| !is_bare && is_call(&last.json)) {
-                let (index, kind) = (parts.len() - 1, last.facts.kind.as_str());
+                let index = parts.len() - 1;
+                let kind = last.facts.kind.as_str();
                 return Err(Rejected(format!(
                     ".content[{index}] is a call ({kind}): it belongs into `tool_calls`"
                 )));
@@ -220,7 +221,8 @@ fn list(json: &str, untyped: Format, format: Option<Format>) -> Result<(Vec<Part
     let (field, name): (_, Namer) =
         if untyped == Format::Gemini { (".parts", bare::gemini) } else { (".content", bare::bedrock) };
     let is_named = format == Some(untyped);
-    let (mut parts, mut is_bare) = (Vec::new(), false);
+    let mut parts = Vec::new();
+    let mut is_bare = false;
     for (index, item) in json::items(json).enumerate() {
         let has_no_type = || item.starts_with('{') && json::get_field(item, "type").is_none();
         // An empty object shows no format.

@@ -57,7 +57,8 @@ pub(super) fn count(request: &Value, name: &str) -> usize {
 
 /// Whether both lists have the same entries, and no entry twice.
 pub(super) fn same<'v>(calls: &[&'v str], results: &[&'v str]) -> bool {
-    let (known, resolved): (BTreeSet<_>, BTreeSet<_>) = (calls.iter().collect(), results.iter().collect());
+    let known: BTreeSet<_> = calls.iter().collect();
+    let resolved: BTreeSet<_> = results.iter().collect();
     known == resolved && known.len() == calls.len() && resolved.len() == results.len()
 }
 

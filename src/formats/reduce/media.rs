@@ -58,7 +58,8 @@ impl<'a> Finder<'a> {
         if !item.starts_with('{') {
             return self.value("", item, depth);
         }
-        let (before, kind) = (self.patch.edits.len(), kind(item));
+        let before = self.patch.edits.len();
+        let kind = kind(item);
         self.value("", item, depth);
         // Bedrock names the kind by the only field.
         let bare = fields_of(item).next().filter(|first| kind.is_empty() && first.value.starts_with('{'));
@@ -101,7 +102,8 @@ impl<'a> Finder<'a> {
     }
 
     fn object(&mut self, name: &str, object: &'a str, depth: usize) {
-        let (before, kind) = (self.patch.edits.len(), kind(object));
+        let before = self.patch.edits.len();
+        let kind = kind(object);
         if is_sealed(&kind) {
             return;
         }
@@ -149,7 +151,8 @@ fn noun(kind: &str) -> Option<&'static str> {
 fn placeholder(noun: &str, part: &str) -> String {
     let nested =
         fields_of(part).filter(|field| field.value.starts_with('{')).flat_map(|field| fields_of(field.value));
-    let (mut noun, mut name) = (noun, String::new());
+    let mut noun = noun;
+    let mut name = String::new();
     for field in fields_of(part).chain(nested).filter(|field| field.value.len() <= NAME_BYTES_MAX) {
         let Some(text) = string(field.value) else { continue };
         match &*field.name {

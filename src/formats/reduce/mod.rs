@@ -40,7 +40,8 @@ impl<'a> Patch<'a> {
 
     fn apply(mut self) -> String {
         self.edits.sort_by_key(|(range, _)| range.start);
-        let (mut out, mut kept) = (String::new(), 0);
+        let mut out = String::new();
+        let mut kept = 0;
         for (range, with) in &self.edits {
             out.push_str(&self.text[kept..range.start]);
             out.push_str(with);

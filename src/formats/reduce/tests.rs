@@ -18,7 +18,8 @@ fn base64() -> String {
 
 #[test]
 fn a_file_becomes_a_text_of_the_same_provider() {
-    let (data, url) = (base64(), format!("data:image/png;base64,{}", base64()));
+    let data = base64();
+    let url = format!("data:image/png;base64,{}", base64());
     let text = |text: &str| json!({"type": "text", "text": text});
     let source = json!({"type": "base64", "media_type": "application/pdf", "data": data});
     let cached = json!({"type": "ephemeral"});
@@ -56,7 +57,8 @@ fn a_file_becomes_a_text_of_the_same_provider() {
 
 #[test]
 fn a_result_stays_valid_without_its_files() {
-    let (data, url) = (base64(), format!("data:image/png;base64,{}", base64()));
+    let data = base64();
+    let url = format!("data:image/png;base64,{}", base64());
     let image = json!({"type": "image", "source": {"type": "base64", "data": data}});
     let inline = json!({"inlineData": {"mimeType": "image/png", "data": data, "displayName": "a"}});
     let fetched = json!({"content": {"type": "document", "source": {"type": "base64", "data": data}}});

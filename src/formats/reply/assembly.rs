@@ -80,8 +80,11 @@ impl Assembly<'_> {
         let continued = if self.format == AI_SDK { self.continued.and_then(continued_message) } else { None };
         let stored = continued.as_deref().unwrap_or_default();
 
-        let (mut outputs, mut total, mut invalid) = (Vec::new(), Report::default(), None);
-        let (mut count, mut unread) = (0, chunks.iter());
+        let mut outputs = Vec::new();
+        let mut total = Report::default();
+        let mut invalid = None;
+        let mut count = 0;
+        let mut unread = chunks.iter();
         for (at, chunks) in responses.iter().enumerate() {
             let receipt = chunks.iter().find(|chunk| self.format.is_output(chunk));
             let receipt = receipt.and_then(|first| receipt_before(first, &mut unread));
@@ -129,7 +132,9 @@ impl Assembly<'_> {
     /// The chunks of each response, without signals and replaced attempts, and how far the last has come.
     fn responses<'c>(&self, chunks: &[&'c str]) -> (Vec<Vec<&'c str>>, Progress) {
         let mut attempts = Attempts::new(self.format);
-        let (mut responses, mut current, mut begin) = (Vec::new(), Vec::new(), 0);
+        let mut responses = Vec::new();
+        let mut current = Vec::new();
+        let mut begin = 0;
         for (chunk, number) in chunks.iter().zip(0..) {
             let Some(replaced) = attempts.boundary(number, chunk) else { continue };
             let replaced = replaced.start as usize..replaced.end as usize;
@@ -155,7 +160,8 @@ impl Assembly<'_> {
             Some(format) => (format.provider().stream.assemble)(response, &mut report),
             None => vec![self.text_alone(response.chunks.iter().copied())],
         };
-        let (mut kept, mut waiting) = (Vec::new(), 0);
+        let mut kept = Vec::new();
+        let mut waiting = 0;
         for mut draft in drafts {
             if !says_something(&mut draft) {
                 continue;
@@ -230,7 +236,8 @@ impl Assembly<'_> {
             cut(&mut drafts_of(&mut outputs), stored, most, |_| 1);
             is_cut = true;
         }
-        let (mut room, mut is_abridged) = (None, false);
+        let mut room = None;
+        let mut is_abridged = false;
         while drop_empty(&mut outputs) > 0 || !is_cut {
             let messages: Vec<String> =
                 outputs.iter().flat_map(|output| self.written(output, is_cut)).collect();

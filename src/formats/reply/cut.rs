@@ -131,7 +131,8 @@ fn each_part(
         for (name, value) in
             message.fields().filter(|(name, value)| !ENVELOPE.contains(name) && !value.is_empty())
         {
-            let (before, has_parts) = (field(stored, &[name]), PARTS.contains(&name));
+            let before = field(stored, &[name]);
+            let has_parts = PARTS.contains(&name);
             if !value.is_list() || before.is_some() && !has_parts {
                 let is_text = matches!(name, "content" | "refusal") && before.is_none();
                 visit(value, if is_text { Rank::Text } else { Rank::Other }, before);

@@ -208,7 +208,8 @@ impl Usage {
     /// Reads the counts of any provider or framework. Gateways mix their names, so there is one reader.
     pub(crate) fn counts(json: &str) -> Usage {
         let first = |paths: &[&str]| paths.iter().find_map(|path| count(json, path));
-        let (prompt, thoughts) = (first(&["prompt_tokens"]), first(&["thoughtsTokenCount"]));
+        let prompt = first(&["prompt_tokens"]);
+        let thoughts = first(&["thoughtsTokenCount"]);
         // Anthropic and Bedrock report the cache apart from the other input, under these names.
         let read = first(&["cache_read_input_tokens"]);
         let written = first(&["cache_creation_input_tokens", "cacheWriteInputTokens"]);
@@ -272,7 +273,8 @@ impl Failure {
     /// Reads a string, or an error in the shape of any provider or the chunk that has it. `None` if it says
     /// nothing.
     pub(crate) fn read(json: &str) -> Option<Failure> {
-        let (mut error, mut exception) = (items(json).next().unwrap_or(json), None);
+        let mut error = items(json).next().unwrap_or(json);
+        let mut exception = None;
         for _ in 0..WRAPPERS_MAX {
             let wrapped = |names: &dyn Fn(&str) -> bool| {
                 given(error).find(|(name, value)| names(name) && value.starts_with(['{', '[']))

@@ -218,7 +218,8 @@ impl<'a> Arranger<'a> {
     /// Adds the parts of a message of the assistant.
     fn assistant(&mut self, at: usize, seq: u64, pieces: Vec<MessagePart<'a>>, notes: &mut Notes<'a>) {
         let mut kept = Vec::with_capacity(pieces.len());
-        let (mut has_result, mut is_new_step) = (false, false);
+        let mut has_result = false;
+        let mut is_new_step = false;
         for mut piece in pieces {
             let is_of_call = match piece.block {
                 Block::Step => {
@@ -284,7 +285,8 @@ impl<'a> Arranger<'a> {
         content: TurnContent<'a>,
         notes: &mut Notes<'a>,
     ) {
-        let (format, is_system) = (self.target.format, message.speaker == Speaker::System);
+        let format = self.target.format;
+        let is_system = message.speaker == Speaker::System;
         let may_be_directive = matches!(format, Format::Anthropic | Format::Bedrock);
         let is_prompt = message.summary || self.done.turns.is_empty();
         if is_system
@@ -324,7 +326,8 @@ impl<'a> Arranger<'a> {
         pieces: Vec<MessagePart<'a>>,
         notes: &mut Notes<'a>,
     ) {
-        let (mut own, mut strays) = (Vec::new(), Vec::new());
+        let mut own = Vec::new();
+        let mut strays = Vec::new();
         for piece in pieces {
             match &piece.block {
                 Block::ToolResult(_) => strays.extend(self.add_result(at, message.seq, piece, notes)),

@@ -172,7 +172,8 @@ impl Media<'_> {
 
     /// Whether the provider rejects its media type, even in a part of the provider's own shape.
     pub(crate) fn is_rejected_by(&self, format: Format) -> bool {
-        let (is_inline, extension) = (self.bytes() > 0, self.extension().unwrap_or_default());
+        let is_inline = self.bytes() > 0;
+        let extension = self.extension().unwrap_or_default();
         match (format, self.kind) {
             _ if matches!(self.body, Body::Text(_) | Body::Stored) => false,
             // The SDK may call any provider.

@@ -177,7 +177,8 @@ fn make<'a>(
     purpose: Purpose,
 ) -> Result<Request<'a>, Unready> {
     let count = window.messages.len();
-    let (mut reader, mut messages) = (Reader::new(target, window.rebound), Vec::with_capacity(count));
+    let mut reader = Reader::new(target, window.rebound);
+    let mut messages = Vec::with_capacity(count);
     let mut arranger = Arranger::new(target, count);
     let mut gaps_ahead = gaps.iter().peekable();
     for (at, shown) in window.messages.iter().enumerate() {

@@ -79,7 +79,8 @@ impl<'a> Round<'a> {
     }
 
     pub(crate) fn add_call(&mut self, call: CallOutcome<'a>) {
-        let ((id, name), index) = (call.known_as.clone(), self.calls.len());
+        let (id, name) = call.known_as.clone();
+        let index = self.calls.len();
         self.by_key.extend(id.map(|id| (true, id, index)));
         self.by_key.insert((false, name, index));
         self.calls.push(call);

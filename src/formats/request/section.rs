@@ -135,7 +135,8 @@ impl Request<'_> {
     /// reused. Returns the section with what [`Request::can_reuse`] needs, or `None` if its JSON depends on
     /// other messages.
     pub fn check_section(&self, section: Section, positions: Range<usize>) -> Option<Section> {
-        let (dependencies, seqs) = (&self.dependencies, section.first_seq..=section.last_seq);
+        let dependencies = &self.dependencies;
+        let seqs = section.first_seq..=section.last_seq;
         let has_any = |list: &[u64]| !within(list, &seqs, |seq| *seq).is_empty();
         if dependencies.forbids_reuse || has_any(&dependencies.limited) {
             return None;

@@ -154,7 +154,8 @@ impl<C: Fn(&str) -> u64> SummaryInput<C> {
         // Add a margin, because the counts of separate texts do not add up exactly.
         excess += self.limits.whole / 100;
         let saved = |size: u64| self.passages.iter().map(|it| it.tokens.saturating_sub(size)).sum::<u64>();
-        let (mut enough, mut too_large) = (2 * MARKER_TOKENS, self.limits.whole + 1);
+        let mut enough = 2 * MARKER_TOKENS;
+        let mut too_large = self.limits.whole + 1;
         while too_large - enough > 1 {
             let middle = enough.midpoint(too_large);
             if saved(middle) >= excess { enough = middle } else { too_large = middle }

@@ -28,7 +28,8 @@ static TABLE: LazyLock<Vec<Entry>> = LazyLock::new(|| {
     let mut entry = |character: char| {
         folded.bytes.clear();
         folded.push_slowly(character);
-        let (bytes, mut entry) = (&folded.bytes, Entry::default());
+        let bytes = &folded.bytes;
+        let mut entry = Entry::default();
         entry[..7].get_mut(..bytes.len())?.copy_from_slice(bytes);
         entry[7] = bytes.len() as u8;
         let text = str::from_utf8(bytes).ok()?;
@@ -91,7 +92,8 @@ impl Folded {
     }
 
     fn push(&mut self, text: &str, is_json: bool) {
-        let (mut rest, mut staged) = (text.as_bytes(), [0; STAGED + BLOCK]);
+        let mut rest = text.as_bytes();
+        let mut staged = [0; STAGED + BLOCK];
         while !rest.is_empty() {
             let (len, left) =
                 fold_quickly(&mut rest, is_json, self.markup, self.ends_with_space(), &mut staged);
@@ -202,7 +204,9 @@ fn fold_quickly(
     is_after_space: bool,
     out: &mut [u8; STAGED + BLOCK],
 ) -> (usize, Option<u32>) {
-    let (table, mut rest, mut len) = (&TABLE[..], *text, 0);
+    let table = &TABLE[..];
+    let mut rest = *text;
+    let mut len = 0;
     let bits = |byte: u8, mask: u8, shift: u32| u32::from(byte & mask) << shift;
     let left = loop {
         if len > STAGED {
@@ -272,7 +276,8 @@ fn fold_plain(text: &[u8], out: &mut [u8]) -> usize {
     while let (Some(bytes), Some(lowercase)) =
         (text[at..].first_chunk::<{ BLOCK + 1 }>(), out[at..].first_chunk_mut())
     {
-        let (mut folded, mut stops) = ([0; BLOCK], [0; BLOCK]);
+        let mut folded = [0; BLOCK];
+        let mut stops = [0; BLOCK];
         // Without branches, the compiler turns this loop into vector instructions.
         for n in 0..BLOCK {
             let is_special = (bytes[n].cast_signed() < 0x20) | (bytes[n] == b'\\') | is_markup(bytes[n]);

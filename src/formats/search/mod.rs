@@ -165,7 +165,8 @@ impl Terms {
 
     /// The snippet is from the first text that has the most terms.
     fn in_texts<'t>(&self, texts: impl Iterator<Item = Cow<'t, str>>) -> Option<Match> {
-        let (mut terms, mut best) = (0, (0, Cow::Borrowed("")));
+        let mut terms = 0;
+        let mut best = (0, Cow::Borrowed(""));
         for text in texts {
             let own = self.within(&Folded::of(&text, self.markup));
             terms |= own;
@@ -185,7 +186,8 @@ impl Terms {
         let places =
             self.finders.iter().filter_map(|term| term.find(&whole).map(|at| (at, at + term.needle().len())));
         let (start, end) = places.min().unwrap_or_default();
-        let (mut first, mut after) = (0_usize, 1);
+        let mut first = 0_usize;
+        let mut after = 1;
         for ends in Folded::ends(text, self.markup).take_while(|ends| *ends <= end) {
             first += usize::from(ends <= start);
             after += 1;
@@ -194,7 +196,8 @@ impl Terms {
         let length = (after - skipped).clamp(SNIPPET_CHARS, SNIPPET_CHARS_MAX);
         let text: String = text.chars().skip(skipped).take(length).collect();
 
-        let (own, ends) = (Folded::of(&text, self.markup), Vec::from_iter(Folded::ends(&text, self.markup)));
+        let own = Folded::of(&text, self.markup);
+        let ends = Vec::from_iter(Folded::ends(&text, self.markup));
         let places = self
             .finders
             .iter()
@@ -216,13 +219,15 @@ impl Terms {
 /// The texts of a stored message's text parts, as JSON. Every message that is scanned comes here, so this
 /// reads it only once.
 fn chat_texts(body: &str) -> Vec<&str> {
-    let (mut walk, mut texts) = (Walk::new(body), Vec::new());
+    let mut walk = Walk::new(body);
+    let mut texts = Vec::new();
     while walk.name().is_some_and(|name| name != "parts") {
         walk.value();
     }
     let has_parts = walk.enter(b'[');
     while has_parts && walk.has_item() && walk.enter(b'{') {
-        let (before, mut is_text) = (texts.len(), false);
+        let before = texts.len();
+        let mut is_text = false;
         while let Some(name) = walk.name() {
             let value = walk.value();
             let text_of = |object| get_field(object, "text");
@@ -360,8 +365,8 @@ mod tests {
             {"type": "function", "id": "call", "function": {"name": "find", "arguments": arguments}},
             {"type": "file", "url": "data:image/png;base64,QUJDRA==", "filename": "photo.png"},
         ]);
-        let (reply, system) =
-            (message("assistant", parts), message("system", json!([{"type": "text", "text": "rule"}])));
+        let reply = message("assistant", parts);
+        let system = message("system", json!([{"type": "text", "text": "rule"}]));
         let finds = |search, view, in_all| {
             [&reply, &system].iter().any(|body| marked(search, body, view, in_all).is_some())
         };

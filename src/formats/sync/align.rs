@@ -125,8 +125,9 @@ impl<'a> Lists<'a> {
             to_seq: None,
             body: self.events[at].message.as_bytes(),
         };
-        let (shown, mut json, format) =
-            (base().map(shown).collect::<Vec<_>>(), Vec::new(), self.history.format);
+        let shown = base().map(shown).collect::<Vec<_>>();
+        let mut json = Vec::new();
+        let format = self.history.format;
         request::history(&shown, format).ok()?.write(&mut json);
         let json = str::from_utf8(&json).ok()?;
         let list = ["messages", "input", "contents"].into_iter().find_map(|name| get_field(json, name))?;
@@ -190,7 +191,9 @@ impl<'a> Lists<'a> {
 
     /// Pairs the messages from `first` on with `base`, up to the first difference.
     fn pass_common(&self, first: usize, mut base: &[usize]) -> Aligned {
-        let (mut pairs, mut skipped, mut position) = (Vec::with_capacity(base.len()), Vec::new(), first);
+        let mut pairs = Vec::with_capacity(base.len());
+        let mut skipped = Vec::new();
+        let mut position = first;
         // Few histories need this, and it takes the gist of every event.
         let mut required: Option<Vec<usize>> = None;
         while position < self.sent.len() {
@@ -326,7 +329,8 @@ impl<'a> Lists<'a> {
             (0..self.events.len()).filter(|at| self.events[*at].age == Age::Later).collect();
         // Results may be in any order after their calls. So the search does not pass any, and some may be
         // new.
-        let (mut start, mut new_results) = (0, 0);
+        let mut start = 0;
+        let mut new_results = 0;
         for position in aligned.rest.clone() {
             let is_taken = |at: usize| !self.events[at].is_rewound && self.has_same_id(position, at);
             let found = later[start..].iter().position(|at| self.matches(position, *at) || is_taken(*at));
@@ -356,7 +360,9 @@ impl<'a> Lists<'a> {
         aligned: &Aligned,
         is_known: impl Fn(usize) -> bool,
     ) -> BTreeMap<usize, usize> {
-        let (mut found, rest, left) = (BTreeMap::new(), aligned.rest.clone(), &aligned.base_left);
+        let mut found = BTreeMap::new();
+        let rest = aligned.rest.clone();
+        let left = &aligned.base_left;
         let mut by_id = BTreeMap::new();
         for at in (0..self.events.len()).filter(|at| self.is_redacted(*at)) {
             by_id.extend(self.stored(at).id.map(|id| (id, at)));

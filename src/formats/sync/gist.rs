@@ -299,7 +299,9 @@ pub(super) fn merged(sent: (&str, &Gist), stored: (&str, &Gist)) -> String {
 /// Whether the bytes alone show that `sent` is the `stored` message. Most are recognised this way, without
 /// making a gist.
 pub(super) fn is_verbatim(sent: &str, stored: &str) -> bool {
-    let (mut role, mut content, mut others) = ("", "", Vec::new());
+    let mut role = "";
+    let mut content = "";
+    let mut others = Vec::new();
     for field in fields_of(sent) {
         match &*field.name {
             "role" => role = field.value,

@@ -46,7 +46,8 @@ pub(super) fn find(
     });
     let mut by_digest = BTreeSet::from_iter(dropped.iter().map(|at| (lists.stored(*at).digest(), *at)));
 
-    let (mut known, mut last) = (BTreeMap::new(), None);
+    let mut known = BTreeMap::new();
+    let mut last = None;
     for position in rest {
         if dropped.is_empty() && parents.iter().all(|parent| !finder.children.contains_key(parent)) {
             break;
@@ -99,7 +100,8 @@ impl Finder<'_, '_> {
 
     /// The events of another branch from `parent` on, up to the one that the message is.
     fn follow(&self, parent: u64, position: usize, depth: usize) -> Option<Vec<usize>> {
-        let (lists, depth) = (self.lists, depth.checked_sub(1)?);
+        let lists = self.lists;
+        let depth = depth.checked_sub(1)?;
         let children =
             || self.children.get(&parent).into_iter().flatten().copied().filter(|at| self.is_free(*at));
         let below = |at: usize, position| self.follow(lists.events[at].original?, position, depth);
@@ -130,7 +132,8 @@ pub(super) fn keep_lacked(
 ) {
     let positions: BTreeMap<usize, usize> =
         known.iter().map(|(position, known)| (known.event, *position)).collect();
-    let (mut previous, mut is_previous_kept) = (None, true);
+    let mut previous = None;
+    let mut is_previous_kept = true;
     for run in dropped.split_inclusive(|at| positions.contains_key(at) || is_held(*at)) {
         let next = run.last().copied().filter(|at| positions.contains_key(at) || is_held(*at));
         let lacked = &run[..run.len() - usize::from(next.is_some())];

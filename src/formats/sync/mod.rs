@@ -199,8 +199,8 @@ pub fn plan<'a>(history: History<'a>, events: &'a [Compared<&'a str>]) -> Result
         after_later.extend(planner.aligned.rest());
     }
 
-    let (start, pairs) =
-        (advanced.keys().next().map_or(end, |first| end.min(*first)), &planner.aligned.pairs);
+    let start = advanced.keys().next().map_or(end, |first| end.min(*first));
+    let pairs = &planner.aligned.pairs;
     let recent = pairs.iter().filter(|pair| pair.event >= start || events[pair.event].age == Age::Later);
     let positions: BTreeMap<usize, usize> = recent.map(|pair| (pair.event, pair.sent)).collect();
     let unseen = later().filter(|at| !positions.contains_key(at)).filter(is_required).count();
@@ -324,7 +324,9 @@ impl<'a> Planner<'_, 'a> {
     /// Rejects a result or an approval for a call that a user message follows. The caller has not seen that
     /// message, and must not run a tool that the user has moved on from.
     fn check_results(&self) -> Result<(), MovedOn> {
-        let (lists, mut own_calls, mut results) = (self.lists, BTreeSet::new(), Vec::new());
+        let lists = self.lists;
+        let mut own_calls = BTreeSet::new();
+        let mut results = Vec::new();
         for position in self.aligned.rest() {
             let gist = lists.sent(position);
             if !self.known.get(&position).is_some_and(|known| lists.events[known.event].age == Age::Base) {
@@ -351,7 +353,8 @@ impl<'a> Planner<'_, 'a> {
 
     /// Adds messages of the rest to the plan, without what the server has removed.
     fn append(&self, positions: &[usize], plan: &mut Plan<'a>) -> Result<(), MovedOn> {
-        let (lists, History { messages, format, .. }) = (self.lists, self.lists.history);
+        let lists = self.lists;
+        let History { messages, format, .. } = self.lists.history;
         let rewound = self.aligned.base_left.iter().filter(|at| lists.events[**at].is_rewound);
         let rewound: BTreeMap<u64, usize> =
             rewound.filter_map(|at| Some((lists.stored(*at).id?, *at))).collect();

@@ -77,12 +77,13 @@ impl Log {
                 message: body.as_str(),
             }
         });
-        let (mut events, sent): (Vec<_>, Vec<_>) =
-            (events.collect(), sent.iter().map(Value::to_string).collect());
+        let mut events: Vec<_> = events.collect();
+        let sent: Vec<_> = sent.iter().map(Value::to_string).collect();
         events.sort_by_key(|event| event.follows.map_or((1, event.seq), |_| (0, u64::MAX - event.seq)));
         let messages: Vec<&str> = sent.iter().map(String::as_str).collect();
         let base_count = options.split(' ').find_map(|word| word.parse().ok()).unwrap_or(0);
-        let (is_partial, may_rewind) = (options.contains("partial"), options.contains("rewind"));
+        let is_partial = options.contains("partial");
+        let may_rewind = options.contains("rewind");
         let plan = plan(
             History {
                 messages: &messages,

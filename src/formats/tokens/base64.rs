@@ -49,7 +49,8 @@ impl<'a> Base64<'a> {
     /// `overlap` bytes of the piece before.
     pub(crate) fn pieces(self, max: usize, overlap: usize, mut look: impl FnMut(&[u8])) {
         const PIECE_BYTES: usize = 16 << 10;
-        let (mut bits, mut held) = (0u32, 0);
+        let mut bits = 0u32;
+        let mut held = 0;
         let mut piece = Vec::with_capacity(PIECE_BYTES + overlap);
         let digits = self.0.bytes().filter_map(digit);
         for digit in digits.take(max / 3 * 4) {

@@ -184,7 +184,8 @@ impl Estimator {
         }
         let weights: Vec<u64> = parts.iter().map(|part| self.weight(part)).collect();
         let all: u64 = weights.iter().sum();
-        let (mut before, mut given) = (0u64, 0u32);
+        let mut before = 0u64;
+        let mut given = 0u32;
         let share = |weight: u64| {
             before += weight;
             let until = (u128::from(total) * u128::from(before) / u128::from(all)) as u32;

@@ -214,7 +214,8 @@ impl ImageCost {
 }
 
 fn tiles((width, height): Size) -> u32 {
-    let (short, long) = (f64::from(width.min(height)), f64::from(width.max(height)));
+    let short = f64::from(width.min(height));
+    let long = f64::from(width.max(height));
     let scale = (2048.0 / long).min(768.0 / short).min(1.0);
     let along = |side: f64| (side * scale / 512.0).ceil().max(1.0) as u32;
     along(short) * along(long)
@@ -222,14 +223,17 @@ fn tiles((width, height): Size) -> u32 {
 
 /// The number of patches that cover an image after it is scaled down to the limits.
 fn patches((width, height): Size, pixels: u32, limits: Limits) -> u32 {
-    let (width, height, patch) = (f64::from(width), f64::from(height), f64::from(pixels));
+    let width = f64::from(width);
+    let height = f64::from(height);
+    let patch = f64::from(pixels);
     let cover = |scale: f64| {
         // Sides are whole pixels, so rounding removes the error of the division.
         let along = |side: f64| ((side * scale).round() / patch).ceil().max(1.0);
         along(width) * along(height)
     };
     let scale = (f64::from(limits.side) / width.max(height)).min(1.0);
-    let (all, most) = (cover(scale), f64::from(limits.patches));
+    let all = cover(scale);
+    let most = f64::from(limits.patches);
     if all <= most {
         return all as u32;
     }

@@ -16,7 +16,8 @@ const GUESSED_PAGES_MAX: u64 = 2;
 pub(super) fn pages(file: Base64<'_>) -> u64 {
     let counted = counted_pages(file);
     if counted > 0 {
-        let (read, all) = (READ_BYTES_MAX as u64, file.decoded_len());
+        let read = READ_BYTES_MAX as u64;
+        let all = file.decoded_len();
         return if all > read { counted * all / read } else { counted };
     }
     guessed_pages(file.decoded_len())

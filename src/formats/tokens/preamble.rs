@@ -132,7 +132,8 @@ impl Estimator {
 
     fn tool(&self, key: &str, tool: &Value) -> u64 {
         let family = self.model.framing.family;
-        let (name, description) = (tool["name"].as_str().unwrap_or(key), text(tool, "description"));
+        let name = tool["name"].as_str().unwrap_or(key);
+        let description = text(tool, "description");
         // The AI SDK names a provider's tool in `id`, as in `anthropic.web_search_20250305`.
         let id = tool["id"].as_str().filter(|_| text(tool, "type").starts_with("provider"));
         let parameters = match (id, field(tool, &PARAMETERS), text(tool, "type")) {

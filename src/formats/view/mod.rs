@@ -209,7 +209,8 @@ pub(super) fn plain_text(body: &str) -> Option<&str> {
 
 /// The list of parts in the view `text`. `None` if none of them shows anything.
 fn visible_parts(parts: &[&str]) -> Option<String> {
-    let (mut shown, mut shows_something) = (Vec::new(), false);
+    let mut shown = Vec::new();
+    let mut shows_something = false;
     for part in parts {
         let kind = kind(part);
         // Gemini marks reasoning so, on texts and images alike.

@@ -152,7 +152,8 @@ pub(super) fn decode_block(at: Position, mut block: &[u8]) -> Option<Vec<Bytes>>
     if block.try_get_u32_le().ok()? != block_crc(at, block) {
         return None;
     }
-    let (_compressed, text_bytes) = (block.try_get_u32_le().ok()?, block.try_get_u32_le().ok()?);
+    let _compressed = block.try_get_u32_le().ok()?;
+    let text_bytes = block.try_get_u32_le().ok()?;
     let mut text = Bytes::from(zstd::bulk::decompress(block, text_bytes as usize).ok()?);
     let mut bodies = Vec::new();
     while !text.is_empty() {

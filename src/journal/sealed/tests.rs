@@ -26,7 +26,8 @@ fn one_file(files: &SealedFiles, bodies: &[&str]) -> Vec<Position> {
 #[test]
 fn bodies_of_any_size_come_back_after_a_restart() {
     for_seeds(20, |seed| {
-        let (disk, mut rng) = (SimDisk::new(), Rng::new(seed));
+        let disk = SimDisk::new();
+        let mut rng = Rng::new(seed);
         let journal = open(&disk);
         let mut draft = journal.sealed().draft().unwrap();
         let mut written = Vec::new();

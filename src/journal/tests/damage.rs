@@ -54,7 +54,8 @@ fn a_tail_torn_at_any_byte_is_cut_off() {
     let before = rig.journal.end();
     rig.append(1, &[vec![0xAA; 700], vec![0xBB; 4000]]).unwrap();
     rig.write();
-    let (from, to) = (before.align_up().offset, rig.journal.end().offset);
+    let from = before.align_up().offset;
+    let to = rig.journal.end().offset;
     let name = segment_file(1);
 
     for cut in from..=to {
@@ -98,7 +99,8 @@ fn a_flipped_bit_is_reported_or_harmless() {
     let whole = frames(&disk).unwrap();
     let last_segment = batches.last().unwrap().base.segment;
     assert!(last_segment >= 4);
-    let (mut named, mut harmless) = (0, 0);
+    let mut named = 0;
+    let mut harmless = 0;
     for segment in 1..=last_segment + 1 {
         let name = segment_file(segment);
         for offset in 0..disk.contents(&name).unwrap().len() as u32 {
@@ -191,7 +193,8 @@ fn missing_and_swapped_segments_are_reported() {
     assert!(matches!(&error, OpenError::Corrupt { file, .. } if *file == segment_file(2)), "{error}");
 
     let swapped = disk.after_kill();
-    let (two, three) = (disk.contents(&segment_file(2)).unwrap(), disk.contents(&segment_file(3)).unwrap());
+    let two = disk.contents(&segment_file(2)).unwrap();
+    let three = disk.contents(&segment_file(3)).unwrap();
     swapped.tamper(&segment_file(2), |bytes| bytes.clone_from(&three));
     swapped.tamper(&segment_file(3), |bytes| bytes.clone_from(&two));
     let error = Rig::open(&swapped, ScanFrom::Checkpoint).err().unwrap();

@@ -11,8 +11,10 @@ const SEGMENT_BYTES: u64 = 32 << 10;
 
 /// Options that count how often the journal was poisoned, and keep the reason.
 fn watched() -> (Options, Arc<AtomicUsize>, Arc<Mutex<String>>) {
-    let (count, reason) = (Arc::new(AtomicUsize::new(0)), Arc::new(Mutex::new(String::new())));
-    let (count2, reason2) = (Arc::clone(&count), Arc::clone(&reason));
+    let count = Arc::new(AtomicUsize::new(0));
+    let reason = Arc::new(Mutex::new(String::new()));
+    let count2 = Arc::clone(&count);
+    let reason2 = Arc::clone(&reason);
     let on_poison: OnPoison = Arc::new(move |why| {
         count2.fetch_add(1, Ordering::SeqCst);
         *reason2.lock() = why.to_owned();
@@ -206,7 +208,8 @@ async fn appends_that_wait_for_space_continue_when_there_is_some() {
     assert!(!journal.has_space());
 
     let waiting = {
-        let (journal, payload) = (journal.clone(), payload.clone());
+        let journal = journal.clone();
+        let payload = payload.clone();
         tokio::spawn(async move {
             let draft = NewFrame { kind: FrameKind::Entry, group: 0, payload: &[&payload] };
             journal.append(&[draft], None).await

@@ -242,7 +242,8 @@ impl World {
         };
         if head != self.checkpoint {
             let begun = |wanted| self.begun.iter().position(|c| Some(c) == wanted);
-            let (found, acknowledged) = (begun(head.as_ref()), begun(self.checkpoint.as_ref()));
+            let found = begun(head.as_ref());
+            let acknowledged = begun(self.checkpoint.as_ref());
             assert!(
                 found.is_some() && found > acknowledged,
                 "checkpoint {found:?} instead of {acknowledged:?}"

@@ -35,7 +35,9 @@ fn appends_of_many_threads_keep_each_threads_order_and_complete_in_order() {
     let acknowledged = Arc::new(AtomicUsize::new(0));
     thread::scope(|scope| {
         for group in 0..THREADS {
-            let (journal, completed, acknowledged) = (&journal, &completed, &acknowledged);
+            let journal = &journal;
+            let completed = &completed;
+            let acknowledged = &acknowledged;
             scope.spawn(move || {
                 for number in 0..APPENDS {
                     let bytes = number.to_le_bytes();
@@ -43,7 +45,8 @@ fn appends_of_many_threads_keep_each_threads_order_and_complete_in_order() {
                     loop {
                         // Completions run one after the other, so their positions must rise.
                         let at = Arc::new(AtomicU64::new(0));
-                        let (at2, completed) = (Arc::clone(&at), Arc::clone(completed));
+                        let at2 = Arc::clone(&at);
+                        let completed = Arc::clone(completed);
                         let acknowledged = Arc::clone(acknowledged);
                         let done: Completion = Box::new(move |result| {
                             result.unwrap();

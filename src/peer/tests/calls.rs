@@ -4,7 +4,8 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_is_served_or_rejected() {
-    let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
+    let a = Node::start(settings("a")).await;
+    let b = Node::start(settings("b")).await;
     b.peers.serve(
         1..=5,
         Arc::new(Serving(|method, body: Bytes| match method {
@@ -58,7 +59,8 @@ fn holding(node: &Node) -> (Arrivals, tokio_util::sync::CancellationToken) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_of_one_task_arrive_in_order_whatever_their_size() {
-    let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
+    let a = Node::start(settings("a")).await;
+    let b = Node::start(settings("b")).await;
     let (mut arrivals, _free) = holding(&b);
     a.link(&[&b]).await;
     let sizes = (0..200u32).map(|n| if n % 20 == 0 { 1 << 20 } else { 4 + n as usize });
@@ -93,7 +95,8 @@ impl Service for Queueing {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_enter_a_bounded_queue_in_order() {
-    let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
+    let a = Node::start(settings("a")).await;
+    let b = Node::start(settings("b")).await;
     let (queue, mut queued) = tokio::sync::mpsc::channel(1_000);
     b.peers.serve(1..=1, Arc::new(Queueing(queue)));
     a.link(&[&b]).await;
@@ -109,7 +112,8 @@ async fn calls_enter_a_bounded_queue_in_order() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_huge_body_holds_up_neither_other_lanes_nor_later_calls() {
-    let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
+    let a = Node::start(settings("a")).await;
+    let b = Node::start(settings("b")).await;
     let (mut arrivals, free) = holding(&b);
     a.link(&[&b]).await;
     let huge = Bytes::from(vec![7; 16 << 20]);
@@ -130,7 +134,8 @@ async fn a_huge_body_holds_up_neither_other_lanes_nor_later_calls() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_whose_link_breaks_is_lost_and_one_without_a_link_is_not_sent() {
-    let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
+    let a = Node::start(settings("a")).await;
+    let b = Node::start(settings("b")).await;
     let (mut arrivals, _free) = holding(&b);
     a.link(&[&b]).await;
     let call = a.call(&b, Lane::Log, 2, b"x");
@@ -148,7 +153,8 @@ async fn a_call_whose_link_breaks_is_lost_and_one_without_a_link_is_not_sent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_ends_at_its_limit() {
-    let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
+    let a = Node::start(settings("a")).await;
+    let b = Node::start(settings("b")).await;
     let (mut arrivals, free) = holding(&b);
     a.link(&[&b]).await;
     let body = [Bytes::from_static(b"x")];
@@ -165,7 +171,8 @@ async fn a_call_ends_at_its_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_never_responds_costs_bounded_memory() {
-    let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
+    let a = Node::start(settings("a")).await;
+    let b = Node::start(settings("b")).await;
     let (mut arrivals, free) = holding(&b);
     a.link(&[&b]).await;
     // 400 MiB are offered. `b` serves at most 64 MiB at a time, and the queue of `a` holds 64 MiB.
@@ -202,7 +209,8 @@ impl Service for Panicking {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_whose_service_panics_is_lost_immediately_and_harms_no_other() {
-    let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
+    let a = Node::start(settings("a")).await;
+    let b = Node::start(settings("b")).await;
     b.peers.serve(1..=1, echo());
     b.peers.serve(2..=4, Arc::new(Panicking));
     a.link(&[&b]).await;
@@ -217,7 +225,8 @@ async fn a_call_whose_service_panics_is_lost_immediately_and_harms_no_other() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_response_that_is_too_large_was_served_all_the_same() {
     let small = PeerSettings { body_bytes_max: 1_000, ..settings("a") };
-    let (a, b) = (Node::start(small).await, Node::start(settings("b")).await);
+    let a = Node::start(small).await;
+    let b = Node::start(settings("b")).await;
     b.peers.serve(1..=1, Arc::new(Serving(|_, _| Ok(Bytes::from(vec![0; 1_001])))));
     a.link(&[&b]).await;
     let result = a.call(&b, Lane::Log, 1, b"x").await;

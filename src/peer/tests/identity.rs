@@ -5,7 +5,8 @@ use crate::config::PEER_PATH;
 
 /// Dials `b` from `a`, which must fail on both sides for the same reason.
 async fn rejected(a: PeerSettings, b: PeerSettings, reason: Reason) -> String {
-    let (a, b) = (Node::start(a).await, Node::start(b).await);
+    let a = Node::start(a).await;
+    let b = Node::start(b).await;
     a.peers.set_targets(vec![b.address]);
     let why = a.failure(b.address).await;
     assert!(why.contains(reason.label()), "{why}");
@@ -45,7 +46,8 @@ async fn two_nodes_with_the_same_name_or_id_are_rejected() {
 
 #[tokio::test]
 async fn a_third_node_under_a_connected_name_is_rejected() {
-    let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
+    let a = Node::start(settings("a")).await;
+    let b = Node::start(settings("b")).await;
     let pretender = Node::start(PeerSettings { node_id: 99, ..settings("b") }).await;
     a.link(&[&b]).await;
     pretender.peers.set_targets(vec![a.address]);
@@ -57,14 +59,16 @@ async fn a_third_node_under_a_connected_name_is_rejected() {
 async fn secrets_rotate() {
     let with = |name, list| PeerSettings { secrets: secrets(list), ..settings(name) };
     for (dials, accepts) in [("old", "new,old"), ("new,old", "old"), ("new,old", "new")] {
-        let (a, b) = (Node::start(with("a", dials)).await, Node::start(with("b", accepts)).await);
+        let a = Node::start(with("a", dials)).await;
+        let b = Node::start(with("b", accepts)).await;
         a.link(&[&b]).await;
     }
 }
 
 #[tokio::test]
 async fn a_node_recognises_itself_and_a_second_address() {
-    let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
+    let a = Node::start(settings("a")).await;
+    let b = Node::start(settings("b")).await;
     let second = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let second_address = second.local_addr().unwrap();
     let _listening = AbortOnDropHandle::new(listen(second, b.peers.clone()));
@@ -80,7 +84,8 @@ async fn a_node_recognises_itself_and_a_second_address() {
 
 #[tokio::test]
 async fn a_node_that_dialled_is_known_with_the_address_to_dial_it_back() {
-    let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
+    let a = Node::start(settings("a")).await;
+    let b = Node::start(settings("b")).await;
     a.link(&[&b]).await;
     let mut seen = b.peers.seen_inbound();
     let seen = tokio::time::timeout(PATIENCE, seen.wait_for(|seen| !seen.is_empty()))
@@ -102,7 +107,8 @@ async fn a_node_that_dialled_is_known_with_the_address_to_dial_it_back() {
 
 #[tokio::test]
 async fn a_restarted_node_is_linked_again() {
-    let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
+    let a = Node::start(settings("a")).await;
+    let b = Node::start(settings("b")).await;
     b.peers.serve(1..=1, echo());
     a.link(&[&b]).await;
     let address = b.address;
@@ -118,7 +124,8 @@ async fn a_restarted_node_is_linked_again() {
 
 #[tokio::test]
 async fn joining_a_cluster_ends_links_to_other_clusters() {
-    let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
+    let a = Node::start(settings("a")).await;
+    let b = Node::start(settings("b")).await;
     b.peers.set_cluster(8);
     a.link(&[&b]).await;
     a.peers.set_cluster(7);
@@ -146,7 +153,8 @@ async fn garbage_instead_of_a_handshake_is_cut_off() {
 
 #[tokio::test]
 async fn an_unproven_connection_releases_its_slots_with_the_proof() {
-    let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
+    let a = Node::start(settings("a")).await;
+    let b = Node::start(settings("b")).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     #[allow(clippy::async_yields_async)] // The connection is looked at while it is served.
@@ -179,7 +187,8 @@ async fn an_unproven_connection_releases_its_slots_with_the_proof() {
 
 #[tokio::test]
 async fn a_link_that_is_dropped_with_its_address_is_shown_as_a_change() {
-    let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
+    let a = Node::start(settings("a")).await;
+    let b = Node::start(settings("b")).await;
     a.link(&[&b]).await;
     let mut links = a.peers.links();
     a.peers.set_targets(Vec::new());

@@ -55,7 +55,8 @@ impl Node {
         let listener = TcpListener::bind(address).await.unwrap();
         let address = listener.local_addr().unwrap();
         settings.listen_port = address.port();
-        let (id, metrics) = (settings.node_id, Metrics::new());
+        let id = settings.node_id;
+        let metrics = Metrics::new();
         let peers = Peers::start(settings, Handle::current(), Handle::current(), metrics.clone());
         let listening = AbortOnDropHandle::new(listen(listener, peers.clone()));
         Node { peers, id, address, metrics, _listening: listening }

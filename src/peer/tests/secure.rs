@@ -43,7 +43,8 @@ async fn start(certificates: &Certificates) -> Node {
     let acceptor = tls::acceptor(&certificates.file("cert"), &certificates.file("key")).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (settings, metrics) = (settings("b"), Metrics::new());
+    let settings = settings("b");
+    let metrics = Metrics::new();
     let id = settings.node_id;
     let peers = Peers::start(settings, Handle::current(), Handle::current(), metrics.clone());
     peers.serve(1..=1, echo());
@@ -51,7 +52,8 @@ async fn start(certificates: &Certificates) -> Node {
     let listening = tokio::spawn(async move {
         let mut open = tokio::task::JoinSet::new();
         while let Ok((stream, from)) = listener.accept().await {
-            let (accepting, acceptor) = (accepting.clone(), acceptor.clone());
+            let accepting = accepting.clone();
+            let acceptor = acceptor.clone();
             open.spawn(async move {
                 let Ok(stream) = acceptor.accept(stream).await else { return };
                 assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"http/1.1"[..]));
@@ -77,7 +79,8 @@ async fn a_link_over_tls_accepts_a_certificate_for_the_address_or_a_known_name()
 
 #[tokio::test]
 async fn another_authority_another_name_and_no_tls_are_rejected() {
-    let (certificates, others) = (Certificates::make("127.0.0.1"), Certificates::make("127.0.0.1"));
+    let certificates = Certificates::make("127.0.0.1");
+    let others = Certificates::make("127.0.0.1");
     let b = start(&certificates).await;
     let a = Node::start(PeerSettings { tls: Some(others.dialler(&[])), ..settings("a") }).await;
     a.peers.set_targets(vec![b.address]);
@@ -99,7 +102,8 @@ async fn another_authority_another_name_and_no_tls_are_rejected() {
 
 #[test]
 fn errors_name_the_unusable_file() {
-    let (certificates, others) = (Certificates::make("a.test"), Certificates::make("a.test"));
+    let certificates = Certificates::make("a.test");
+    let others = Certificates::make("a.test");
     let fails = |cert: PathBuf, key: PathBuf| {
         tls::acceptor(&cert, &key).map(drop).expect_err("of no use").to_string()
     };

@@ -105,7 +105,8 @@ mod tests {
             _ => Fate::Served,
         });
         cluster.restart(1).await;
-        let (group, liveness) = (&cluster.node(1).group, &cluster.node(1).liveness);
+        let group = &cluster.node(1).group;
+        let liveness = &cluster.node(1).liveness;
         let last = group.log.with(GroupLog::last);
         assert!(!group.knows_longer_log(CANDIDATE, last).await);
         assert!(!group.doubt_ended.load(Ordering::Relaxed), "one voter is out of reach");

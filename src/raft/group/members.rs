@@ -183,7 +183,8 @@ mod tests {
         let leader = cluster.leader();
         let before = leader.last_index();
         let change = tokio::spawn({
-            let (leader, remaining) = (leader.group.clone(), remaining.clone());
+            let leader = leader.group.clone();
+            let remaining = remaining.clone();
             async move { leader.replace_members(&remaining, &Members::new()).await }
         });
         for i in [1, 2] {

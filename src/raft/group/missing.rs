@@ -21,7 +21,9 @@ impl Group {
         }
         let mut missing_upto = self.missing_upto.lock();
         if missing_upto.is_none() {
-            let (group, ends_at, upto) = (self.number(), last.map(|id| id.index), upto.index);
+            let group = self.number();
+            let ends_at = last.map(|id| id.index);
+            let upto = upto.index;
             warn!(
                 event = "acknowledged_entries_missing",
                 group, ends_at, upto, "this node's disk lost what it had taken; the leader sends it again"

@@ -132,7 +132,8 @@ impl Group {
         log.send_delays = Arc::default();
         let machine = StateMachine::new(store.clone(), log.clone(), node.failure.clone());
         let machine_ended = machine.ended();
-        let (config, network) = (node.config.clone(), node.network.of(log.clone()));
+        let config = node.config.clone();
+        let network = node.network.of(log.clone());
         let raft = Raft::new(replica, config, network, log.clone(), machine).await?;
         let group = Arc::new_cyclic(|this| Self {
             metrics: raft.metrics(),

@@ -137,7 +137,8 @@ impl Group {
 
     async fn ask_voters(self: Arc<Self>) -> Result<u64, ReadFailure> {
         let mut round = self.begin_round().ok_or(ReadFailure::NotLeader)?;
-        let (group, vote) = (self.number(), round.view.vote);
+        let group = self.number();
+        let vote = round.view.vote;
         let others: Vec<(ReplicaId, u128)> =
             round.others().map(|member| (member.replica, member.node)).collect();
         let asked = others.into_iter().map(async |(replica, node)| {
@@ -246,7 +247,8 @@ mod tests {
         cluster.leader().write(0, put()).await;
         cluster.agree(1).await;
         // The same group several times, which the voters cannot tell from several groups.
-        let (leader, follower) = (cluster.leader().group.clone(), cluster.node(1).group.clone());
+        let leader = cluster.leader().group.clone();
+        let follower = cluster.node(1).group.clone();
         let groups = [Some(leader.clone()), None, Some(follower), Some(leader.clone())];
         let applied = leader.store.applied().map(|at| at.index);
         assert_eq!(read_indexes(&groups).await, [applied, None, None, applied]);

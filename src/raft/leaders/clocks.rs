@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn a_clock_is_wrong_if_most_others_say_so() {
-        let (clocks, start) = (Clocks::default(), Instant::now());
+        let clocks = Clocks::default();
+        let start = Instant::now();
         let is_wrong = |time_ms, seconds| clocks.contradict(time_ms, start + Duration::from_secs(seconds));
         assert!(!is_wrong(0, 0), "it is alone");
         clocks.heard(2, 100_000, start);

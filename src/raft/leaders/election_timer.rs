@@ -117,10 +117,13 @@ impl ElectionTimer {
             self.votes = if leadership.leader.is_some() { 0 } else { self.votes + 1 };
         }
         if !self.suspects(now, group, leadership, liveness) {
-            (self.suspected, self.attempt, self.retries) = (None, None, 0);
+            self.suspected = None;
+            self.attempt = None;
+            self.retries = 0;
             return false;
         }
-        let (since, rank) = (*self.suspected.get_or_insert(now), rank());
+        let since = *self.suspected.get_or_insert(now);
+        let rank = rank();
         // Without a known leader there is no lease to wait for.
         let may_be_leased = leadership.leader.is_some() && now < since + EAGER;
         let doublings = self.retries.saturating_sub(1).min(RETRY_DOUBLINGS_MAX);

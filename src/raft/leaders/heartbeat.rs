@@ -62,8 +62,10 @@ impl Heartbeats {
         journal: Journal,
         metrics: Metrics,
     ) -> Self {
-        let (leaving, ready) = (AtomicBool::new(false), AtomicBool::new(false));
-        let (clocks, ran) = (Clocks::default(), Mutex::new(Instant::now()));
+        let leaving = AtomicBool::new(false);
+        let ready = AtomicBool::new(false);
+        let clocks = Clocks::default();
+        let ran = Mutex::new(Instant::now());
         Self { slots, liveness, journal, metrics, clocks, leaving, ready, ran }
     }
 
@@ -105,7 +107,9 @@ impl Heartbeats {
     pub(crate) async fn serve(self: Arc<Self>, peers: Peers, stop: CancellationToken) {
         let mut links = peers.links();
         let mut linked = BTreeSet::new();
-        let (mut hung, mut stuck, mut wrong) = (false, false, false);
+        let mut hung = false;
+        let mut stuck = false;
+        let mut wrong = false;
         loop {
             let up: BTreeSet<(u128, u64)> = {
                 let links = links.borrow_and_update();
@@ -140,7 +144,9 @@ impl Heartbeats {
 
     fn send(self: &Arc<Self>, peers: &Peers, node: u128, body: Bytes, stop: &CancellationToken) {
         self.metrics.heartbeats_total.inc();
-        let (this, peers, stop) = (self.clone(), peers.clone(), stop.clone());
+        let this = self.clone();
+        let peers = peers.clone();
+        let stop = stop.clone();
         tokio::spawn(async move {
             let sent = Instant::now();
             let response = peers.call(node, Lane::Control, METHOD, &[body], ELECTION_TIMEOUT).await;
@@ -198,7 +204,8 @@ impl Heartbeats {
     }
 
     pub(in crate::raft) fn encode(&self) -> Bytes {
-        let (leaving, is_stuck) = (self.leaving.load(Ordering::Relaxed), self.is_stuck());
+        let leaving = self.leaving.load(Ordering::Relaxed);
+        let is_stuck = self.is_stuck();
         let wants_none = leaving || is_stuck || !self.journal.has_space() || self.journal.hangs();
         let unready = !self.ready.load(Ordering::Relaxed);
         let flags = (u8::from(wants_none) * LEAVING) | (u8::from(unready) * UNREADY);

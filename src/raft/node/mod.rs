@@ -168,7 +168,8 @@ impl Node {
             context.failure.clone(),
             stop.clone(),
         );
-        let (liveness, metrics) = (&context.liveness, shared.metrics.clone());
+        let liveness = &context.liveness;
+        let metrics = shared.metrics.clone();
         let heartbeats = Heartbeats::new(slots.clone(), liveness.clone(), journal.clone(), metrics);
         let elections = Elections::new(slots.clone(), liveness.clone(), context.failure.clone());
         Self {
@@ -404,7 +405,9 @@ impl Node {
         let journal = self.journal.clone();
         let _ = tokio::task::spawn_blocking(move || journal.shutdown()).await;
         if !self.context.failure.is_raised() {
-            let (index, dir, end) = (self.shared.index.clone(), self.index_dir.clone(), self.journal.end());
+            let index = self.shared.index.clone();
+            let dir = self.index_dir.clone();
+            let end = self.journal.end();
             let _ = tokio::task::spawn_blocking(move || clean_stop::note(&*index, &dir, end)).await;
         }
     }
@@ -416,8 +419,11 @@ impl Node {
     }
 
     fn start_services(&self, settings: &NodeSettings) {
-        let (slots, failure, stop) = (&self.slots, &self.context.failure, &self.stop);
-        let (checkpointer, beats) = (self.checkpointer.clone(), self.beats);
+        let slots = &self.slots;
+        let failure = &self.context.failure;
+        let stop = &self.stop;
+        let checkpointer = self.checkpointer.clone();
+        let beats = self.beats;
         self.services.spawn(checkpointer.serve(
             settings.checkpoint_bytes,
             settings.checkpoint_interval,
@@ -430,10 +436,13 @@ impl Node {
         self.services.spawn(self.reclaimer.clone().serve_wipes());
         self.services.spawn(self.elections.clone().serve(beats, stop.clone()));
         self.services.spawn(self.heartbeats.clone().show_pulse(beats, stop.clone()));
-        let (journal, shared, reclaimer) =
-            (self.journal.clone(), self.shared.clone(), self.reclaimer.clone());
+        let journal = self.journal.clone();
+        let shared = self.shared.clone();
+        let reclaimer = self.reclaimer.clone();
         self.services.spawn(sample(slots.clone(), journal, shared, reclaimer, beats, stop.clone()));
-        let (slots, failure, stop) = (slots.clone(), failure.clone(), stop.clone());
+        let slots = slots.clone();
+        let failure = failure.clone();
+        let stop = stop.clone();
         let shared = self.shared.clone();
         self.services.spawn_blocking(move || {
             let checked = complete_lists(&slots, &shared, &stop).and_then(|()| verify_all(&slots, &stop));
@@ -477,7 +486,8 @@ fn complete_lists(slots: &Slots, shared: &SharedStore, stop: &CancellationToken)
 /// Tells the journal now and then how far the logs are committed. A frame for each commit would be half of
 /// all frames.
 async fn note_commits(slots: Arc<Slots>, journal: Journal, beats: Beats, stop: CancellationToken) {
-    let (mut end, mut pause) = (journal.end(), NOTE_COMMITS_EVERY);
+    let mut end = journal.end();
+    let mut pause = NOTE_COMMITS_EVERY;
     while stop.run_until_cancelled(beats.wait(pause)).await.is_some() {
         slots.note_commits();
         let before = mem::replace(&mut end, journal.end());

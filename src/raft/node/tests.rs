@@ -120,7 +120,8 @@ async fn the_snapshot_of_a_removed_replica_asks_for_no_rebuild() {
     node.checkpoint().await;
     // Recovery begins with this entry.
     write(&node, 0, put()).await;
-    let (from, to) = (group_of(&node, 0), group_of(&node, 1));
+    let from = group_of(&node, 0);
+    let to = group_of(&node, 1);
     let sent = from.raft.get_snapshot().await.unwrap().unwrap();
     snapshot::install(&to.store, &to.log, &sent.meta, sent.snapshot).await.unwrap();
     drop((from, to));

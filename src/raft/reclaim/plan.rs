@@ -143,7 +143,8 @@ impl Journal {
         let segment = self.largest_segment().max(1);
         let suffice = |segments: u64| self.goal_with(self.free_bytes + segments * segment, aim).is_some();
         // With six times the live data there is room for everything in one turn, and for what a turn leaves.
-        let (mut too_few, mut enough) = (0, 6 * self.live_bytes() / segment + 2);
+        let mut too_few = 0;
+        let mut enough = 6 * self.live_bytes() / segment + 2;
         if !suffice(enough) {
             return None;
         }
@@ -370,13 +371,16 @@ mod tests {
                 Some(floor) => prop_assert_eq!(goal.floor, floor),
                 None => prop_assert!(goal.writes * 100 <= goal.frees * (100 - dead_percent.min(100))),
             }
-            let (mut turns, mut writes) = (0, 0);
+            let mut turns = 0;
+            let mut writes = 0;
             while journal.segments.first().is_some_and(|oldest| oldest.segment < goal.floor) {
                 let turn = journal.turn(goal.floor).expect("there is room for it");
                 let room = journal.room(journal.free_bytes);
                 prop_assert!(turn.writes <= room);
-                (turns, writes) = (turns + 1, writes + turn.writes);
-                (journal.prepared_bytes, journal.free_bytes) = (room - turn.writes + turn.frees, 0);
+                turns = turns + 1;
+                writes = writes + turn.writes;
+                journal.prepared_bytes = room - turn.writes + turn.frees;
+                journal.free_bytes = 0;
                 journal.segments.retain(|segment| segment.segment >= turn.floor);
             }
             prop_assert_eq!((turns, writes), (goal.turns, goal.writes));

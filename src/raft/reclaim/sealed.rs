@@ -35,7 +35,8 @@ impl Obsolete {
                 continue;
             }
             surveyed_bytes += file.file_bytes;
-            let (group, live) = (used.map(|used| used.group), used.map_or(0, |used| used.text_bytes));
+            let group = used.map(|used| used.group);
+            let live = used.map_or(0, |used| used.text_bytes);
             // Without its header, nothing proves that all of a file is in use.
             let text = file.text_bytes.unwrap_or(2 * live + 1).max(1);
             let dead = text.saturating_sub(live);

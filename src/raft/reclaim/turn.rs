@@ -45,7 +45,8 @@ impl Reclaimer {
         plan: Plan,
         seen: &plan::Journal,
     ) -> Result<usize, ReclaimError> {
-        let (room, reserve) = (self.room(), self.journal.stats().reserve_bytes);
+        let room = self.room();
+        let reserve = self.journal.stats().reserve_bytes;
         // Clients may take all but the reserve meanwhile. That is no reason to give up a turn that fits
         // there.
         let counts_on = if plan.writes <= reserve / 2 { room.min(reserve) } else { room };
@@ -123,7 +124,9 @@ impl Reclaimer {
         let (Some(at), membership) = slot.store.applied_state() else { return Ok(()) };
         let commit = snapshot::encode_commit(at, &codec::membership_of(&membership)?);
         guard.write(FrameKind::ImportBegin, &local_snapshot::encode_begin(turn.vacated.floor)).await?;
-        let (this, store, turn) = (self.clone(), slot.store.clone(), turn.clone());
+        let this = self.clone();
+        let store = slot.store.clone();
+        let turn = turn.clone();
         let written = self.blocking(move || this.write_blocks(&store, &turn, guard)).await?;
         let guard = written.ok_or(ReclaimError::Installing(group))?;
         if guard.commit(&commit).await? { Ok(()) } else { Err(ReclaimError::Installing(group)) }

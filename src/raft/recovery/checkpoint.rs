@@ -91,7 +91,8 @@ impl Checkpointer {
         stop: CancellationToken,
     ) {
         let mut last = Instant::now();
-        let (mut seen, mut quiet_since) = (0, Instant::now());
+        let mut seen = 0;
+        let mut quiet_since = Instant::now();
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -101,7 +102,8 @@ impl Checkpointer {
             // The reclaimer may make a checkpoint between the two readings.
             let grown = self.journal_bytes().saturating_sub(self.covered_bytes.load(Ordering::Relaxed));
             if grown != seen {
-                (seen, quiet_since) = (grown, Instant::now());
+                seen = grown;
+                quiet_since = Instant::now();
             }
             let is_early = quiet_since.elapsed() >= QUIET || self.shared.needs_checkpoint();
             let enough = if is_early { bytes_due / EARLY_PARTS } else { bytes_due };
@@ -142,7 +144,8 @@ impl Checkpointer {
 
     async fn run(self: &Arc<Self>, cutoff: Position) -> Result<(), CheckpointError> {
         let imported: Vec<&Slot> = self.slots.iter().filter(|slot| slot.log.is_imported()).collect();
-        let (this, has_imported) = (self.clone(), !imported.is_empty());
+        let this = self.clone();
+        let has_imported = !imported.is_empty();
         let is_written = tokio::task::spawn_blocking(move || this.write_index(has_imported)).await??;
         imported.iter().for_each(|slot| slot.log.import_durable());
         let (scan_from, checkpoint) = self.describe();

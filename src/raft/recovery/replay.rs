@@ -215,7 +215,8 @@ impl GroupReplay {
 
     /// Checks that index and log agree, once everything up to `committed` should be applied.
     fn check(&self, committed: Option<LogId>) -> Result<(), ReplayError> {
-        let (group, applied) = (self.store.group(), self.applied());
+        let group = self.store.group();
+        let applied = self.applied();
         if committed.map(|id| id.index) > applied && !self.store.is_halted() {
             return Err(ReplayError::Rebuild(lacks(group, applied.map_or(0, |index| index + 1))));
         }

@@ -90,7 +90,8 @@ fn is_verified_after_a_reboot(dir: &Path) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_reboot_the_index_is_verified_first_unless_the_last_run_stopped_cleanly() {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, note) = (dir.path(), dir.path().join("index.synced"));
+    let dir = dir.path();
+    let note = dir.join("index.synced");
     let node = start(dir).await;
     fill(&node, 0, 4).await;
     stop(node).await;

@@ -236,7 +236,8 @@ impl Client {
         if let Err(CallError::Rejected(reason)) = &response
             && !self.snapshot_rejected.swap(true, Ordering::Relaxed)
         {
-            let (Address { group, replica }, node) = (self.to, Host { node_id: self.node });
+            let Address { group, replica } = self.to;
+            let node = Host { node_id: self.node };
             info!(event = "snapshot_refused", group, replica, %node, %reason, "it is tried again");
         }
         response.map_err(failed)
@@ -485,7 +486,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         self.ends.forget(self.to.replica, vote.leader_id.term);
-        let (upto, asked) = (snapshot.meta.last_log_id, Instant::now());
+        let upto = snapshot.meta.last_log_id;
+        let asked = Instant::now();
         let sent = tokio::select! {
             closed = cancel => return Err(closed.into()),
             sent = send_snapshot::snapshot(self, vote, snapshot) => sent,

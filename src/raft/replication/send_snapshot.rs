@@ -38,7 +38,8 @@ pub(in crate::raft) async fn snapshot(
     };
     let resumed = resume.is_some();
     let mut export = Export::start(store, base, resume);
-    let (mut requests, mut bytes) = (0, 0);
+    let mut requests = 0;
+    let mut bytes = 0;
     // One request is in flight at a time.
     while let Some(blocks) = export.next().await.map_err(|error| unreadable(client.to.group, error))? {
         let size = blocks.iter().map(Bytes::len).sum();

@@ -116,7 +116,9 @@ impl Controller {
         if now - self.window_begun >= WINDOW {
             self.adjust();
             self.latencies.clear();
-            (self.window, self.window_begun, self.bytes) = (self.window + 1, now, 0);
+            self.window = self.window + 1;
+            self.window_begun = now;
+            self.bytes = 0;
         }
         if self.measures_baseline() { RATE_MIN } else { self.rate }
     }
@@ -155,7 +157,8 @@ mod tests {
     /// Sends for a minute over a link that carries 500 MiB/s, with a write after each request. `latency_ms`
     /// is given the current rate in MiB/s. Returns the mean rate.
     async fn send(pace: &SnapshotPace, latency_ms: impl Fn(f64) -> f64) -> f64 {
-        let (begun, mut sent) = (Instant::now(), 0.0);
+        let begun = Instant::now();
+        let mut sent = 0.0;
         while begun.elapsed() < Duration::from_secs(60) {
             let asked = Instant::now();
             pace.take(REQUEST_BYTES).await;

@@ -284,7 +284,8 @@ impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
         let mut queue = self.0.queue.lock();
         queue.is_closed = true;
-        let (messages, waker) = (mem::take(&mut queue.messages), queue.receiver.take());
+        let messages = mem::take(&mut queue.messages);
+        let waker = queue.receiver.take();
         drop(queue);
         drop((messages, waker));
         self.0.room.notify_one();
@@ -305,7 +306,8 @@ mod tests {
         for message in 0..2 {
             sender.send(message).await.unwrap();
         }
-        let (mut third, mut given_up) = (pin!(sender.send(2)), Box::pin(sender.send(99)));
+        let mut third = pin!(sender.send(2));
+        let mut given_up = Box::pin(sender.send(99));
         let mut fourth = pin!(sender.send(3));
         assert!(poll!(third.as_mut()).is_pending());
         assert!(poll!(given_up.as_mut()).is_pending());
@@ -329,7 +331,8 @@ mod tests {
     async fn waiting_senders_fail_when_the_receiver_is_dropped() {
         let (sender, receiver) = MpscChannel::channel(1);
         sender.send(0).await.unwrap();
-        let (mut second, mut third) = (pin!(sender.send(1)), pin!(sender.send(2)));
+        let mut second = pin!(sender.send(1));
+        let mut third = pin!(sender.send(2));
         assert!(poll!(second.as_mut()).is_pending());
         assert!(poll!(third.as_mut()).is_pending());
         drop(receiver);

@@ -287,7 +287,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
     async fn a_task_that_waits_for_two_channels_misses_no_change() {
         for _ in 0..100 {
-            let ((one, first), (other, second)) = (WatchChannel::channel(0), WatchChannel::channel(0));
+            let (one, first) = WatchChannel::channel(0);
+            let (other, second) = WatchChannel::channel(0);
             let waiting: Vec<_> =
                 (0..4).map(|_| tokio::spawn(until_last(first.clone(), second.clone()))).collect();
             let sends = [one.clone(), other.clone()].map(|sender| {
@@ -323,7 +324,8 @@ mod tests {
             let waiting = shared.waiting.lock();
             waiting.first.iter().len() + waiting.others.len()
         };
-        let (mut same, listed_in_task) = (receiver.clone(), listed.clone());
+        let mut same = receiver.clone();
+        let listed_in_task = listed.clone();
         let wait_thrice = async move {
             for _ in 0..3 {
                 assert!(poll!(pin!(same.changed())).is_pending());
@@ -345,9 +347,11 @@ mod tests {
         let (sender, receiver) = WatchChannel::channel(0);
         let mut crowd: Vec<_> = (0..2 * FEW).map(|_| waiter(&receiver)).collect();
         tokio::task::yield_now().await;
-        let (mut one, mut other) = (receiver.clone(), receiver.clone());
+        let mut one = receiver.clone();
+        let mut other = receiver.clone();
         crowd.push(tokio::spawn(async move {
-            let (mut one, mut other) = (Some(Box::pin(one.changed())), pin!(other.changed()));
+            let mut one = Some(Box::pin(one.changed()));
+            let mut other = pin!(other.changed());
             let lost_interest_in_one = poll_fn(|cx| {
                 let news = other.as_mut().poll(cx);
                 let Some(mut one) = one.take() else { return news };

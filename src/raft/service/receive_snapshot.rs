@@ -81,7 +81,8 @@ impl Imports {
                 Import::begin(group.log.clone(), &group.store, base, at.index).await.map_err(rejected)?
             }
         };
-        let (base, resume) = (import.base(), import.told());
+        let base = import.base();
+        let resume = import.told();
         // Without the conversation up to which it is here already: logs outlive what is erased.
         let resumed = resume.is_some();
         info!(event = "snapshot_begins", group = to.group, index = at.index, base, resumed);

@@ -334,8 +334,10 @@ impl TestNode {
 
 /// Keeps a replica from applying entries until the returned guard is dropped.
 pub(crate) async fn hold_up(group: &Group) -> DropGuard {
-    let (busy, held) = (CancellationToken::new(), CancellationToken::new());
-    let (until, holds) = (busy.clone(), held.clone());
+    let busy = CancellationToken::new();
+    let held = CancellationToken::new();
+    let until = busy.clone();
+    let holds = held.clone();
     let holding = group.raft.external_state_machine_request(move |_| {
         Box::pin(async move {
             holds.cancel();
@@ -368,7 +370,8 @@ impl Cluster {
     /// Starts three replicas. The first one leads.
     pub(crate) async fn start() -> Self {
         // There are no heartbeats in these tests, so the lease must last for a whole test.
-        let (election_timeout_min, election_timeout_max) = (60_000, 120_000);
+        let election_timeout_min = 60_000;
+        let election_timeout_max = 120_000;
         let config = Config { election_timeout_min, election_timeout_max, ..Config::clone(&group::config()) };
         Self::of(3, config.into()).await
     }
@@ -432,7 +435,8 @@ impl Cluster {
     /// Whether one node would vote for another. Leases do not matter, as if the leader itself had asked the
     /// candidate to take over.
     pub(crate) async fn votes_for(&self, voter: usize, candidate: usize) -> bool {
-        let (voter, from) = (voter as u64 + 1, candidate as u64 + 1);
+        let voter = voter as u64 + 1;
+        let from = candidate as u64 + 1;
         let (vote, last) = self.node(candidate).group.log.with(|log| (log.vote.unwrap(), log.last()));
         let leader_id = LeaderId { term: vote.leader_id.term + 1, node_id: from };
         let mut request = VoteRequest::new(Vote { leader_id, committed: false }, last);

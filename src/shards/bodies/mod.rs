@@ -102,7 +102,8 @@ impl<'a> BodyReader<'a> {
         };
         let in_journal = in_journal.into_iter().map(|(_, at)| at).collect();
         let local = self.read_journal(ResponsePermit::default(), in_journal).await?;
-        let (mut others, mut local) = (others.into_iter(), local.into_iter().map(Some));
+        let mut others = others.into_iter();
+        let mut local = local.into_iter().map(Some);
         let next = |(_, at): &(u64, Location)| if at.is_local() { local.next() } else { others.next() };
         Ok(wanted.iter().map_while(next).collect())
     }
@@ -169,7 +170,8 @@ impl<'a> BodyReader<'a> {
         permit: ResponsePermit,
         locations: Vec<Location>,
     ) -> Result<Vec<Bytes>, ReadError> {
-        let (store, reading) = (self.store.clone(), self.reading);
+        let store = self.store.clone();
+        let reading = self.reading;
         // The read goes on if the request is cancelled, and keeps its memory reserved until it ends.
         let read = move || store.bodies(&reading, &locations).map(|bodies| permit.hold_with(bodies));
         run_blocking(read).await

@@ -178,9 +178,11 @@ impl Shards {
         let Ok(attached) = self.attached() else { return Vec::new() };
         let led = attached.led_here().into_iter().filter(|replica| replica.store().may_have_erased());
         let remembered = led.filter_map(|replica| {
-            let (group, store) = (replica.group(), replica.store());
+            let group = replica.group();
+            let store = replica.store();
             // A replica that cannot be read at present has nothing to tell.
-            let (done, newest) = (store.done_erasures().ok()?, store.newest_erasure().ok()?);
+            let done = store.done_erasures().ok()?;
+            let newest = store.newest_erasure().ok()?;
             Some(ErasuresHere { group, newest, done: done.upto(), forgotten: done.forgotten() })
         });
         remembered.collect()

@@ -89,7 +89,8 @@ fn excerpt(
         None => pieces.finish(tail.keys, tail.end),
     };
     if let Some(last) = pieces.last_mut() {
-        (last.restore.expiry, last.restore.patches) = (tail.expiry, tail.patches);
+        last.restore.expiry = tail.expiry;
+        last.restore.patches = tail.patches;
     }
     Pieces::add_queued(&mut pieces, &tail.queued);
     let commands = pieces.into_iter().map(|piece| restoring(piece, id, created_at_ms)).collect();
@@ -98,7 +99,8 @@ fn excerpt(
 
 fn restoring(piece: Piece, id: &ConversationId, created_at_ms: u64) -> RestoringCommand {
     let Piece { upto, digest, restore, links } = piece;
-    let (after, first_version) = (restore.after, restore.first_version);
+    let after = restore.after;
+    let first_version = restore.first_version;
     let keys = restore.keys.as_ref().map_or(0, |keys| keys.keys.len() as u64);
     let command = Command::new(id.clone(), created_at_ms, Action::Restore(restore));
     let digest = ((digest >> 64) as u64, digest as u64);

@@ -128,7 +128,8 @@ impl Pieces {
         };
         let links = std::mem::take(&mut self.links);
         self.done.push(Piece { upto, digest: digest_of_digests(digests), restore, links });
-        (self.after, self.bytes) = (Some(upto), 0);
+        self.after = Some(upto);
+        self.bytes = 0;
     }
 
     /// As [`Pieces::finish`], but a last piece has only checkpoints and the end. An interrupted restore can

@@ -63,7 +63,8 @@ pub(super) async fn compared(
 ) -> Result<Option<ComparedLog>, ReadError> {
     let found = match query.first_id.filter(|_| !query.is_partial) {
         Some(event_id) => {
-            let (store, id) = (bodies.store.clone(), bodies.id.clone());
+            let store = bodies.store.clone();
+            let id = bodies.id.clone();
             run_blocking(move || store.find_event(&id, event_id)).await?
         }
         None => None,

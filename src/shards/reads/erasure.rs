@@ -73,7 +73,8 @@ impl Shards {
 
     async fn status_of(&self, replica: &dyn LocalReplica, known: KnownErasure) -> ErasureStatus {
         let KnownErasure { record, named_at, done } = known;
-        let (group, erasing) = (replica.group(), &self.0.erasing);
+        let group = replica.group();
+        let erasing = &self.0.erasing;
         let mut status = ErasureStatus {
             seq: record.seq,
             erased_at_ms: record.erasure.at_ms,

@@ -68,11 +68,13 @@ pub(super) fn plan(
     context: &dyn ApplyContext,
     query: &EventsQuery,
 ) -> Result<Option<PlannedPage>, HistoryError> {
-    let (current, relations) = (c.transcript_at(id, context, c.version())?, c.relations(id, context)?);
+    let current = c.transcript_at(id, context, c.version())?;
+    let relations = c.relations(id, context)?;
     let needs_tree =
         query.with_versions || matches!(query.selection, Some(Selection::Branch(_) | Selection::AllVersions));
     let tree = needs_tree.then(|| c.tree(id, context)).transpose()?;
-    let (mut version, mut last_seq) = (c.version(), c.last_seq());
+    let mut version = c.version();
+    let mut last_seq = c.last_seq();
     let branch = match (query.selection, &tree) {
         (Some(Selection::SharedVersion(at)), _) if !c.has_version(at) || c.status() != Status::Active => {
             return Ok(None);
@@ -125,7 +127,8 @@ pub(super) fn plan(
             }
         }
     }
-    let (status, first_version) = (c.status(), c.first_version());
+    let status = c.status();
+    let first_version = c.first_version();
     let page = EventPage { events, has_more, version, last_seq, status, first_version, scan: None };
     Ok(Some((page, metas.iter().map(|meta| meta.location).collect())))
 }
@@ -164,7 +167,8 @@ pub(super) async fn find(
     id: &ConversationId,
     event_id: u64,
 ) -> Result<Option<FoundEvent>, ReadError> {
-    let (store, id) = (store.clone(), id.clone());
+    let store = store.clone();
+    let id = id.clone();
     let found = run_blocking(move || store.find_event(&id, event_id)).await?;
     Ok(found.map(|(mut seqs, version)| FoundEvent { seq: seqs.pop(), earlier: seqs, version }))
 }

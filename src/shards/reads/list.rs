@@ -170,7 +170,8 @@ impl Attached {
 
     /// Lists groups whose state here is fresh enough.
     async fn share(&self, groups: Vec<u16>, query: &ListQuery) -> Result<ListShare, ReadError> {
-        let (local, query) = (self.local.clone(), query.clone());
+        let local = self.local.clone();
+        let query = query.clone();
         let share = move || match query.order {
             ListOrder::Id => share_by_id(&*local, &groups, &query),
             ListOrder::Updated | ListOrder::Created => newest::share(&*local, &groups, &query),

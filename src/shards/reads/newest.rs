@@ -36,7 +36,10 @@ fn attempt(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<(List
         labels.iter_mut().for_each(|label| *label = label.by_creation());
     }
     let is_listed = table(groups);
-    let (mut last, mut bytes, mut looked, mut is_settled) = (query.cursor.clone(), 0, 0, true);
+    let mut last = query.cursor.clone();
+    let mut bytes = 0;
+    let mut looked = 0;
+    let mut is_settled = true;
     // One more than the page takes shows whether there is a next page.
     let mut wanted = query.limit.saturating_add(1).min(SCANNED_MAX);
     loop {

@@ -148,7 +148,8 @@ where
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let (is_last, shared) = (attempts == ATTEMPTS_MAX, cache.clone());
+        let is_last = attempts == ATTEMPTS_MAX;
+        let shared = cache.clone();
         let attempt = move |c: &Conversation, id: &ConversationId, history: &dyn History, query: &Q| {
             let generation = [c.created_at_ms(), c.first_version()].map(u64::to_le_bytes);
             let recounted = Recounted {

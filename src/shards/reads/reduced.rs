@@ -129,7 +129,8 @@ impl Reduced {
         limits: SizeLimits,
     ) -> Result<(), ReadError> {
         let after_cut = limits.with_media / 100 * (plan.cut_to.unwrap_or(1.0) * 100.0).round() as u64;
-        let (mut bytes, mut oldest) = (WINDOW_FRAME_BYTES, 0);
+        let mut bytes = WINDOW_FRAME_BYTES;
+        let mut oldest = 0;
         for (index, newest) in plan.messages.iter().enumerate() {
             bytes += WINDOW_ENTRY_BYTES + self.bytes(newest);
             if bytes <= limits.with_media {
@@ -166,7 +167,8 @@ impl Reduced {
         let body = if results.is_empty() {
             body
         } else {
-            let (results, names_recall) = (results.to_vec(), self.names_recall);
+            let results = results.to_vec();
+            let names_recall = self.names_recall;
             compute(move || with_shortened(&String::from_utf8_lossy(&body), &results, names_recall))
                 .await?
                 .into()

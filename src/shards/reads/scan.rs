@@ -36,11 +36,15 @@ impl Shards {
     ) -> Result<Option<EventPage>, ReadError> {
         let thread = timeout(self.0.request_timeout, self.0.scan_turns.of_thread()).await;
         let thread = thread.map_err(|_| Unavailable::SearchLate)?;
-        let (store, id, limit, search) = (store.clone(), id.clone(), query.limit, search.clone());
+        let store = store.clone();
+        let id = id.clone();
+        let limit = query.limit;
+        let search = search.clone();
         let query =
             EventsQuery { skip_rewound: true, limit: EVENTS_MAX, limit_bytes: BYTES_MAX, ..query.clone() };
         run_blocking(move || {
-            let (_thread, reading) = (thread, store.reading());
+            let _thread = thread;
+            let reading = store.reading();
             let planned = store.peek(&id, |c, context| match c.copied_from() {
                 Some(_) => Err(ReadError::from(Unavailable::BeingCopied)),
                 None => Ok(plan(c, &id, context, &query)?),
@@ -67,7 +71,8 @@ fn keep_matches(
     let mut scan = Scan { found: search.found.unwrap_or_default(), ..Scan::default() };
     let mut bodies =
         Bodies { store, reading, locations: &locations, read: Vec::new(), bytes: FIRST_READ_BYTES };
-    let (mut events, mut most_terms) = (std::mem::take(&mut page.events).into_iter(), 0);
+    let mut events = std::mem::take(&mut page.events).into_iter();
+    let mut most_terms = 0;
     while let (Some(event), Some(body)) = (events.next(), bodies.next()?) {
         scan.last_seq = Some(event.seq);
         scan.bytes += body.len() as u64;

@@ -93,7 +93,8 @@ impl Shards {
         let terms = Terms::parse(&query.search.text);
         let terms = terms.ok_or_else(|| ReadError::Internal("a search has no terms".into()))?;
         let mut list = ListQuery { limit: query.list.limit.max(FIRST_LISTED_MIN), ..query.list.clone() };
-        let (mut page, mut bytes) = (SearchPage::default(), 0);
+        let mut page = SearchPage::default();
+        let mut bytes = 0;
         while bytes < PAGE_BYTES {
             let is_first = bytes == 0;
             let Some(listed) = until(deadline, is_first, self.list(list.clone())).await else { break };

@@ -50,7 +50,8 @@ pub(super) fn leave_gaps(
 ) -> Vec<Reused> {
     let mut gaps = Vec::with_capacity(sections.len());
     // Compacts the list in place: `..kept` holds the messages that stay, and `next..` is not yet visited.
-    let (mut kept, mut next) = (0, 0);
+    let mut kept = 0;
+    let mut next = 0;
     let mut keep = |messages: &mut [PlannedMessage], range: Range<usize>| {
         for position in range {
             messages.swap(kept, position);

@@ -41,13 +41,15 @@ impl Shards {
         id: &ConversationId,
         request: &ReadRequest,
     ) -> Result<Option<ReadResponse>, ReadError> {
-        let (archive, memory) = (&self.0.archive, &self.0.response_memory);
+        let archive = &self.0.archive;
+        let memory = &self.0.response_memory;
         let bodies = || BodyReader::new(store, id, archive, self);
         Ok(match *request {
             ReadRequest::Describe => store.read(id, |c, _| c.describe())?.map(ReadResponse::Description),
             ReadRequest::Version => store.read(id, |c, _| c.version())?.map(ReadResponse::Version),
             ReadRequest::Window(ref read) => {
-                let (placeholders, bytes_max) = (&self.0.placeholders, self.window_bytes_max());
+                let placeholders = &self.0.placeholders;
+                let bytes_max = self.window_bytes_max();
                 window(bodies().within(memory), placeholders, &self.0.counts, read, bytes_max)
                     .await?
                     .map(ReadResponse::Window)

@@ -54,7 +54,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_scan_waits_for_only_a_few_of_a_busy_searcher() {
-        let (turns, order) = (ScanTurns::new(1), Mutex::new(Vec::new()));
+        let turns = ScanTurns::new(1);
+        let order = Mutex::new(Vec::new());
         let scan = async |searcher| {
             let _turns = (turns.of_searcher(searcher).await, turns.of_thread().await);
             tokio::task::yield_now().await;

@@ -207,7 +207,9 @@ where
     {
         return Ok(planned);
     }
-    let (store, id, query) = (store.clone(), id.clone(), query.clone());
+    let store = store.clone();
+    let id = id.clone();
+    let query = query.clone();
     let look = move || store.read_unlocked(&id, usize::MAX, |c, history| plan(c, &id, history, &query));
     match run_blocking(look).await? {
         UnlockedRead::Done(planned) => Ok(planned),

@@ -103,7 +103,8 @@ impl<T: RequestTransport> Links for Client<T> {
         seen: u64,
     ) -> BoxFuture<'a, Result<u64, Unavailable>> {
         Box::pin(async move {
-            let (wait_ms, replies) = (WAIT_MAX.as_millis() as u64, topic == Topic::Replies);
+            let wait_ms = WAIT_MAX.as_millis() as u64;
+            let replies = topic == Topic::Replies;
             let call = WaitCall { id: id.clone(), seen, wait_ms, replies };
             self.ask(to, Method::WaitBeyond, call, WAIT_MAX + WAIT_GRACE).await
         })

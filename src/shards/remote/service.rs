@@ -144,7 +144,8 @@ impl Shards {
         call: ReadCall,
         permit: &mut Option<OwnedSemaphorePermit>,
     ) -> Result<ReadResult, ReadError> {
-        let (id, options) = (&call.id, call.options());
+        let id = &call.id;
+        let options = call.options();
         let replica = attached.readable(group_of(id)).ok_or(Unavailable::PeerNotHost)?;
         if options.consistency == Consistency::Linearizable {
             let deadline = Deadline::after(self.0.request_timeout);

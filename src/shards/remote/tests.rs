@@ -414,7 +414,8 @@ proptest! {
 
     #[test]
     fn truncated_bytes_are_rejected(outcome in outcome(), indexes in vec(index(), 1..4)) {
-        let (outcome, indexes) = (outcome.encode(), codec::indexes(&indexes));
+        let outcome = outcome.encode();
+        let indexes = codec::indexes(&indexes);
         for len in 0..outcome.len() {
             prop_assert!(WriteOutcome::decode(outcome.slice(..len)).is_err());
         }

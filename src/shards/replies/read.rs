@@ -45,8 +45,8 @@ impl Shards {
     ) -> Result<Option<RepliesPage>, ReadError> {
         // Usually this replica has just applied the end. Only if it has not, the leader must be asked.
         for consistency in [Consistency::Local, Consistency::Linearizable] {
-            let (query, options) =
-                (RepliesQuery::Options(reply.id.clone()), ReadOptions { consistency, min_version: None });
+            let query = RepliesQuery::Options(reply.id.clone());
+            let options = ReadOptions { consistency, min_version: None };
             let has_end = |page: &RepliesPage| {
                 page.replies.iter().any(|same| same.begun == reply.begun && same.end.is_some())
             };

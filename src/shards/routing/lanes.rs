@@ -137,8 +137,10 @@ impl Attached {
         let ReplyLanes { lanes, load, commits, .. } = &self.reply_lanes;
         let lane = &lanes[usize::from(replica.group())];
         let _counted = Counted::new(load, self.placement().hosts(replica.group()).len().max(1) as u32);
-        let ((outcome, written), now) = (oneshot::channel(), Instant::now());
-        let (interval, beats) = (self.reply_lanes.interval(), self.local.beats());
+        let (outcome, written) = oneshot::channel();
+        let now = Instant::now();
+        let interval = self.reply_lanes.interval();
+        let beats = self.local.beats();
         let respond_at = {
             let mut gathered = lane.gathered.lock();
             if let Some(at) = gathered.add(Waiting { entry, outcome }, now, interval, beats) {

@@ -105,7 +105,8 @@ impl Attached {
     /// Rejects a command that is too large for the log. A node that does not accept it would be sent the
     /// command for ever, and all later entries would have to wait.
     fn check_size(&self, command: &Bytes) -> Result<(), Unavailable> {
-        let (bytes, bytes_max) = (command.len(), self.links.body_bytes_max());
+        let bytes = command.len();
+        let bytes_max = self.links.body_bytes_max();
         if bytes + ENTRY_BYTES > bytes_max {
             return Err(Unavailable::CommandTooLarge { bytes, bytes_max });
         }

@@ -18,7 +18,8 @@ async fn until(is_so: impl Fn() -> bool) {
 /// While no conversation is to end, no leader looks for one.
 #[tokio::test(start_paused = true)]
 async fn a_conversation_ends_in_time_after_a_long_rest() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     let ended = || cluster.metrics(1).expired_conversations_total.get();
     for before in [0, 1] {
         sleep(Duration::from_secs(10)).await;
@@ -33,7 +34,8 @@ async fn a_conversation_ends_in_time_after_a_long_rest() {
 async fn a_leader_with_a_wrong_clock_ends_nothing() {
     let cluster = Cluster::of_three();
     // They are in different groups.
-    let (waits, ends) = (id("a"), id("chat-1"));
+    let waits = id("a");
+    let ends = id("chat-1");
     cluster.group(&ends).is_led_by(2);
     cluster.local(1).has_wrong_clock.store(true, Ordering::Relaxed);
     let exists = |node: u128, id: &ConversationId| {

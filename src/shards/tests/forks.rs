@@ -32,7 +32,8 @@ struct Family {
 
 impl Family {
     async fn new() -> Family {
-        let (source, fork) = (id("source"), id("fork"));
+        let source = id("source");
+        let fork = id("fork");
         let of_source = group_of(&source);
         let hosts = |group| if group == of_source { vec![1, 2, 3] } else { vec![4, 3, 2] };
         let cluster = Cluster::new(NODES, hosts);

@@ -10,7 +10,8 @@ use crate::shards::{ListQuery, ReadError, Readiness, Unavailable, WriteError};
 
 #[tokio::test(start_paused = true)]
 async fn the_other_replicas_serve_for_a_halted_one() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.ready(3).await;
     cluster.halt(3, group_of(&id));
@@ -25,7 +26,9 @@ async fn the_other_replicas_serve_for_a_halted_one() {
 /// Node 3 has not learned that the entry is committed, and node 4 does not host the group.
 #[tokio::test(start_paused = true)]
 async fn every_node_rejects_requests_to_a_halted_group_immediately_and_stays_ready() {
-    let (cluster, other, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("other"), id("chat"));
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let other = id("other");
+    let id = id("chat");
     let group = group_of(&id);
     cluster.create(&id).await;
     cluster.create(&other).await;
@@ -34,7 +37,8 @@ async fn every_node_rejects_requests_to_a_halted_group_immediately_and_stays_rea
     cluster.halt(2, group);
     cluster.group(&id).is_led_by(None);
 
-    let (halted, begun) = (Unavailable::Halted { group }, Instant::now());
+    let halted = Unavailable::Halted { group };
+    let begun = Instant::now();
     let is_halted = |error| matches!(error, ReadError::Unavailable(why) if why == halted);
     for node in 1..=4 {
         let written = cluster.say(node, &id, "rejected").await;

@@ -12,7 +12,8 @@ use crate::shards::remote::transport::Method;
 use crate::shards::{Consistency, ListOrder, ListQuery, ReadError, Search, SearchQuery, Shards, Unavailable};
 
 async fn all(shards: &Shards, query: &ListQuery) -> Vec<String> {
-    let (mut query, mut ids) = (query.clone(), Vec::new());
+    let mut query = query.clone();
+    let mut ids = Vec::new();
     loop {
         let page = shards.list(query.clone()).await.unwrap();
         assert!(page.conversations.len() <= query.limit);

@@ -45,9 +45,11 @@ impl RequireProtocol for Others {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_command_waits_until_all_nodes_can_read_it() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
-    let (node, others) = (cluster.node(1), Arc::new(Others::default()));
+    let node = cluster.node(1);
+    let others = Arc::new(Others::default());
     node.require_protocol_by(others.clone());
 
     others.are_older.store(true, Ordering::Relaxed);
@@ -70,9 +72,11 @@ async fn a_new_command_waits_until_all_nodes_can_read_it() {
 
 #[tokio::test(start_paused = true)]
 async fn the_cluster_is_not_asked_if_its_state_says_so() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
-    let (node, guard) = (cluster.node(1), at(0));
+    let node = cluster.node(1);
+    let guard = at(0);
     let early = node.propose_if(&id, guard.clone(), say("hello")).await;
     assert!(matches!(early, Err(WriteError::NotApplied(Unavailable::Starting))), "{early:?}");
     node.protocol_is_required(KNOWS_TREES);

@@ -23,7 +23,8 @@ fn page() -> EventsQuery {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_serves_reads_as_fresh_as_requested() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.ready(2).await;
     cluster.say(1, &id, "hello").await.unwrap();
@@ -34,7 +35,8 @@ async fn a_follower_serves_reads_as_fresh_as_requested() {
 
 #[tokio::test(start_paused = true)]
 async fn every_node_finds_an_event_by_its_id() {
-    let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.ready(2).await;
     cluster.node(1).protocol_is_required(KNOWS_REPORTS);
@@ -52,7 +54,8 @@ async fn every_node_finds_an_event_by_its_id() {
 /// The API reads a version first, and then a window that is at least as new.
 #[tokio::test(start_paused = true)]
 async fn two_reads_need_one_confirmation() {
-    let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.ready(2).await;
     cluster.say(1, &id, "hello").await.unwrap();
@@ -68,7 +71,8 @@ async fn two_reads_need_one_confirmation() {
 /// Until there is a new leader, the other replicas do not know that the version is committed.
 #[tokio::test(start_paused = true)]
 async fn a_window_waits_for_a_new_leader_after_its_version_was_confirmed() {
-    let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.ready(2).await;
     cluster.ready(3).await;
@@ -89,7 +93,8 @@ async fn a_window_waits_for_a_new_leader_after_its_version_was_confirmed() {
 #[tokio::test(start_paused = true)]
 async fn failed_reads_are_retried() {
     for (node, method) in [(2, Method::ReadIndex), (4, Method::Read)] {
-        let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+        let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+        let id = id("chat");
         cluster.create(&id).await;
         cluster.ready(2).await;
         cluster.say(1, &id, "hello").await.unwrap();
@@ -103,7 +108,8 @@ async fn failed_reads_are_retried() {
 
 #[tokio::test(start_paused = true)]
 async fn without_a_leader_only_local_reads_are_served() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.ready(2).await;
     cluster.group(&id).is_led_by(None);
@@ -115,7 +121,8 @@ async fn without_a_leader_only_local_reads_are_served() {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_reads_share_their_read_indexes() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.ready(2).await;
     let before = cluster.net.calls(Method::ReadIndex);
@@ -137,12 +144,14 @@ async fn concurrent_reads_share_their_read_indexes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_hosts_nothing_returns_the_same_results() {
-    let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let id = id("chat");
     cluster.create(&id).await;
     for text in ["one", "two", "three"] {
         cluster.say(4, &id, text).await.unwrap();
     }
-    let (near, far) = (cluster.node(1), cluster.node(4));
+    let near = cluster.node(1);
+    let far = cluster.node(4);
     assert_eq!(
         far.describe(&id, FRESH).await.unwrap().unwrap(),
         near.describe(&id, FRESH).await.unwrap().unwrap()
@@ -160,12 +169,14 @@ async fn a_node_that_hosts_nothing_returns_the_same_results() {
 
 #[tokio::test(start_paused = true)]
 async fn a_host_does_not_send_the_sections_that_the_caller_has() {
-    let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let id = id("chat");
     cluster.create(&id).await;
     for text in ["one", "two", "three", "four"] {
         cluster.say(4, &id, text).await.unwrap();
     }
-    let (far, query) = (cluster.node(4), WindowQuery::default());
+    let far = cluster.node(4);
+    let query = WindowQuery::default();
     let first = far.window(&id, query, FRESH).await.unwrap().unwrap();
     let sections = [1..2, 2..3].map(|positions| Arc::new(first.section(positions).unwrap()));
     let mut read = WindowRead {
@@ -184,7 +195,8 @@ async fn a_host_does_not_send_the_sections_that_the_caller_has() {
 
 #[tokio::test(start_paused = true)]
 async fn every_node_rejects_a_window_that_is_too_large() {
-    let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let id = id("chat");
     cluster.create(&id).await;
     for _ in 0..4 {
         cluster.say(1, &id, &"x".repeat(1_000)).await.unwrap();
@@ -223,7 +235,8 @@ async fn other_nodes_report_missing_conversations_and_versions() {
 /// A host that is behind must not make a read fail, since the leader has everything that was acknowledged.
 #[tokio::test(start_paused = true)]
 async fn a_read_finds_a_host_that_is_up_to_date() {
-    let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let id = id("chat");
     // The preferred host has applied nothing of this group.
     cluster.group(&id).is_led_by(2);
     cluster.create(&id).await;
@@ -250,7 +263,8 @@ async fn a_read_finds_a_host_that_is_up_to_date() {
 
 #[tokio::test(start_paused = true)]
 async fn a_read_does_not_wait_for_a_missing_conversation() {
-    let (cluster, chat) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let chat = id("chat");
     cluster.create(&chat).await;
     cluster.ready(2).await;
     let behind = ReadOptions { min_version: Some(1), ..FRESH };
@@ -266,7 +280,8 @@ async fn a_read_does_not_wait_for_a_missing_conversation() {
 /// An empty replica that is still receiving its state must not report conversations as missing.
 #[tokio::test(start_paused = true)]
 async fn a_replica_without_its_state_is_not_read() {
-    let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.say(1, &id, "hello").await.unwrap();
     let group = group_of(&id);
@@ -330,7 +345,8 @@ async fn a_node_stays_ready_during_ordinary_elections() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_without_a_majority_is_not_ready() {
-    let (cluster, id) = (Cluster::new(3, |_| vec![1, 2, 3]), id("chat"));
+    let cluster = Cluster::new(3, |_| vec![1, 2, 3]);
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.ready(1).await;
     cluster.group(&id).is_led_by(1);
@@ -345,7 +361,8 @@ async fn a_leader_without_a_majority_is_not_ready() {
 async fn a_full_node_is_ready_unless_another_one_takes_appends() {
     let cluster = Cluster::of_three();
     cluster.ready(1).await;
-    let (node, local) = (cluster.node(1), cluster.local(1));
+    let node = cluster.node(1);
+    let local = cluster.local(1);
     *local.full.write() = true;
     assert!(matches!(node.readiness(), Readiness::Degraded(_)));
     local.others_take_appends.store(false, Ordering::Relaxed);
@@ -360,7 +377,8 @@ async fn a_full_node_is_ready_unless_another_one_takes_appends() {
 #[tokio::test(start_paused = true)]
 async fn other_nodes_are_told_whether_this_one_is_ready() {
     let cluster = Cluster::of_three();
-    let (node, local) = (cluster.node(1), cluster.local(1));
+    let node = cluster.node(1);
+    let local = cluster.local(1);
     let becomes = async |ready: bool| {
         while local.shown_ready.load(Ordering::Relaxed) != ready {
             sleep(Duration::from_millis(100)).await;
@@ -398,7 +416,8 @@ async fn an_undrained_node_is_ready_once_it_has_its_share() {
 
 #[tokio::test(start_paused = true)]
 async fn other_nodes_send_whole_descriptions() {
-    let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let id = id("chat");
     cluster.create(&id).await;
     let description = cluster.node(4).describe(&id, FRESH).await.unwrap().unwrap();
     assert_eq!((description.status, description.version), (Status::Active, 0));
@@ -408,7 +427,8 @@ async fn other_nodes_send_whole_descriptions() {
 /// A response that is still waiting for its link takes memory, too.
 #[tokio::test(start_paused = true)]
 async fn responses_keep_their_permits_until_they_are_sent() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     let metadata = format!(r#"{{"x":"{}"}}"#, "y".repeat(MAX_METADATA_BYTES - 8));
     let put = Action::Put(Put { metadata: Some(metadata.into()), ..Put::default() });
     cluster.node(1).propose(&id, put).await.unwrap();

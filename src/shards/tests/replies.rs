@@ -21,7 +21,8 @@ struct Counting;
 impl Assembler for Counting {
     fn assemble(&self, reply: &ClosedReply) -> Finished {
         assert_ne!(reply.chunks, ["panic"]);
-        let (body, token_count) = (reply.chunks.concat().into(), reply.chunks.len() as u32);
+        let body = reply.chunks.concat().into();
+        let token_count = reply.chunks.len() as u32;
         let message = NewMessage {
             body,
             token_count,
@@ -39,7 +40,8 @@ impl Assembler for Counting {
 
 /// Node 1 leads the conversation's group, and node 4 has no replica of it.
 async fn start() -> (Cluster, ConversationId) {
-    let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let id = id("chat");
     for node in 1..=4 {
         cluster.node(node).protocol_is_required(KNOWS_REPORTS);
         cluster.node(node).set_assembler(Arc::new(Counting));
@@ -75,7 +77,8 @@ async fn begin(shards: &Shards, id: &ConversationId, name: &str, chunk: &'static
 
 /// Reads a reply to its end.
 async fn follow(shards: &Shards, id: &ConversationId, reply: &ReplyInfo) -> (Vec<Bytes>, ReplyInfo) {
-    let (mut reader, mut read) = (shards.follow_reply(id, reply, Some(0)).unwrap(), Vec::new());
+    let mut reader = shards.follow_reply(id, reply, Some(0)).unwrap();
+    let mut read = Vec::new();
     loop {
         match reader.next().await.unwrap() {
             ReplyNews::Chunks { from, chunks } => {
@@ -142,7 +145,8 @@ async fn stopping_first_keeps_the_condition_of_a_request() {
 async fn the_chunks_of_a_group_share_one_entry_per_interval() {
     let (cluster, id) = start().await;
     let replies = join_all(["a", "b", "c", "d"].map(|name| begin(cluster.node(1), &id, name, "0"))).await;
-    let (before, started) = (cluster.group(&id).commands(), Instant::now());
+    let before = cluster.group(&id).commands();
+    let started = Instant::now();
     let write = async |(node, reply): (u128, &ReplyInfo)| {
         for from in 1..=10 {
             let chunks = [from.to_string().into()];

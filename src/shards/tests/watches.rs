@@ -13,7 +13,8 @@ use crate::shards::{Shards, StreamedVersion};
 /// Reads changes as a stream does, up to version `last`.
 async fn follow(shards: &Shards, id: &ConversationId, last: u64) -> Vec<u64> {
     let mut watcher = shards.watch(id).unwrap();
-    let (mut position, mut seen) = (0, Vec::new());
+    let mut position = 0;
+    let mut seen = Vec::new();
     while position < last {
         let page = shards.changes(id, position, 1 << 20).await.unwrap().unwrap();
         if page.changes.is_empty() {
@@ -30,7 +31,8 @@ async fn follow(shards: &Shards, id: &ConversationId, last: u64) -> Vec<u64> {
 
 #[tokio::test(start_paused = true)]
 async fn every_node_sees_every_change_once() {
-    let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.node(1).version(&id, FRESH).await.unwrap();
     let write = async {
@@ -50,7 +52,8 @@ async fn every_node_sees_every_change_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watcher_finds_another_host() {
-    let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.say(1, &id, "one").await.unwrap();
     let write = async {
@@ -69,7 +72,8 @@ async fn a_watcher_finds_another_host() {
 #[tokio::test(start_paused = true)]
 async fn a_host_that_is_behind_does_not_hold_up_a_watcher() {
     for applied_by_1 in [0, 1] {
-        let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+        let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+        let id = id("chat");
         cluster.group(&id).is_led_by(2);
         cluster.create(&id).await;
         if applied_by_1 == 1 {
@@ -88,7 +92,8 @@ async fn a_host_that_is_behind_does_not_hold_up_a_watcher() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watcher_follows_its_group() {
-    let (cluster, id) = (Cluster::new(2, |_| vec![1, 2]), id("chat"));
+    let cluster = Cluster::new(2, |_| vec![1, 2]);
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.ready(2).await;
     let group = group_of(&id);
@@ -105,7 +110,8 @@ async fn a_watcher_follows_its_group() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watcher_without_news_makes_few_calls() {
-    let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let id = id("chat");
     cluster.create(&id).await;
     let mut watcher = cluster.node(4).watch(&id).unwrap();
     assert!(timeout(Duration::from_secs(60), watcher.beyond(0)).await.is_err());

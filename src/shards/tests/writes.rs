@@ -20,7 +20,8 @@ fn is_appended(outcome: &Result<Outcome, WriteError>) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_sends_writes_to_the_leader() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     assert!(matches!(cluster.node(2).propose(&id, put()).await, Ok(Outcome::Settled { created: true, .. })));
     assert!(is_appended(&cluster.say(3, &id, "hello").await));
     assert_eq!(cluster.group(&id).commands(), 2);
@@ -46,7 +47,8 @@ async fn a_node_that_hosts_nothing_finds_the_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stale_belief_is_corrected_by_the_node_asked() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.group(&id).is_led_by(3);
     *cluster.replica(2, &id).belief.write() = Some(Some(1));
@@ -56,7 +58,8 @@ async fn a_stale_belief_is_corrected_by_the_node_asked() {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_that_was_not_sent_is_retried() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     for fault in [CallFault::NotSent, CallFault::Rejected, CallFault::NotSent] {
         cluster.net.faults.lock().push_back((Method::ForwardWrite, fault));
@@ -68,7 +71,8 @@ async fn a_write_that_was_not_sent_is_retried() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_response_is_immediately_an_unknown_outcome() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.net.faults.lock().push_back((Method::ForwardWrite, CallFault::Lost));
     let outcome = cluster.say(2, &id, "hello").await;
@@ -80,7 +84,8 @@ async fn a_lost_response_is_immediately_an_unknown_outcome() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unknown_outcome_at_the_leader_stays_one() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     for node in [1, 2] {
         cluster.group(&id).faults.lock().push_back(WriteFault::Unknown);
@@ -92,7 +97,8 @@ async fn an_unknown_outcome_at_the_leader_stays_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_steps_down_hands_the_write_on() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.group(&id).faults.lock().extend([WriteFault::NotLeader, WriteFault::NotLeader]);
     assert!(is_appended(&cluster.say(1, &id, "hello").await));
@@ -101,7 +107,8 @@ async fn a_leader_that_steps_down_hands_the_write_on() {
 
 #[tokio::test(start_paused = true)]
 async fn wrong_beliefs_about_the_leader_cause_few_calls() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.group(&id).is_led_by(None);
     *cluster.replica(2, &id).belief.write() = Some(Some(3));
@@ -115,7 +122,8 @@ async fn wrong_beliefs_about_the_leader_cause_few_calls() {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_waits_for_a_leader() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.group(&id).is_led_by(None);
     let group = cluster.group(&id).clone();
@@ -129,7 +137,8 @@ async fn a_write_waits_for_a_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_elected_during_an_attempt_is_tried_immediately() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     // By the seventh attempt the pauses have grown to 200 ms.
     cluster.net.faults.lock().extend([(Method::ForwardWrite, CallFault::NotSent); 7]);
@@ -153,7 +162,8 @@ async fn a_leader_elected_during_an_attempt_is_tried_immediately() {
 
 #[tokio::test(start_paused = true)]
 async fn without_a_leader_nothing_is_applied() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.group(&id).is_led_by(None);
     let outcome = cluster.say(2, &id, "hello").await;
@@ -168,7 +178,8 @@ async fn without_a_leader_nothing_is_applied() {
 /// "This node does not lead" would send an operator to look for the leader.
 #[tokio::test(start_paused = true)]
 async fn a_rejection_says_that_the_majority_is_lost() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.ready(2).await;
     let rejection = async |node| cluster.say(node, &id, "hello").await.expect_err("rejected").to_string();
@@ -185,7 +196,8 @@ async fn a_rejection_says_that_the_majority_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_without_a_response_has_an_unknown_outcome() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     for node in [1, 2] {
         cluster.group(&id).faults.lock().push_back(WriteFault::Hangs);
@@ -196,7 +208,8 @@ async fn a_write_without_a_response_has_an_unknown_outcome() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_proposes_nothing_that_replicas_could_not_read() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     let invalid = Action::Put(Put { trigger_ratio: Some(2.0), ..Put::default() });
     let outcome = cluster.node(1).propose(&id, invalid).await;
     assert!(matches!(outcome, Err(WriteError::Undecodable(_))), "{outcome:?}");
@@ -205,7 +218,8 @@ async fn a_leader_proposes_nothing_that_replicas_could_not_read() {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_leader_is_not_asked_again() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     *cluster.local(1).full.write() = true;
     for node in [1, 2] {
@@ -221,7 +235,8 @@ async fn a_full_leader_is_not_asked_again() {
 
 #[tokio::test(start_paused = true)]
 async fn draining_rejects_clients_but_serves_nodes() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     cluster.create(&id).await;
     cluster.node(1).reject_writes(true);
     assert!(matches!(cluster.say(1, &id, "hello").await, Err(WriteError::Draining)));
@@ -232,7 +247,8 @@ async fn draining_rejects_clients_but_serves_nodes() {
 /// The node asked never forwards a request again.
 #[tokio::test(start_paused = true)]
 async fn nothing_is_forwarded_twice() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     let command = Command::new(id.clone(), now_ms(), put()).encode();
     let body = forward_write(group_of(&id), &command).concat();
     let response = cluster.node(2).serve(Method::ForwardWrite as u16, body.into()).await.unwrap();
@@ -242,7 +258,8 @@ async fn nothing_is_forwarded_twice() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_commands_stay_out_of_the_log() {
-    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let cluster = Cluster::of_three();
+    let id = id("chat");
     let command = Command::new(id.clone(), now_ms(), put()).encode();
     let group = group_of(&id);
     let serve = async |group, command: &[u8]| {

@@ -263,7 +263,8 @@ impl Shards {
                 Some((_, seq)) => EventRange { from_seq: seq, to_seq: seq, ..next_bodies },
                 None => next_bodies,
             };
-            let (events, mut shared) = (plan_events(c, id, history, &range)?, HashSet::new());
+            let events = plan_events(c, id, history, &range)?;
+            let mut shared = HashSet::new();
             if shares_bodies && erased.is_none() {
                 for event in &events {
                     shared.extend(c.has_newer_copy(id, history, event, source.at_seq)?.then_some(event.seq));

@@ -145,7 +145,8 @@ impl Shards {
 
 /// The entry that makes a group forget old erasures, if it has any.
 fn forgetting(replica: &dyn LocalReplica) -> Option<ErasuresDone> {
-    let (store, at_ms) = (replica.store(), now_ms());
+    let store = replica.store();
+    let at_ms = now_ms();
     if !store.may_have_erased() {
         return None;
     }

@@ -92,7 +92,8 @@ impl Shards {
         if self.rejects_writes() || attached.local.has_wrong_clock() {
             return Ok(());
         }
-        let (here, now_ms) = (attached.local.node_id(), now_ms());
+        let here = attached.local.node_id();
+        let now_ms = now_ms();
         let mut replicas = attached.local.hosted();
         replicas.retain(|replica| replica.store().may_be_overdue(now_ms));
         if replicas.is_empty() {

@@ -48,7 +48,8 @@ enum Job {
 
 /// Runs until the shards are dropped.
 pub(in crate::shards) async fn tend_replies(shards: Weak<ShardsState>, beats: Beats) {
-    let (mut seen, mut full_since) = (Seen::new(), None);
+    let mut seen = Seen::new();
+    let mut full_since = None;
     loop {
         beats.wait(LOOK_INTERVAL).await;
         let Some(shards) = shards.upgrade().map(Shards) else { return };

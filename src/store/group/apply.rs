@@ -90,7 +90,8 @@ impl GroupStore {
     ) -> Result<Option<Outcome>, StoreError> {
         let id = &command.id;
         let GroupState { records, unsaved, erasures, watchers, unarchived, due, .. } = state;
-        let (view, lists) = (self.view(unsaved, erasures), &self.shared.lists);
+        let view = self.view(unsaved, erasures);
+        let lists = &self.shared.lists;
         let (live, before, mut effects) = match records.get_mut(id) {
             // The state came from a snapshot that was taken after this entry and has its effect.
             Some(live) if live.conversation().changed_index() >= index => return Ok(None),

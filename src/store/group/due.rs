@@ -184,7 +184,8 @@ mod tests {
     fn new_pins_and_earlier_ends_are_told() {
         let mut fixture = Fixture::new(0);
         let shared = fixture.store.shared.clone();
-        let (mut pins, mut ends) = (shared.new_pins.subscribe(), shared.earlier_ends.subscribe());
+        let mut pins = shared.new_pins.subscribe();
+        let mut ends = shared.earlier_ends.subscribe();
         let mut told = |fixture: &mut Fixture, action| {
             fixture.command("c0", action);
             let news = (pins.has_changed().unwrap(), ends.has_changed().unwrap());
@@ -225,7 +226,8 @@ mod tests {
         fixture.put(0);
         fixture.command("c0", Action::Pin { fork: ForkRef::In(7), at_seq: 0 });
         fixture.command("c0", Action::Erase);
-        let (store, hidden_by) = (&fixture.store, fixture.index);
+        let store = &fixture.store;
+        let hidden_by = fixture.index;
         thread::scope(|threads| {
             let looking = threads.spawn(|| {
                 for _ in 0..5_000 {

@@ -207,7 +207,8 @@ impl GroupStore {
         }
         // A request can repeat several messages, and its record names only one. So any repeat in the
         // conversation counts.
-        let (mut after, mut newest) = (erased.erasure.index, None);
+        let mut after = erased.erasure.index;
+        let mut newest = None;
         loop {
             let page = self.erasures_from(after + 1, RECORDS_PER_LOCK)?;
             let Some((last, _)) = page.last() else { return Ok(newest) };

@@ -23,7 +23,8 @@ impl GroupStore {
         encoded: Bytes,
         frame: FrameLocation,
     ) -> Result<Option<Outcome>, StoreError> {
-        let (group, index) = (self.group(), at.index);
+        let group = self.group();
+        let index = at.index;
         // Nothing reads what a panic leaves behind: the state counts as broken until the entry is complete.
         let applied = catch_unwind(AssertUnwindSafe(|| self.apply(at, encoded, frame)));
         applied.unwrap_or(Err(StoreError::Panicked { group, index })).inspect_err(|error| {

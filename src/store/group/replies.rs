@@ -101,7 +101,8 @@ mod tests {
     /// After a snapshot, a replica applies entries whose effect some conversations have already.
     #[test]
     fn an_entry_applies_all_its_writes_once_and_a_restart_finds_the_reply() {
-        let (mut fixture, reply) = (Fixture::new(0), ReplyId::parse("r").unwrap());
+        let mut fixture = Fixture::new(0);
+        let reply = ReplyId::parse("r").unwrap();
         fixture.put(0);
         let begin = BeginReply {
             reply: reply.clone(),

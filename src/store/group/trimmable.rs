@@ -21,7 +21,9 @@ impl GroupStore {
         limit: usize,
         keep: u64,
     ) -> Result<(Vec<Trimmable>, Option<ConversationId>), StoreError> {
-        let (mut found, mut last, mut looked) = (Vec::new(), None, 0);
+        let mut found = Vec::new();
+        let mut last = None;
+        let mut looked = 0;
         for head in self.index.heads_after(after) {
             let head = head?;
             if looked == limit {

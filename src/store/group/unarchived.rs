@@ -251,7 +251,8 @@ mod tests {
         fixture.watermark("b", 1);
         fixture.watermark("d", 0);
         for limit in [1, 2, 100] {
-            let (mut watermarks, mut after) = (Vec::new(), None);
+            let mut watermarks = Vec::new();
+            let mut after = None;
             loop {
                 let (found, last) = fixture.store.look_for_archived(after.as_ref(), limit).unwrap();
                 watermarks.extend(found);

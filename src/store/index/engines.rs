@@ -336,7 +336,8 @@ mod tests {
         for_seeds(12, |seed| {
             let dir = tempfile::tempdir().unwrap();
             let index = open(dir.path());
-            let (mut rng, mut model) = (Rng::new(seed), Model::new());
+            let mut rng = Rng::new(seed);
+            let mut model = Model::new();
             (0..100).for_each(|_| change(&index, &mut rng, &mut model));
             for _ in 0..2 {
                 let mut portions = 0;

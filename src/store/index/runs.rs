@@ -208,7 +208,8 @@ pub(in crate::store) struct RunCaches {
 impl RunCaches {
     /// Creates caches for about `bytes` in total.
     pub(in crate::store) fn new(bytes: usize) -> Self {
-        let (for_events, for_changes) = (bytes / 4 * 3, bytes / 4);
+        let for_events = bytes / 4 * 3;
+        let for_changes = bytes / 4;
         Self {
             events: new_cache(for_events, EventRun::heap_bytes),
             changes: new_cache(for_changes, ChangeRun::heap_bytes),

@@ -114,7 +114,8 @@ mod tests {
     proptest! {
         #[test]
         fn entries_sort_as_their_positions(a in (0..4_u64, "[a-c]{1,3}"), b in (0..4_u64, "[a-c]{1,3}")) {
-            let (a, b) = (position(a), position(b));
+            let a = position(a);
+            let b = position(b);
             let entry = |position: &ListPosition| Label(7).entry(position.time_ms(), position.id());
             prop_assert_eq!(entry(&a).cmp(&entry(&b)), a.cmp(&b));
             prop_assert_eq!(decode(&entry(&a)).ok(), Some((Label(7), a)));
@@ -129,7 +130,8 @@ mod tests {
     #[test]
     fn lists_begin_with_their_newest_entry() {
         let id = ConversationId::parse("a").unwrap();
-        let (newest, older) = (Label(7).entry(u64::MAX, &id), Label(7).entry(9, &id));
+        let newest = Label(7).entry(u64::MAX, &id);
+        let older = Label(7).entry(9, &id);
         assert!(Label(7).beginning() < newest && newest < older);
         assert!(newest < Label(7).since(9) && Label(7).since(9) < older && older < Label(7).since(8));
         assert!(Label(7).has(&older) && !Label(8).has(&older));

@@ -195,7 +195,8 @@ impl Lists {
         for run in runs.iter() {
             merge.add(label.since(run.newest_ms).max(from.clone()), run.read(&*self.engine, from));
         }
-        let (before, mut next) = (found.len(), upto.clone());
+        let before = found.len();
+        let mut next = upto.clone();
         let mut steps = Steps::after(from.clone());
         for change in merge {
             let (entry, is_added) = change?;

@@ -75,7 +75,8 @@ impl Header {
             });
             rest = after;
         }
-        let (fingerprint, next_run) = (u64::from_le_bytes(*fingerprint), u32::from_le_bytes(*next_run));
+        let fingerprint = u64::from_le_bytes(*fingerprint);
+        let next_run = u32::from_le_bytes(*next_run);
         (*version == VERSION).then_some(Self { fingerprint, next_run, runs })
     }
 }
@@ -286,7 +287,8 @@ fn runs_to_merge(changes: &[u64]) -> usize {
     if changes.len() <= RUNS_MAX {
         return 0;
     }
-    let (mut count, mut newer) = (2, 0);
+    let mut count = 2;
+    let mut newer = 0;
     for (at, run) in changes.iter().enumerate() {
         if *run <= newer {
             count = count.max(at + 1);
@@ -327,7 +329,8 @@ mod tests {
     /// Each save adds one run of the same size. Changes that were merged never hide each other here.
     #[test]
     fn merging_costs_little_and_leaves_few_runs() {
-        let (mut runs, mut written) = (Vec::new(), 0);
+        let mut runs = Vec::new();
+        let mut written = 0;
         for _ in 0..10_000 {
             runs.insert(0, 1);
             written += 1;

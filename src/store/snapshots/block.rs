@@ -118,7 +118,8 @@ impl Block {
         let kind = reader.u8()?;
         let block = match kind {
             1 => {
-                let (mut bodies, mut offsets) = (Vec::new(), Vec::new());
+                let mut bodies = Vec::new();
+                let mut offsets = Vec::new();
                 for _ in 0..reader.fixed_u32()? {
                     let crc = reader.fixed_u32()?;
                     let body = read_bytes(&mut reader)?;
@@ -155,7 +156,8 @@ impl Block {
                 Self::Generations { generations, is_last }
             }
             8 => {
-                let (id, run) = (read_id(&mut reader)?, read_bytes(&mut reader)?);
+                let id = read_id(&mut reader)?;
+                let run = read_bytes(&mut reader)?;
                 Self::EventIds { id, run, number: reader.fixed_u64()? }
             }
             other => return Err(CodecError::UnknownOrdinal { what: "block", value: other.into() }),
@@ -235,8 +237,10 @@ mod tests {
         let erasure = Erasure { next_version: 3, index: 4, at_ms: 5, expired: false };
         let record = ErasureRecord { id: [9; 16], seq: 0, erasure, named_ms: 6, is_archived: true };
         let erasures = Block::Erasures { done: DoneErasures::default(), records: vec![(4, record)] };
-        let (done, record) = (DoneErasures::default().encode(), record.encode());
-        let (done_bytes, record_bytes) = ([done.len() as u8, 0, 0, 0], [record.len() as u8, 0, 0, 0]);
+        let done = DoneErasures::default().encode();
+        let record = record.encode();
+        let done_bytes = [done.len() as u8, 0, 0, 0];
+        let record_bytes = [record.len() as u8, 0, 0, 0];
         let expected = [
             &[VERSION, 6][..],
             &done_bytes[..],

@@ -69,7 +69,8 @@ impl GroupStore {
         // Save what is only in memory, since `replace` drops it.
         while base.is_some() && self.checkpoint()? {}
         let had_state = self.applied().is_some();
-        let (is_whole, lists) = (base.is_none(), self.lists());
+        let is_whole = base.is_none();
+        let lists = self.lists();
         self.replace(is_whole, |index, caches, previous| {
             if is_whole {
                 index.clear()?;
@@ -272,7 +273,8 @@ impl Importer<'_> {
     ) -> Result<(), StoreError> {
         let group = self.index.group();
         let arrived = self.arriving.take().map_or(RunCounts::default(), |(_, runs)| runs);
-        let (here, there) = (RunCounts::of(state), arrived.max(old.map(RunCounts::of).unwrap_or_default()));
+        let here = RunCounts::of(state);
+        let there = arrived.max(old.map(RunCounts::of).unwrap_or_default());
         let events =
             there.events_after(here).map(|number| runs::key::<EventRun>(group, &(id.clone(), number)));
         let changes =
@@ -455,7 +457,8 @@ mod tests {
 
     #[test]
     fn keys_forgotten_since_are_gone_after_an_install_over_an_older_state() {
-        let (mut source, target) = (Fixture::new(1 << 20), Fixture::new(1 << 20));
+        let mut source = Fixture::new(1 << 20);
+        let target = Fixture::new(1 << 20);
         source.put(0);
         append_keys(&mut source);
         let (base, blocks) = local_snapshot(&source);
@@ -475,7 +478,8 @@ mod tests {
 
     #[test]
     fn an_install_replaces_the_ids_of_events() {
-        let (mut source, target) = (Fixture::new(1 << 20), Fixture::new(1 << 20));
+        let mut source = Fixture::new(1 << 20);
+        let target = Fixture::new(1 << 20);
         source.put(0);
         for event_id in 0..2 * EVENT_RUN + 9 {
             source.append_with_id(0, event_id);
@@ -510,7 +514,8 @@ mod tests {
         for key in 0..EVENT_RUN {
             fixture.append(0, key);
         }
-        let (store, id) = (&fixture.store, id("c0"));
+        let store = &fixture.store;
+        let id = id("c0");
         assert!(store.checkpoint().unwrap());
         let old = store.with_view(|view| view.run_uncached::<EventRun>(&id, 1)).unwrap();
         let mut new = EventRun::clone(&old);
@@ -535,7 +540,8 @@ mod tests {
 
     #[test]
     fn a_bad_record_in_the_index_is_no_fault_of_the_snapshot() {
-        let (mut source, target) = (Fixture::new(1 << 20), Fixture::new(1 << 20));
+        let mut source = Fixture::new(1 << 20);
+        let target = Fixture::new(1 << 20);
         source.put(0);
         let (at, blocks) = local_snapshot(&source);
         import(&target.store, None, at, &blocks).unwrap();
@@ -551,7 +557,8 @@ mod tests {
 
     #[test]
     fn a_conversation_without_all_of_its_keys_is_malformed() {
-        let (mut source, target) = (Fixture::new(1 << 20), Fixture::new(1 << 20));
+        let mut source = Fixture::new(1 << 20);
+        let target = Fixture::new(1 << 20);
         source.put(0);
         append_keys(&mut source);
         let (at, mut blocks) = local_snapshot(&source);

@@ -51,7 +51,8 @@ impl GroupStore {
         read: &mut dyn FnMut(usize) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let group = self.group();
-        let (mut whole, mut sealed) = (Vec::new(), Vec::new());
+        let mut whole = Vec::new();
+        let mut sealed = Vec::new();
         for record in self.physical_records() {
             let (physical, record) = record?;
             read(physical.len() + record.len())?;

@@ -68,7 +68,8 @@ impl LiveRecord {
         locations: &[Location],
         view: GroupView<'_>,
     ) -> Result<(Option<Box<Self>>, Effects), HistoryError> {
-        let (mut keys, mut event_ids) = (KnownKeys::none(), KnownIds::none());
+        let mut keys = KnownKeys::none();
+        let mut event_ids = KnownIds::none();
         let view = view.with_keys(&keys).with_event_ids(&event_ids);
         let mut effects = conversation::apply(None, index, command, locations, &view)?;
         let Some(created) = effects.created.take() else { return Ok((None, effects)) };
@@ -199,7 +200,8 @@ impl LiveRecord {
     /// ids count immediately: the first command that looks one up has read them all.
     pub(in crate::store) fn count_changed_bytes(&mut self, memory: &RecordMemory, command: &Command) {
         let last_seq = self.conversation.last_seq();
-        let (added, open) = (last_seq.saturating_sub(self.counted_seq), last_seq % EVENT_RUN);
+        let added = last_seq.saturating_sub(self.counted_seq);
+        let open = last_seq % EVENT_RUN;
         if added * 8 >= open || !only_appends(command) {
             self.count_bytes(memory, &command.id);
         } else {

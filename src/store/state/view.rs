@@ -67,7 +67,8 @@ impl<'a> GroupView<'a> {
         id: &ConversationId,
         numbers: Range<u64>,
     ) -> Result<HashMap<KeyDigest, u64>, HistoryError> {
-        let (mut all, mut found) = (HashMap::new(), 0);
+        let mut all = HashMap::new();
+        let mut found = 0;
         for run in key_runs_of(numbers.clone()) {
             let keys = self.key_run(id, run)?.into_iter().filter(|(number, _)| numbers.contains(number));
             all.extend(keys.inspect(|_| found += 1).map(|(number, (key, _))| (key, number)));

@@ -21,13 +21,15 @@ async function mint(secret, sub, conversation) {
 #[tokio::test]
 async fn a_page_of_another_origin_renews_its_tokens_and_misses_nothing() {
     let Some(mut page) = Browser::open().await else { return };
-    let (id, backend) = (fresh("page"), client(ROOT));
+    let id = fresh("page");
+    let backend = client(ROOT);
     backend.create(&id).await;
     let guide = include_str!("../../../docs/guides/follow.md").split("```js\n").skip(1);
     let guide: String = guide.map(|block| block.split_once("```").unwrap().0).collect();
     page.go(&format!("http://{}/health/live", shared())).await;
     page.until("document.body?.innerText.includes('ok')").await;
-    let (url, secret) = (format!("http://{}/v1/conversations/{id}", address()), secret("reader"));
+    let url = format!("http://{}/v1/conversations/{id}", address());
+    let secret = secret("reader");
     let follow = format!(
         "window.pages = [followBySocket, followByEventSource].map((follow) => {{
            const page = {{ frames: [], done: false }};

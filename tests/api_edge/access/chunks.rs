@@ -11,7 +11,9 @@ use crate::harness::fresh;
 
 /// A reply in each format, and the widest marker that the views `text` and `messages` see of its chunks.
 fn replies() -> [(&'static str, [&'static str; 2], Value); 7] {
-    let (text, more, all) = ("§text", "§messages", "§all");
+    let text = "§text";
+    let more = "§messages";
+    let all = "§all";
     let arguments = json!({"q": more}).to_string();
     let choice = |delta: Value| json!({"system_fingerprint": all, "choices": [{"index": 0, "delta": delta}]});
     let block = |index: u8, block: Value| json!({"type": "content_block_start", "index": index, "content_block": block});
@@ -99,11 +101,13 @@ fn replies() -> [(&'static str, [&'static str; 2], Value); 7] {
 
 #[tokio::test]
 async fn no_reader_of_a_reply_gets_what_its_view_hides() {
-    let (backend, seed) = (client(ROOT), seed());
+    let backend = client(ROOT);
+    let seed = seed();
     let mut rng = Rng::new(seed);
     for (format, [of_text, of_messages], mut chunks) in replies() {
         let id = fresh("chunks");
-        let (reply, what) = (format!("{id}/replies/r"), format!("{format} (FASTPACA_SEED={seed})"));
+        let reply = format!("{id}/replies/r");
+        let what = format!("{format} (FASTPACA_SEED={seed})");
         backend.create(&id).await;
         let begun = backend.put(&reply, json!({"format": format, "metadata": {"model": "§messages"}})).await;
         let writer = begun.expect(201).json["writer"].take();

@@ -48,7 +48,8 @@ async fn a_key_is_rotated_without_a_restart_and_takes_its_tokens_and_streams_wit
 #[test]
 fn a_faulty_keys_file_prevents_a_start_and_the_error_names_no_secret() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, data) = (dir.path().join("keys.toml"), dir.path().join("data"));
+    let file = dir.path().join("keys.toml");
+    let data = dir.path().join("data");
     let start = |api_key: Option<&str>| {
         let [keys, data] = [("FASTPACA_KEYS_FILE", &file), ("FASTPACA_DATA_DIR", &data)]
             .map(|(name, path)| (name, path.to_str().unwrap()));
@@ -82,7 +83,8 @@ fn a_faulty_keys_file_prevents_a_start_and_the_error_names_no_secret() {
     let text = keys_file(&KEYS);
     std::fs::write(&file, &text).unwrap();
     assert!(start(Some(ROOT)).is_ok() && start(None).unwrap_err().contains("requires FASTPACA_API_KEY"));
-    let (clean, windows) = (read_keys(&file).unwrap(), format!("\u{feff}{}", text.replace('\n', "\r\n")));
+    let clean = read_keys(&file).unwrap();
+    let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     for saved in [windows.encode_utf16().flat_map(u16::to_le_bytes).collect(), windows.into_bytes()] {
         std::fs::write(&file, saved).unwrap();
         assert_eq!(read_keys(&file).unwrap(), clean);
@@ -91,14 +93,17 @@ fn a_faulty_keys_file_prevents_a_start_and_the_error_names_no_secret() {
 
 #[tokio::test]
 async fn a_tenant_learns_nothing_of_other_tenants() {
-    let (root, acme, run) = (client(ROOT), client(secret("acme")), fresh("tenants"));
+    let root = client(ROOT);
+    let acme = client(secret("acme"));
+    let run = fresh("tenants");
     let ids =
         |tenant: &'static str| (0..3).map(|number| format!("{tenant}/{run}/{number}")).collect::<Vec<_>>();
     for id in ids("acme").iter().chain(&ids("other")) {
         root.put(&in_path(id), json!({"metadata": {"run": run}})).await.expect(201);
     }
     let listed = async |caller: &Client, query: &str| {
-        let (mut found, mut cursor) = (Vec::new(), String::new());
+        let mut found = Vec::new();
+        let mut cursor = String::new();
         loop {
             let page = get(caller, &format!("/v1/conversations?limit=1&{query}{cursor}")).await.expect(200);
             assert!(!page.text.contains("other"), "{}", page.text);

@@ -38,7 +38,8 @@ async fn links(reader: &Client, id: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn a_file_is_served_as_data() {
-    let (backend, img) = (client(ROOT), anybody());
+    let backend = client(ROOT);
+    let img = anybody();
     let files = [
         ("image/png", "image/png", "inline"),
         ("text/plain", "text/plain; charset=utf-8", "inline"),
@@ -70,7 +71,8 @@ async fn a_file_is_served_as_data() {
 
 #[tokio::test]
 async fn a_download_has_the_name_that_its_message_gives_it() {
-    let (backend, id) = (client(ROOT), fresh("files"));
+    let backend = client(ROOT);
+    let id = fresh("files");
     let long = "x".repeat(300) + ".csv";
     let names = [
         ("report.csv", "report.csv", "report.csv"),
@@ -101,12 +103,16 @@ async fn a_new_token_gets_the_same_links() {
 
 #[tokio::test]
 async fn a_link_opens_its_one_file_until_that_is_redacted() {
-    let (backend, img) = (client(secret("acme")), anybody());
+    let backend = client(secret("acme"));
+    let img = anybody();
     let types = ["image/png", "image/gif"];
-    let (id, twin) = (upload(&backend, &types).await, upload(&backend, &types).await);
-    let (own, twins) = (links(&backend, &id).await, links(&backend, &twin).await);
+    let id = upload(&backend, &types).await;
+    let twin = upload(&backend, &types).await;
+    let own = links(&backend, &id).await;
+    let twins = links(&backend, &twin).await;
     let path_of = |link: &str| link.split_once('?').unwrap().0.to_owned();
-    let (link, path) = (&own[0], path_of(&own[0]));
+    let link = &own[0];
+    let path = path_of(&own[0]);
     let query = &link[path.len()..];
     for other in [
         path.clone(),
@@ -136,7 +142,8 @@ async fn a_link_opens_its_one_file_until_that_is_redacted() {
 #[tokio::test]
 async fn a_link_ends_with_its_token_or_key_but_may_still_come_back() {
     let node = Guarded::start(&KEYS, |_| {});
-    let (backend, img) = (node.client(ROOT), Client::new(CONVERSATIONS, node.server.address));
+    let backend = node.client(ROOT);
+    let img = Client::new(CONVERSATIONS, node.server.address);
     let id = upload(&backend, &["image/png"]).await;
     let link_for = async |credential: String| links(&node.client(credential), &id).await.remove(0);
     let brief = link_for(token("writer", json!({"conversation": id, "follow_until": after(1.0)}))).await;
@@ -161,7 +168,8 @@ async fn a_link_ends_with_its_token_or_key_but_may_still_come_back() {
 
 #[tokio::test]
 async fn a_link_in_a_history_stands_for_its_file_in_every_format() {
-    let (backend, data) = (client(secret("acme")), STANDARD.encode("the bytes of a photo"));
+    let backend = client(secret("acme"));
+    let data = STANDARD.encode("the bytes of a photo");
     let url = format!("data:image/png;base64,{data}");
     let source = json!({"type": "base64", "media_type": "image/png", "data": data});
     for (format, field, part) in [

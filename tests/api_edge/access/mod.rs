@@ -62,7 +62,8 @@ impl Guarded {
         std::fs::write(&file, keys_file(keys)).unwrap();
         let keys_file = Some(file.clone());
         let server = TestServer::start(move |config| {
-            (config.api_keys, config.keys_file) = (vec![Secret::new(ROOT)], keys_file);
+            config.api_keys = vec![Secret::new(ROOT)];
+            config.keys_file = keys_file;
             config.keys_reload = Duration::from_millis(50);
             change(config);
         });

@@ -33,7 +33,8 @@ async fn until(condition: impl AsyncFn() -> bool) {
 #[tokio::test]
 async fn removing_a_key_ends_its_long_running_requests() {
     let node = Guarded::start(&[WRITER], |config| config.segment_bytes = 64 << 20);
-    let (root, backend) = (node.client(ROOT), node.client(secret("writer")));
+    let root = node.client(ROOT);
+    let backend = node.client(secret("writer"));
     let reply = Reply::at(&backend, "text").await;
     let id = &reply.id;
     let browser = node.client(token("writer", json!({"conversation": id})));

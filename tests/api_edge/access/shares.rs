@@ -26,7 +26,8 @@ fn message(id: &str, marker: &str) -> Value {
 
 #[tokio::test]
 async fn a_guest_sees_nothing_rewound_redacted_rated_or_later() {
-    let (owner, id) = (client(ROOT), fresh("shared"));
+    let owner = client(ROOT);
+    let id = fresh("shared");
     let change = async |method, rest: &str, body| {
         let response = owner.send(method, &format!("{id}{rest}"), body).await;
         assert!(response.is_success(), "{rest}: {response:?}");
@@ -89,7 +90,8 @@ async fn a_guest_sees_nothing_rewound_redacted_rated_or_later() {
 
 #[tokio::test]
 async fn a_guest_sees_no_metadata_that_was_removed_or_replaced_and_no_bill() {
-    let (owner, id) = (client(ROOT), fresh("shared"));
+    let owner = client(ROOT);
+    let id = fresh("shared");
     let metadata =
         json!({"kept": 1, "removed": 2, "replaced": 3, "window": {"pinned": true, "billed_tokens": 4}});
     let event = json!({"id": "a", "role": "assistant", "parts": [{"type": "text", "text": "Hello"}], "metadata": metadata});
@@ -110,7 +112,8 @@ async fn a_guest_sees_no_metadata_that_was_removed_or_replaced_and_no_bill() {
 
 #[tokio::test]
 async fn a_share_token_ends_with_its_conversation() {
-    let (owner, id) = (client(ROOT), fresh("shared"));
+    let owner = client(ROOT);
+    let id = fresh("shared");
     let fill = async || {
         owner.create(&id).await;
         let events = [message("a", "same"), message("b", "same")];
@@ -136,14 +139,17 @@ async fn a_share_token_ends_with_its_conversation() {
 
 #[tokio::test]
 async fn a_share_token_with_a_fingerprint_reads_only_that_history() {
-    let (owner, id, other) = (client(ROOT), fresh("shared"), fresh("other"));
+    let owner = client(ROOT);
+    let id = fresh("shared");
+    let other = fresh("other");
     owner
         .post(&id, json!({"create": {}, "format": "ai-sdk", "event": message("a", "shared")}))
         .await
         .expect(201);
     let guest_of = async |named: &str| {
         let mut claims = owner.get(&format!("{named}/fingerprint")).await.expect(200).json;
-        (claims["aud"], claims["conversation"]) = (json!("fastpaca-share"), json!(id));
+        claims["aud"] = json!("fastpaca-share");
+        claims["conversation"] = json!(id);
         client(token("reader", claims))
     };
     let guest = guest_of(&id).await;

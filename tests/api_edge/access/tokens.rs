@@ -85,11 +85,13 @@ async fn a_token_in_a_url_is_short_lived_and_for_one_conversation() {
 
 #[tokio::test]
 async fn a_stream_ends_at_follow_until_with_the_cursor_to_resume_from() {
-    let (id, backend) = (fresh("expiry"), client(ROOT));
+    let id = fresh("expiry");
+    let backend = client(ROOT);
     backend.create(&id).await;
     backend.say(&id, "first", 1).await;
     let until = |seconds| token("reader", json!({"conversation": id, "follow_until": after(seconds)}));
-    let (mut cursor, mut seqs) = (json!(0), Vec::new());
+    let mut cursor = json!(0);
+    let mut seqs = Vec::new();
     // On a busy machine, a stream may expire before its first frame.
     while seqs.len() < 2 {
         let mut stream = socket(address(), &format!("{id}/stream?cursor={cursor}"), &until(0.3)).await;

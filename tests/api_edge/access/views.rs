@@ -18,8 +18,11 @@ pub(super) const VIEWS: [&str; 3] = ["text", "messages", "all"];
 
 /// Messages of each format.
 fn messages() -> [(&'static str, Value); 6] {
-    let (text, more, all) = ("§text", "§messages", "§all");
-    let (input, arguments) = (json!({"q": more}), json!({"q": more}).to_string());
+    let text = "§text";
+    let more = "§messages";
+    let all = "§all";
+    let input = json!({"q": more});
+    let arguments = json!({"q": more}).to_string();
     [
         (
             "openai-chat",
@@ -140,7 +143,8 @@ pub(super) fn whole(response: &Response) -> String {
 
 /// Every response and frame that a token gets for a conversation that was deleted.
 async fn everything(id: &str, format: &str, view: &str) -> String {
-    let (prefix, path) = (id.trim_end_matches("chat"), in_path(id));
+    let prefix = id.trim_end_matches("chat");
+    let path = in_path(id);
     let token = token("acme", json!({"prefix": prefix, "see": view, "metadata": ["title"]}));
     let page = client(token.clone());
     let mut seen = whole(&get(&page, "/v1/contexts?order=updated").await.expect(200));
@@ -180,7 +184,8 @@ async fn check_search_and_shares(id: &str, what: &str) {
                 page.get(&format!("{path}/events?{query}")).await,
                 guest.get(&format!("{path}/events?{query}")).await,
             ] {
-                let (found, is_visible) = (found.expect(200).text, markers(view).0.contains(&marker));
+                let found = found.expect(200).text;
+                let is_visible = markers(view).0.contains(&marker);
                 check_hidden(&found, view, what);
                 assert_eq!(found.contains("\"hit\""), is_visible, "§{marker} in {what} as {view}: {found}");
             }
@@ -191,7 +196,8 @@ async fn check_search_and_shares(id: &str, what: &str) {
 
 #[tokio::test]
 async fn links_and_patched_keys_have_only_what_the_view_shows() {
-    let (id, backend) = (fresh("linked"), client(ROOT));
+    let id = fresh("linked");
+    let backend = client(ROOT);
     let image = |marker: &str| json!({"type": "image", "source": {"type": "base64", "media_type": "image/png", "data": STANDARD.encode(marker)}});
     let result = json!({"type": "tool_result", "tool_use_id": "c", "content": [image("§messages")]});
     let events = json!([{"role": "system", "content": [image("§all")]},
@@ -230,7 +236,8 @@ async fn links_and_patched_keys_have_only_what_the_view_shows() {
 
 #[tokio::test]
 async fn no_response_or_frame_has_what_the_view_hides() {
-    let (backend, seed) = (client(ROOT), seed());
+    let backend = client(ROOT);
+    let seed = seed();
     let mut rng = Rng::new(seed);
     for (format, mut events) in messages() {
         let id = format!("acme/{}/chat", fresh("views"));
@@ -280,7 +287,8 @@ async fn no_response_or_frame_has_what_the_view_hides() {
 
 #[tokio::test]
 async fn cursors_pass_over_hidden_events_and_etags_depend_on_the_view() {
-    let (id, backend) = (fresh("holes"), client(ROOT));
+    let id = fresh("holes");
+    let backend = client(ROOT);
     let roles = ["system", "user", "system", "system", "assistant"];
     let events = roles.iter().enumerate().map(|(at, role)| {
         json!({"id": format!("m{}", at + 1), "role": role, "parts": [{"type": "text", "text": "Hello"}]})

@@ -140,7 +140,8 @@ async fn a_client_that_is_still_sending_sees_the_rejection() {
         config.max_inflight_requests = 1;
     });
     let client = Client::new(CONVERSATIONS, server.address).with_key("k");
-    let (key, piece) = ("authorization: Bearer k\r\n", vec![b' '; 64 << 10]);
+    let key = "authorization: Bearer k\r\n";
+    let piece = vec![b' '; 64 << 10];
     for (path, headers, pieces, status) in [
         ("conversations/a/events", String::new(), 15, 401),
         ("nowhere", key.to_owned(), 112, 404),
@@ -212,7 +213,8 @@ async fn millions_of_items_are_rejected_in_bounded_memory() {
 #[tokio::test]
 async fn a_large_body_is_rejected_while_uploads_are_throttled() {
     let server = TestServer::start(|config| config.upload_bytes_per_second = Some(16 << 10));
-    let (client, id) = (Client::new(CONVERSATIONS, server.address), fresh("uploads"));
+    let client = Client::new(CONVERSATIONS, server.address);
+    let id = fresh("uploads");
     client.create(&id).await;
     // The first upload is admitted immediately, and takes up the next two minutes.
     let photo = json!({"role": "user", "content": "a".repeat(2 << 20), "token_count": 1});

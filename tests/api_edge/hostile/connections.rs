@@ -77,9 +77,11 @@ async fn an_idle_connection_outlives_the_header_timeout() {
 
 #[tokio::test]
 async fn an_idle_connection_is_kept_for_the_idle_timeout() {
-    let (idle, head) = (Duration::from_secs(2), Duration::from_secs(1));
+    let idle = Duration::from_secs(2);
+    let head = Duration::from_secs(1);
     let server = TestServer::start(move |config| {
-        (config.idle_timeout, config.header_timeout) = (idle, head);
+        config.idle_timeout = idle;
+        config.header_timeout = head;
     });
     let mut socket = TcpStream::connect(server.address).await.unwrap();
     socket.write_all(b"GET /health/live HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
@@ -141,7 +143,8 @@ async fn clients_leave_room_for_monitoring_if_few_files_may_be_open() {
 async fn clients_that_take_every_connection_leave_room_for_nodes_and_monitoring() {
     let full = 8;
     let server = TestServer::start(move |config| {
-        (config.max_connections, config.max_connections_per_address) = (full, full);
+        config.max_connections = full;
+        config.max_connections_per_address = full;
     });
     let mut clients = Vec::new();
     for _ in 0..full {

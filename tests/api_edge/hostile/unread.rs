@@ -76,11 +76,13 @@ async fn an_unsent_response_counts_as_a_request_in_flight() {
         }
         client.get("a").await.expect(200);
     }
-    let (mut windows, begin) = (Vec::new(), Instant::now());
+    let mut windows = Vec::new();
+    let begin = Instant::now();
     // The request before may count for a moment after its response has arrived.
     while windows.len() < 2 {
         assert!(begin.elapsed() < PATIENCE, "only {} windows were admitted", windows.len());
-        let (socket, mut begun) = (ask_and_ignore(server.address, "GET", "a/window", "").await, [0; 12]);
+        let socket = ask_and_ignore(server.address, "GET", "a/window", "").await;
+        let mut begun = [0; 12];
         let peeked = timeout(PATIENCE, socket.peek(&mut begun)).await.unwrap().unwrap();
         if &begun[..peeked] != b"HTTP/1.1 503" {
             assert_eq!(&begun[..peeked], b"HTTP/1.1 200");
@@ -133,7 +135,8 @@ async fn unread_responses_share_a_limit_in_bytes() {
     let fields = ["to_seq", "events", "has_more"].map(|field| rewound[field].clone());
     assert_eq!(fields, [json!(25), json!([]), json!(true)]);
     // From now on memory is short, and clients that read nothing are disconnected within seconds.
-    let (begun, mut ignored) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut ignored = Vec::new();
     let rejected = loop {
         let response = client.request(Method::GET, "a/window").send().await.unwrap();
         if response.status() != 200 {
@@ -180,7 +183,8 @@ impl Http2 {
     /// Requests a path. The headers are HPACK without Huffman coding.
     async fn get(&mut self, stream: u32, path: &str, accept: &str) {
         let text = |value: &str| [&[value.len() as u8], value.as_bytes()].concat();
-        let (path, accept) = (text(path), text(accept));
+        let path = text(path);
+        let accept = text(accept);
         // :method GET, :scheme http, :path, :authority, accept.
         let block: [&[u8]; 5] = [&[0x82, 0x86, 4], &path, &[1, 1, b'x'], &[0x0f, 4], &accept];
         self.send(Http2::HEADERS, 0x05, stream, &block.concat()).await;
@@ -194,7 +198,8 @@ impl Http2 {
             self.0.read_exact(&mut head).await.ok()?;
             let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
             self.0.read_exact(&mut payload).await.ok()?;
-            let (kind, flags) = (head[3], head[4]);
+            let kind = head[3];
+            let flags = head[4];
             match (kind, flags & 1) {
                 (Http2::SETTINGS, 0) => self.send(kind, 1, 0, &[]).await,
                 (Http2::PING, 0) => self.send(kind, 1, 0, &payload).await,
@@ -228,7 +233,8 @@ async fn an_http2_stream_that_cannot_be_sent_is_closed_alone() {
     let client = Client::new(CONVERSATIONS, server.address);
     client.create("a").await;
     client.say("a", &"x".repeat(100_000), 1).await;
-    let (json, events) = ("application/json", "text/event-stream");
+    let json = "application/json";
+    let events = "text/event-stream";
     let lines = "application/x-ndjson";
     let mut roomless = Http2::connect(server.address, 0).await;
     roomless.get(1, "/v1/conversations/a/events", json).await;

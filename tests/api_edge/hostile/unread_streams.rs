@@ -27,7 +27,8 @@ const WEBSOCKET: &str = "connection: upgrade\r\nupgrade: websocket\r\nsec-websoc
 
 /// Reads a stream up to the beginning of the large text, and no further.
 async fn stall(address: SocketAddr, path: &str, headers: &str) -> TcpStream {
-    let (mut socket, mut read) = (ask_and_ignore(address, "GET", path, headers).await, Vec::new());
+    let mut socket = ask_and_ignore(address, "GET", path, headers).await;
+    let mut read = Vec::new();
     while !String::from_utf8_lossy(&read).contains("xéxé") {
         assert!(timeout(PATIENCE, socket.read_buf(&mut read)).await.unwrap().unwrap() > 0, "{path}");
     }
@@ -70,10 +71,12 @@ async fn readers_of_the_same_bytes_share_their_memory() {
 #[tokio::test]
 async fn readers_that_do_not_read_make_room_for_those_that_do() {
     let server = TestServer::start(|config| {
-        (config.body_max_bytes, config.batch_body_max_bytes) = (8 << 20, 8 << 20);
+        config.body_max_bytes = 8 << 20;
+        config.batch_body_max_bytes = 8 << 20;
         config.segment_bytes = 64 << 20;
     });
-    let (client, text) = (Client::new(CONVERSATIONS, server.address), large_text());
+    let client = Client::new(CONVERSATIONS, server.address);
+    let text = large_text();
     let id = &large_conversation(&client).await;
     let mut stalled = Vec::new();
     for _ in 0..(256 << 20) / text.len() {

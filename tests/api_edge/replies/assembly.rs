@@ -33,7 +33,8 @@ async fn a_message_is_a_duplicate_with_or_without_its_report() {
         json!([{"type": "text-delta", "id": "0", "delta": "Hi"}, {"type": "finish", "finishReason": "stop"}]);
     reply.write(0, chunks).await.expect(200);
     reply.end(json!({})).await.expect(200);
-    let (client, log) = (&reply.client, reply.client.log(&reply.id));
+    let client = &reply.client;
+    let log = reply.client.log(&reply.id);
     let with = client.get(&format!("{log}/2?format=ai-sdk")).await.json["message"].take();
     assert_eq!(with["metadata"]["reply"]["finish_reason"], "stop");
     let without = json!({"id": "r", "role": "assistant", "parts": with["parts"]});

@@ -54,7 +54,8 @@ async fn a_stream_catches_up_and_then_has_the_open_reply_from_its_beginning() {
 #[tokio::test]
 async fn replies_side_by_side_each_end_before_their_event() {
     let first = Reply::fresh("text").await;
-    let (client, path) = (&first.client, format!("{}/replies/other", first.id));
+    let client = &first.client;
+    let path = format!("{}/replies/other", first.id);
     let begun = client.put(&path, json!({"format": "text", "if_replying": "proceed"})).await.expect(201).json;
     let mut stream = first.frames("replies=true").await;
     assert_eq!(stream.frame().await["type"], "replies");
@@ -88,7 +89,8 @@ async fn quick_turns_keep_their_order_on_a_websocket() {
         reply.write(0, json!(["a", "b"])).await.expect(200);
         reply.end(json!({})).await.expect(200);
     }
-    let (mut story, mut version) = (String::new(), 1);
+    let mut story = String::new();
+    let mut version = 1;
     while version < 1 + 2 * TURNS {
         let frame = frames.next().await.unwrap();
         match frame["type"].as_str().unwrap() {

@@ -51,7 +51,8 @@ pub(crate) async fn last_words(mut pipe: TcpStream) -> Value {
 
 #[tokio::test]
 async fn the_end_of_the_body_ends_the_reply() {
-    let (begun, last) = (events(&[delta("Hi", None)]), events(&[delta("", Some("stop"))]));
+    let begun = events(&[delta("Hi", None)]);
+    let last = events(&[delta("", Some("stop"))]);
     for (body, status) in [
         (format!(": hello\n\n{begun}data: no JSON\n\n{last}data: [DONE]\n\n"), "completed"),
         (format!("{begun}{}", last.trim_end()), "completed"),

@@ -71,7 +71,8 @@ async fn erasing_ends_readers_and_redacting_removes_chunks() {
 #[tokio::test]
 async fn a_reader_that_takes_nothing_holds_up_nobody() {
     let reply = Reply::fresh("json").await;
-    let (stalled, mut reader) = (Events::open(reply.stream("")).await, Events::open(reply.stream("")).await);
+    let stalled = Events::open(reply.stream("")).await;
+    let mut reader = Events::open(reply.stream("")).await;
     // More than the buffers of the sockets take.
     let chunk = json!("x".repeat(1 << 20));
     for from in 0..12 {

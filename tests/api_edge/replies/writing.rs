@@ -126,7 +126,8 @@ async fn each_new_event_is_counted_once() {
     for _ in 0..2 {
         reply.end(json!({})).await.expect(200);
     }
-    let (client, log) = (&reply.client, reply.client.log(&reply.id));
+    let client = &reply.client;
+    let log = reply.client.log(&reply.id);
     let said = |id, text| json!({"id": id, "role": "user", "parts": [{"type": "text", "text": text}]});
     for events in [json!([said("a", "1")]), json!([said("a", "1"), said("b", "2")]), json!([said("b", "3")])]
     {
@@ -141,7 +142,8 @@ async fn each_new_event_is_counted_once() {
 #[tokio::test]
 async fn wrong_requests_name_their_fault() {
     let reply = Reply::fresh("text").await;
-    let (client, replies) = (&reply.client, format!("{}/replies", reply.id));
+    let client = &reply.client;
+    let replies = format!("{}/replies", reply.id);
     for (options, field) in [
         (json!({}), "format"),
         (json!({"format": "openai"}), "openai-chat"),

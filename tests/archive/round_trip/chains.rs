@@ -58,12 +58,14 @@ async fn random_commands_survive_a_chain_of_backups() {
     }
 
     chain.reverse();
-    let (chain, full) = (Vec::from_iter(chain.iter().map(String::as_str)), file("full"));
+    let chain = Vec::from_iter(chain.iter().map(String::as_str));
+    let full = file("full");
     run(&live, &["backup", &full]).await;
     run(&live, &[&["backup", "verify"], &chain[..]].concat()).await;
     let said = run(&from_chain, &[&["restore", "--from-backup"], &chain[..]].concat()).await;
     assert_eq!(said, run(&from_full, &["restore", "--from-backup", &full]).await);
-    let (original, entries) = (responses(&client, "").await, checkpoints(&client).await);
+    let original = responses(&client, "").await;
+    let entries = checkpoints(&client).await;
     assert!(original.len() > 100 && !entries.is_empty(), "only {} responses", original.len());
     let continued = continue_all(&client).await;
     for (restored, what) in [(from_chain, "the chain"), (from_full, "the full backup")] {

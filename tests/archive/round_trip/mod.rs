@@ -185,11 +185,13 @@ async fn continue_all(client: &Client) -> Responses {
         let events = json!({"events": [call(0), result(0)]});
         let saved = json!({"id": "m1", "role": "user", "parts": [{"type": "text", "text": "save 1"}]});
         let replace = json!({"event": saved, "format": "ai-sdk", "replace": true});
-        let (rewind, switch) = (json!({"to_seq": -6}), json!({"to_seq": 2}));
+        let rewind = json!({"to_seq": -6});
+        let switch = json!({"to_seq": 2});
         for (step, body) in
             [("events", events), ("rewind", rewind), ("events?again", replace), ("switch", switch)]
         {
-            let (write, window) = (format!("{path}/{step}"), format!("{path}/window?format=openai-chat"));
+            let write = format!("{path}/{step}");
+            let window = format!("{path}/window?format=openai-chat");
             let status = client.post(&write, &body).await.status;
             let request = client.get(&window).await.json["request"].to_string();
             requests.insert(write, Ok(format!("{status} {request}")));

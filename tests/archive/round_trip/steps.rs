@@ -205,7 +205,8 @@ impl<'a> Family<'a> {
                     Vec::from_iter((self.rng.below(3) == 0).then(|| checkpoint_key(self.rng.below(6))));
                 let add = [(); 3].map(|()| {
                     let data = self.rng.pick(&["AAAA", "BBBB"]).repeat(*self.rng.pick(&[1, 9, 50_000]));
-                    let (key, lazy) = (checkpoint_key(self.rng.below(6)), self.rng.below(2) == 0);
+                    let key = checkpoint_key(self.rng.below(6));
+                    let lazy = self.rng.below(2) == 0;
                     json!({"key": key, "data": data, "lazy": lazy, "copy_of": format!("m{}", self.rng.below(9))})
                 });
                 (Method::POST, path, json!({"cursor": cursor, "remove": remove, "add": add}))
@@ -243,8 +244,8 @@ impl<'a> Family<'a> {
                 (Method::PUT, path, json!({"event": event, "idempotency_key": key}))
             }
             Step::Relate => {
-                let (append, kind) =
-                    (self.rng.below(2) == 0, self.rng.pick(&["copy", "moved", "edited", "alternative"]));
+                let append = self.rng.below(2) == 0;
+                let kind = self.rng.pick(&["copy", "moved", "edited", "alternative"]);
                 let from_seq = if append { last_seq + 1 } else { self.seq(last_seq) };
                 let body = json!({"type": kind, "from_seq": from_seq, "to_seq": from_seq + self.rng.below(2) as u64,
                                   "of_seq": self.seq(from_seq), "append": append});
@@ -290,7 +291,8 @@ impl<'a> Family<'a> {
                 let continues = (self.rng.below(2) == 0).then(|| self.seq(last_seq));
                 let begin = json!({"format": "ai-sdk", "continues": continues});
                 let begun = send(client, Method::PUT, &path, begin).await.json;
-                let (writer, from) = (begun["writer"].as_str().unwrap_or("0"), &begun["next"]);
+                let writer = begun["writer"].as_str().unwrap_or("0");
+                let from = &begun["next"];
                 let chunks = [
                     json!({"fastpaca_receipt": self.receipt()}),
                     json!({"type": "start", "messageId": format!("m{}", self.rng.below(8))}),
@@ -364,7 +366,8 @@ impl<'a> Family<'a> {
     }
 
     fn event(&mut self) -> Value {
-        let (n, text) = (self.rng.below(2), format!("text {}", self.rng.below(1_000)));
+        let n = self.rng.below(2);
+        let text = format!("text {}", self.rng.below(1_000));
         let id = format!("call_{n}");
         let of_assistant = |parts: Value| json!({"role": "assistant", "parts": parts});
         match self.rng.below(16) {
@@ -412,7 +415,8 @@ pub(super) fn result(n: usize) -> Value {
 /// What chance does not reach: a conversation with more rewound ranges than may be in force at a time, a fork
 /// of it, and a fork of that which ends inside their summary. Its bodies are larger than a journal segment.
 pub(super) async fn crowd(client: &Client) {
-    let (ranges, events) = (MAX_SUMMARIES as u64 / 2 + 2, vec![message(&"x".repeat(600)); 260]);
+    let ranges = MAX_SUMMARIES as u64 / 2 + 2;
+    let events = vec![message(&"x".repeat(600)); 260];
     send(client, Method::PUT, "crowd", json!({})).await.expect(201);
     for first_seq in [1, 1_041] {
         for _ in 0..4 {
@@ -458,7 +462,8 @@ pub(super) async fn regenerated(client: &Client) {
 
 /// Sends a request below `/v1/conversations/`. It may be rejected, but must not fail.
 async fn send(client: &Client, method: Method, path: &str, body: Value) -> Response {
-    let (path, body) = (format!("/v1/conversations/{path}"), Some(&body).filter(|body| !body.is_null()));
+    let path = format!("/v1/conversations/{path}");
+    let body = Some(&body).filter(|body| !body.is_null());
     let response =
         client.ask_until(method, &path, body, |response| response.json["error"] != "unavailable").await;
     assert!(response.status < 500, "{path}: {response:?}");

@@ -47,7 +47,8 @@ async fn a_chain_has_every_change_and_nothing_that_was_erased() {
     client.append("appended", "more").await.expect(201);
     client.put("/v1/conversations/expiring", &json!({"expires_in_seconds": 86_400})).await.expect(200);
     for path in ["patched/events/1/metadata", "untouched/metadata?touch=false"] {
-        let (path, patch) = (format!("/v1/conversations/{path}"), json!({"a": 1}));
+        let path = format!("/v1/conversations/{path}");
+        let patch = json!({"a": 1});
         client.request(Method::PATCH, &path, Some(&patch)).await.unwrap().expect(200);
     }
     assert_eq!(counts(&mut since(&old, &b, &c)), [6, 1]);
@@ -172,8 +173,8 @@ async fn a_group_with_several_pages_is_compared_whole() {
 async fn a_chain_is_taken_under_load_through_any_of_three_nodes() {
     let Some(mut cluster) = Cluster::start(Shape::of(3)) else { return };
     let client = cluster.client(0);
-    let (busy, idle) =
-        (create_conversations(&client, "busy", 8).await, create_conversations(&client, "idle", 20).await);
+    let busy = create_conversations(&client, "busy", 8).await;
+    let idle = create_conversations(&client, "idle", 20).await;
     let dirs = [(); 2].map(|()| test_dir());
     let paths = ["a", "b", "c", "d", "e"].map(|name| dirs[0].path().join(name));
     let urls: Vec<String> = cluster.addresses().all().iter().map(|at| format!("http://{at}")).collect();

@@ -89,7 +89,8 @@ async fn is_the_same(id: &str, here: &Process, there: &Process) {
 
 /// All ids of a server, in pages whose cursors stand in the URL as they are.
 async fn listed(client: &Client) -> Vec<String> {
-    let (mut ids, mut cursor) = (Vec::new(), String::new());
+    let mut ids = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = client.get(&format!("/v1/conversations?limit=3{cursor}")).await.expect(200).json;
         let conversations = page["conversations"].as_array().unwrap().iter();
@@ -291,7 +292,8 @@ async fn expired_conversations_are_restored_only_if_their_clocks_restart() {
     let dirs = [(); 2].map(|()| test_dir());
     let [old, new] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
     let [client, restored] = [&old, &new].map(Client::of);
-    let (chat, path) = ("/v1/conversations/chat", dirs[0].path().join("backup"));
+    let chat = "/v1/conversations/chat";
+    let path = dirs[0].path().join("backup");
     // Its last write was nearly an hour ago.
     let written = jiff::Timestamp::now() - jiff::SignedDuration::from_secs(3_595);
     client.put(chat, &json!({"expires_in_seconds": 3_600, "created_at": written.to_string(), "updated_at": written.to_string()})).await.expect(201);
@@ -416,7 +418,8 @@ async fn interrupted_backups_and_restores_are_resumed() {
     let dirs = [(); 2].map(|()| test_dir());
     let [old, new] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
     let ids = fill_much(&Client::of(&old), 40).await;
-    let (path, partial) = (dirs[0].path().join("b"), dirs[0].path().join("b.partial"));
+    let path = dirs[0].path().join("b");
+    let partial = dirs[0].path().join("b.partial");
     let size = || fs::metadata(&partial).map_or(0, |metadata| metadata.len());
 
     // The backup is killed after it has written some blocks. The last block is incomplete.
@@ -468,7 +471,8 @@ async fn a_restore_brings_back_nothing_that_was_erased() {
         client.append(id, "my passport").await.expect(201);
         client.append(id, "thank you").await.expect(201);
     }
-    let (backup, erasures) = (dirs[0].path().join("backup"), dirs[0].path().join("erasures"));
+    let backup = dirs[0].path().join("backup");
+    let erasures = dirs[0].path().join("erasures");
     succeeds(&mut back_up(&old, &backup));
     erase(&client, "anna?erase=true").await;
     erase(&client, "bert/events/1").await;
@@ -627,7 +631,8 @@ async fn a_backup_continues_while_nodes_are_killed() {
     let client = cluster.client(0);
     let ids = fill_much(&client, 40).await;
     let dir = test_dir();
-    let (path, partial) = (dir.path().join("b"), dir.path().join("b.partial"));
+    let path = dir.path().join("b");
+    let partial = dir.path().join("b.partial");
     let url = format!("http://{}", cluster.addresses().all()[1]);
     let taken = || fs::metadata(&partial).map_or(0, |metadata| metadata.len());
 

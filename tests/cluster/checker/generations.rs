@@ -18,7 +18,9 @@ pub(super) struct Generation {
 /// The generations of a conversation in order, given all operations on it. `end` is that of the last
 /// generation.
 pub(super) fn of(operations: &[Operation], end: &Final) -> Vec<Generation> {
-    let (mut generations, mut since, mut first_version) = (Vec::new(), 0, 0);
+    let mut generations = Vec::new();
+    let mut since = 0;
+    let mut first_version = 0;
     for operation in operations {
         if let (Request::StartOver { if_version, log }, Outcome::StartedOver { erased_at }) =
             (&operation.request, &operation.outcome)
@@ -30,7 +32,8 @@ pub(super) fn of(operations: &[Operation], end: &Final) -> Vec<Generation> {
                 erased_at: Some(*erased_at),
                 end: Final { first_version, ..end },
             });
-            (since, first_version) = (*erased_at, if_version + 1);
+            since = *erased_at;
+            first_version = if_version + 1;
         }
     }
     generations.push(Generation { since, erased_at: None, end: Final { first_version, ..end.clone() } });

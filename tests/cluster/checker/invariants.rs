@@ -136,7 +136,8 @@ pub(super) fn reads_never_go_back(operations: &[Operation], shown: &[Shown]) -> 
     let mut before: Vec<(Time, Option<u64>, Option<u64>)> = streamed.chain(responded).collect();
     before.sort_unstable();
     let mut before = before.into_iter().peekable();
-    let (mut newest, mut longest) = (None, None);
+    let mut newest = None;
+    let mut longest = None;
     let mut findings = Vec::new();
     let is_linearizable = |read: &&Operation| {
         matches!(read.request, Request::Read | Request::ReadTail { .. } | Request::ReadWindow)
@@ -144,7 +145,8 @@ pub(super) fn reads_never_go_back(operations: &[Operation], shown: &[Shown]) -> 
     // The operations are in the order of their calls.
     for read in operations.iter().filter(is_linearizable) {
         while let Some((_, version, last_seq)) = before.next_if(|(at, ..)| *at < read.called) {
-            (newest, longest) = (newest.max(version), longest.max(last_seq));
+            newest = newest.max(version);
+            longest = longest.max(last_seq);
         }
         let (version, last_seq) = seen_by(read);
         if version.is_some_and(|_| version < newest) || last_seq.is_some_and(|_| last_seq < longest) {

@@ -67,7 +67,8 @@ impl Events {
             let time = if is_call(event) { interval.called } else { interval.returned.unwrap_or(Time::MAX) };
             (time, !is_call(event), event)
         });
-        let (mut next, mut previous) = (vec![NIL; order.len()], vec![NIL; order.len()]);
+        let mut next = vec![NIL; order.len()];
+        let mut previous = vec![NIL; order.len()];
         for pair in order.windows(2) {
             next[pair[0]] = pair[1];
             previous[pair[1]] = pair[0];
@@ -88,7 +89,8 @@ impl Events {
     }
 
     fn unlink(&mut self, event: usize) {
-        let (previous, next) = (self.previous[event], self.next[event]);
+        let previous = self.previous[event];
+        let next = self.next[event];
         if previous == NIL {
             self.head = next
         } else {
@@ -100,7 +102,8 @@ impl Events {
     }
 
     fn relink(&mut self, event: usize) {
-        let (previous, next) = (self.previous[event], self.next[event]);
+        let previous = self.previous[event];
+        let next = self.next[event];
         if previous == NIL {
             self.head = event
         } else {

@@ -49,8 +49,9 @@ pub(crate) fn check(operations: &[Operation], shown: &[Shown], ends: &[Final]) -
         let shown: Vec<Shown> = of_it.cloned().collect();
         findings.extend(generations::missing_only_while_erased(&operations));
         for generation in generations::of(&operations, end) {
-            let (operations, shown, end) =
-                (&generation.operations(&operations), &generation.shown(&shown), &generation.end);
+            let operations = &generation.operations(&operations);
+            let shown = &generation.shown(&shown);
+            let end = &generation.end;
             findings.extend(generation.stays_erased(operations));
             findings.extend(invariants::log_is_whole(conversation, operations, end));
             findings.extend(invariants::appends_match_their_responses(operations, end));

@@ -116,7 +116,9 @@ fn valid_history(seed: u64, operations: u64, overlap: u64) -> Vec<Interval<Step>
     let mut state = LOG.initial();
     let mut intervals = Vec::new();
     for moment in 1..=operations {
-        let (if_version, version, last_seq) = (state.version, state.version, state.last_seq);
+        let if_version = state.version;
+        let version = state.version;
+        let last_seq = state.last_seq;
         let before = (moment * 1000).saturating_sub(rng.next_u64() % (overlap * 1000));
         let after = moment * 1000 + rng.next_u64() % (overlap * 1000);
         let step = match rng.below(7) {

@@ -22,8 +22,10 @@ impl Worker {
             Some(edited) => edited,
             None => self.begin_edited().await?,
         };
-        let (at, text) = (self.rng.below(LENGTH), self.name());
-        let (seq, last_seq) = (transcript[at].0, transcript[LENGTH - 1].0);
+        let at = self.rng.below(LENGTH);
+        let text = self.name();
+        let seq = transcript[at].0;
+        let last_seq = transcript[LENGTH - 1].0;
         // A retry is recognised with a key and without one.
         let body =
             json!({"event": message(&text), "idempotency_key": (self.rng.below(2) == 0).then_some(&text)});

@@ -88,8 +88,8 @@ impl OverflowReport {
         let error = fields.error.and_then(|error| serde_json::from_str::<Value>(error.get()).ok());
         let read = error.map_or(Some(Overflow::default()), |error| Overflow::read(&error.to_string()));
         let given = |raw, name| optional(raw, name, "a whole number of at least 1", positive);
-        let (input, context) =
-            (given(fields.input_tokens, "input_tokens")?, given(fields.context_tokens, "context_tokens")?);
+        let input = given(fields.input_tokens, "input_tokens")?;
+        let context = given(fields.context_tokens, "context_tokens")?;
         Ok(OverflowReport {
             receipt: receipt
                 .ok_or_else(|| must_be("receipt", "that of the window that the provider rejected"))?,

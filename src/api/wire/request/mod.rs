@@ -146,7 +146,8 @@ impl<'a> Append<'a> {
             Dialect::Conversations => (fields.event, fields.events),
             Dialect::Contexts | Dialect::Mixed => (fields.message, fields.messages),
         };
-        let (event, events) = (dialect.event(), dialect.events());
+        let event = dialect.event();
+        let events = dialect.events();
         let format = named_format(fields.format)?;
         let (mut messages, is_batch) = match (one, many) {
             (Some(one), None) => (vec![read(one, format, Location::One(event))?], false),
@@ -215,7 +216,8 @@ impl Extras {
             checked(json.as_bytes(), 0)?;
             bounded_metadata(json)
         });
-        let (metadata, close) = (metadata.transpose()?, flag(close, "close")?);
+        let metadata = metadata.transpose()?;
+        let close = flag(close, "close")?;
         Ok(Extras { create: create.map(|settings| settings.put), metadata, close, ..Extras::default() })
     }
 
@@ -429,7 +431,8 @@ pub(crate) fn event_ids(
         } else if keep_ids {
             Ok(Some(own))
         } else {
-            let (one, other) = (Location::Item(field, index), Location::Item(field, first));
+            let one = Location::Item(field, index);
+            let other = Location::Item(field, first);
             Err(ApiError::InvalidRequest(format!("{one} has the id of {other}, and another content")))
         }
     };

@@ -73,7 +73,8 @@ impl SyncRequest {
         let format = named_format(fields.format)?.ok_or_else(|| required("format"))?;
         let base_version = optional_number(fields.base_version, "base_version")?;
         let base_count = optional_number(fields.base_count, "base_count")?.map(|count| count as usize);
-        let (is_partial, may_rewind) = (flag(fields.partial, "partial")?, flag(fields.rewind, "rewind")?);
+        let is_partial = flag(fields.partial, "partial")?;
+        let may_rewind = flag(fields.rewind, "rewind")?;
         if base_version.is_none() && (is_partial || base_count.is_some()) {
             return Err(ApiError::InvalidRequest("partial and base_count need base_version".into()));
         }
@@ -123,7 +124,8 @@ impl SyncRequest {
     }
 
     pub(crate) fn history<'a>(&self, messages: &'a [&'a str]) -> History<'a> {
-        let (is_partial, base_count) = (self.query.is_partial, self.base_count.unwrap_or(0));
+        let is_partial = self.query.is_partial;
+        let base_count = self.base_count.unwrap_or(0);
         History {
             messages,
             format: self.format,
@@ -156,7 +158,9 @@ pub(crate) fn batches<'a>(
     copied_at: Option<u64>,
     one_bytes_max: usize,
 ) -> Result<Vec<Batch<'a>>, ApiError> {
-    let (mut batches, mut batch, mut parts) = (Vec::new(), Batch::default(), 0);
+    let mut batches = Vec::new();
+    let mut batch = Batch::default();
+    let mut parts = 0;
     let mut trimmed = Vec::new();
     for event in new {
         let position = event.position.unwrap_or_default();

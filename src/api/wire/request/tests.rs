@@ -211,7 +211,8 @@ fn parts_are_bounded() {
     let compact = |body: Value| {
         Compact::parse(body.to_string().as_bytes(), LIMIT, &mut String::new()).map(drop).map_err(text)
     };
-    let (most, beyond) = (message(1_024), message(1_025));
+    let most = message(1_024);
+    let beyond = message(1_025);
     assert!(append(&json!({"event": most})).is_ok());
     assert!(append(&json!({"events": [most, most]})).is_ok());
     assert_eq!(compact(json!({"replacement": [most, most]})), Ok(()));
@@ -392,7 +393,8 @@ fn settings_are_checked() {
 #[test]
 fn a_conversation_ends_after_a_while_or_at_a_date() {
     let expiry = |body: Value| Settings::parse(body.to_string().as_bytes()).map(|parsed| parsed.put.expiry);
-    let (never, after) = (NewExpiry::Never, NewExpiry::After { after_ms: 60_000 });
+    let never = NewExpiry::Never;
+    let after = NewExpiry::After { after_ms: 60_000 };
     let at = NewExpiry::At { due_ms: 1_873_180_801_000 };
     for (body, expected) in [
         (json!({}), None),

@@ -116,11 +116,15 @@ impl TestConversations {
             "policy": {"strategy": "last_n", "config": {"limit": self.window_messages}},
             "token_budget": 1_u64 << 40,
         });
-        let (settings, batches) = (Bytes::from(settings.to_string()), self.batches());
+        let settings = Bytes::from(settings.to_string());
+        let batches = self.batches();
         let made = stream::iter(self.ids.iter().enumerate()).map(Ok::<_, Failed>);
         let done = made.try_for_each_concurrent(AT_ONCE, |(number, id)| {
-            let (node, path) = (&self.nodes[number % self.nodes.len()], path_of(id));
-            let (settings, batches, bar) = (settings.clone(), &batches, &bar);
+            let node = &self.nodes[number % self.nodes.len()];
+            let path = path_of(id);
+            let settings = settings.clone();
+            let batches = &batches;
+            let bar = &bar;
             async move {
                 node.patiently(Method::PUT, &path, settings).await?;
                 for batch in batches {
@@ -149,7 +153,8 @@ impl TestConversations {
     pub(super) async fn erase(&self) {
         let bar = progress::counting("erasing conversations", Some(self.ids.len() as u64));
         let erased = stream::iter(self.ids.iter().enumerate()).map(|(number, id)| {
-            let (node, bar) = (&self.nodes[number % self.nodes.len()], &bar);
+            let node = &self.nodes[number % self.nodes.len()];
+            let bar = &bar;
             async move {
                 let is_erased = erase_one(node, id).await;
                 bar.inc(1);

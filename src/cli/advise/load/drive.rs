@@ -80,7 +80,8 @@ impl Drive {
     /// Sends requests for `warmup` and `measure`. Counts those that are due during `measure`.
     pub(super) async fn run(self, warmup: Duration, measure: Duration) -> Reached {
         let begin = Instant::now();
-        let (counting, end) = (begin + warmup, begin + warmup + measure);
+        let counting = begin + warmup;
+        let end = begin + warmup + measure;
         let cpu_before = process_cpu_time();
         // Requests that are still in progress end when this is dropped.
         let mut requests = JoinSet::new();
@@ -168,7 +169,8 @@ impl DriveState {
 
     /// Sends an append and the reads after it. Each counts if it completes by `end`. `None`: none counts.
     async fn serve(&self, arrival: Arrival, due: Instant, end: Option<Instant>) {
-        let (node, path) = (self.node(arrival.conversation + arrival.body), self.path(arrival.conversation));
+        let node = self.node(arrival.conversation + arrival.body);
+        let path = self.path(arrival.conversation);
         let body = &self.bodies[arrival.body as usize];
         let appended = node.exchange(Method::POST, &format!("{path}/events"), body.clone()).await;
         self.count(|tally| &mut tally.appends, &appended, due, end);

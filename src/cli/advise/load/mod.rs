@@ -109,7 +109,8 @@ async fn load(
     conversations.check(measure, among_others).await?;
     let working = async {
         conversations.prepare().await?;
-        let (appends, seconds) = (rate(traffic.appends_per_second), (WARMUP + measure).as_secs());
+        let appends = rate(traffic.appends_per_second);
+        let seconds = (WARMUP + measure).as_secs();
         remark(&format!("sending the load for {seconds} s, with {appends} appends"));
         let drive = Drive::begin(nodes, conversations.ids(), traffic).await;
         let sampling = async {

@@ -103,7 +103,8 @@ impl<'a> ConversationFields<'a> {
     /// Its metadata, with the user that the options name and one more key. `None` if there is none at all.
     pub(super) fn metadata(&self, naming: &Naming, more: Option<(&str, String)>) -> Option<String> {
         let user = naming.user.as_deref().map(|user| ("user", Value::from(user).to_string()));
-        let (added, given) = (Vec::from_iter(user.into_iter().chain(more)), self.metadata.map(RawValue::get));
+        let added = Vec::from_iter(user.into_iter().chain(more));
+        let given = self.metadata.map(RawValue::get);
         // The server rejects what is no object.
         if added.is_empty() || given.is_some_and(|given| !given.starts_with('{')) {
             return given.map(str::to_owned);

@@ -95,7 +95,8 @@ impl<'a, M> Load<'a, M> {
         event: impl FnMut(&Placed<M>) -> String,
     ) -> Result<Appended, Stopped> {
         let metadata = |end: u64| fields.metadata(naming, Some((IMPORTING, end.to_string())));
-        let (mut done, mut end) = (Appended { events: self.seqs.len() as u64, known: 0 }, 0);
+        let mut done = Appended { events: self.seqs.len() as u64, known: 0 };
+        let mut end = 0;
         match self.client.read::<Existing>(&self.path).await {
             Err(ClientError::Rejected { status: 404, .. }) => {
                 self.version = self.ask::<Changed>(Method::PUT, "", fields.body(metadata(0))).await?.version;
@@ -104,7 +105,8 @@ impl<'a, M> Load<'a, M> {
                 let existing = existing?;
                 let last = self.compare(&existing, naming).await?;
                 let interrupted = get_field(existing.metadata.get(), IMPORTING).and_then(integer);
-                let (in_file, here) = (written(fields.updated_at), written(Some(&existing.updated_at)));
+                let in_file = written(fields.updated_at);
+                let here = written(Some(&existing.updated_at));
                 let is_changed_here = interrupted.is_none() && in_file.is_some() && in_file < here;
                 let (shown, new_on_leaf) = self.known_end_of_leaf();
                 // The chat has gone on here, so it stays where it is.
@@ -120,7 +122,8 @@ impl<'a, M> Load<'a, M> {
                         "it was cleared, summarised or shortened here, and adding branches would undo that";
                     return Err(Stopped::Unfit(format!("{why}: give another --prefix")));
                 }
-                (end, self.version) = (own_end.or(interrupted).unwrap_or(0), existing.version);
+                end = own_end.or(interrupted).unwrap_or(0);
+                self.version = existing.version;
                 let patch = format!(r#""metadata":{}"#, metadata(end).unwrap_or_default());
                 self.change(Method::PATCH, "/metadata", &patch).await?;
             }
@@ -178,11 +181,14 @@ impl<'a, M> Load<'a, M> {
             messages.iter().enumerate().map(|(at, it)| (&*it.id, at)).collect();
         let range = format!("{}/events?copy=true&from_seq=1&to_seq={}", self.path, existing.last_seq);
         let mut log = self.client.lines(&range, NDJSON).await?;
-        let (mut seq, mut transcript_end, mut has_lost_ids) = (0, None, false);
+        let mut seq = 0;
+        let mut transcript_end = None;
+        let mut has_lost_ids = false;
         while let Some(line) = log.next(RANGE_PATIENCE).await? {
             seq += 1;
             let line = String::from_utf8_lossy(&line);
-            let (id, is_rewound) = (id_of(&line), get_field(&line, "taken_back") == Some("true"));
+            let id = id_of(&line);
+            let is_rewound = get_field(&line, "taken_back") == Some("true");
             has_lost_ids |= id.is_none() && get_field(&line, "erased") == Some("true");
             if let Some(at) = id.and_then(|id| positions.get(&*id))
                 && (!is_rewound || self.seqs[*at].is_none())
@@ -225,12 +231,14 @@ impl<'a, M> Load<'a, M> {
         &mut self,
         mut event: impl FnMut(&Placed<M>) -> String,
     ) -> Result<Option<u64>, ClientError> {
-        let (messages, format) = (&self.tree.messages, self.format);
+        let messages = &self.tree.messages;
+        let format = self.format;
         let format = format.map(|format| format!(r#","format":"{}""#, format.name())).unwrap_or_default();
         let missing = Vec::from_iter((0..messages.len()).filter(|at| self.seqs[*at].is_none()));
         let mut missing = missing.into_iter().map(|at| (at, event(&messages[at]))).peekable();
         // A parent is certain to be in the transcript only if it was appended since the last switch.
-        let (mut since_switch, mut last_seq) = (u64::MAX, None);
+        let mut since_switch = u64::MAX;
+        let mut last_seq = None;
         while let Some((first, mut events)) = missing.next() {
             let mut batch = vec![first];
             while let Some((at, next)) = missing.next_if(|(at, next)| {
@@ -243,7 +251,8 @@ impl<'a, M> Load<'a, M> {
             }
             let mut parent = messages[first].parent.and_then(|parent| self.seqs[parent]).unwrap_or(0);
             if (1..since_switch).contains(&parent) {
-                (parent, since_switch) = (self.switch(parent).await?, u64::MAX);
+                parent = self.switch(parent).await?;
+                since_switch = u64::MAX;
             }
             let key = Uuid::new_v4();
             let fields = format!(
@@ -252,7 +261,8 @@ impl<'a, M> Load<'a, M> {
             let first_seq = self.change(Method::POST, "/events?copy=true", &fields).await?.first_seq;
             since_switch = since_switch.min(first_seq);
             for (at, seq) in batch.into_iter().zip(first_seq..) {
-                (self.seqs[at], last_seq) = (Some(seq), Some(seq));
+                self.seqs[at] = Some(seq);
+                last_seq = Some(seq);
             }
         }
         Ok(last_seq)

@@ -108,11 +108,14 @@ impl Summary {
 }
 
 pub(crate) async fn run(args: &ImportArgs, config: &Config) -> Result<String, Failed> {
-    let (client, naming, path) = (args.node.client(config)?, &args.naming, args.file.as_deref());
+    let client = args.node.client(config)?;
+    let naming = &args.naming;
+    let path = args.file.as_deref();
     let summary = if let Some(folder) = path.filter(|path| path.is_dir()) {
         products::import(&client, Archive::folder(folder)?, naming).await?
     } else {
-        let (name, mut input) = (input::name(path), Input::open(path)?);
+        let name = input::name(path);
+        let mut input = Input::open(path)?;
         match input.beginning()? {
             zip if zip.starts_with("PK\u{3}\u{4}") || zip.starts_with("PK\u{5}\u{6}") => {
                 products::import(&client, Archive::zip(name, input)?, naming).await?
@@ -131,7 +134,8 @@ pub(crate) async fn run(args: &ImportArgs, config: &Config) -> Result<String, Fa
     let said = if args.json {
         let mut counts = json!({"conversations": conversations, "events": events, "deduped": known});
         if failed > 0 || !left_out.is_empty() {
-            (counts["failed"], counts["left_out"]) = (json!(failed), json!(left_out));
+            counts["failed"] = json!(failed);
+            counts["left_out"] = json!(left_out);
         }
         format!("{counts}\n")
     } else {
@@ -187,7 +191,8 @@ async fn import_tree(
     naming: &Naming,
 ) -> Result<Appended, String> {
     let fields = fields_in(first)?;
-    let (id, tree) = (naming.id(&fields.id()?), parents::read(first, &fields, input)?);
+    let id = naming.id(&fields.id()?);
+    let tree = parents::read(first, &fields, input)?;
     let done =
         Load::new(client, &id, &tree, None).run(&fields, naming, |placed| placed.message.clone()).await;
     done.map_err(|(Stopped::Unfit(why) | Stopped::Failed(why))| format!("{}: {why}", on_one_line(&id)))
@@ -214,7 +219,9 @@ struct Doubtful {
 /// Checks every line before anything is sent.
 fn check(input: &mut Input, naming: &Naming) -> Result<Checked, String> {
     input.go_to_begin()?;
-    let (mut checked, mut begun, mut before) = (Checked::default(), None, input.position());
+    let mut checked = Checked::default();
+    let mut begun = None;
+    let mut before = input.position();
     while let Some(line) = input.next()? {
         let at = |error| format!("line {}: {error}", line.number);
         if let Some(described) = Beginning::read(&line.text) {
@@ -288,7 +295,8 @@ impl<'a> Begun<'a> {
         mut settings: ConversationFields<'_>,
         naming: &Naming,
     ) -> Result<Begun<'a>, String> {
-        let (id, is_deleted) = (naming.id(&settings.id()?), settings.is_deleted());
+        let id = naming.id(&settings.id()?);
+        let is_deleted = settings.is_deleted();
         let path = path_of(&id);
         let is_newer_here = settings.is_outdated(client, &id).await.map_err(|error| error.about(&id))?;
         let body = settings.body(settings.metadata(naming, None));
@@ -354,14 +362,18 @@ impl<'a> Begun<'a> {
         let mut target = Target::of(self, &self.edits).await.map_err(unfinished)?;
         let mut run = Run::first(self.client, &self.id).only_in(self.generation.clone());
         run.done = Appended { events: known, known };
-        (run.keeps_ids, run.is_copy) = (self.edits.has_ids, true);
-        let (mut batches, mut copied) = (Batches::after(known), CopiedLines::of(edits));
+        run.keeps_ids = self.edits.has_ids;
+        run.is_copy = true;
+        let mut batches = Batches::after(known);
+        let mut copied = CopiedLines::of(edits);
         for _ in 0..known {
             next_event(input)?.inspect(|event| copied.pass(&event.text));
         }
-        let (mut edits, mut last_seq) = (edits.iter().peekable(), known);
+        let mut edits = edits.iter().peekable();
+        let mut last_seq = known;
         loop {
-            let (before, next) = (input.position(), next_event(input)?);
+            let before = input.position();
+            let next = next_event(input)?;
             while let Some(edit) = edits.next_if(|edit| edit.after_seq <= last_seq) {
                 if let Some(rest) = batches.end() {
                     run.send(&rest).await?;
@@ -389,7 +401,8 @@ impl<'a> Begun<'a> {
                     copied.pass_copies();
                     run.saw_version(target.version);
                     run.done.events += copy.to_seq - last_seq;
-                    (last_seq, batches) = (copy.to_seq, Batches::after(copy.to_seq));
+                    last_seq = copy.to_seq;
+                    batches = Batches::after(copy.to_seq);
                     continue;
                 }
                 input.go_to(after)?;
@@ -407,7 +420,8 @@ impl<'a> Begun<'a> {
             run.send(&rest).await?;
         }
         if let Some(edit) = edits.find(|edit| edit.rewinds() || edit.is_summary()) {
-            let (id, seq) = (on_one_line(&self.id), edit.after_seq);
+            let id = on_one_line(&self.id);
+            let seq = edit.after_seq;
             return Err(format!(
                 "{id}: the file ends before event #{seq}, which a rewind or a summary follows"
             ));
@@ -473,7 +487,9 @@ impl<'a> Begun<'a> {
     async fn compare(&self, input: &mut Input) -> Result<u64, FailedAt> {
         let range = format!("{}/events?copy=true&from_seq=1&to_seq={}", path_of(&self.id), self.last_seq);
         let mut log = self.client.lines(&range, NDJSON).await.map_err(FailedAt::Node)?;
-        let (mut compared, mut equal, mut first_different) = (0, 0, None);
+        let mut compared = 0;
+        let mut equal = 0;
+        let mut first_different = None;
         while let Some(event) = next_event(input).map_err(FailedAt::Here)? {
             let Some(logged) = log.next(RANGE_PATIENCE).await.map_err(FailedAt::Node)? else { break };
             compared += 1;

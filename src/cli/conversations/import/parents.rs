@@ -34,7 +34,8 @@ pub(super) fn read(
     fields: &ConversationFields<'_>,
     input: &mut Input,
 ) -> Result<Tree<String>, String> {
-    let (mut nodes, mut numbers) = (Vec::<Node<String>>::new(), Vec::new());
+    let mut nodes = Vec::<Node<String>>::new();
+    let mut numbers = Vec::new();
     while let Some(line) = next_event(input)? {
         let previous = nodes.last().map(|node| node.id.as_str());
         nodes.push(node(&line.text, previous).map_err(|error| format!("line {}: {error}", line.number))?);

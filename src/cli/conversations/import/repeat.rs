@@ -39,7 +39,8 @@ impl<'a> Target<'a> {
         let is_new = *last_seq == 0 || wanted.edits.is_empty();
         let get = async |path: &str| client.patiently(Method::GET, path, Bytes::new()).await;
         let had = if is_new { Edits::default() } else { Edits::of(get, id, generation.version).await? };
-        let (rewound, in_file) = (had.rewound(), wanted.rewound());
+        let rewound = had.rewound();
+        let in_file = wanted.rewound();
         let has_own_rewinds = rewound.ranges().iter().any(|(from, to)| in_file.at_or_after(*from) <= *to);
         Ok(Target {
             client,
@@ -62,7 +63,8 @@ impl<'a> Target<'a> {
     /// Makes an edit, unless it is there. `before_result`: the next event is a tool result.
     pub(super) async fn repeat(&mut self, edit: &Edit, before_result: bool) -> Result<(), ClientError> {
         let Edit { after_seq, from_seq, to_seq, .. } = *edit;
-        let (is_new, is_at_end) = (after_seq > self.had_events, after_seq >= self.had_events);
+        let is_new = after_seq > self.had_events;
+        let is_at_end = after_seq >= self.had_events;
         // The first of its events that is still in the transcript.
         let first = self.rewound.at_or_after(from_seq);
         match edit.kind {
@@ -133,7 +135,8 @@ impl<'a> Target<'a> {
     async fn compact(&mut self, edit: &Edit) -> Result<(), ClientError> {
         // Without the summaries that once separated them, rewound ranges have joined. The server would widen
         // a summary that ends inside one, perhaps over the next summary.
-        let (mut from_seq, mut to_seq) = (edit.from_seq, edit.to_seq);
+        let mut from_seq = edit.from_seq;
+        let mut to_seq = edit.to_seq;
         if self.rewound.at_or_after(from_seq) <= to_seq {
             if self.rewound.contains(from_seq.saturating_sub(1)) {
                 from_seq = self.rewound.at_or_after(from_seq);

@@ -54,7 +54,8 @@ impl<M> Tree<M> {
         }
 
         // Each node is represented by itself, or else by its nearest ancestor that has a message.
-        let (mut nearest, mut kept) = (vec![root; root + 1], vec![Vec::new(); root + 1]);
+        let mut nearest = vec![root; root + 1];
+        let mut kept = vec![Vec::new(); root + 1];
         for (at, parent) in reached {
             nearest[at] = nearest[parent];
             if nodes[at].message.is_some() {
@@ -68,10 +69,12 @@ impl<M> Tree<M> {
         }
         let leaf = leaf.and_then(|id| by_id.get(id)).map(|at| nearest[*at]);
 
-        let (mut messages, mut positions) = (Vec::new(), vec![None; root + 1]);
+        let mut messages = Vec::new();
+        let mut positions = vec![None; root + 1];
         for (at, parent) in depth_first(&kept) {
             positions[at] = Some(messages.len());
-            let (id, parent) = (std::mem::take(&mut nodes[at].id), positions[parent]);
+            let id = std::mem::take(&mut nodes[at].id);
+            let parent = positions[parent];
             messages.extend(nodes[at].message.take().map(|message| Placed { id, parent, message }));
         }
         let leaf = leaf.and_then(|at| positions[at]).or(messages.len().checked_sub(1));
@@ -82,7 +85,8 @@ impl<M> Tree<M> {
 /// The descendants of the root, each with its parent. The children of the root are listed last.
 fn depth_first(children: &[Vec<usize>]) -> Vec<(usize, usize)> {
     let below = |parent: usize| children[parent].iter().rev().map(move |child| (*child, parent));
-    let (mut order, mut pending) = (Vec::new(), Vec::from_iter(below(children.len() - 1)));
+    let mut order = Vec::new();
+    let mut pending = Vec::from_iter(below(children.len() - 1));
     while let Some((at, parent)) = pending.pop() {
         order.push((at, parent));
         pending.extend(below(at));

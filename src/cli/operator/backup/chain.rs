@@ -51,7 +51,8 @@ impl Chain {
         let inventory = if earlier.is_empty() { Inventory::default() } else { last.reader.inventory()? };
         let mut sources = vec![earlier.len() as u32; inventory.0.len()];
         for (number, link) in earlier.iter_mut().enumerate().rev() {
-            let (number, older) = (number as u32, link.reader.inventory()?);
+            let number = number as u32;
+            let older = link.reader.inventory()?;
             for (source, entry) in sources.iter_mut().zip(&inventory.0) {
                 if *source == number + 1 && older.has(entry) {
                     *source = number;
@@ -107,7 +108,8 @@ impl Chain {
         for (link, expected) in self.earlier.iter().zip(expected) {
             let lacking = expected.saturating_sub(link.taken.conversations);
             if lacking > 0 {
-                let (path, last) = (link.reader.path().display(), self.path().display());
+                let path = link.reader.path().display();
+                let last = self.path().display();
                 return Err(format!("{path}: it lacks {lacking} conversations that {last} needs"));
             }
         }
@@ -139,7 +141,8 @@ impl Link {
 fn in_order(mut left: Vec<Reader>) -> Result<Vec<Reader>, String> {
     for (at, reader) in left.iter().enumerate() {
         for other in &left[..at] {
-            let (one, another) = (other.path().display(), reader.path().display());
+            let one = other.path().display();
+            let another = reader.path().display();
             if other.header().cluster_id != reader.header().cluster_id {
                 return Err(format!("{one} and {another} are backups of different clusters"));
             }
@@ -165,7 +168,8 @@ fn in_order(mut left: Vec<Reader>) -> Result<Vec<Reader>, String> {
         let follows = |reader: &mut Reader| reader.header().previous.as_ref().map(|it| it.id) == before;
         let mut next: Vec<Reader> = left.extract_if(.., follows).collect();
         if let [one, other, ..] = &next[..] {
-            let (one, other) = (one.path().display(), other.path().display());
+            let one = one.path().display();
+            let other = other.path().display();
             let both = match chain.last() {
                 Some(before) => format!("follow {}", before.path().display()),
                 None => "are full backups".to_owned(),

@@ -26,7 +26,8 @@ impl Earlier {
     pub(super) fn open(paths: &[PathBuf], cluster: &str) -> Result<Earlier, String> {
         let chain = Chain::open(paths)?;
         let path = chain.path();
-        let (mut trailer, mut erasures) = (Reader::open(path)?, Vec::new());
+        let mut trailer = Reader::open(path)?;
+        let mut erasures = Vec::new();
         trailer.check_cluster(cluster)?;
         let failed = |why| format!("{}: {why}", path.display());
         while let Some(more) = trailer.next_erased().map_err(failed)? {

@@ -116,7 +116,8 @@ async fn of_group(
     group: u16,
     since_ms: u64,
 ) -> Result<Page, ClientError> {
-    let (mut all, mut after) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut after = 0;
     loop {
         let path = format!("/internal/erasures?group={group}&after={after}&since_ms={since_ms}");
         let mut page: Page = responses::parse(&get(&path).await?, &path)?;
@@ -249,7 +250,9 @@ impl Erased {
         version: u64,
     ) -> Result<(), String> {
         let path = path_of(id.as_str());
-        let (mut left, mut newest, mut queued) = (Vec::new(), version, Vec::new());
+        let mut left = Vec::new();
+        let mut newest = version;
+        let mut queued = Vec::new();
         for seq in self.events_after(id, version) {
             match client.read::<Value>(&format!("{path}/events/{seq}")).await {
                 // By an earlier attempt, as a version of its own.

@@ -36,7 +36,8 @@ impl Inventory {
             listed => listed,
         });
         let mut groups = groups.buffer_unordered(CONCURRENCY);
-        let (mut entries, mut changed) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut changed = Vec::new();
         while let Some(listed) = groups.try_next().await? {
             for (id, entry) in listed {
                 if previous.as_ref().is_some_and(|previous| !previous.has(&entry)) {
@@ -62,7 +63,8 @@ impl Inventory {
 }
 
 async fn of_group(rescue: &Rescue<'_>, group: u16) -> Result<Vec<(String, Entry)>, ClientError> {
-    let (mut listed, mut after) = (Vec::new(), String::new());
+    let mut listed = Vec::new();
+    let mut after = String::new();
     // It may have been given up together with another group.
     while rescue.lost(|lost| lost == group).is_empty() {
         let path = format!("/internal/inventory?group={group}{after}");

@@ -63,7 +63,8 @@ impl Gaps {
 /// One line for each kind of gap.
 impl fmt::Display for Gaps {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
-        let (stale, lost) = (self.stale_groups.len(), self.lost_groups.len());
+        let stale = self.stale_groups.len();
+        let lost = self.lost_groups.len();
         if stale > 0 {
             writeln!(
                 f,
@@ -200,11 +201,13 @@ mod tests {
     async fn a_fork_whose_source_is_unreadable_is_named_in_the_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("rescue");
-        let (status, page) = ((200, STATUS), (200, PAGE));
+        let status = (200, STATUS);
+        let page = (200, PAGE);
         let (client, _) = node_with(&[status, page, page, BEING_COPIED, BEING_COPIED, status]);
         let failed = run(&client, &path, &[], false).await.err().unwrap();
         assert_eq!(failed.code, EXIT_INCOMPLETE, "{}", failed.why);
-        let (mut reader, mut walk) = (Reader::open(&path).unwrap(), Walk::default());
+        let mut reader = Reader::open(&path).unwrap();
+        let mut walk = Walk::default();
         while reader.next(&mut walk).unwrap().is_some() {}
         assert_eq!(walk.missing().conversations["fork"], "still being copied");
     }

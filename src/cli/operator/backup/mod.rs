@@ -130,7 +130,8 @@ fn verify(paths: &[PathBuf], json: bool) -> Result<(), Failed> {
         bar.set_position(chain.offset());
     }
     bar.finish_and_clear();
-    let (path, walk) = (chain.path(), chain.walk());
+    let path = chain.path();
+    let walk = chain.walk();
     if !survey.rejected.is_empty() {
         survey.rejected.iter().for_each(|(id, why)| remark(&on_one_line(&format!("{id}: {why}"))));
         let count = survey.rejected.len();

@@ -88,7 +88,8 @@ pub(super) async fn run(
     // A damaged backup, or a cluster with other contents, is rejected before anything is written.
     let mut survey = Survey::new(expiries);
     let (is_empty, missing) = check_contents(&target, chain, &mut survey).await?;
-    let (mut senders, mut workers) = (Vec::new(), JoinSet::new());
+    let mut senders = Vec::new();
+    let mut workers = JoinSet::new();
     for _ in 0..WORKERS {
         let (sender, receiver) = mpsc::channel(WAITING);
         senders.push(sender);
@@ -97,7 +98,8 @@ pub(super) async fn run(
     let mut chain = Chain::open(paths)?;
     let bar = progress::bytes("restoring", chain.size());
     let mut selection = Selection { erased: &target.erased, is_erased: false };
-    let (mut omitted, mut replay) = (Omitted::default(), Replay::default());
+    let mut omitted = Omitted::default();
+    let mut replay = Replay::default();
     'all: while let Some(mut excerpt) = chain.next()? {
         bar.set_position(chain.offset());
         let id = ConversationId::parse(&excerpt.id).map_err(|error| error.to_string())?;
@@ -162,7 +164,8 @@ async fn check_contents(
     let mut there = listing.next().await?.unwrap_or_default().into_iter();
     let is_empty = there.len() == 0;
     let mut expected = id_of(there.next());
-    let (mut present, mut comparing) = (None, JoinSet::new());
+    let mut present = None;
+    let mut comparing = JoinSet::new();
     let mut differs: Result<(), String> = Ok(());
     while let Some(excerpt) = chain.next()? {
         bar.set_position(chain.offset());
@@ -225,8 +228,10 @@ async fn work(
     mut jobs: mpsc::Receiver<Job>,
     is_empty: bool,
 ) -> Result<(Sum, Vec<String>), String> {
-    let (mut restored, mut failed) = (Sum::default(), Vec::new());
-    let (mut current, mut rejected) = (Sum::default(), None);
+    let mut restored = Sum::default();
+    let mut failed = Vec::new();
+    let mut current = Sum::default();
+    let mut rejected = None;
     while let Some(job) = jobs.recv().await {
         let Job { id, command, is_last } = &job;
         if rejected.as_ref() == Some(id) {
@@ -242,7 +247,8 @@ async fn work(
                     target.erased.redact_events(&target.client, id, reached).await?;
                 }
                 failed.push(format!("{id}: {why}"));
-                (current, rejected) = (Sum::default(), Some(id.clone()));
+                current = Sum::default();
+                rejected = Some(id.clone());
                 continue;
             }
         }
@@ -261,7 +267,8 @@ async fn is_there(target: &Target, job: &Job) -> Result<bool, String> {
 }
 
 async fn compare(target: &Target, Job { id, command, is_last }: &Job) -> Result<bool, String> {
-    let (client, first) = (&target.client, command.first());
+    let client = &target.client;
+    let first = command.first();
     let page = digests::page(client, id, first, command.upto + 1 - first).await?;
     let Some(DigestPage { version, mut digests, .. }) = page else { return Ok(false) };
     if command.after.is_some_and(|after| version <= after) {

@@ -90,7 +90,8 @@ mod tests {
         let versions = [&[RestoredVersion::Change(ChangeKind::Created(Arc::default()))], more].concat();
         let action = Action::Restore(Restore { versions, ..Restore::default() });
         let command = Command::new(ConversationId::parse(id).unwrap(), 5, action).encode();
-        let (upto, links) = (more.len() as u64, Vec::new());
+        let upto = more.len() as u64;
+        let links = Vec::new();
         let command =
             RestoringCommand { after: None, upto, digest: (0, 0), keys: 0, command, first_version: 0, links };
         Excerpt { id: id.to_owned(), commands: vec![command], next: None }

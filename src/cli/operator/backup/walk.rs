@@ -81,7 +81,8 @@ impl Walk {
             (Some(current), None) if current >= id => return Err(format!("{id} follows {current}")),
             (_, Some(_)) => {}
             (_, None) => {
-                (self.upto, self.first_version) = (None, 0);
+                self.upto = None;
+                self.first_version = 0;
                 self.keys.clear();
             }
         }

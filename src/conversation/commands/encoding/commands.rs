@@ -273,7 +273,8 @@ impl Action {
                 let Some(Action::Restore(piece)) = piece.transpose()? else {
                     return Err(CodecError::Invalid("piece with checkpoints"));
                 };
-                let (is_reset, entries) = (input.flag()?, read_entries(input, base, locations)?);
+                let is_reset = input.flag()?;
+                let entries = read_entries(input, base, locations)?;
                 Action::Restore(Restore {
                     checkpoints: Some(RestoredCheckpoints { is_reset, entries }),
                     ..piece
@@ -294,7 +295,8 @@ impl Action {
             PIN => Action::Pin { fork: ForkRef::read_from(input)?, at_seq: input.varint()? },
             UNPIN => Action::Unpin(ForkPin::read_from(input)?),
             FORK | FORK_WITH_SUPERSEDED | FORK_WITH_LINEAGE | FORK_WITH_PINNED => {
-                let (has_superseded, has_lineage) = (ordinal != FORK, ordinal >= FORK_WITH_LINEAGE);
+                let has_superseded = ordinal != FORK;
+                let has_lineage = ordinal >= FORK_WITH_LINEAGE;
                 let fork = Fork::read_from(input, has_superseded, has_lineage, base, locations)?;
                 Action::Fork(Box::new(Fork { has_pinned: ordinal == FORK_WITH_PINNED, ..fork }))
             }
@@ -311,15 +313,16 @@ impl Action {
             TAKE_QUEUED => Action::TakeQueued(TakeQueued::read_from(input)?),
             WITHDRAW => Action::Withdraw { number: input.varint()? },
             RESTORE_QUEUED => {
-                let (after, read) =
-                    (input.optional()?, read_list(input, |input| Queued::read_from(input, base))?);
+                let after = input.optional()?;
+                let read = read_list(input, |input| Queued::read_from(input, base))?;
                 locations.extend(read.iter().map(|(_, location)| *location));
                 let queued = read.into_iter().map(|(queued, _)| queued).collect();
                 Action::Restore(Restore { after, queued, ..Restore::default() })
             }
             OVERFLOW => Action::Overflow { max_tokens: input.varint()? },
             RESTORE_WITH_PATCHES => {
-                let (patches, ordinal) = (Patches::read_from(input)?, input.u8()?);
+                let patches = Patches::read_from(input)?;
+                let ordinal = input.u8()?;
                 let is_piece = ordinal != RESTORE_WITH_PATCHES;
                 match is_piece.then(|| Action::read_from(input, ordinal, base, locations)).transpose()? {
                     Some(Action::Restore(piece)) => Action::Restore(Restore { patches, ..piece }),
@@ -388,7 +391,9 @@ impl Command {
     pub fn begins_reply(encoded: &Bytes) -> bool {
         let ordinal = || {
             let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_CURRENT_RULES)?;
-            let (_id, _now_ms, _guard) = (input.bytes()?, input.varint()?, Guard::read_from(&mut input)?);
+            let _id = input.bytes()?;
+            let _now_ms = input.varint()?;
+            let _guard = Guard::read_from(&mut input)?;
             input.u8()
         };
         matches!(encoded.first(), Some(&(FORMAT_GUARDED | FORMAT_OF_CURRENT_RULES)))

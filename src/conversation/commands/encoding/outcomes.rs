@@ -268,7 +268,9 @@ impl Outcome {
 }
 
 fn read_appended(input: &mut Reader) -> Result<Outcome, CodecError> {
-    let (first_seq, last_seq, version) = (input.varint()?, input.varint()?, input.varint()?);
+    let first_seq = input.varint()?;
+    let last_seq = input.varint()?;
+    let version = input.varint()?;
     let deduped = input.flag()?;
     let count = input.count()?;
     let token_counts = (0..count).map(|_| input.varint_u32()).collect::<Result<_, _>>()?;
@@ -288,7 +290,8 @@ fn write_written(out: &mut Writer, written: &Written) {
 
 fn read_written(input: &mut Reader) -> Result<Written, CodecError> {
     let version = input.varint()?;
-    let (created, deduped) = (input.flag()?, input.flag()?);
+    let created = input.flag()?;
+    let deduped = input.flag()?;
     let count = input.count()?;
     let seqs = (0..count).map(|_| input.varint()).collect::<Result<_, _>>()?;
     let count = input.count()?;

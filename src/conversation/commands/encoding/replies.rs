@@ -43,8 +43,11 @@ impl BeginReply {
         base: FrameLocation,
         locations: &mut Vec<Location>,
     ) -> Result<BeginReply, CodecError> {
-        let (reply, format) = (read_reply_id(input)?, read_format(input)?);
-        let (idle_seconds, continues, take_over) = (input.varint_u32()?, read_number(input)?, input.flag()?);
+        let reply = read_reply_id(input)?;
+        let format = read_format(input)?;
+        let idle_seconds = input.varint_u32()?;
+        let continues = read_number(input)?;
+        let take_over = input.flag()?;
         let ReplyOptions { estimator, metadata, .. } =
             ReplyOptions::from_chunks(read_chunks(input, base, locations)?.iter());
         let chunks = read_chunks(input, base, locations)?.iter().collect();
@@ -89,7 +92,8 @@ impl ChangeReply {
         base: FrameLocation,
         locations: &mut Vec<Location>,
     ) -> Result<ChangeReply, CodecError> {
-        let (reply, begun) = (read_reply_id(input)?, read_number(input)?);
+        let reply = read_reply_id(input)?;
+        let begun = read_number(input)?;
         let ordinal = input.u8()?;
         let read_note = |input: &mut Reader, locations: &mut Vec<Location>| match ordinal {
             END | FINISH => Ok(None),

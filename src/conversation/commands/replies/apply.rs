@@ -94,7 +94,8 @@ impl ChangeTo<'_> {
         let is_meant = |at: &usize| change.begun.is_none_or(|begun| begun == replies.list[*at].info.begun);
         let at = replies.position(&change.reply).filter(is_meant).ok_or(Rejection::NoSuchReply)?;
         let reply = &replies.list[at];
-        let (is_open, is_unfinished) = (reply.check_open().is_ok(), reply.is_unfinished());
+        let is_open = reply.check_open().is_ok();
+        let is_unfinished = reply.is_unfinished();
         let redacted = if self.entry.locations.is_empty() { None } else { reply.redacted };
         let note = change.note().and(self.entry.locations.last().copied());
         let effects = match &change.step {

@@ -20,8 +20,10 @@ impl ChangeTo<'_> {
         events: &Write,
         report: Option<Location>,
     ) -> Result<Effects, Stopped> {
-        let (reply, version_before) = (&self.conversation.replies.list[at], self.conversation.version);
-        let (continues, began_at) = (reply.continues, reply.details.as_ref().map(|details| details.began_at));
+        let reply = &self.conversation.replies.list[at];
+        let version_before = self.conversation.version;
+        let continues = reply.continues;
+        let began_at = reply.details.as_ref().map(|details| details.began_at);
         // The client may have appended the message itself, and redacted it since.
         let (redacted, appended) = match began_at {
             Some(began_at) => self.append_reply(events, continues, began_at)?,
@@ -37,7 +39,8 @@ impl ChangeTo<'_> {
         if began_at.is_some() && redacted.is_some() {
             status = ReplyStatus::Stopped;
         }
-        let (has_events, versions_made) = (!seqs.is_empty(), self.conversation.version - version_before);
+        let has_events = !seqs.is_empty();
+        let versions_made = self.conversation.version - version_before;
         let end = ReplyEnd { seqs, version: self.conversation.version() };
         if status != ReplyStatus::Completed {
             self.conversation.interrupt_calls(self.conversation.last_seq);
@@ -85,7 +88,8 @@ impl ChangeTo<'_> {
         let redactions = self.log().redacted(began_at + 1..)?;
         // A continued message has replaced its older revisions, so their redaction does not concern it.
         let is_redacted_meanwhile = |seq: &u64| Some(*seq) > continues && redactions.contains(seq);
-        let (mut plan, mut redacted) = (Plan::new(self.conversation), None);
+        let mut plan = Plan::new(self.conversation);
+        let mut redacted = None;
         plan.assign_seqs(events, |position| {
             let Some(revisions) = &revisions[position] else { return Ok(None) };
             let found = revisions.redacted().find(is_redacted_meanwhile);
@@ -120,7 +124,8 @@ impl ChangeTo<'_> {
         let from_seq = self.conversation.last_seq + 1;
         let mut effects = self.carry_out(plan, &events.messages);
         effects.sealed_changes.extend(sealed_changes);
-        let (kind, to_seq) = (RelationKind::Alternative, self.conversation.last_seq);
+        let kind = RelationKind::Alternative;
+        let to_seq = self.conversation.last_seq;
         if let Some(of_seq) = alternative
             && from_seq <= to_seq
         {
@@ -137,7 +142,8 @@ impl ChangeTo<'_> {
         {
             return Ok(None);
         }
-        let (first, mut count) = (rewound.at_or_after(last_before + 1), 0);
+        let first = rewound.at_or_after(last_before + 1);
+        let mut count = 0;
         for reply in &conversation.replies.list {
             if let (Some(end), Some(details)) = (&reply.info.end, &reply.details)
                 && rewound.at_or_before(self.log().last_seq_at(details.began_at)?) == last_before

@@ -179,7 +179,8 @@ proptest! {
     #[test]
     fn replies_behave_like_the_model(steps in prop::collection::vec((0..12_u8, 0..3_usize, 0..4_u64, 0..5_u64), 1..120)) {
         let mut rig = Rig::new();
-        let (mut model, mut last_seq) = (BTreeMap::<&str, Modelled>::new(), 0);
+        let mut model = BTreeMap::<&str, Modelled>::new();
+        let mut last_seq = 0;
         for (step, name, a, b) in steps {
             let name = ["a", "b", "c"][name];
             let is_replying = model.values().any(|reply| reply.seq.is_none());
@@ -378,7 +379,8 @@ fn a_message_that_was_redacted_meanwhile_does_not_come_back() {
     rig.real.apply(writing(events(Some((7, 1)))));
     rig.real.apply(Action::Redact { seq: 1, stand_in: text(0), at_version: None });
     let writer = rig.info("r").unwrap().writer;
-    let (events, note) = (Some(events(Some((7, 2)))), Some("report".into()));
+    let events = Some(events(Some((7, 2))));
+    let note = Some("report".into());
     let ended =
         rig.step("r", ReplyStep::End(EndReply { writer, next: None, failed: false, events, note })).unwrap();
     assert_eq!(
@@ -422,7 +424,8 @@ fn a_history_that_stops_a_reply_does_not_store_its_message_twice() {
         rig.real.apply(writing(events(Some((id, 1)))));
         rig.begin(BeginReply { continues, ..beginning("r") }).unwrap();
         rig.finish("r", events(Some((7, 2))));
-        let (messages, event_ids) = (vec![text(2), user()], vec![Some(EventId { id: 7, content }), None]);
+        let messages = vec![text(2), user()];
+        let event_ids = vec![Some(EventId { id: 7, content }), None];
         let history = writing(Write { messages, event_ids, replace: true, ..Write::default() });
         let outcome = rig.real.apply_if(Guard { stopped_at: Some(1), ..guard(IfReplying::Stop) }, history);
         assert!(matches!(&outcome, Outcome::Written(written) if written.seqs == seqs), "{outcome:?}");
@@ -543,7 +546,8 @@ fn only_a_sliding_expiry_waits_for_a_reply() {
 fn packing_keeps_the_record_small() {
     let mut rig = Rig::new();
     let writer = rig.begin(beginning("r")).unwrap().writer;
-    let (count, mut largest) = (3 * PACK_FROM as u64, 0);
+    let count = 3 * PACK_FROM as u64;
+    let mut largest = 0;
     for number in 0..count {
         rig.write_these("r", writer, number, &["x".into()]).next.unwrap();
         if let [ReplyNeed::Watch { pack_from: Some(from), .. }] = rig.needs()[..] {

@@ -35,7 +35,8 @@ impl ChangeTo<'_> {
     /// Rejects while a reply is open. For rewinds and for closing the conversation. `keeps` is the last event
     /// that the command relies on, if it names one.
     pub(crate) fn check_no_reply(&self, keeps: Option<u64>) -> Result<(), Rejection> {
-        let (command, open) = (self.entry.command, || self.conversation.replies.unfinished());
+        let command = self.entry.command;
+        let open = || self.conversation.replies.unfinished();
         // The events of a reply end its turn, whatever they are.
         if open().next().is_none() || matches!(command.action, Action::ChangeReply(_)) {
             return Ok(());
@@ -92,7 +93,8 @@ impl Conversation {
 
 /// Whether the user says something. Some providers put tool results into messages with the user's role.
 pub(crate) fn begins_turn(message: &NewMessage) -> bool {
-    let (mut says, mut has_result) = (false, false);
+    let mut says = false;
+    let mut has_result = false;
     for part in message.parts.iter().filter(|part| !is_silent(&part.kind)) {
         match part.tool {
             ToolRef::Result(id) if !is_whole_exchange(&part.kind) => has_result |= id.is_some(),

@@ -381,7 +381,8 @@ mod tests {
             facts.iter().map(|part| (part.kind.as_str().to_owned(), part.tool)).collect::<Vec<_>>()
         };
         let text = r#"{"type":"text","text":"41"}"#;
-        let (of_text, x) = ("tool_result".to_owned(), Some(tool_digest("x")));
+        let of_text = "tool_result".to_owned();
+        let x = Some(tool_digest("x"));
         assert_eq!(facts("tool", Some("\"x\""), "{}", &[text]), [(of_text.clone(), ToolRef::Result(x))]);
         let in_metadata = r#"{"a":[],"tool_call_id":"x"}"#;
         assert_eq!(

@@ -216,7 +216,8 @@ fn checkpoint_entries() -> Vec<CheckpointEntry> {
 }
 
 fn commands_of_checkpoints() -> Vec<(&'static str, Command)> {
-    let (cursor, create) = (CheckpointCursor { epoch: 5, number: 300 }, Some(timed(NewExpiry::Never)));
+    let cursor = CheckpointCursor { epoch: 5, number: 300 };
+    let create = Some(timed(NewExpiry::Never));
     let write = WriteCheckpoints { cursor, remove: [3].into(), add: checkpoint_entries(), create };
     let checkpoints = Some(RestoredCheckpoints { is_reset: true, entries: checkpoint_entries() });
     vec![
@@ -459,7 +460,8 @@ fn restored() -> Restore {
 }
 
 fn restored_keys() -> RestoredKeys {
-    let (body, at_ms) = ([6; 16], 1_700_000_000_200);
+    let body = [6; 16];
+    let at_ms = 1_700_000_000_200;
     let record =
         IdempotencyRecord { first_seq: 1, count: 2, version: 2, body, at_ms, created: false, rewound: None };
     RestoredKeys { after: 0, keys: vec![([5; 16], record)] }

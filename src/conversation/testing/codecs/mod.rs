@@ -129,7 +129,8 @@ fn with_pins() -> Conversation {
 fn encodings_have_not_changed() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testing/golden_bytes.txt");
     let real = rich();
-    let (body, at_ms) = ([5; 16], 1_700_000_000_000);
+    let body = [5; 16];
+    let at_ms = 1_700_000_000_000;
     let record = IdempotencyRecord {
         first_seq: 300,
         count: 2,

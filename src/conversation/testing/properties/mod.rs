@@ -154,7 +154,8 @@ impl Pair {
         let mut summaries = self.model.summaries_at(version);
         summaries.retain(|(from, to, said)| (*from..=*to).contains(&seq) && !said.is_empty());
         let summaries = summaries.iter().map(|(from, to, _)| (*from, *to)).collect();
-        let (index, version) = (self.real.index, self.outer(version));
+        let index = self.real.index;
+        let version = self.outer(version);
         assert_eq!(outcome, Outcome::Redacted { index, version, summaries });
     }
 
@@ -336,7 +337,8 @@ impl Pair {
     }
 
     fn rewind(&mut self, to: i64, once: bool) {
-        let (version, last_seq) = (self.model.version(), self.model.events.len() as u64);
+        let version = self.model.version();
+        let last_seq = self.model.events.len() as u64;
         let scaled = u64::try_from(to).map(|to| (to * (last_seq + 1)).div_ceil(1_000));
         let to_seq = scaled.map_or(to, |seq| seq as i64);
         let key = (u128::MAX - u128::from(self.real.index)).to_le_bytes();
@@ -385,13 +387,15 @@ impl Pair {
         let last_seq = self.model.events.len() as u64;
         let scaled = |bound: Option<u64>| bound.map(|bound| (bound * (last_seq + 1)).div_ceil(1_000));
         let range = CompactRange { from: scaled(from), to: scaled(to) };
-        let (said, if_version) = (replacement.clone(), None);
+        let said = replacement.clone();
+        let if_version = None;
         let outcome = self.real.apply(match read.map(|read| self.outer(read)) {
             None => Action::Compact { range, replacement: said, if_version },
             read_version => Action::Summarise { range, replacement: said, if_version, read_version },
         });
         let read = read.unwrap_or(self.model.version());
-        let (from, to) = (range.from.unwrap_or(1), range.to.unwrap_or(self.model.last_seq_at(read)));
+        let from = range.from.unwrap_or(1);
+        let to = range.to.unwrap_or(self.model.last_seq_at(read));
         let is_stale = self.model.items[read as usize + 1..].iter().any(|item| match *item {
             ModelItem::Compaction { from: f, to: t, .. } | ModelItem::Rewound { from: f, to: t } => {
                 f <= to && from <= t
@@ -428,7 +432,8 @@ impl Pair {
     /// Trimming must follow its rules whatever is asked for. The model does not know trimming, so all reads
     /// must stay the same.
     fn trim(&mut self, archived: u64, keep: u64, upto: u64) {
-        let (version, last_seq) = (self.model.version(), self.model.events.len() as u64);
+        let version = self.model.version();
+        let last_seq = self.model.events.len() as u64;
         let watermark = self.outer(version * archived / 1_000);
         let conversation = self.real.conversation.as_mut().unwrap();
         self.real.index += 1;
@@ -505,7 +510,9 @@ fn versions_are_found_among_many_sealed_changes() {
     assert!(pair.real.current().sealed_change_runs() > 5);
     pair.check_history();
     for after in 0..pair.model.version() {
-        let (conversation, id, store) = (pair.real.current(), &pair.real.id, &pair.real.store);
+        let conversation = pair.real.current();
+        let id = &pair.real.id;
+        let store = &pair.real.store;
         let items = changes_after(conversation, id, store, pair.outer(after), 2, u64::MAX).unwrap();
         assert_eq!(items[0].version(), pair.outer(after + 1));
         let event = items[0].event().is_some();

@@ -253,7 +253,8 @@ impl Pair {
 
     /// Pages without rewound events, from the record in memory and from one that was just read.
     fn check_transcript(&self) {
-        let (id, store) = (&self.real.id, &self.real.store);
+        let id = &self.real.id;
+        let store = &self.real.store;
         let decoded = Conversation::decode(self.real.current().encode()).unwrap();
         for (conversation, newest_first) in [(self.real.current(), false), (&decoded, true)] {
             let mut expected = self.model.transcript_at(self.model.version());
@@ -274,7 +275,9 @@ impl Pair {
     }
 
     fn check_changes(&self) {
-        let (conversation, id, store) = (self.real.current(), &self.real.id, &self.real.store);
+        let conversation = self.real.current();
+        let id = &self.real.id;
+        let store = &self.real.store;
         let version = self.model.version();
         let of_earlier_generation = changes_after(conversation, id, store, 0, 1_000_000, u64::MAX).unwrap();
         assert_eq!(

@@ -99,7 +99,8 @@ pub(super) struct Backlog {
 impl Backlog {
     /// With `any_gain`, it ends with the first turn before which a summary gains something.
     pub(super) fn read(compactor: &Compactor<'_>, any_gain: bool) -> Result<Backlog, HistoryError> {
-        let (view, limits) = (compactor.planner.view, compactor.limits);
+        let view = compactor.planner.view;
+        let limits = compactor.limits;
         let mut events = view.log.events();
         let system = view.leading_system()?;
         let first_seq = system.map_or(1, |(seq, _)| seq + 1);
@@ -109,7 +110,8 @@ impl Backlog {
         let kept_from = compactor.kept_from(compactor.keep_tokens);
         let mut next = first_seq;
         while next <= view.last_seq {
-            let (seq, covering) = (next, view.covering(next));
+            let seq = next;
+            let covering = view.covering(next);
             next = covering.map_or(seq, |summary| summary.to_seq) + 1;
             let boundary = match covering {
                 Some(summary) if summary.is_rewound() => None,
@@ -139,7 +141,8 @@ impl Backlog {
 
     /// Whether a step can be taken without reading beyond the last entry, which is this boundary.
     fn has_step(&self, compactor: &Compactor<'_>, boundary: Boundary) -> bool {
-        let (last, limits) = (self.entries.len() - 1, compactor.limits);
+        let last = self.entries.len() - 1;
+        let limits = compactor.limits;
         if boundary == Boundary::Turn {
             return compactor.gains(self.of(0, last), true);
         }
@@ -186,7 +189,8 @@ impl Backlog {
         limits: SummaryInputLimits,
     ) -> Option<Boundary> {
         let boundary = self.entries.last().is_some_and(|last| last.side.is_none()).then_some(Boundary::Turn);
-        let (seq, before) = (summary.from_seq, self.totals);
+        let seq = summary.from_seq;
+        let before = self.totals;
         self.entries.push(Entry { seq, side: None, is_plain: false, boundary, before });
         self.totals.summaries += 1;
         self.totals.left_out += u64::from(is_left_out);
@@ -207,7 +211,8 @@ impl Backlog {
     ) -> Result<Option<Boundary>, HistoryError> {
         let meta = events.get(seq)?;
         let Some(side) = meta.side() else { return Ok(None) };
-        let (is_plain, before) = (meta.tool_use() == ToolUse::None, self.totals);
+        let is_plain = meta.tool_use() == ToolUse::None;
+        let before = self.totals;
         self.totals.live += 1;
         self.totals.live_tokens += u64::from(meta.token_count);
         self.add_source(seq, meta, SourceKind::Message, limits);
@@ -248,7 +253,8 @@ fn is_result_ahead(seq: u64, view: &View<'_>, events: &mut Events<'_>) -> Result
 /// Estimates the tokens of a message in a summary input.
 fn cost(meta: &MessageMeta, limits: SummaryInputLimits) -> u64 {
     let of_part = |part: &StoredPart| {
-        let (kind, tokens) = (&part.kind, u64::from(part.tokens));
+        let kind = &part.kind;
+        let tokens = u64::from(part.tokens);
         match part.tool {
             _ if is_silent(kind) || is_reasoning(kind) => 0,
             _ if is_whole_exchange(kind) => tokens.min(2 * limits.tool) + 2 * TOOL_LABEL_TOKENS,

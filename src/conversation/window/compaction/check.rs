@@ -62,7 +62,8 @@ pub fn check_summary(
     draft: &SummaryDraft,
 ) -> Result<Option<Harm>, PlanError> {
     let view = View::current(Log::new(conversation, id, history));
-    let (from_seq, to_seq) = (draft.from_seq, draft.to_seq.unwrap_or(view.last_seq));
+    let from_seq = draft.from_seq;
+    let to_seq = draft.to_seq.unwrap_or(view.last_seq);
     if from_seq == 0 || from_seq > to_seq || to_seq > view.last_seq {
         return Ok(None);
     }

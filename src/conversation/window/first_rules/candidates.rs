@@ -246,7 +246,8 @@ impl<'a> Candidates<'a> {
 
     /// Joins two groups. The members of the smaller one move.
     fn join(&mut self, a: u32, b: u32) {
-        let (mut from, mut into) = (self.group_of(a), self.group_of(b));
+        let mut from = self.group_of(a);
+        let mut into = self.group_of(b);
         if from == into {
             return;
         }

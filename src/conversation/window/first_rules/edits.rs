@@ -179,7 +179,8 @@ impl<'a> Editor<'a> {
             }
             // Removed, because all results of this call are newer, so it is not looked up again.
             let key = (seq, index as u32);
-            let (resolved, unresolved) = (self.resolved.remove(&key), self.unresolved.remove(&key));
+            let resolved = self.resolved.remove(&key);
+            let unresolved = self.unresolved.remove(&key);
             if resolved {
                 continue;
             }

@@ -101,7 +101,8 @@ fn any_message() -> impl Strategy<Value = (Format, String)> {
             [start, part, end] => format!("{start}{}{end}", vec![*part; more + 1].join(",")),
             _ => template.to_owned(),
         };
-        let (mut values, mut texts) = (values.iter().cycle(), texts.iter().cycle());
+        let mut values = values.iter().cycle();
+        let mut texts = texts.iter().cycle();
         let fill = |symbol| match symbol {
             '~' => values.next().cloned().unwrap_or_default(),
             '\'' => texts.next().cloned().unwrap_or_default(),

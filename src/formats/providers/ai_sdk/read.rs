@@ -15,7 +15,8 @@ impl<'a> Reader<'a> {
         // Version 4 of the SDK nests the fields.
         part.open("toolInvocation");
         let is_native = self.target.format == Format::AiSdk;
-        let (id, state) = (part.text(&["toolCallId"]), part.text(&["state"]).unwrap_or_default());
+        let id = part.text(&["toolCallId"]);
+        let state = part.text(&["state"]).unwrap_or_default();
         let name =
             part.text(&["toolName"]).unwrap_or_else(|| kind.trim_start_matches("tool-").to_owned().into());
         let input = part.any(&["input", "args", "rawInput"]).unwrap_or("{}");

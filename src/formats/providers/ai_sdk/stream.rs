@@ -255,9 +255,11 @@ impl<'c> Reply<'c> {
 
     fn drop_unfinished(&mut self, is_interrupted: bool, ending: Finish) {
         // From the end, because unsigned reasoning stays if it led to a call.
-        let (mut is_last, mut led_to_call) = (true, false);
+        let mut is_last = true;
+        let mut led_to_call = false;
         for (at, part) in self.parts.iter_mut().enumerate().skip(self.stored).rev() {
-            let (state, is_call) = (part.get("state").map(inner), part.has("toolCallId"));
+            let state = part.get("state").map(inner);
+            let is_call = part.has("toolCallId");
             let stays = match part.kind() {
                 "text" => part.has("text") || state == Some("done") || !is_interrupted,
                 "reasoning" if is_interrupted && at >= self.settled && !led_to_call => {

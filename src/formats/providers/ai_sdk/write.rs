@@ -139,7 +139,8 @@ fn write_result(out: &mut Out, outcome: &CallOutcome<'_>) {
         });
         return entry(out, &[&json]);
     }
-    let (id, name) = (literal(&outcome.id), literal(&outcome.name));
+    let id = literal(&outcome.id);
+    let name = literal(&outcome.name);
     entry(out, &["{\"type\":\"tool-result\",\"toolCallId\":", &id, ",\"toolName\":", &name, ",\"output\":"]);
     let is_denied =
         outcome.permitted.as_ref().is_some_and(|approval| get_field(approval, "approved") == Some("false"));

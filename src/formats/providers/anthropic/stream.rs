@@ -46,7 +46,8 @@ struct Block {
 fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     let mut message = PartialJson::Absent;
     // The block that follows an incomplete one has the same index, so the key counts those too.
-    let (mut blocks, mut incomplete) = (BTreeMap::<(usize, usize), Block>::new(), 0);
+    let mut blocks = BTreeMap::<(usize, usize), Block>::new();
+    let mut incomplete = 0;
     for chunk in response.chunks {
         let get = |name| field(chunk, &[name]).filter(|json| json.starts_with('{')).unwrap_or("{}");
         let at = (incomplete, index(chunk, "index"));
@@ -77,7 +78,8 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     report.set_model(message.get("model"));
     report.usage = message.has("usage").then(|| Usage::read(&message.at("usage").to_string()));
 
-    let (ending, last) = (report.finish_reason, blocks.keys().next_back().copied());
+    let ending = report.finish_reason;
+    let last = blocks.keys().next_back().copied();
     let finished = blocks
         .into_iter()
         .filter_map(|(at, block)| block.finish(response.is_interrupted, ending, Some(at) == last));

@@ -41,7 +41,8 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
 }
 
 fn write_turn(out: &mut Out, turn: &Turn<'_>) {
-    let (mut document, mut text) = (false, false);
+    let mut document = false;
+    let mut text = false;
     match &turn.content {
         TurnContent::Results(results) => results.iter().for_each(|outcome| write_result(out, outcome)),
         TurnContent::Text(text) => untyped_text(out, text),

@@ -31,7 +31,8 @@ pub(super) fn check(request: &Value, faults: &mut Faults) {
         let parts = list(content, "parts");
         faults.check(!parts.is_empty(), "contents.parts must not be empty");
         parts.iter().for_each(|part| check_part(part, faults));
-        let (calls, results) = (names(parts, "functionCall"), names(parts, "functionResponse"));
+        let calls = names(parts, "functionCall");
+        let results = names(parts, "functionResponse");
         faults.check(
             before == results,
             "the function response parts must be those of the function call parts of the turn before",

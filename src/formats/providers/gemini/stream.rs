@@ -46,7 +46,8 @@ fn finish_reason(candidate: &str) -> Option<&str> {
 }
 
 fn cue(chunk: &str) -> Cue<'_> {
-    let (mut cue, mut has_failed) = (Cue { has_role: true, ..Cue::default() }, false);
+    let mut cue = Cue { has_role: true, ..Cue::default() };
+    let mut has_failed = false;
     for (name, value) in given(chunk) {
         match &*name {
             "responseId" | "response_id" => cue.id = Some(value),
@@ -74,7 +75,8 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     describe(response.chunks, report);
     let mut all: Vec<PartialJson> = Vec::new();
     // A call whose arguments are still coming, and whether the last part is a text that may grow.
-    let (mut open, mut may_grow) = (None::<PartialJson>, false);
+    let mut open = None::<PartialJson>;
+    let mut may_grow = false;
     for part in response.chunks.iter().flat_map(|chunk| parts(chunk)) {
         let is_thought = get(part, "thought") == Some("true");
         let text =
@@ -136,7 +138,8 @@ fn describe(chunks: &[&str], report: &mut Report) {
 /// Adds the sources of grounding, and those of recited passages.
 fn add_sources(chunks: &[&str], sources: &mut Sources) {
     // Each grounding chunk, and each source with the object that has the offsets of a passage.
-    let (mut grounds, mut cited) = (Vec::new(), Vec::new());
+    let mut grounds = Vec::new();
+    let mut cited = Vec::new();
     for candidate in chunks.iter().filter_map(|chunk| candidate(chunk)) {
         let grounding = get(candidate, "groundingMetadata").unwrap_or_default();
         // Indexes count across the stream, unless it repeats the list.
@@ -175,7 +178,8 @@ fn code_points_at(chunks: &[&str], offsets: impl Iterator<Item = usize>) -> BTre
         let pieces: Vec<_> = chunks.iter().filter_map(|chunk| text_delta(chunk)).collect();
         let text = concatenated(pieces.iter().map(|piece| &**piece));
         let text = content(&text).unwrap_or_default();
-        let (mut starts, mut passed) = (text.char_indices().peekable(), 0);
+        let mut starts = text.char_indices().peekable();
+        let mut passed = 0;
         for (offset, code_points) in &mut found {
             while starts.next_if(|(start, _)| start < offset).is_some() {
                 passed += 1;

@@ -155,7 +155,8 @@ impl<'c> Call<'c> {
             return Relation::Another;
         }
         let Some(whole) = self.whole else { return Relation::Continues };
-        let (empty, begins_object) = (digest("{}"), piece.arguments.trim_start().starts_with('{'));
+        let empty = digest("{}");
+        let begins_object = piece.arguments.trim_start().starts_with('{');
         match piece.whole {
             // A model may well make the same call twice.
             Some(same) if same == whole && is_anonymous && self.pieces == 1 && !may_sum_up => {

@@ -31,7 +31,10 @@ fn first_of(choices: &str) -> Option<&str> {
 }
 
 fn cue(chunk: &str) -> Cue<'_> {
-    let (mut cue, mut choice, mut has_failed, mut has_output) = (Cue::default(), "", false, false);
+    let mut cue = Cue::default();
+    let mut choice = "";
+    let mut has_failed = false;
+    let mut has_output = false;
     for (name, value) in given(chunk) {
         match &*name {
             "id" => cue.id = Some(value),
@@ -119,7 +122,10 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
 
 /// Records the fields of the chunks other than their choices.
 fn describe(chunks: &[&str], report: &mut Report) {
-    let (mut model, mut counts, mut results, mut urls) = (None, None, None, None);
+    let mut model = None;
+    let mut counts = None;
+    let mut results = None;
+    let mut urls = None;
     for (name, value) in chunks.iter().flat_map(|chunk| given(chunk)).filter(|(_, value)| !is_empty(value)) {
         match &*name {
             "model" => model = Some(value),

@@ -10,9 +10,12 @@ pub(super) fn check(request: &Value, faults: &mut Faults) {
     faults.check(only(request, &["input"]), "unknown fields of the request");
     let items = list(request, "input");
     faults.check(!items.is_empty(), "input: must not be empty");
-    let (mut open, mut seen, mut reasons) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let mut open = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut reasons = BTreeSet::new();
     for (at, item) in items.iter().enumerate() {
-        let (kind, id) = (text(item, "type"), text(item, "id"));
+        let kind = text(item, "type");
+        let id = text(item, "id");
         let nulls = item.as_object().is_some_and(|item| item.values().any(Value::is_null));
         faults.check(!nulls, "expected a value, but got null instead");
         faults.check(id.is_empty() || seen.insert(id), "duplicate item found with id");

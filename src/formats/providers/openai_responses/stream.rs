@@ -67,7 +67,8 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
         }
     }
     // From the end, because unsigned reasoning stays only with what it led to.
-    let (mut kept, mut has_call) = (Vec::<PartialJson>::new(), false);
+    let mut kept = Vec::<PartialJson>::new();
+    let mut has_call = false;
     for (position, item) in output.into_values().rev().enumerate() {
         let Some(item) = item.finish(report.finish_reason, position == 0) else { continue };
         // Reasoning that only refers to what OpenAI has stored stays, since later items are bound to it.

@@ -137,7 +137,8 @@ fn a_last_call_that_the_provider_cut_is_left_out_even_if_its_json_is_valid() {
 #[test]
 fn pieces_are_joined_into_the_calls_that_the_model_made() {
     // Each piece has an ID, a name and arguments. All have the index 0, and the last has the finish reason.
-    let (one, two) = (r#"{"n":1}"#, r#"{"n":2}"#);
+    let one = r#"{"n":1}"#;
+    let two = r#"{"n":2}"#;
     for (pieces, expected) in [
         (&[("", "f", one), ("", "f", two), ("", "g", "")][..], &[("f", one), ("f", two), ("g", "")][..]),
         (

@@ -31,7 +31,9 @@ pub(crate) fn streams() -> Vec<Recorded> {
         let mut lines = block.lines().filter(|line| !line.is_empty());
         let name = lines.next().unwrap();
         let format = ReplyFormat::parse(name.split(' ').next().unwrap()).unwrap();
-        let (mut chunks, mut expected, mut report) = (Vec::new(), Vec::new(), None);
+        let mut chunks = Vec::new();
+        let mut expected = Vec::new();
+        let mut report = None;
         for line in lines {
             match line.split_once(' ').filter(|_| !line.starts_with(['{', '"', '!'])) {
                 Some(("report", json)) => report = Some(json),
@@ -79,7 +81,8 @@ fn next_request(format: ReplyFormat, messages: &[String], target: Format) -> Str
     let reply = messages.iter().map(|message| stored(message, format.of_messages()));
     let bodies: Vec<String> = [user.clone()].into_iter().chain(reply).chain([user]).collect();
     let shown = bodies.iter().zip(1..).map(|(body, seq)| Shown { seq, to_seq: None, body: body.as_bytes() });
-    let (shown, mut json) = (shown.collect::<Vec<_>>(), Vec::new());
+    let shown = shown.collect::<Vec<_>>();
+    let mut json = Vec::new();
     request(RequestInput { messages: &shown, rebound: 0, cut_to: None }, target.into())
         .unwrap()
         .write(&mut json);
@@ -115,7 +118,8 @@ fn text_in(format: ReplyFormat, messages: &[String]) -> String {
 
 /// The text that a reader shows after these chunks.
 fn text_of_reader(format: ReplyFormat, chunks: &[&str]) -> String {
-    let (mut attempts, mut shown) = (Attempts::new(format), Vec::new());
+    let mut attempts = Attempts::new(format);
+    let mut shown = Vec::new();
     for (chunk, number) in chunks.iter().zip(0..) {
         if let Some(replaced) = attempts.see(number, chunk) {
             shown.retain(|(number, _)| !replaced.contains(number));
@@ -201,7 +205,8 @@ fn a_reply_is_cut_to_any_size_and_its_text_goes_last() {
             assert_eq!(cut.is_cut, content(&cut.messages) != content(&whole), "{name}, {max_bytes}");
             let is_marked = |message: &String| value(message)["metadata"]["interrupted"] == "too_large";
             assert!(cut.messages.iter().all(|message| is_marked(message) == cut.is_cut));
-            let (text, all) = (text_in(format, &cut.messages), text_in(format, &whole));
+            let text = text_in(format, &cut.messages);
+            let all = text_in(format, &whole);
             assert!(all.starts_with(&text), "{name}, {max_bytes}: {text}");
             assert!(text == all || text.len() * 3 + 600 > max_bytes, "{name}, {max_bytes}: {cut:?}");
             check_next_request(format, &cut.messages);
@@ -223,10 +228,8 @@ fn too_many_parts_or_items_are_cut() {
     output.push(
         json!({"type": "message", "role": "assistant", "content": [{"type": "output_text", "text": "Hi"}]}),
     );
-    let (format, last) = (
-        ReplyFormat::Of(Format::OpenaiResponses),
-        json!({"type": "response.completed", "response": {"output": output}}),
-    );
+    let format = ReplyFormat::Of(Format::OpenaiResponses);
+    let last = json!({"type": "response.completed", "response": {"output": output}});
     let cut = assembly(format, None).of([&*last.to_string()]);
     assert_eq!((cut.is_cut, cut.messages.len(), &*text_in(format, &cut.messages)), (true, 100, "Hi"));
 }
@@ -250,7 +253,8 @@ fn metadata_is_merged_and_numbers_keep_their_digits() {
 #[test]
 fn chunks_are_framed_as_their_provider_does() {
     let framed = |name, chunk, interrupted| {
-        let (format, mut out) = (ReplyFormat::parse(name).unwrap(), Vec::new());
+        let format = ReplyFormat::parse(name).unwrap();
+        let mut out = Vec::new();
         format.write_event(&mut out, "r", 0, chunk);
         format.write_end(&mut out, interrupted);
         String::from_utf8(out).unwrap()

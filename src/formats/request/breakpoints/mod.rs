@@ -199,7 +199,8 @@ impl Request<'_> {
 
     /// Collects the edits that leave the chosen breakpoints, none of which lasts more than `longest`.
     fn edit(&mut self, planner: &mut Planner<'_>, longest: CacheTtl) {
-        let (speller, edits) = (planner.speller, &mut planner.edits);
+        let speller = planner.speller;
+        let edits = &mut planner.edits;
         let mut later = CacheTtl::FiveMinutes;
         planner.candidates.sort_by_key(|candidate| (candidate.site, candidate.end));
         for candidate in planner.candidates.iter().rev() {
@@ -266,7 +267,8 @@ impl<'j> Planner<'j> {
             planner.add_stored(Site::System);
         }
         // Every spelling begins like this, and few messages have it.
-        let (finder, mut from) = (memmem::Finder::new("\"cache"), head.end);
+        let finder = memmem::Finder::new("\"cache");
+        let mut from = head.end;
         while let Some(found) = finder.find(&speller.json[from..]) {
             let next = entries.partition_point(|entry| entry.offset <= from + found);
             planner.add_stored(Site::Entry(next - 1));
@@ -292,7 +294,8 @@ impl<'j> Planner<'j> {
             _ => spelling::find([self.system]),
         };
         for stored in found {
-            let (end, place) = (self.speller.range(stored.holder).end, self.speller.better_place(&stored));
+            let end = self.speller.range(stored.holder).end;
+            let place = self.speller.better_place(&stored);
             let is_taken = |place: Place<'_>| {
                 let end = self.speller.range(place.block).end;
                 self.candidates

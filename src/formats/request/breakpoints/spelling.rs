@@ -63,7 +63,8 @@ fn find_in<'j>(json: &'j str, depth: usize, found: &mut Vec<Stored<'j>>) {
         let names = ["cache_control", "cachePoint"];
         field.value.starts_with('{') && names.iter().any(|name| is_spelling(&field.name, name))
     };
-    let (mut fields, has_parts) = (Vec::new(), kind(json) == "content");
+    let mut fields = Vec::new();
+    let has_parts = kind(json) == "content";
     for field in fields_of(json) {
         if field.name == "providerOptions" {
             let providers = fields_of(field.value).filter(|provider| provider.value.starts_with('{'));

@@ -36,7 +36,8 @@ impl<'a> Reader<'a> {
 
     /// Whether a field goes into the request. Adds a note if leaving it out loses information.
     fn keeps(&mut self, field: &Field<'a>, speaker: Speaker) -> bool {
-        let (source, format) = (&mut self.source, self.target.format);
+        let source = &mut self.source;
+        let format = self.target.format;
         let name = &*field.name;
         let is_value = || source.sent_as == Some(SentAs::Beside) && !field.value.starts_with(['"', '[']);
         if name == "content" && speaker != Speaker::Tool && is_value() {
@@ -79,7 +80,8 @@ impl<'a> Reader<'a> {
     /// Returns the `name` field for the request, if its format has one. Otherwise puts the name before the
     /// text, or notes that it is left out.
     fn name(&mut self, json: &'a str, speaker: Speaker, own_content: &mut Content<'a>) -> Option<String> {
-        let (seq, name) = (self.source.seq, content(json).filter(|name| !name.is_empty())?);
+        let seq = self.source.seq;
+        let name = content(json).filter(|name| !name.is_empty())?;
         // A strict request joins the messages of several speakers.
         if self.target.format == Format::OpenaiChat && (!self.target.strict || speaker == Speaker::Tool) {
             let is_rejected = |char: char| char.is_whitespace() || "<|\\/>".contains(char);

@@ -208,7 +208,8 @@ impl<'a> Reader<'a> {
         let mut part = mem::take(&mut self.part);
         let mut prose = Prose::new(self.source.format() == Some(Format::Gemini));
         while walk.has_item() {
-            let (start, first) = (walk.next_start(), pieces.len());
+            let start = walk.next_start();
+            let first = pieces.len();
             if let Some(text) = plain_text(walk) {
                 pieces.push(MessagePart::made(Block::Text(Cow::Borrowed(text))));
             } else if part.refill(walk) {

@@ -14,7 +14,8 @@ use crate::{Format, shape};
 impl<'a> Reader<'a> {
     /// Whether a part has the shape of the request's format.
     pub(super) fn is_native(&mut self, kind: &str, part: &Object<'a>) -> bool {
-        let (source, format) = (&mut self.source, self.target.format);
+        let source = &mut self.source;
+        let format = self.target.format;
         // Version 4 of the AI SDK has `args` and `result`, which later ones reject.
         if kind == "tool-call" && !part.has("input") || kind == "tool-result" && !part.has("output") {
             return false;

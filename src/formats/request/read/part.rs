@@ -32,7 +32,8 @@ impl<'a> Reader<'a> {
     /// Reads a part, and adds to `out` what goes into the request: nothing, the part, or the content of a
     /// wrapper.
     pub(super) fn part(&mut self, raw: &'a str, part: &mut Object<'a>, out: &mut Vec<MessagePart<'a>>) {
-        let (seq, kind) = (self.source.seq, part.text(&["type"]).unwrap_or_default());
+        let seq = self.source.seq;
+        let kind = part.text(&["type"]).unwrap_or_default();
         let is_item = self.source.sent_as == Some(SentAs::Item) && kind != "text"
             || self.source.sent_as.is_none() && shape::is_item(&kind);
         if !is_item && self.interface_part(kind.clone(), part, out) {
@@ -121,7 +122,8 @@ impl<'a> Reader<'a> {
     ) -> Result<Option<Block<'a>>, Unknown> {
         if is_wrapper(kind, part) && nesting.depth < DEPTH_MAX {
             part.open("source");
-            let (before, inside) = (out.len(), Nesting { is_native: false, depth: nesting.depth + 1 });
+            let before = out.len();
+            let inside = Nesting { is_native: false, depth: nesting.depth + 1 };
             if let Some(guarded) = part.any(&["guardContent"]) {
                 self.nested(guarded, inside, out);
             } else if let Some(content) = part.any(&["content"]) {

@@ -135,7 +135,8 @@ impl<'a> Reader<'a> {
         let mut failed = part.is("is_error", "true")
             || matches!(part.any(&["status"]), Some(r#""error""# | r#""failed""#));
         let given = part.any(&["content", "output", "response", "result", "payload", "tools", "text"]);
-        let (mut output, mut list) = (Output::of(given.unwrap_or(NO_TEXT)), given);
+        let mut output = Output::of(given.unwrap_or(NO_TEXT));
+        let mut list = given;
         let object = given.and_then(Object::read).unwrap_or_default();
         match kind {
             "mcp_approval_response" => {
@@ -207,7 +208,8 @@ impl<'a> Reader<'a> {
         if !is_certain && !all().next().is_some_and(is_typed) {
             return;
         }
-        let (mut pieces, mut is_content) = (Vec::new(), is_certain);
+        let mut pieces = Vec::new();
+        let mut is_content = is_certain;
         all().for_each(|item| is_content |= self.nested(item, Nesting { is_native, depth: 1 }, &mut pieces));
         if is_content {
             let count = pieces.len();

@@ -114,8 +114,8 @@ impl<'a> Calls<'a> {
             return;
         };
         let Block::ToolResult(result) = &piece.block else { return };
-        let (has_id, has_name) =
-            (result.id.as_ref() == Some(&call.id), result.name.as_ref() == Some(&call.name));
+        let has_id = result.id.as_ref() == Some(&call.id);
+        let has_name = result.name.as_ref() == Some(&call.name);
         let format = self.target.format;
         // In these formats, a translated call is a function call, and its result must be a function's output.
         // So the result is translated too.
@@ -230,7 +230,9 @@ mod tests {
     fn long_ids_are_told_apart_by_their_digest() {
         let mut ids = Calls::new(Format::OpenaiChat.into());
         let mut long = |end| ids.unique_id(Some(format!("{}{end}", "x".repeat(300)).into()));
-        let (one, two, again) = (long(1), long(2), long(2));
+        let one = long(1);
+        let two = long(2);
+        let again = long(2);
         assert!(one != two && two != again && [&one, &two, &again].iter().all(|id| id.len() <= 40));
         assert_eq!(ids.unique_id(Some("a.b:1".into())), "a.b:1");
         let digest = xxh3_64("näher".as_bytes()) as u32;

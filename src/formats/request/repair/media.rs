@@ -41,12 +41,14 @@ pub(super) fn fit<'a>(
     cut_to: Option<f64>,
     notes: &mut Notes<'a>,
 ) -> u64 {
-    let (limits, mut attached) = (&format.provider().media, Vec::new());
+    let limits = &format.provider().media;
+    let mut attached = Vec::new();
     each_media(arranged, |at, speaker, piece| {
         let seq = messages[at].seq;
         let Block::Media(media) = &mut piece.block else { return false };
         notes.dependencies.add_limited(seq);
-        let (kind, bytes) = (media.kind, media.bytes());
+        let kind = media.kind;
+        let bytes = media.bytes();
         let side = match &media.body {
             Body::Base64(data)
                 if matches!(format, Format::Anthropic | Format::Bedrock) && kind == Kind::Image =>
@@ -80,7 +82,8 @@ pub(super) fn fit<'a>(
         limits.documents,
         share,
     ));
-    let (mut attached, mut names) = (attached.iter(), Names::default());
+    let mut attached = attached.iter();
+    let mut names = Names::default();
     each_media(arranged, |at, _, piece| {
         if attached.next().is_some_and(|media| media.is_displaced) {
             replace(piece, messages[at].seq, Change::DisplacedMedia, notes);
@@ -142,7 +145,8 @@ fn correct_type<'a>(
     notes: &mut Notes<'a>,
 ) -> bool {
     let Block::Media(media) = &mut piece.block else { return false };
-    let (mime, extension) = (media.mime.clone(), media.extension().unwrap_or_default());
+    let mime = media.mime.clone();
+    let extension = media.extension().unwrap_or_default();
     let is_wrong = piece.is_native && media.is_mislabelled && media.kind == Kind::Image;
     let is_image_part = || kind(&piece.raw) == "image" || get_field(&piece.raw, "image").is_some();
     match format {
@@ -191,7 +195,9 @@ fn replace<'a>(piece: &mut MessagePart<'a>, seq: u64, change: Change, notes: &mu
 fn displace(attached: &mut [Attached], kind: Kind, limit: usize, share: f64) -> Option<usize> {
     let mut all: Vec<&mut Attached> = attached.iter_mut().filter(|media| media.kind == kind).collect();
     all.sort_by_key(|media| media.at);
-    let (mut oldest, mut large, mut displaced_by) = (0, 0, None);
+    let mut oldest = 0;
+    let mut large = 0;
+    let mut displaced_by = None;
     let most = |large: usize| if large > 0 { FEW_IMAGES } else { limit } as f64;
     for end in 1..=all.len() {
         let at = all[end - 1].at;

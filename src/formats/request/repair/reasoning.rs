@@ -60,7 +60,8 @@ pub(super) fn drop_stranded(turns: &mut [Turn<'_>], messages: &[Message<'_>], fo
 /// This also overwrites [`Turn::follows`] with whether the turn's message keeps its id.
 pub(super) fn drop_stale_ids<'a>(turns: &mut [Turn<'a>], messages: &[Message<'a>], notes: &mut Notes<'a>) {
     // An item keeps its id if nothing before it is missing, or if its reasoning is in the same round.
-    let (mut is_complete, mut has_reasoning) = (true, false);
+    let mut is_complete = true;
+    let mut has_reasoning = false;
     let mut seen = BTreeSet::new();
     for turn in turns {
         let message = &messages[turn.at];

@@ -57,7 +57,9 @@ fn is_results(turn: &Turn<'_>) -> bool {
 fn kept_calls(turns: &mut [Turn<'_>], may_wait: bool) -> BTreeSet<usize> {
     let last_round = turns[..turns.len() - 1].iter().rposition(is_results).map_or(0, |at| at + 1);
     let older = pieces(&mut turns[..last_round]).count();
-    let (mut waiting, mut callers, mut kept) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+    let mut waiting = BTreeMap::new();
+    let mut callers = BTreeSet::new();
+    let mut kept = BTreeSet::new();
     for (index, piece) in pieces(turns).enumerate() {
         match &piece.block {
             Block::Served(Served::Call(id)) => _ = waiting.entry(id.to_string()).or_insert(index),

@@ -27,7 +27,8 @@ struct Planned {
 fn plan(sent: &[Value], target: impl Into<Target>, caching: Caching) -> Option<Planned> {
     let target = target.into();
     let bodies: Vec<String> = sent.iter().map(|message| stored(message, Some(target.format))).collect();
-    let (shown, mut json) = (shown(&bodies), Vec::new());
+    let shown = shown(&bodies);
+    let mut json = Vec::new();
     let mut made = request(window(&shown), target).ok()?;
     made.caching = caching;
     made.write(&mut json);
@@ -110,7 +111,8 @@ fn chat(format: Format) -> Vec<Value> {
 }
 
 fn posting(instructions: Value, tools: Value) -> Caching {
-    let (instructions, tools) = (instructions.to_string(), tools.to_string());
+    let instructions = instructions.to_string();
+    let tools = tools.to_string();
     let preamble = Preamble { instructions: Some(&instructions), tools: Some(&tools), ..Preamble::default() };
     Caching { posted: Some(Posted::of(&preamble)), ..AUTO }
 }
@@ -132,7 +134,8 @@ proptest! {
         (is_policy, is_hour) in any::<(bool, bool)>(),
     ) {
         let events: Vec<Event> = events.into_iter().map(|(event, _)| event).collect();
-        let (tools, instructions) = (vec!["1h"; hours], vec!["5m"; minutes]);
+        let tools = vec!["1h"; hours];
+        let instructions = vec!["5m"; minutes];
         let caching = Caching { is_policy, ..posting(blocks(&instructions), blocks(&tools)) };
         for format in CACHING {
             let mark = |(at, message)| match own.get(at) {

@@ -127,7 +127,8 @@ proptest! {
     #[test]
     fn a_text_is_the_same_on_both_paths(events in events(), rebound: bool) {
         let bodies = bodies(&events);
-        let (part, spaced) = (r#""parts":[{"type":"text","text":"#, r#""parts":[{"type":"text", "text":"#);
+        let part = r#""parts":[{"type":"text","text":"#;
+        let spaced = r#""parts":[{"type":"text", "text":"#;
         let others: Vec<String> = bodies.iter().map(|body| body.replacen(part, spaced, 1)).collect();
         for format in Format::ALL {
             let request = made(&shown(&bodies), format, rebound);
@@ -441,7 +442,8 @@ const ROUNDS: [&[Event]; 4] = [
 /// Whether `request` begins with the messages of `before`. Some providers require that user and assistant
 /// alternate. There, the last message of the user may have become longer.
 fn begins_with(request: &Value, before: &Value) -> bool {
-    let (all, first) = (messages(request), messages(before));
+    let all = messages(request);
+    let first = messages(before);
     let Some((last, rest)) = first.split_last() else { return true };
     let grown =
         match (last["content"].as_array(), all.get(rest.len()).and_then(|now| now["content"].as_array())) {

@@ -71,7 +71,8 @@ fn unknown_fields_stay_out_unless_the_format_is_named() {
 
 #[test]
 fn an_unknown_part_goes_to_the_format_that_the_rest_of_its_message_shows() {
-    let (text, novel) = (json!({"type": "text", "text": "Well?"}), json!({"type": "novel", "n": 1}));
+    let text = json!({"type": "text", "text": "Well?"});
+    let novel = json!({"type": "novel", "n": 1});
     let image = json!({"type": "image_url", "image_url": {"url": "https://example.com/a.png"}});
     let shows = [said("user", json!([text, image, novel]))];
     assert_eq!(messages(&written(&shown(&bodies(&shows)), Format::OpenaiChat, false).unwrap()), shows);

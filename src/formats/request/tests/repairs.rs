@@ -38,7 +38,8 @@ fn a_repaired_call_keeps_its_other_fields() {
         let result = json!({"role": "tool", "tool_call_id": call["id"], "content": "41"});
         let bodies = bodies(&[user_message(), json!({"role": "assistant", "tool_calls": [call]}), result]);
         let request = written(&shown(&bodies), Format::OpenaiChat, false).unwrap();
-        let (call, result) = (&messages(&request)[1]["tool_calls"][0], &messages(&request)[2]);
+        let call = &messages(&request)[1]["tool_calls"][0];
+        let result = &messages(&request)[2];
         assert_eq!(call["id"], result["tool_call_id"]);
         (call.clone(), changes(&shown(&bodies), Format::OpenaiChat))
     };
@@ -71,8 +72,8 @@ fn image(width: u32, padding: usize) -> Value {
 fn attached(images: &[Value], format: Format, cut_to: Option<f64>) -> (usize, u64) {
     let bodies = bodies(&images.iter().map(|image| said("user", json!([image]))).collect::<Vec<_>>());
     let shown = shown(&bodies);
-    let (mut request, mut json) =
-        (request(RequestInput { cut_to, ..window(&shown) }, format.into()).unwrap(), Vec::new());
+    let mut request = request(RequestInput { cut_to, ..window(&shown) }, format.into()).unwrap();
+    let mut json = Vec::new();
     request.write(&mut json);
     let count = String::from_utf8(json).unwrap().matches("iVBOR").count();
     assert_eq!(count + request.notes.len(), images.len());

@@ -20,7 +20,8 @@ fn sections(window: RequestInput<'_>, target: Target) -> Vec<(Range<u64>, Arc<Se
     let boundaries = request.write(&mut json);
     let seq = |position: usize| window.messages[position].seq;
     let sections = boundaries.windows(2).filter_map(|pair| {
-        let (from, to) = (pair[0], pair[1]);
+        let from = pair[0];
+        let to = pair[1];
         let section = Section {
             json: json[from.offset..to.offset].to_vec().into(),
             first_seq: seq(from.before),
@@ -65,7 +66,8 @@ fn check(
         };
         json.splice(boundary.offset..boundary.offset, gap.section.json.iter().copied());
     }
-    let (mut whole, mut expected) = (request(later, target).unwrap(), Vec::new());
+    let mut whole = request(later, target).unwrap();
+    let mut expected = Vec::new();
     whole.write(&mut expected);
     assert_eq!(String::from_utf8(json), String::from_utf8(expected), "{target:?}");
     let notes = made.notes.len() + gaps.iter().map(|gap| gap.section.note_count).sum::<usize>();
@@ -141,8 +143,10 @@ fn a_sliding_window_reuses_chat_and_tool_rounds_in_every_format() {
         for round in [ROUNDS[0], ROUNDS[2]] {
             let events = round.repeat(8).into_iter().chain([Event::Ask]);
             let bodies = bodies(&events.map(|event| (event, sent)).collect::<Vec<_>>());
-            let (all, turn) = (shown(&bodies), bodies.len() / 8);
-            let (earlier, later) = (window(&all[turn..all.len() - turn]), window(&all[2 * turn..]));
+            let all = shown(&bodies);
+            let turn = bodies.len() / 8;
+            let earlier = window(&all[turn..all.len() - turn]);
+            let later = window(&all[2 * turn..]);
             let reused = check(earlier, later, target, |_| true);
             // Gemini's calls may have no ids. Those that other formats make up depend on all earlier calls.
             assert!(reused >= 4 || sent == Format::Gemini, "{reused} from {sent:?} to {target:?}");

@@ -35,7 +35,9 @@ pub(super) fn count(vocabulary: &Vocabulary, piece: &[u8]) -> usize {
 
 /// `None` if two stretches disagree, or if the first token of a stretch reaches into its uncertain end.
 fn count_by_stretches(vocabulary: &Vocabulary, piece: &[u8]) -> Option<usize> {
-    let (mut start, mut tokens, mut shared_len) = (0, 0, None);
+    let mut start = 0;
+    let mut tokens = 0;
+    let mut shared_len = None;
     loop {
         let end = piece.len().min(start + STRETCH_BYTES);
         let stretch = Stretch::<STRETCH_BYTES>::merge(vocabulary, &piece[start..end]);
@@ -45,7 +47,8 @@ fn count_by_stretches(vocabulary: &Vocabulary, piece: &[u8]) -> Option<usize> {
         if end == piece.len() {
             return Some(tokens + stretch.tokens);
         }
-        let (mut before, mut position) = (0, 0);
+        let mut before = 0;
+        let mut position = 0;
         while usize::from(stretch.next[position]) <= STRETCH_BYTES - UNCERTAIN_BYTES {
             before += 1;
             position = usize::from(stretch.next[position]);
@@ -81,9 +84,13 @@ impl<const MAX: usize> Stretch<MAX> {
 
         debug_assert!(text.len() <= MAX, "a text longer than its stretch");
         let len = text.len();
-        let (mut ids, mut next, mut previous, mut joints) =
-            ([0u32; MAX], [0u8; MAX], [0u8; MAX], [NONE; MAX]);
-        let (mut tokens, mut position, mut before) = (0, 0, 0);
+        let mut ids = [0u32; MAX];
+        let mut next = [0u8; MAX];
+        let mut previous = [0u8; MAX];
+        let mut joints = [NONE; MAX];
+        let mut tokens = 0;
+        let mut position = 0;
+        let mut before = 0;
         while position < len {
             let (id, id_len) = vocabulary.first(text, position);
             ids[position] = id;
@@ -110,7 +117,8 @@ impl<const MAX: usize> Stretch<MAX> {
                 return Stretch { tokens, next };
             }
             tokens -= 1;
-            let (id, position) = (least as u32 >> POSITION_BITS, least as usize & (STRETCH_BYTES - 1));
+            let id = least as u32 >> POSITION_BITS;
+            let position = least as usize & (STRETCH_BYTES - 1);
             let right = usize::from(next[position]);
             let after = usize::from(next[right]);
             ids[position] = id;
@@ -142,7 +150,8 @@ fn count_whole(vocabulary: &Vocabulary, piece: &[u8]) -> usize {
     let mut heap: BinaryHeap<Reverse<u64>> = known.map(|(position, token)| joint(*token, position)).collect();
     let mut tokens = len;
     while let Some(Reverse(least)) = heap.pop() {
-        let (id, position) = ((least >> 32) as u32, least as u32 as usize);
+        let id = (least >> 32) as u32;
+        let position = least as u32 as usize;
         if joints[position] != id {
             // The entry is out of date: one of the two tokens has been joined with another.
             continue;

@@ -37,7 +37,8 @@ impl Encoding {
     /// Counts the tokens of a text. Names of special tokens count as ordinary text.
     pub(super) fn count(&self, text: &str) -> usize {
         let text = text.as_bytes();
-        let (mut at, mut tokens) = (0, 0);
+        let mut at = 0;
+        let mut tokens = 0;
         while at < text.len() {
             if let Some((end, key)) = split::short_word(text, at)
                 && self.vocabulary.has_short(key)

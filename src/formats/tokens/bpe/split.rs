@@ -87,7 +87,8 @@ pub(super) fn cl100k(text: &[u8], at: usize) -> usize {
 /// The end of a word: capitals, then small letters (at least one letter in all), then a contraction such as
 /// `'s`.
 fn cased_word_end(text: &[u8], start: usize) -> usize {
-    let (mut at, mut caseless_end) = (start, None);
+    let mut at = start;
+    let mut caseless_end = None;
     let mut class;
     loop {
         let len;
@@ -132,7 +133,9 @@ fn number_end(text: &[u8], start: usize) -> usize {
 /// The end of whitespace. It ends after its last line break. Without one, its last character is left to the
 /// word that follows, unless it is the only one.
 fn space_end(text: &[u8], start: usize) -> usize {
-    let (mut at, mut last, mut newline_end) = (start, start, None);
+    let mut at = start;
+    let mut last = start;
+    let mut newline_end = None;
     loop {
         let (class, len) = class_at(text, at);
         if class & SPACE == 0 {

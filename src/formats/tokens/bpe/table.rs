@@ -26,7 +26,8 @@ impl Key for u64 {
 impl Key for u128 {
     #[inline]
     fn hash(self) -> u64 {
-        let (low, high) = (self as u64, (self >> 64) as u64);
+        let low = self as u64;
+        let high = (self >> 64) as u64;
         (low.hash() ^ high).hash()
     }
 }

@@ -30,11 +30,15 @@ pub(super) struct Vocabulary {
 impl Vocabulary {
     /// Reads all tokens in order of rank, as `build.rs` writes them.
     pub(super) fn new(tokens: &'static [u8]) -> Vocabulary {
-        let (mut short, mut middle, mut long, mut merges) =
-            (Vec::new(), Vec::new(), HashSet::new(), Vec::new());
+        let mut short = Vec::new();
+        let mut middle = Vec::new();
+        let mut long = HashSet::new();
+        let mut merges = Vec::new();
         let by_two_bytes = || vec![NO_TOKEN; 1 << 16];
-        let (mut bytes, mut byte_pairs) = ([NO_TOKEN; 256], by_two_bytes());
-        let (mut chars, mut tearing) = (by_two_bytes(), by_two_bytes());
+        let mut bytes = [NO_TOKEN; 256];
+        let mut byte_pairs = by_two_bytes();
+        let mut chars = by_two_bytes();
+        let mut tearing = by_two_bytes();
         for (rank, TokenRecord { token, merged_from }) in (0..).zip(entries(tokens)) {
             if let Some((left, right)) = merged_from {
                 debug_assert!(left.max(right) < rank, "a token comes before its parts");
@@ -58,7 +62,9 @@ impl Vocabulary {
             }
         }
         let long_bytes_max = long.iter().map(|token| token.len()).max().unwrap_or(0);
-        let (short, middle, merges) = (Set::new(&short), Set::new(&middle), Merges::new(&merges));
+        let short = Set::new(&short);
+        let middle = Set::new(&middle);
+        let merges = Merges::new(&merges);
         Vocabulary { short, middle, long, long_bytes_max, bytes, byte_pairs, merges, chars, tearing }
     }
 
@@ -71,7 +77,8 @@ impl Vocabulary {
     /// Whether `text[start..end]` is a token. It must not be empty.
     #[inline]
     pub(super) fn has(&self, text: &[u8], start: usize, end: usize) -> bool {
-        let (last, len) = (&text[..end], end - start);
+        let last = &text[..end];
+        let len = end - start;
         if is_short(last, len) {
             self.short.contains(short_key(text, start, end))
         } else if is_middle(last, len) {

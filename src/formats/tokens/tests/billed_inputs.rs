@@ -75,7 +75,8 @@ fn nonsense_and_sums_are_no_billed_input() {
         )
         .is_some()
     };
-    let (step, text) = (json!({"type": "step-start"}), json!({"type": "text", "text": "Hi"}));
+    let step = json!({"type": "step-start"});
+    let text = json!({"type": "text", "text": "Hi"});
     assert!(has_billed_input(json!([step, text])));
     assert!(!has_billed_input(json!([step, text, step, text])));
     assert!(!has_billed_input(

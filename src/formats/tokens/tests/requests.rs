@@ -38,7 +38,8 @@ fn estimators_are_equal_if_they_count_alike() {
 
 #[test]
 fn a_tool_costs_the_same_in_every_shape() {
-    let (about, schema) = ("Tells the weather.", city());
+    let about = "Tells the weather.";
+    let schema = city();
     let named = |key: &str, schema: &Value| json!({"name": "weather", "description": about, key: schema});
     let function = named("parameters", &schema);
     let spec = json!({"toolSpec": named("inputSchema", &json!({"json": schema}))});
@@ -66,7 +67,8 @@ fn a_tool_costs_the_same_in_every_shape() {
 fn claude_adds_a_prompt_that_depends_on_model_and_choice() {
     let tool = json!([{"name": "weather", "input_schema": city()}]);
     assert_eq!(tools("claude-opus-4-7", &tool) - tools("claude-opus-4-8", &tool), 675 - 290);
-    let (model, json) = ("claude-haiku-4-5", tool.to_string());
+    let model = "claude-haiku-4-5";
+    let json = tool.to_string();
     let more = |choice| {
         let with_choice = Preamble { tools: Some(&json), tool_choice: Some(choice), ..Preamble::default() };
         preamble(model, with_choice) - tools(model, &tool)
@@ -163,7 +165,8 @@ fn references_and_depth_are_bounded() {
 
 #[test]
 fn a_round_of_tools_costs_the_same_in_every_shape_and_without_its_ids() {
-    let (id, input) = ("call_0123456789abcdef", json!({"city": "Oslo"}));
+    let id = "call_0123456789abcdef";
+    let input = json!({"city": "Oslo"});
     let function = json!({"name": "weather", "arguments": input.to_string()});
     let rounds = [
         json!([
@@ -214,8 +217,8 @@ fn reasoning_counts_as_billed_while_the_model_is_shown_it() {
     };
     let result =
         json!({"role": "user", "content": [{"type": "tool_result", "tool_use_id": "a", "content": "9"}]});
-    let (done, next) =
-        (json!({"role": "assistant", "content": "Nine"}), json!({"role": "user", "content": "Ok"}));
+    let done = json!({"role": "assistant", "content": "Nine"});
+    let next = json!({"role": "user", "content": "Ok"});
     assert_eq!(recount("claude-sonnet-4-5", &[&reply(500), &result], true), 500 + 12 + 1);
     assert!(recount("claude-sonnet-4-5", &[&reply(500), &result, &done, &next], true) < 70);
     assert!(recount("claude-sonnet-4-6", &[&reply(500), &result, &done, &next], true) > 500);
@@ -256,8 +259,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
     fn any_json_has_a_bounded_count(value in any_json(), model in 0..MODELS.len(), format in 0..Format::ALL.len()) {
-        let (json, estimator) = (value.to_string(), Estimator::parse(MODELS[model]).unwrap());
-        let (given, format) = (Some(&*json), Some(Format::ALL[format]));
+        let json = value.to_string();
+        let estimator = Estimator::parse(MODELS[model]).unwrap();
+        let given = Some(&*json);
+        let format = Some(Format::ALL[format]);
         let all = Preamble { instructions: given, tools: given, tool_choice: given, output_schema: given };
         let body = format!(r#""role":"assistant","parts":[{json}],"metadata":{{"usage":{json}}}"#);
         let tokens = estimator.preamble(&all, format) + estimator.recount(&[&body, &json], true, format);

@@ -51,7 +51,9 @@ struct LedgerState {
 
 impl Ledger {
     pub(super) fn new() -> Ledger {
-        let (calls, served, findings) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let calls = BTreeMap::new();
+        let served = Vec::new();
+        let findings = Vec::new();
         let inner = LedgerState { start: Instant::now(), calls, served, findings, trace: String::new() };
         Ledger(Arc::new(Mutex::new(inner)))
     }

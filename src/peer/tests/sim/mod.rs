@@ -72,7 +72,8 @@ impl World {
     fn new(seed: u64) -> World {
         let mut rng = Rng::new(seed);
         let net = Net::new(Rng::new(rng.next_u64()));
-        let (ledger, nodes) = (Ledger::new(), Vec::new());
+        let ledger = Ledger::new();
+        let nodes = Vec::new();
         let mut world = World { rng, net, ledger, nodes };
         for id in 1..=2 + u128::from(world.rng.below(2) as u8) {
             let address = SocketAddr::from(([10, 0, 0, id as u8], 4000));
@@ -89,7 +90,8 @@ impl World {
         let name = format!("node-{id}");
         let settings = PeerSettings { node_id: id, incarnation, listen_port: 4000, ..settings(&name) };
         let network = Arc::new(NodeNetwork { net: self.net.clone(), own: address });
-        let (runtime, work) = (Handle::current(), Handle::current());
+        let runtime = Handle::current();
+        let work = Handle::current();
         let peers = Peers::start_over(network, settings, runtime, work, Metrics::new());
         peers.serve(ECHO..=PANIC, Arc::new(Server { node: id, ledger: self.ledger.clone() }));
         self.net.listen(address, peers.clone());
@@ -136,7 +138,8 @@ impl World {
     fn fault(&mut self) {
         let at = self.rng.below(self.nodes.len() as u64) as usize;
         let other = (at + 1) % self.nodes.len();
-        let (a, b) = (self.nodes[at].address, self.nodes[other].address);
+        let a = self.nodes[at].address;
+        let b = self.nodes[other].address;
         let what = match self.rng.below(10) {
             0..=3 => {
                 self.net.cut_one();
@@ -270,7 +273,10 @@ impl Client {
             _ => self.rng.below(50),
         };
         let limit = Duration::from_millis(50 << self.rng.below(9));
-        let (ledger, peers, own, to_id) = (self.ledger.clone(), self.own.peers(), self.own.id, to.id);
+        let ledger = self.ledger.clone();
+        let peers = self.own.peers();
+        let own = self.own.id;
+        let to_id = to.id;
         let id = ledger.begin(own, lane, Call { to: to_id, method, burst, outcome: None });
         async move {
             let body = [body_of(id, own, size as usize)];

@@ -42,7 +42,8 @@ struct NetState {
 
 impl Net {
     pub(super) fn new(rng: Rng) -> Net {
-        let (nodes, stalled) = (BTreeMap::new(), BTreeSet::new());
+        let nodes = BTreeMap::new();
+        let stalled = BTreeSet::new();
         Net(Arc::new(Mutex::new(NetState { rng, nodes, open: Vec::new(), stalled, is_calm: false })))
     }
 
@@ -107,9 +108,12 @@ impl Net {
         }
         let peers = self.0.lock().nodes.get(&to).cloned().ok_or(io::ErrorKind::ConnectionRefused)?;
         let buffer = BUFFER_BYTES_MIN << rng.below(7);
-        let ((client, near), (far, server)) = (duplex(buffer), duplex(buffer));
-        let ((near_in, near_out), (far_in, far_out)) = (split(near), split(far));
-        let (cut, late_ms) = (CancellationToken::new(), [0, 1, 5, 100][rng.below(4) as usize]);
+        let (client, near) = duplex(buffer);
+        let (far, server) = duplex(buffer);
+        let (near_in, near_out) = split(near);
+        let (far_in, far_out) = split(far);
+        let cut = CancellationToken::new();
+        let late_ms = [0, 1, 5, 100][rng.below(4) as usize];
         for (input, output) in [(near_in, far_out), (far_in, near_out)] {
             let wire = Wire { net: self.clone(), of, rng: Rng::new(rng.next_u64()), late_ms };
             tokio::spawn(cut.clone().run_until_cancelled_owned(wire.carry(input, output)));

@@ -84,7 +84,8 @@ impl Elections {
                 }
                 let Some(group) = slot.group() else { continue };
                 if *replica != group.replica() {
-                    (*replica, *timer) = (group.replica(), ElectionTimer::new(now));
+                    *replica = group.replica();
+                    *timer = ElectionTimer::new(now);
                 }
                 if let Some(reason) = group.broken() {
                     // A core that has panicked or met a storage error serves no calls, and is not started
@@ -113,7 +114,8 @@ impl Elections {
         timer.allow_for(group.log.journal().sync_time());
         let (leadership, may_stand) = {
             let metrics = group.metrics().borrow_watched();
-            let (leader, here) = (leader_node(&metrics), metrics.state.is_leader());
+            let leader = leader_node(&metrics);
+            let here = metrics.state.is_leader();
             let may_stand = voters(&metrics).any(|id| *id == group.replica());
             (Leadership { term: metrics.current_term, leader, here }, may_stand)
         };

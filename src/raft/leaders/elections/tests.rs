@@ -24,14 +24,16 @@ struct Driver {
 impl Driver {
     /// Starts them as a real node does.
     fn start(node: &TestNode, stop: &CancellationToken) -> Self {
-        let (group, liveness) = (&node.group, node.liveness.clone());
+        let group = &node.group;
+        let liveness = node.liveness.clone();
         let slots = Arc::new(Slots::new([(group.store.clone(), group.log.clone())].into_iter()));
         slots.get(0).unwrap().set(group.clone());
         let elections = Arc::new(Elections::new(slots.clone(), liveness.clone(), Failure::default()));
         let running = Running { slots: slots.clone(), elections: elections.clone() };
         node.net.serve(node.id, RaftService::new(Arc::new(running)));
         tokio::spawn(elections.serve(Beats::start(), stop.clone()));
-        let (journal, metrics) = (node.journal.clone(), node.shared.metrics.clone());
+        let journal = node.journal.clone();
+        let metrics = node.shared.metrics.clone();
         let heartbeats = Arc::new(Heartbeats::new(slots.clone(), liveness.clone(), journal, metrics));
         tokio::spawn(heartbeats.clone().show_pulse(Beats::start(), stop.clone()));
         Self { node: node.id, slots, liveness, heartbeats }
@@ -155,7 +157,8 @@ async fn a_replica_that_lost_a_later_election_finds_a_leader_again() {
         if call.method == method::VOTE && votes <= 2 { Fate::Rejected } else { Fate::Served }
     });
     let loser = &cluster.node(2).group;
-    let (term, deadline) = (loser.term(), Instant::now() + PATIENCE / 3);
+    let term = loser.term();
+    let deadline = Instant::now() + PATIENCE / 3;
     while loser.term() == term || loser.leader().is_none() {
         assert!(Instant::now() < deadline, "no leader is known in term {}", loser.term());
         if loser.term() == term {
@@ -178,7 +181,8 @@ async fn a_replica_that_lost_a_later_election_finds_a_leader_again() {
 async fn no_election_is_near_while_a_learner_is_linked_to_its_leader() {
     const LEADER: u128 = 1;
     let cluster = Cluster::start().await;
-    let (leader, learner) = (cluster.leader(), cluster.node(2));
+    let leader = cluster.leader();
+    let learner = cluster.node(2);
     leader.group.replace_members(&[(1, LEADER), (2, 2)].into(), &[(3, 3)].into()).await.unwrap();
     leader.write(0, put()).await;
     cluster.agree(1).await;

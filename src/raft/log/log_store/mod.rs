@@ -278,7 +278,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.state.lock().is_saving_vote = true;
         self.write_synced(FrameKind::Vote, &codec::encode_vote(vote)).await?;
         let mut state = self.state.lock();
-        (state.vote, state.is_saving_vote) = (Some(*vote), false);
+        state.vote = Some(*vote);
+        state.is_saving_vote = false;
         Ok(())
     }
 

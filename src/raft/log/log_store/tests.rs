@@ -83,11 +83,13 @@ async fn recovery_begins_before_what_is_being_written() {
     let log = LogStore::new(0, journal.clone(), GroupLog::default());
     let vote = Vote { leader_id: LeaderId { term: 2, node_id: REPLICA }, committed: true };
     for write in 0..3 {
-        let (held, mut log) = (disk.hold_syncs(), log.clone());
+        let held = disk.hold_syncs();
+        let mut log = log.clone();
         // This frame is not on disk yet. An earlier checkpoint may say all the same that recovery starts
         // after it.
         log.write(FrameKind::Committed, &codec::encode_log_id(None), None).await.unwrap();
-        let (look, end) = (log.clone(), journal.end());
+        let look = log.clone();
+        let end = journal.end();
         let written = tokio::spawn(async move {
             match write {
                 0 => log.adopt(REPLICA).await.unwrap(),

@@ -88,8 +88,9 @@ async fn reclaiming_loses_no_data() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = filled(dir.path()).await;
     for round in 0..3 {
-        let (before, digests_before, oldest_before) =
-            (dump_all(&node, CONVERSATIONS), digests(&node), oldest(&node));
+        let before = dump_all(&node, CONVERSATIONS);
+        let digests_before = digests(&node);
+        let oldest_before = oldest(&node);
         let reclaimed = node.reclaim().await.unwrap().expect("most of it is dead");
         assert!(reclaimed.segments >= 2 && oldest(&node) >= oldest_before + 2, "{reclaimed:?}");
         assert_eq!(oldest_file(dir.path()), oldest(&node), "the files are gone");
@@ -156,7 +157,8 @@ async fn a_sample_decides_whether_the_whole_index_is_surveyed() {
 async fn appends_reads_and_checkpoints_work_while_reclaiming() {
     let dir = tempfile::tempdir().unwrap();
     let node = Arc::new(filled(dir.path()).await);
-    let (over, reads) = (Arc::new(AtomicBool::new(false)), std::sync::atomic::AtomicUsize::new(0));
+    let over = Arc::new(AtomicBool::new(false));
+    let reads = std::sync::atomic::AtomicUsize::new(0);
     let reclaiming = async {
         let mut segments = 0;
         for _ in 0..6 {
@@ -175,7 +177,8 @@ async fn appends_reads_and_checkpoints_work_while_reclaiming() {
         }
     };
     let reader = {
-        let (node, over) = (node.clone(), over.clone());
+        let node = node.clone();
+        let over = over.clone();
         tokio::task::spawn_blocking(move || {
             let mut rounds = 0;
             while !over.load(Ordering::Relaxed) {
@@ -295,7 +298,8 @@ async fn state_that_a_snapshot_deletes_during_a_local_snapshot_is_not_damage() {
     let group = group_of(&node, 2);
     let guard = LocalSnapshotGuard::begin(&group.log).unwrap();
     let write = async |guard: LocalSnapshotGuard| {
-        let (reclaimer, store) = (node.reclaimer.clone(), group.store.clone());
+        let reclaimer = node.reclaimer.clone();
+        let store = group.store.clone();
         let turn = Turn { vacated: before(2), ..Turn::default() };
         tokio::task::spawn_blocking(move || reclaimer.write_blocks(&store, &turn, guard)).await.unwrap()
     };
@@ -355,7 +359,8 @@ async fn a_summary_that_stands_again_during_a_turn_is_kept() {
     snapshotted.await.unwrap();
     let least = group_of(&node, 2).store.read(&id(2), |c, _| {
         assert_eq!(c.summaries()[0].to_seq, 2, "the older summary stands again");
-        let (mut record, mut least) = (c.clone(), u32::MAX);
+        let mut record = c.clone();
+        let mut least = u32::MAX;
         record.visit_locations(&mut |at| least = least.min(at.segment));
         least
     });

@@ -103,7 +103,8 @@ async fn a_wipe_rewrites_only_the_files_that_have_something_erased() {
     write(&node, 38, Action::Rewind { to_seq: 0 }).await;
     write(&node, 38, Action::Switch(Switch { to_seq: 1, ..Switch::default() })).await;
     node.wipe().await.unwrap();
-    let (files, erased) = (sealed_files(&node), files_of(&node, 42));
+    let files = sealed_files(&node);
+    let erased = files_of(&node, 42);
     assert!(files.len() >= 16 && erased.len() == 1 && is_in_a_file(dir.path(), "quince"), "{files:?}");
 
     node.wipe().await.unwrap();
@@ -189,7 +190,8 @@ fn has_quince(disk: &SimDisk) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_block_is_named_and_never_served() {
-    let (disk, dir) = (SimDisk::new(), tempfile::tempdir().unwrap());
+    let disk = SimDisk::new();
+    let dir = tempfile::tempdir().unwrap();
     let node = start_filled(&disk, dir.path()).await;
     node.wipe().await.unwrap();
     let store = group_of(&node, 2).store.clone();
@@ -215,7 +217,8 @@ async fn a_damaged_block_is_named_and_never_served() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_stops_sealing_and_loses_nothing() {
-    let (disk, dir) = (SimDisk::new(), tempfile::tempdir().unwrap());
+    let disk = SimDisk::new();
+    let dir = tempfile::tempdir().unwrap();
     let node = start_filled(&disk, dir.path()).await;
     settle(&node).await;
     settle(&node).await;
@@ -238,14 +241,16 @@ async fn a_full_disk_stops_sealing_and_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_power_may_fail_at_every_step_of_sealing() {
-    let (disk, dir) = (SimDisk::new(), tempfile::tempdir().unwrap());
+    let disk = SimDisk::new();
+    let dir = tempfile::tempdir().unwrap();
     crash(start_filled(&disk, dir.path()).await).await;
     cut_every_step_of_a_wipe(&disk).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_power_may_fail_at_every_step_of_erasing_sealed_conversations() {
-    let (disk, dir) = (SimDisk::new(), tempfile::tempdir().unwrap());
+    let disk = SimDisk::new();
+    let dir = tempfile::tempdir().unwrap();
     let node = start_filled(&disk, dir.path()).await;
     node.wipe().await.unwrap();
     erase_quinces(&node).await;
@@ -265,7 +270,8 @@ async fn cut_every_step_of_a_wipe(original: &SimDisk) {
     let survivals = [Survival::None, Survival::All, Survival::Prefix, Survival::AnySectors];
     for cut in 0.. {
         eprintln!("the power fails after {cut} changes");
-        let (disk, mut dir) = (original.after_kill(), tempfile::tempdir().unwrap());
+        let disk = original.after_kill();
+        let mut dir = tempfile::tempdir().unwrap();
         let mut rng = Rng::new(cut);
         let node = start_sealing(&disk, dir.path()).await;
         let before = dump_all(&node, SIMULATED);

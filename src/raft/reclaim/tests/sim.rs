@@ -48,7 +48,8 @@ async fn lose_power(capacity: Option<u64>) {
     let seeds = if capacity.is_some() { SEEDS / 2 } else { SEEDS };
     // A small disk has no room for a second index, so wipes only write its journal again.
     let is_enough = |passes: usize, wipes: usize| passes > 10 && (wipes > 10 || capacity.is_some());
-    let (mut passes, mut wipes) = (0, 0);
+    let mut passes = 0;
+    let mut wipes = 0;
     // How much a node does before the power fails depends on the machine. So use more seeds until there were
     // enough passes and wipes.
     for seed in only.map_or(0..seeds * 5, |seed| seed..seed + 1) {
@@ -90,7 +91,8 @@ fn small_options() -> Options {
 
 impl World {
     fn new(seed: u64, capacity: Option<u64>) -> Self {
-        let (rng, disk) = (Rng::new(seed), SimDisk::new());
+        let rng = Rng::new(seed);
+        let disk = SimDisk::new();
         World { rng, disk, logs: BTreeMap::new(), unknown: None, next: 0, passes: 0, wipes: 0, capacity }
     }
 
@@ -344,7 +346,8 @@ async fn replace_until_full(node: &Node, from: u64) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_small_disk_takes_appends_for_ever() {
-    let (disk, dir) = (SimDisk::new(), tempfile::tempdir().unwrap());
+    let disk = SimDisk::new();
+    let dir = tempfile::tempdir().unwrap();
     let node = full_node(&disk, dir.path()).await;
     let mut number = 0;
     for _ in 0..3 {
@@ -370,7 +373,8 @@ async fn a_small_disk_takes_appends_for_ever() {
 /// Clients are faster than the reclaimer: they take all the room they can get after a turn was planned.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fast_clients_do_not_foil_a_turn() {
-    let (disk, dir) = (SimDisk::new(), tempfile::tempdir().unwrap());
+    let disk = SimDisk::new();
+    let dir = tempfile::tempdir().unwrap();
     let node = node_with_messages(&disk, dir.path()).await;
     let mut number = 0;
     while node.journal.stats().free_bytes > RESERVE_BYTES + 5 * u64::from(SEGMENT_BYTES) {
@@ -399,13 +403,15 @@ const CUTS: [u64; 6] = [10, 40, 70, 100, 130, 160];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_turn_may_be_cut_short() {
-    let (full, dir) = (SimDisk::new(), tempfile::tempdir().unwrap());
+    let full = SimDisk::new();
+    let dir = tempfile::tempdir().unwrap();
     crash(full_node(&full, dir.path()).await).await;
     let mut rng = Rng::new(1);
     let mut cut_short = 0;
     let survivals = [Survival::None, Survival::Prefix, Survival::All];
     for (cut, survival) in CUTS.into_iter().zip(survivals.into_iter().cycle()) {
-        let (disk, dir) = (full.after_kill(), tempfile::tempdir().unwrap());
+        let disk = full.after_kill();
+        let dir = tempfile::tempdir().unwrap();
         disk.set_capacity(Some(SMALL_DISK_BYTES));
         let node = start_on(Arc::new(disk.clone()), dir.path(), small_options(), Failure::default(), 1).await;
         settle(&node).await;
@@ -414,7 +420,8 @@ async fn any_turn_may_be_cut_short() {
         cut_short += usize::from(node.reclaim().await.is_err());
         crash(node).await;
 
-        let (disk, dir) = (disk.after_power_loss(&mut rng, survival), tempfile::tempdir().unwrap());
+        let disk = disk.after_power_loss(&mut rng, survival);
+        let dir = tempfile::tempdir().unwrap();
         let node = start_on(Arc::new(disk), dir.path(), options(), Failure::default(), 1).await;
         assert_eq!(dump_all(&node, CONVERSATIONS as usize), before, "cut after {cut} changes");
         settle(&node).await;

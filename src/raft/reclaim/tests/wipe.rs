@@ -141,7 +141,8 @@ async fn a_wipe_writes_no_more_than_it_frees() {
     settle(&node).await;
     node.wipe().await.unwrap();
     let metrics = &node.shared.metrics;
-    let (written, freed) = (metrics.reclaim_written_bytes_total.get(), metrics.reclaimed_bytes_total.get());
+    let written = metrics.reclaim_written_bytes_total.get();
+    let freed = metrics.reclaimed_bytes_total.get();
     assert!(0 < written && written <= freed, "{written} bytes were written and {freed} freed");
     stop(node).await;
 }

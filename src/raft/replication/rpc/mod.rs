@@ -291,7 +291,8 @@ pub(crate) fn encode_vote_response(response: &VoteResponse<TypeConfig>) -> Bytes
 pub(crate) fn decode_vote_response(body: &[u8]) -> Result<VoteResponse<TypeConfig>, RecordError> {
     let mut reader = Reader::new("vote response", body);
     reader.version()?;
-    let (vote, granted) = (reader.vote()?, reader.u8()? != 0);
+    let vote = reader.vote()?;
+    let granted = reader.u8()? != 0;
     Ok(VoteResponse::new(vote, reader.option_log_id()?, granted))
 }
 
@@ -306,7 +307,8 @@ pub(crate) fn encode_transfer(to: Address, rpc: &TransferLeaderRequest<TypeConfi
 pub(crate) fn decode_transfer(
     mut reader: Reader<'_>,
 ) -> Result<TransferLeaderRequest<TypeConfig>, RecordError> {
-    let (from, to) = (reader.vote()?, reader.u64()?);
+    let from = reader.vote()?;
+    let to = reader.u64()?;
     Ok(TransferLeaderRequest::new(from, to, reader.option_log_id()?))
 }
 
@@ -398,7 +400,8 @@ impl Wanted {
         match reader.u8()? {
             0 => Ok(Self::Nothing(if reader.u8()? == 0 { None } else { Some(reader.vote()?) })),
             1 => {
-                let (session, base) = (reader.u64()?, reader.option_u64()?);
+                let session = reader.u64()?;
+                let base = reader.option_u64()?;
                 let since = reader.option_u64()?;
                 let upto = match reader.rest() {
                     [] => None,
@@ -431,7 +434,8 @@ pub(crate) fn decode_blocks(
     body: &Bytes,
     mut reader: Reader<'_>,
 ) -> Result<(u64, u64, Vec<Bytes>), RecordError> {
-    let (session, number) = (reader.u64()?, reader.u64()?);
+    let session = reader.u64()?;
+    let number = reader.u64()?;
     let mut blocks = Vec::new();
     for _ in 0..count(&mut reader)? {
         blocks.push(take_part(body, &mut reader)?);

@@ -114,7 +114,8 @@ pub(crate) async fn install(
     let (base, frames) = import.committed();
     let membership = commit[codec::SOME_LOG_ID_BYTES..].to_vec().into();
     let installed = Installed { base, applied: at, membership, frames };
-    let (store, journal) = (store.clone(), log.journal().clone());
+    let store = store.clone();
+    let journal = log.journal().clone();
     let read = move |at: Position, len| journal.read(at.segment, at.offset, len);
     let task = tokio::task::spawn_blocking(move || installed.load(&store, &read)).await;
     task.map_err(|e| io::Error::other(format!("install task: {e}")))??;
@@ -149,7 +150,8 @@ impl Export {
     pub(crate) fn start(source: Arc<GroupStore>, base: Option<u64>, resume: Option<Resume>) -> Self {
         let (tx, batches) = mpsc::channel(1);
         tokio::task::spawn_blocking(move || {
-            let (mut batch, mut bytes) = (Vec::new(), 0);
+            let mut batch = Vec::new();
+            let mut bytes = 0;
             let exported = source.export(base, resume.as_ref(), &mut |block: Block| {
                 let block = block.encode();
                 bytes += block.len();

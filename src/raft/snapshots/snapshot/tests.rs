@@ -16,7 +16,8 @@ use crate::raft::testing::{
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_rebuilds_a_group_on_an_empty_node() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let source = start(from.path()).await;
     fill(&source, 0, 8).await;
     source.checkpoint().await;
@@ -45,8 +46,10 @@ async fn a_snapshot_rebuilds_a_group_on_an_empty_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_incomplete_snapshot_is_rejected() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (source, target) = (start(from.path()).await, start(to.path()).await);
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
+    let source = start(from.path()).await;
+    let target = start(to.path()).await;
     fill(&source, 0, 1).await;
     source.checkpoint().await;
     let mut blocks = Vec::new();
@@ -204,9 +207,12 @@ async fn an_interrupted_install_is_finished_by_recovery() {
     cluster.agree(6).await;
     cluster.cut(2);
     cluster.fill(3..9).await;
-    let (leader, node) = (cluster.leader(), cluster.node(2));
+    let leader = cluster.leader();
+    let node = cluster.node(2);
     leader.checkpoint().await;
-    let (source, store, log) = (&leader.group.store, &node.group.store, &node.group.log);
+    let source = &leader.group.store;
+    let store = &node.group.store;
+    let log = &node.group.log;
     let here = store.applied().unwrap().index;
     let (at, membership) = source.persisted_state();
     let mut import = Import::begin(log.clone(), store, Some(here), at.unwrap().index).await.unwrap();
@@ -217,7 +223,8 @@ async fn an_interrupted_install_is_finished_by_recovery() {
     let commit = encode_commit(at.unwrap(), &codec::membership_of(&membership).unwrap());
     log.write_synced(FrameKind::ImportCommit, &commit).await.unwrap();
     let (base, frames) = import.committed();
-    let (last, journal) = (frames[frames.len() - 2].0, node.journal.clone());
+    let last = frames[frames.len() - 2].0;
+    let journal = node.journal.clone();
     let installed = Installed { base, applied: at.unwrap(), membership, frames };
     let interrupted = installed.load(store, &|at, len| {
         if at == last { Err(io::Error::other("killed")) } else { journal.read(at.segment, at.offset, len) }
@@ -245,8 +252,10 @@ async fn an_interrupted_install_is_finished_by_recovery() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copies_share_their_bodies_after_a_wipe_and_on_another_node() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (source, target) = (start(from.path()).await, start(to.path()).await);
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
+    let source = start(from.path()).await;
+    let target = start(to.path()).await;
     write(&source, 0, put()).await;
     write(&source, 0, append(&numbered("first", 301), None)).await;
     write(&source, 0, Action::Rewind { to_seq: 1 }).await;

@@ -210,7 +210,8 @@ impl Generations {
     }
 
     fn checkpoint(&mut self, meanwhile: &[Step]) {
-        let (store, index) = (self.store.clone(), self.index.clone());
+        let store = self.store.clone();
+        let index = self.index.clone();
         let shut = index.gate.lock();
         let arrived = index.arrived.load(Ordering::SeqCst);
         let saving = thread::spawn(move || store.checkpoint().unwrap());
@@ -228,7 +229,8 @@ impl Generations {
 
     /// Reads everything, under the lock and without it.
     fn check(&self) {
-        let (id, generation) = (id("c"), u64::from(self.generation));
+        let id = id("c");
+        let generation = u64::from(self.generation);
         let expected = self.exists.then(|| {
             let runs = self.events / EVENT_RUN;
             let in_several = (runs >= SEVERAL).then_some(SEVERAL * EVENT_RUN * generation);
@@ -359,7 +361,8 @@ fn late_writes_get_their_outcome_without_the_log() {
     let mut generations = Generations::new();
     generations.step(&Step::Append(1));
     let encoded = |action| Command::new(id("c"), 1, action).encode();
-    let (late, put) = (encoded(Action::Tombstone), encoded(Action::Put(Put::default())));
+    let late = encoded(Action::Tombstone);
+    let put = encoded(Action::Put(Put::default()));
     assert_eq!(generations.store.outcome_if_erased(&late).unwrap(), None);
     generations.step(&Step::Erase);
     assert_eq!(

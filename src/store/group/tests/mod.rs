@@ -274,7 +274,8 @@ fn a_group_halts_on_a_missing_record_only_if_its_index_is_intact() {
         fixture.put(0);
         fixture.append(0, 1);
         fixture.store.checkpoint().unwrap();
-        let (store, keys) = (&fixture.store, keys::numbered(0, keys::Kind::KeyRun, &id("c0"), 0));
+        let store = &fixture.store;
+        let keys = keys::numbered(0, keys::Kind::KeyRun, &id("c0"), 0);
         if is_damaged {
             let mut batch = Batch::default();
             batch.put(value::chunk_key(&keys, 0), b"damaged".to_vec());
@@ -299,7 +300,8 @@ fn an_index_is_not_read_again_if_it_was_verified_meanwhile() {
     fixture.put(0);
     fixture.store.checkpoint().unwrap();
     fixture.restart();
-    let (store, waiting) = (&fixture.store, AtomicUsize::new(0));
+    let store = &fixture.store;
+    let waiting = AtomicUsize::new(0);
     thread::scope(|scope| {
         let verifying = store.index_lock.lock();
         for _ in 0..4 {

@@ -93,13 +93,15 @@ impl Archive {
 
     /// Links are not followed: those of an unpacked zip could bring any file of this machine into a chat.
     pub(crate) fn folder(root: &Path) -> Result<Archive, String> {
-        let (name, mut files, mut folders) = (root.display().to_string(), Vec::new(), vec![PathBuf::new()]);
+        let name = root.display().to_string();
+        let mut files = Vec::new();
+        let mut folders = vec![PathBuf::new()];
         while let Some(folder) = folders.pop() {
             let unreadable = |error: io::Error| format!("{}: {error}", root.join(&folder).display());
             for entry in fs::read_dir(root.join(&folder)).map_err(unreadable)? {
                 let entry = entry.map_err(unreadable)?;
-                let (path, metadata) =
-                    (folder.join(entry.file_name()), entry.metadata().map_err(unreadable)?);
+                let path = folder.join(entry.file_name());
+                let metadata = entry.metadata().map_err(unreadable)?;
                 if metadata.is_dir() {
                     folders.push(path);
                 } else if metadata.is_file() {

@@ -34,7 +34,8 @@ pub(super) fn read(
     left_out: &mut LeftOut,
 ) -> Result<Chat, String> {
     let step = |(id, node): (std::borrow::Cow<'_, str>, _)| {
-        let (parent, message) = (Json::get(node, "parent").text(), Json::get(node, "message"));
+        let parent = Json::get(node, "parent").text();
+        let message = Json::get(node, "message");
         Step {
             id: id.into_owned(),
             parent,
@@ -66,7 +67,8 @@ pub(super) fn read(
             let before = Vec::from_iter(before.take_while(|before| !step.is_user && !before.stands_alone()));
             parts.extend(before.into_iter().rev().chain([step]).flat_map(|step| step.parts.iter().cloned()));
         }
-        let (at, model) = (step.message.get("create_time").date(), step.message.get("metadata.model_slug"));
+        let at = step.message.get("create_time").date();
+        let model = step.message.get("metadata.model_slug");
         Node {
             id: step.id.clone(),
             parent: step.parent.clone(),
@@ -86,8 +88,10 @@ pub(super) fn read(
 
 /// What the owner saw of a message. `previous` is the one before it.
 fn parts_of(message: Json<'_>, previous: Json<'_>, left_out: &mut LeftOut) -> Result<Vec<Part>, String> {
-    let (content, metadata) = (message.get("content"), message.get("metadata"));
-    let (role, kind) = (message.get("author.role").word(), content.get("content_type").word());
+    let content = message.get("content");
+    let metadata = message.get("metadata");
+    let role = message.get("author.role").word();
+    let kind = content.get("content_type").word();
     let is_hidden =
         metadata.get("is_visually_hidden_from_conversation").is_true() || kind.ends_with("_editable_context");
     let is_to_user = matches!(message.get("recipient").word(), "" | "all");
@@ -231,7 +235,8 @@ pub(super) fn library(archive: &mut Archive) -> BTreeMap<String, Vec<Attachment>
         if let (true, Some(message), Some(id)) =
             (is_generated, file.get("origination_message_id").text(), file.get("file_id").text())
         {
-            let (name, media_type) = (file.get("file_name").text(), file.get("mime_type").text());
+            let name = file.get("file_name").text();
+            let media_type = file.get("mime_type").text();
             library.entry(message).or_default().push(Attachment {
                 name,
                 media_type,

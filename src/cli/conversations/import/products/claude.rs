@@ -8,7 +8,8 @@ use super::message::{Attachment, Content, Message, Part, UNKNOWN_PARTS, output_o
 use super::{Chat, LeftOut, Node};
 
 pub(super) fn read(chat: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, String> {
-    let (mut nodes, mut newest) = (Vec::<Node<Message>>::new(), (None, None));
+    let mut nodes = Vec::<Node<Message>>::new();
+    let mut newest = (None, None);
     let id = chat.get("uuid").text();
     for (number, message) in chat.get("chat_messages").items().enumerate() {
         let is_user = match message.get("sender").word() {
@@ -64,7 +65,8 @@ fn parts_of(message: Json<'_>, left_out: &mut LeftOut) -> Vec<Part> {
     let files = attachments.iter().copied().chain(message.get("files").items().filter(is_other));
     let mut parts = Vec::from_iter(files.map(file));
 
-    let (files, mut sources) = (parts.len(), Vec::new());
+    let files = parts.len();
+    let mut sources = Vec::new();
     // The calls that have no result yet, each with its ID and its position.
     let mut open = Vec::new();
     for block in message.get("content").items() {
@@ -101,7 +103,8 @@ fn parts_of(message: Json<'_>, left_out: &mut LeftOut) -> Vec<Part> {
 
 /// Replies of 2024 have their thinking in the text, between tags that Claude did not show.
 fn add_text(text: Json<'_>, message: Json<'_>, parts: &mut Vec<Part>) {
-    let (text, is_reply) = (text.text().unwrap_or_default(), message.get("sender").word() == "assistant");
+    let text = text.text().unwrap_or_default();
+    let is_reply = message.get("sender").word() == "assistant";
     let mut rest = text.as_str();
     while is_reply
         && let Some((before, inner)) = rest.split_once("<antThinking>")

@@ -30,7 +30,8 @@ pub(super) fn read(chat: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Strin
 /// Visits each message without its `children`, with its position in the file. A chat is nested as deep as it
 /// is long, so this takes one pass and no recursion.
 fn flatten(list: Json<'_>, mut visit: impl FnMut(usize, Json<'_>)) {
-    let (mut walk, mut open) = (Walk::new(list.0), Vec::<(usize, Vec<&str>)>::new());
+    let mut walk = Walk::new(list.0);
+    let mut open = Vec::<(usize, Vec<&str>)>::new();
     walk.enter(b'[');
     loop {
         if walk.has_item() {
@@ -101,7 +102,8 @@ fn node(message: Json<'_>, left_out: &mut LeftOut) -> Result<Node<Message>, Stri
         parts.extend(pages.filter_map(|page| Part::source(page.get("link"), page.get("title"))));
         parts.extend(attachment.get("filename").text().map(|_| file(attachment)));
     }
-    let (parent, at) = (message.get("parentMessageId").text(), message.get("createdAt").date());
+    let parent = message.get("parentMessageId").text();
+    let at = message.get("createdAt").date();
     Ok(Node { id, parent, message: Message::new(is_user, parts, at, message.get("model")) })
 }
 
@@ -124,7 +126,8 @@ fn tool(call: Json<'_>) -> Part {
     let kind = call.get("type");
     let call = Some(call.get(kind.word())).filter(|typed| typed.is_object()).unwrap_or(call);
     let first = |names: &[&str]| names.iter().map(|name| call.get(name)).find(|value| !value.is_missing());
-    let (input, output) = (first(&["args", "arguments", "input"]), first(&["output", "outputs"]));
+    let input = first(&["args", "arguments", "input"]);
+    let output = first(&["output", "outputs"]);
     Part::tool(
         call.get("name").text().or_else(|| kind.text()),
         input.unwrap_or_default(),

@@ -134,8 +134,10 @@ impl Message {
 
     /// Reads its attachments only now, since those of a whole chat may not fit in memory.
     pub(super) fn event(&self, id: &str, archive: &mut Archive, left_out: &mut LeftOut) -> String {
-        let (mut parts, mut sources) = (Vec::new(), HashSet::new());
-        let (mut room, mut follows_tool) = (ATTACHED_BYTES_MAX, false);
+        let mut parts = Vec::new();
+        let mut sources = HashSet::new();
+        let mut room = ATTACHED_BYTES_MAX;
+        let mut follows_tool = false;
         for (number, part) in self.parts.iter().enumerate() {
             // Otherwise the model would read the text as written before the tool's result.
             if std::mem::replace(&mut follows_tool, matches!(part, Part::Tool { .. })) && !follows_tool {
@@ -246,7 +248,8 @@ fn with_field(object: &Value, name: &str, json: &str) -> String {
 /// Removes the markers that ChatGPT and LibreChat show as citations. They are made of private-use characters:
 /// U+E200 and U+E201 enclose one, U+E202 begins each of its arguments, and others enclose the cited text.
 pub(super) fn without_markers(text: &str) -> String {
-    let (mut kept, mut rest) = (String::with_capacity(text.len()), text);
+    let mut kept = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some((at, mark)) = rest.char_indices().find(|(_, it)| ('\u{e200}'..='\u{e206}').contains(it)) {
         kept += &rest[..at];
         rest = &rest[at + mark.len_utf8()..];

@@ -114,7 +114,8 @@ pub(super) async fn import(
 ) -> Result<Summary, String> {
     let files = archive.files_with_chats()?;
     let bar = progress::bytes("importing", files.iter().map(|file| file.size).sum());
-    let (mut store, library) = (archive.store.clone(), chatgpt::library(&mut archive));
+    let mut store = archive.store.clone();
+    let library = chatgpt::library(&mut archive);
     let mut import = Import { client, naming, archive, library, summary: Summary::default() };
     for file in files {
         let at = |error: String| format!("{}: {error}", on_one_line(&file.name));
@@ -163,7 +164,8 @@ struct Import<'a> {
 
 impl Import<'_> {
     async fn chat(&mut self, json: Json<'_>) -> Result<(), Stopped> {
-        let (archive, left_out) = (&mut self.archive, &mut self.summary.left_out);
+        let archive = &mut self.archive;
+        let left_out = &mut self.summary.left_out;
         let product =
             Product::of(json).ok_or_else(|| Stopped::Unfit("it has no list of messages".to_owned()))?;
         let chat = match product {

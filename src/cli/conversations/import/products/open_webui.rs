@@ -15,8 +15,9 @@ pub(super) fn read(record: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Str
     if chat.get("params.system").text().or_else(|| chat.get("system").text()).is_some() {
         left_out.add(SYSTEM_PROMPTS);
     }
-    let (id, history, mut nodes) =
-        (record.get("id").text(), chat.get("history"), Vec::<Node<Message>>::new());
+    let id = record.get("id").text();
+    let history = chat.get("history");
+    let mut nodes = Vec::<Node<Message>>::new();
     for (id, message) in history.get("messages").fields() {
         nodes.push(Node {
             id: id.into_owned(),
@@ -48,13 +49,15 @@ pub(super) fn read(record: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Str
 }
 
 fn read_message(message: Json<'_>, left_out: &mut LeftOut) -> Option<Message> {
-    let (role, content) = (message.get("role").word(), message.get("content"));
+    let role = message.get("role").word();
+    let content = message.get("content");
     if !matches!(role, "user" | "assistant") {
         left_out.add(if role == "system" { SYSTEM_PROMPTS } else { "messages with an unknown role" });
         return None;
     }
     let mut parts = Vec::from_iter(message.get("files").items().map(file));
-    let (content, output) = (output_of(content), message.get("output"));
+    let content = output_of(content);
+    let output = message.get("output");
     if role == "user" {
         parts.extend(Part::of(&content, Part::Text));
     } else if is_current(output, &content) {

@@ -30,7 +30,10 @@ impl<R: Read> Chats<R> {
         if !self.find_object()? {
             return Ok(None);
         }
-        let (line, mut bytes, mut len, mut scan) = (self.line, Vec::new(), 0, Scan::default());
+        let line = self.line;
+        let mut bytes = Vec::new();
+        let mut len = 0;
+        let mut scan = Scan::default();
         loop {
             let buffer = self.source.fill_buf().map_err(|error| error.to_string())?;
             if buffer.is_empty() {

@@ -112,8 +112,10 @@ impl Header {
     /// Makes it the header of an incremental backup.
     pub(super) fn follow(&mut self, previous: &Reader) {
         let name = previous.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let (id, begun_at) = (previous.header.id, previous.header.begun_at.clone());
-        (self.format, self.previous) = (FORMAT_INCREMENTAL, Some(Previous { id, name, begun_at }));
+        let id = previous.header.id;
+        let begun_at = previous.header.begun_at.clone();
+        self.format = FORMAT_INCREMENTAL;
+        self.previous = Some(Previous { id, name, begun_at });
     }
 }
 
@@ -272,7 +274,8 @@ fn resume(path: &Path, ours: &Header, walk: &mut Walk) -> Result<Option<(u128, S
     let begun = Reader::open(path);
     let mut reader = begun.map_err(|why| format!("{why}; it is left as it is: move it away"))?;
     let is_incremental = ours.previous.is_some();
-    let (theirs, ours) = (&reader.header.cluster_id, &ours.cluster_id);
+    let theirs = &reader.header.cluster_id;
+    let ours = &ours.cluster_id;
     if theirs != ours {
         return Err(format!("{}: begun of cluster {theirs}, not of {ours}", path.display()));
     }
@@ -283,7 +286,8 @@ fn resume(path: &Path, ours: &Header, walk: &mut Walk) -> Result<Option<(u128, S
     if is_incremental {
         return Err(format!("{}: a full backup was begun there: resume it, or move it away", path.display()));
     }
-    let (mut offset, mut reading) = (reader.offset, Walk::default());
+    let mut offset = reader.offset;
+    let mut reading = Walk::default();
     // The last block may be incomplete, because the backup was interrupted while writing it. If a
     // conversation's keys are incomplete, they are read again from the first one. What was missing gets
     // another try.
@@ -291,7 +295,8 @@ fn resume(path: &Path, ours: &Header, walk: &mut Walk) -> Result<Option<(u128, S
         && reading.missing().is_empty()
     {
         if !reading.is_amid_keys() {
-            (offset, *walk) = (reader.offset, reading.clone());
+            offset = reader.offset;
+            *walk = reading.clone();
         }
     }
     Ok(Some((reader.id, reader.header.begun_at, offset)))
@@ -327,7 +332,8 @@ impl Reader {
         let header: Option<Header> = serde_json::from_slice(&raw).ok();
         match header {
             Some(header) if kind == START && (1..=FORMAT_INCREMENTAL).contains(&header.format) => {
-                (reader.id, reader.header) = (header.id.as_u128(), header);
+                reader.id = header.id.as_u128();
+                reader.header = header;
                 Ok(reader)
             }
             Some(header) if kind == START => Err(format!(

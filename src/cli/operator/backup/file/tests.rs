@@ -11,7 +11,8 @@ use crate::shards::{Cursor, RestoringCommand};
 
 /// An excerpt of a conversation without events: its creation if `after` is `None`, then these keys.
 fn excerpt(id: &str, after: Option<u64>, keys: &[u8], next: Option<Cursor>) -> Excerpt {
-    let (body, at_ms) = ([1; 16], 5);
+    let body = [1; 16];
+    let at_ms = 5;
     let record =
         IdempotencyRecord { first_seq: 1, count: 1, version: 1, body, at_ms, created: false, rewound: None };
     let restored = keys.iter().map(|key| ([*key; 16], record)).collect();
@@ -24,7 +25,9 @@ fn excerpt(id: &str, after: Option<u64>, keys: &[u8], next: Option<Cursor>) -> E
     let restore = Restore { after, versions, keys: Some(restored), ..Restore::default() };
     let id = ConversationId::parse(id).unwrap();
     let command = Command::new(id.clone(), 5, Action::Restore(restore)).encode();
-    let (digest, keys, first_version) = ((0, 0), keys.len() as u64, 0);
+    let digest = (0, 0);
+    let keys = keys.len() as u64;
+    let first_version = 0;
     let command =
         RestoringCommand { after, upto: 0, digest, keys, command, first_version, links: Vec::new() };
     Excerpt { id: id.as_str().to_owned(), commands: vec![command], next }
@@ -61,7 +64,9 @@ fn a_backup_interrupted_within_keys_resumes_before_them() {
 #[test]
 fn an_interrupted_backup_resumes_before_what_was_missing() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, header, mut walk) = (dir.path().join("b.partial"), Header::new("cluster"), Walk::default());
+    let path = dir.path().join("b.partial");
+    let header = Header::new("cluster");
+    let mut walk = Walk::default();
     let mut writer = Writer::open(&path, &header, &[], &mut walk).unwrap();
     keep(&excerpt("a", None, &[], None), &mut walk, &mut writer);
     let conversations = [("b".to_owned(), "damaged".to_owned())].into();
@@ -87,7 +92,8 @@ fn broken_off(path: &Path, erasures: &str) -> Result<Sum, String> {
     writer.add_erased(&erasures).unwrap();
     writer.finish(End { sum: walk.sum(), ..End::default() }).unwrap();
 
-    let (mut reader, mut walk) = (Reader::open(path).unwrap(), Walk::default());
+    let mut reader = Reader::open(path).unwrap();
+    let mut walk = Walk::default();
     while reader.next(&mut walk)?.is_some() {}
     Ok(walk.sum())
 }
