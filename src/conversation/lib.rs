@@ -131,3 +131,5 @@ pub use window::{
 mod shared_testing;
 #[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod tests;

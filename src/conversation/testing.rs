@@ -1,23 +1,6 @@
 //! Shared by the tests of the conversation core: a store in memory, and a harness that applies commands like
 //! a replica. It encodes and decodes every command and every record.
 
-mod auto;
-mod bounds;
-mod codecs;
-mod copies;
-mod event_ids;
-mod forks;
-mod generate;
-mod golden;
-mod model;
-mod properties;
-mod queue;
-mod reasoning;
-mod replacing;
-mod stable_prefix;
-mod summaries;
-mod window_model;
-
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -35,11 +18,11 @@ pub(super) const FIRST_VERSIONS: [u64; 2] = [0, 1_000];
 pub(super) struct MemoryStore {
     /// What the last generation of the conversation has left behind.
     pub(super) erasure: Option<Erasure>,
-    events: BTreeMap<(ConversationId, u64), Bytes>,
-    changes: BTreeMap<(ConversationId, u64), Bytes>,
-    keys: BTreeMap<(ConversationId, [u8; 16]), Bytes>,
-    numbers: BTreeMap<(ConversationId, u64), [u8; 16]>,
-    event_ids: BTreeMap<(ConversationId, u64), EventId>,
+    pub(super) events: BTreeMap<(ConversationId, u64), Bytes>,
+    pub(super) changes: BTreeMap<(ConversationId, u64), Bytes>,
+    pub(super) keys: BTreeMap<(ConversationId, [u8; 16]), Bytes>,
+    pub(super) numbers: BTreeMap<(ConversationId, u64), [u8; 16]>,
+    pub(super) event_ids: BTreeMap<(ConversationId, u64), EventId>,
 }
 
 impl History for MemoryStore {
@@ -278,7 +261,7 @@ pub(super) fn bodies_of(command: &Command) -> Vec<&Bytes> {
 }
 
 /// The window without the positions of its messages in the journal.
-fn without_positions(mut plan: WindowPlan) -> WindowPlan {
+pub(super) fn without_positions(mut plan: WindowPlan) -> WindowPlan {
     for message in &mut plan.messages {
         message.location.forget_position();
         if let Edit::Parts { calls, .. } = &mut message.edit {

@@ -2,8 +2,8 @@
 
 use super::Pair;
 use crate::messages::kinds::is_signed;
-use crate::testing::model::{ModelEvent, ModelItem, ModelWindow, PartAt, Shown, kept_pairs};
 use crate::testing::without_positions;
+use crate::tests::model::{ModelEvent, ModelItem, ModelWindow, PartAt, Shown, kept_pairs};
 use crate::*;
 
 impl Pair {

@@ -127,7 +127,7 @@ fn with_pins() -> Conversation {
 /// again.
 #[test]
 fn encodings_have_not_changed() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testing/golden_bytes.txt");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden_bytes.txt");
     let real = rich();
     let body = [5; 16];
     let at_ms = 1_700_000_000_000;

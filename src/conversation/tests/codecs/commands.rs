@@ -265,7 +265,7 @@ fn commands_of_queues() -> Vec<(&'static str, Command)> {
     let changes = [QueueChange::Added, QueueChange::Withdrawn { queued: 300 }, QueueChange::Joined];
     let versions = changes.map(|change| RestoredVersion::Change(ChangeKind::Queue(change))).into();
     vec![
-        ("write_that_queues", command(crate::testing::queue::queueing(3))),
+        ("write_that_queues", command(crate::tests::queue::queueing(3))),
         ("take_queued", command(Action::TakeQueued(take))),
         ("withdraw", command(Action::Withdraw { number: 300 })),
         ("restore_queue_changes", command(Action::Restore(Restore { versions, ..restored() }))),
