@@ -79,7 +79,15 @@ impl Shards {
         Ok(self.requires_protocol(KNOWS_COPIES) || !is_older(self.check_protocol(KNOWS_COPIES))?)
     }
 
-    pub(super) fn check_known(&self, protocol: u16) -> Result<(), ReadError> {
+    /// Whether all members speak a version now. For a read or a call that has a fallback for older nodes.
+    /// It does not make an upgrade final, so the result must not decide what is stored.
+    pub fn all_speak(&self, protocol: u16) -> bool {
+        self.check_known(protocol).is_ok()
+    }
+
+    /// Fails, with the name of an older node, unless all members speak a version now. For a read that has no
+    /// fallback. It does not make an upgrade final.
+    pub fn check_known(&self, protocol: u16) -> Result<(), ReadError> {
         if self.requires_protocol(protocol) { Ok(()) } else { Ok(self.check_protocol(protocol)?) }
     }
 
@@ -104,8 +112,9 @@ impl Shards {
         }
     }
 
-    /// Whether every node is known to speak a version. Never makes the cluster require it.
-    fn requires_protocol(&self, protocol: u16) -> bool {
+    /// Whether the cluster already requires a version. For what is stored although no request asked for it,
+    /// which must not make an upgrade final.
+    pub fn requires_protocol(&self, protocol: u16) -> bool {
         self.0.protocol.known.load(Ordering::Relaxed).max(PROTOCOLS.0) >= protocol
     }
 
@@ -114,8 +123,8 @@ impl Shards {
         self.0.protocol.cluster.get().ok_or(Unavailable::Starting)?.check(protocol)
     }
 
-    /// Has the cluster require a version of the peer protocol, unless it does already.
-    pub(super) async fn require_protocol(&self, protocol: u16) -> Result<(), Unavailable> {
+    /// Makes the cluster require a version, and so makes an upgrade final. Fails while a member speaks less.
+    pub async fn require_protocol(&self, protocol: u16) -> Result<(), Unavailable> {
         let required = &self.0.protocol;
         let is_known = || self.requires_protocol(protocol);
         if is_known() {

@@ -15,7 +15,7 @@ use crate::cluster::own::record::OwnRecord;
 use crate::cluster::placement::initial_placement;
 use crate::cluster::settings::NodeParts;
 use crate::cluster::state::{ClusterId, ClusterState, META_GROUP, NodeId, NodeRecord, NodeState};
-use crate::peer::{KNOWS_SEALING, Peers};
+use crate::peer::{KNOWS_SEALING, PROTOCOLS, Peers};
 use crate::raft::Node;
 use crate::shards::Shards;
 
@@ -68,8 +68,8 @@ impl NewCluster {
         }
         let mut state = ClusterState::initial(cluster, records);
         // A new cluster has no release to roll back to, and must seal while a backup is restored into it.
-        // This is rejected if an older node takes part.
-        let _ = state.require(KNOWS_SEALING);
+        // A version is rejected if an older node takes part.
+        let _ = state.require(PROTOCOLS.1).or_else(|_| state.require(KNOWS_SEALING));
         match document::save(&self.shards, None, &state).await {
             Ok(_) => info!(event = "cluster_founded", %cluster, nodes = members.len()),
             Err(SaveError::Conflict) => {}

@@ -24,6 +24,8 @@ use crate::restore::Restore;
 
 /// Every node speaks this version of the peer protocol or a newer one.
 pub const OLDEST_PROTOCOL: u16 = 7;
+/// The peer protocol of all commands, reads and calls that nodes of release 0.3.0 do not know.
+pub const PROTOCOL_15: u16 = 15;
 
 /// One replicated command.
 #[derive(Clone, PartialEq, Debug)]
