@@ -23,27 +23,39 @@ const WARM_UP_ROUNDS = 10;
 const ROUNDS = 5;
 const TURNS = 10;
 const KEY = "the-key-of-the-benchmark";
-const TEXT = "the order arrived late because our warehouse moved so could you please check whether a refund was issued ".repeat(4);
+const TEXT =
+  "the order arrived late because our warehouse moved so could you please check whether a refund was issued ".repeat(4);
 const [binary, ...sizes] = process.argv.slice(2);
 
 const message = (role, text) => ({ id: crypto.randomUUID(), role, parts: [{ type: "text", text }] });
-const finish = (unified) => ({ type: "finish", finishReason: { unified }, usage: { inputTokens: {}, outputTokens: {} } });
-const tools = { order: ai.tool({ inputSchema: ai.jsonSchema({ type: "object" }), execute: () => ({ status: "refunded" }) }) };
+const finish = (unified) => ({
+  type: "finish",
+  finishReason: { unified },
+  usage: { inputTokens: {}, outputTokens: {} },
+});
+const tools = {
+  order: ai.tool({ inputSchema: ai.jsonSchema({ type: "object" }), execute: () => ({ status: "refunded" }) }),
+};
 const instructions = "Be brief.";
 /** How many messages the model got in its last call. */
 let prompted;
 const model = {
-  specificationVersion: "v4", provider: "bench", modelId: "bench", supportedUrls: {},
+  specificationVersion: "v4",
+  provider: "bench",
+  modelId: "bench",
+  supportedUrls: {},
   async doStream({ prompt }) {
     prompted = prompt.length;
     const words = TEXT.split(/(?<= )/).map((delta) => ({ type: "text-delta", id: "0", delta }));
-    const parts = prompt.at(-1).role === "user"
-      ? [{ type: "tool-call", toolCallId: crypto.randomUUID(), toolName: "order", input: "{}" }, finish("tool-calls")]
-      : [{ type: "text-start", id: "0" }, ...words, { type: "text-end", id: "0" }, finish("stop")];
+    const parts =
+      prompt.at(-1).role === "user"
+        ? [{ type: "tool-call", toolCallId: crypto.randomUUID(), toolName: "order", input: "{}" }, finish("tool-calls")]
+        : [{ type: "text-start", id: "0" }, ...words, { type: "text-end", id: "0" }, finish("stop")];
     return { stream: ReadableStream.from(parts) };
   },
 };
-const streamed = (call, options) => ai.toUIMessageStream({ stream: ai.streamText({ model, stopWhen: ai.isStepCount(2), ...call }).stream, ...options });
+const streamed = (call, options) =>
+  ai.toUIMessageStream({ stream: ai.streamText({ model, stopWhen: ai.isStepCount(2), ...call }).stream, ...options });
 const respond = (stream) => ai.createUIMessageStreamResponse({ stream }).text();
 
 async function withFile(file, validates) {
@@ -55,7 +67,11 @@ async function withFile(file, validates) {
 }
 
 async function withFastpaca(client, id) {
-  const { request, save, done } = await turn(client, { id, message: message("user", TEXT) }, { model, instructions, tools, context_tokens: 10_000_000 });
+  const { request, save, done } = await turn(
+    client,
+    { id, message: message("user", TEXT) },
+    { model, instructions, tools, context_tokens: 10_000_000 },
+  );
   await respond(save(() => streamed(request)));
   await done;
 }
@@ -105,10 +121,20 @@ for (const size of sizes.length > 0 ? sizes.map(Number) : [1_000]) {
   const cpu = (name) => totals[name].client + (name.startsWith("JSON file") ? 0 : totals[name].server);
   const rounded = (value) => Number(value.toFixed(2));
   console.log(`${size} messages`);
-  console.table(Object.fromEntries(Object.entries(totals).map(([name, { client, requests, bytes }]) => [name, {
-    "client ms": rounded(client), "server ms": rounded(cpu(name) - client), ratio: rounded(cpu(name) / cpu("JSON file")),
-    requests: rounded(requests), "KB read": rounded(bytes / 1_000),
-  }])));
+  console.table(
+    Object.fromEntries(
+      Object.entries(totals).map(([name, { client, requests, bytes }]) => [
+        name,
+        {
+          "client ms": rounded(client),
+          "server ms": rounded(cpu(name) - client),
+          ratio: rounded(cpu(name) / cpu("JSON file")),
+          requests: rounded(requests),
+          "KB read": rounded(bytes / 1_000),
+        },
+      ]),
+    ),
+  );
 }
 await fp.close();
 await rm(dir, { recursive: true });

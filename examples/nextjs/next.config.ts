@@ -1,7 +1,12 @@
 import type { NextConfig } from "next";
 
 // A test runs its build only once, and saves half of its time without these.
-const forTest = { turbopackFileSystemCacheForBuild: false, turbopackMinify: false, turbopackSourceMaps: false, turbopackInputSourceMaps: false };
+const forTest = {
+  turbopackFileSystemCacheForBuild: false,
+  turbopackMinify: false,
+  turbopackSourceMaps: false,
+  turbopackInputSourceMaps: false,
+};
 
 export default {
   agentRules: false,

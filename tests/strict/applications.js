@@ -21,32 +21,55 @@ const SCHEMA = { type: "object", properties: { crate: { type: "string" } }, requ
 const STATELESS = { store: false, include: ["reasoning.encrypted_content"] };
 
 async function summarise(content) {
-  const response = await anthropic.messages.create({ model: "claude-haiku-4-5", max_tokens: 4_000, messages: [{ role: "user", content }] });
+  const response = await anthropic.messages.create({
+    model: "claude-haiku-4-5",
+    max_tokens: 4_000,
+    messages: [{ role: "user", content }],
+  });
   return response.content[0].text;
 }
 
-const optionsOf = ({ context_tokens, output_tokens, summarises }) => ({ context_tokens, output_tokens, summarise: summarises ? summarise : undefined });
-const toolsOf = ({ tools, tools_ttl }) => Object.entries(tools).map(([name, description], at) => ({ name, description, ttl: at < 2 && tools_ttl }));
+const optionsOf = ({ context_tokens, output_tokens, summarises }) => ({
+  context_tokens,
+  output_tokens,
+  summarise: summarises ? summarise : undefined,
+});
+const toolsOf = ({ tools, tools_ttl }) =>
+  Object.entries(tools).map(([name, description], at) => ({ name, description, ttl: at < 2 && tools_ttl }));
 
 const FORMATS = {
   anthropic: {
     tool: (definition) => ({ ...definition, input_schema: SCHEMA }),
-    call: (request, turn, signal) => anthropic.messages.create({ ...request, max_tokens: turn.output_tokens, thinking: turn.thinking }, { signal }),
+    call: (request, turn, signal) =>
+      anthropic.messages.create({ ...request, max_tokens: turn.output_tokens, thinking: turn.thinking }, { signal }),
     messages: (response) => [response],
     calls: ({ content }) => content.filter(({ type }) => type === "tool_use").map(({ id, input }) => [id, input]),
-    results: (results) => [{ role: "user", content: results.map(([tool_use_id, content]) => ({ type: "tool_result", tool_use_id, content })) }],
+    results: (results) => [
+      {
+        role: "user",
+        content: results.map(([tool_use_id, content]) => ({ type: "tool_result", tool_use_id, content })),
+      },
+    ],
   },
   "openai-responses": {
     tool: (definition) => ({ type: "function", ...definition, parameters: SCHEMA }),
-    call: (request, turn, signal) => openai.responses.create({ ...request, ...STATELESS, max_output_tokens: turn.output_tokens }, { signal }),
+    call: (request, turn, signal) =>
+      openai.responses.create({ ...request, ...STATELESS, max_output_tokens: turn.output_tokens }, { signal }),
     messages: (response) => response.output,
     calls: (item) => (item.type === "function_call" ? [[item.call_id, JSON.parse(item.arguments)]] : []),
     results: (results) => results.map(([call_id, output]) => ({ type: "function_call_output", call_id, output })),
   },
   "openai-chat": {
     tool: (definition) => ({ type: "function", function: { ...definition, parameters: SCHEMA } }),
-    call: (request, turn, signal) => openai.chat.completions.create(
-      { ...request, max_completion_tokens: turn.output_tokens, ...(turn.streams && { stream_options: { include_usage: true } }) }, { signal }),
+    call: (request, turn, signal) =>
+      openai.chat.completions.create(
+        {
+          ...request,
+          max_completion_tokens: turn.output_tokens,
+          ...(turn.streams && { stream_options: { include_usage: true } }),
+        },
+        { signal },
+      ),
     messages: (response) => [response.choices[0].message],
     calls: ({ tool_calls }) => (tool_calls ?? []).map((call) => [call.id, JSON.parse(call.function.arguments)]),
     results: (results) => results.map(([tool_call_id, content]) => ({ role: "tool", tool_call_id, content })),
@@ -61,7 +84,8 @@ async function withPackage(turn) {
   const tools = toolsOf(turn).map(({ ttl, ...definition }) => ({ ...api.tool(definition), ...mark(ttl) }));
   if (turn.recalls) tools.push(chat.recallTool());
   const instructions = marked(turn.instructions, turn.instructions_ttl);
-  const call = async (signal) => api.call({ model, tools, stream: turn.streams, ...await chat.request({ instructions, tools }) }, turn, signal);
+  const call = async (signal) =>
+    api.call({ model, tools, stream: turn.streams, ...(await chat.request({ instructions, tools })) }, turn, signal);
 
   /** Stores the model's response, and returns its messages. */
   async function respond() {
@@ -70,14 +94,22 @@ async function withPackage(turn) {
       const events = status === "completed" ? await Array.fromAsync(chat.events({ from_seq: seqs[0], format })) : [];
       return events.map(({ message }) => message);
     }
-    const response = await call().catch(async (error) => (await chat.reportOverflow(error) ? call() : Promise.reject(error)));
+    const response = await call().catch(async (error) =>
+      (await chat.reportOverflow(error)) ? call() : Promise.reject(error),
+    );
     await chat.append(api.messages(response), format === "anthropic" ? {} : { usage: response.usage });
     return api.messages(response);
   }
 
   if (!turn.regenerates) await chat.append({ role: "user", content: marked(turn.text, turn.ttl) });
   for (let calls; (calls = (await respond()).flatMap(api.calls)).length > 0;) {
-    await chat.append(api.results(await Promise.all(calls.map(async ([id, input]) => [id, turn.results[input.crate] ?? await chat.recall(input)]))));
+    await chat.append(
+      api.results(
+        await Promise.all(
+          calls.map(async ([id, input]) => [id, turn.results[input.crate] ?? (await chat.recall(input))]),
+        ),
+      ),
+    );
   }
 }
 
@@ -86,22 +118,51 @@ async function withAISDK(turn) {
   const provider = (format === "anthropic" ? createAnthropic : createOpenAI)(connection);
   const model = format === "openai-chat" ? provider.chat(turn.model) : provider(turn.model);
   const mark = (ttl) => (ttl ? { anthropic: { cacheControl: { type: "ephemeral", ttl } } } : undefined);
-  const tools = Object.fromEntries(toolsOf(turn).map(({ name, description, ttl }) =>
-    [name, { description, inputSchema: jsonSchema(SCHEMA), providerOptions: mark(ttl), execute: ({ crate }) => turn.results[crate] }]));
+  const tools = Object.fromEntries(
+    toolsOf(turn).map(({ name, description, ttl }) => [
+      name,
+      {
+        description,
+        inputSchema: jsonSchema(SCHEMA),
+        providerOptions: mark(ttl),
+        execute: ({ crate }) => turn.results[crate],
+      },
+    ]),
+  );
   if (turn.recalls) tools.recall_conversation = adapter.recallTool(fp, turn.chat);
-  const instructions = turn.instructions_ttl ? { role: "system", content: turn.instructions, providerOptions: mark(turn.instructions_ttl) } : turn.instructions;
+  const instructions = turn.instructions_ttl
+    ? { role: "system", content: turn.instructions, providerOptions: mark(turn.instructions_ttl) }
+    : turn.instructions;
 
-  const message = { id: turn.id, role: "user", parts: [{ type: "text", text: turn.text, providerMetadata: mark(turn.ttl) }] };
-  const body = JSON.parse(JSON.stringify({ id: turn.chat, message, trigger: turn.regenerates ? "regenerate-message" : "submit-message" }));
+  const message = {
+    id: turn.id,
+    role: "user",
+    parts: [{ type: "text", text: turn.text, providerMetadata: mark(turn.ttl) }],
+  };
+  const body = JSON.parse(
+    JSON.stringify({ id: turn.chat, message, trigger: turn.regenerates ? "regenerate-message" : "submit-message" }),
+  );
   const { request, save, done } = await adapter.turn(fp, body, { model, instructions, tools, ...optionsOf(turn) });
 
   // Anthropic's provider adds the thinking budget to the output.
   const budgetTokens = format === "anthropic" ? thinking.budget_tokens : undefined;
-  const providerOptions = { anthropic: { thinking: { type: thinking.type, budgetTokens } }, openai: format === "openai-chat" ? {} : STATELESS };
-  const call = { model, providerOptions, maxOutputTokens: turn.output_tokens - (budgetTokens ?? 0), stopWhen: isStepCount(50), onError() {} };
-  const chunks = await Array.fromAsync(save(() => toUIMessageStream({ stream: streamText({ ...call, ...request }).stream, onError: String })));
+  const providerOptions = {
+    anthropic: { thinking: { type: thinking.type, budgetTokens } },
+    openai: format === "openai-chat" ? {} : STATELESS,
+  };
+  const call = {
+    model,
+    providerOptions,
+    maxOutputTokens: turn.output_tokens - (budgetTokens ?? 0),
+    stopWhen: isStepCount(50),
+    onError() {},
+  };
+  const chunks = await Array.fromAsync(
+    save(() => toUIMessageStream({ stream: streamText({ ...call, ...request }).stream, onError: String })),
+  );
   // `done` also waits for a summary, which the chat may hold back.
-  for (let isDone = false; !isDone && !isSummarising();) isDone = await Promise.race([done.then(() => true), new Promise((go) => setTimeout(go, 5))]);
+  for (let isDone = false; !isDone && !isSummarising();)
+    isDone = await Promise.race([done.then(() => true), new Promise((go) => setTimeout(go, 5))]);
   for (const { type, errorText } of chunks) if (type === "error") throw new Error(errorText);
 }
 
@@ -109,7 +170,7 @@ const isSummarising = () => [...fp.jobs.keys()].some((job) => job.startsWith("su
 const run = name === "ai-sdk" ? withAISDK : withPackage;
 const server = createServer(async (request, response) => {
   const turn = await json(request);
-  const error = turn && await run(turn).catch((error) => error.stack ?? String(error));
+  const error = turn && (await run(turn).catch((error) => error.stack ?? String(error)));
   response.end(JSON.stringify({ error, isSummarising: isSummarising() }));
 });
 server.listen(0, "127.0.0.1", () => console.log(`http://127.0.0.1:${server.address().port}`));

@@ -16,17 +16,45 @@ import { ChatSynced, ChatSyncOptions, SyncBase } from "./sync.js";
 import type { TokenOptions } from "./token.js";
 import { Transcript, watch, WatchOptions } from "./transcript.js";
 import type {
-  Appended, AppendOptions, Conversation, Edited, EditOptions, EventPage, EventsOptions, FollowOptions, Format, FormattedEvent,
-  Frame, LogEvent, Metadata, Outcome, Part, Patched, Queued, QueuedMessage, QueueOptions,
-  RequestOptions, RewindOptions, Rewound, Room, Settings,
-  SharedOptions, ShowOptions, Switched, SwitchOptions, SyncOptions, Window, WindowOptions,
+  Appended,
+  AppendOptions,
+  Conversation,
+  Edited,
+  EditOptions,
+  EventPage,
+  EventsOptions,
+  FollowOptions,
+  Format,
+  FormattedEvent,
+  Frame,
+  LogEvent,
+  Metadata,
+  Outcome,
+  Part,
+  Patched,
+  Queued,
+  QueuedMessage,
+  QueueOptions,
+  RequestOptions,
+  RewindOptions,
+  Rewound,
+  Room,
+  Settings,
+  SharedOptions,
+  ShowOptions,
+  Switched,
+  SwitchOptions,
+  SyncOptions,
+  Window,
+  WindowOptions,
 } from "./types.js";
 
 /** How often `stop` looks for a reply that has not begun yet. */
 const STOP_POLL_MS = 100;
 
 /** A list as the first argument belongs to the other form of `append`, which checks the options. */
-type Spread<Messages extends object[]> = Messages & (Messages extends [infer First, unknown] ? NotList<First> : unknown);
+type Spread<Messages extends object[]> = Messages &
+  (Messages extends [infer First, unknown] ? NotList<First> : unknown);
 type NotList<T> = T extends readonly unknown[] ? never : unknown;
 
 export interface StopOptions {
@@ -57,7 +85,11 @@ export class Chat {
   private readonly base = new SyncBase(this.receipts);
 
   /** @internal */
-  constructor(private readonly client: Fastpaca, readonly id: string, private readonly options: ChatOptions) {
+  constructor(
+    private readonly client: Fastpaca,
+    readonly id: string,
+    private readonly options: ChatOptions,
+  ) {
     const [room, rest] = splitRoom(options);
     ({ format: this.format, summarise: this.summariser, cache_ttl: this.cacheTtl, ...this.settings } = rest);
     this.create = withDefaults(this.settings, room.context_tokens);
@@ -71,7 +103,8 @@ export class Chat {
   append(...given: (object | undefined)[]): Promise<Appended | Queued> {
     const [messages, options] = Array.isArray(given[0]) ? [given[0], given[1]] : [given];
     const defaults = { format: this.format, create: this.create, estimator: this.estimator };
-    const send = (receipt?: string) => this.client.append(this.id, messages.length === 1 ? messages[0] : messages, { ...defaults, receipt, ...options });
+    const send = (receipt?: string) =>
+      this.client.append(this.id, messages.length === 1 ? messages[0] : messages, { ...defaults, receipt, ...options });
     return this.checked(this.receipts.write(messages.some(isFromModel), send));
   }
 
@@ -79,7 +112,10 @@ export class Chat {
    * Makes the transcript end with a history that you hold, atomically. If the list only extends the last one of
    * this handle, just the rest is sent. Its leading system messages are the default `instructions` of `request`.
    */
-  async sync(messages: readonly object[], { format = this.format, ...options }: ChatSyncOptions = {}): Promise<ChatSynced> {
+  async sync(
+    messages: readonly object[],
+    { format = this.format, ...options }: ChatSyncOptions = {},
+  ): Promise<ChatSynced> {
     if (format === undefined) throw new TypeError("a sync needs a format: conversation(id, { format })");
     const send = (list: readonly object[], options: SyncOptions) =>
       this.client.sync(this.id, list, { create: this.create, estimator: this.estimator, ...options, format });
@@ -98,7 +134,11 @@ export class Chat {
 
   /** Appends data that no model sees, such as a handover, as an event with one part of the type `data-KIND`. */
   note(kind: string, data: unknown, options: Omit<AppendOptions, "format"> = {}): Promise<Appended> {
-    return this.client.append(this.id, { role: "assistant", parts: [{ type: `data-${kind}`, data }] }, { create: this.create, ...options });
+    return this.client.append(
+      this.id,
+      { role: "assistant", parts: [{ type: `data-${kind}`, data }] },
+      { create: this.create, ...options },
+    );
   }
 
   /** Merges keys, such as a rating, into the metadata of a message, named by its seq or its ID; `null` removes one. */
@@ -112,15 +152,29 @@ export class Chat {
    */
   async request({ format = this.format, cache_ttl = this.cacheTtl, ...options }: RequestOptions = {}): Promise<any> {
     if (format === undefined) throw new TypeError("a request needs a format: conversation(id, { format })");
-    const instructions = normalised(format, options.instructions ?? this.options.instructions ?? this.base.instructions);
+    const instructions = normalised(
+      format,
+      options.instructions ?? this.options.instructions ?? this.base.instructions,
+    );
     const window = await this.read({ ...options, instructions: instructions ?? "" }, (query) => {
-      const preamble = [query.instructions ? undefined : instructions, staysApart(instructions, cache_ttl), query.preamble_id];
-      return this.client.window(this.id, { ...query, format, cache_ttl, preamble_id: instructions && preamble.some(Boolean) ? digest(preamble) : query.preamble_id });
+      const preamble = [
+        query.instructions ? undefined : instructions,
+        staysApart(instructions, cache_ttl),
+        query.preamble_id,
+      ];
+      return this.client.window(this.id, {
+        ...query,
+        format,
+        cache_ttl,
+        preamble_id: instructions && preamble.some(Boolean) ? digest(preamble) : query.preamble_id,
+      });
     });
     this.receipts.add(window.receipt);
     const { policy } = this.create;
     const isAuto = (typeof policy === "object" ? policy.strategy : policy) === "auto";
-    const { systemInstruction, ...rest } = instructions ? withInstructions(format, window, instructions, isAuto) : window.request;
+    const { systemInstruction, ...rest } = instructions
+      ? withInstructions(format, window, instructions, isAuto)
+      : window.request;
     // Gemini's SDK ignores the field anywhere else.
     return systemInstruction ? { ...rest, config: { systemInstruction } } : rest;
   }
@@ -132,7 +186,7 @@ export class Chat {
   async reportOverflow(error: unknown): Promise<boolean> {
     this.receipts.moveOn();
     const rejected = { receipt: this.receipts.newest, context_tokens: this.room.context_tokens };
-    return await reportOverflow(this.client.http, this.id, rejected, error) !== undefined;
+    return (await reportOverflow(this.client.http, this.id, rejected, error)) !== undefined;
   }
 
   /** A tool with which the model finds what has left its window, as an entry of the format's list of tools. */
@@ -151,7 +205,10 @@ export class Chat {
     return this.read(options, (query) => this.client.window(this.id, query));
   }
 
-  private async read<W extends { compaction_due?: boolean }>(options: WindowOptions, send: (query: WindowOptions) => Promise<W>): Promise<W> {
+  private async read<W extends { compaction_due?: boolean }>(
+    options: WindowOptions,
+    send: (query: WindowOptions) => Promise<W>,
+  ): Promise<W> {
     await warnOfIgnored(this.client, this.id, this.settings);
     const [given, query] = splitRoom(options);
     this.room = this.roomWith(given);
@@ -164,7 +221,10 @@ export class Chat {
   private roomWith(given: Room): Room {
     const { instructions, ...room } = { ...splitRoom(this.options)[0], ...given };
     if (Object.keys(room).length === 0) return {};
-    return { ...room, instructions: typeof instructions === "object" ? [instructions].flat() : instructions || undefined };
+    return {
+      ...room,
+      instructions: typeof instructions === "object" ? [instructions].flat() : instructions || undefined,
+    };
   }
 
   /**
@@ -192,12 +252,17 @@ export class Chat {
   }
 
   private async translated(): Promise<any[]> {
-    const { request } = await this.client.http.json<{ request: any }>("GET", path(this.id, "/transcript", { format: this.format }));
+    const { request } = await this.client.http.json<{ request: any }>(
+      "GET",
+      path(this.id, "/transcript", { format: this.format }),
+    );
     return request.messages ?? request.input ?? request.contents;
   }
 
   /** The log in its stored form, including rewound events. */
-  events(query: EventsOptions & { from_seq?: number; to_seq?: number; format: Format }): AsyncGenerator<FormattedEvent & LogEvent>;
+  events(
+    query: EventsOptions & { from_seq?: number; to_seq?: number; format: Format },
+  ): AsyncGenerator<FormattedEvent & LogEvent>;
   events(query?: EventsOptions & { from_seq?: number; to_seq?: number }): AsyncGenerator<LogEvent>;
   events(query: EventsOptions & { from_seq?: number; to_seq?: number } = {}): AsyncGenerator<LogEvent> {
     const { from_seq, to_seq, ...rest } = query;
@@ -205,9 +270,16 @@ export class Chat {
   }
 
   /** The `limit` newest messages that have every term, 20 by default, in their stored form, and the `cursor` for more. */
-  async search(q: string, { limit = 20, ...query }: Omit<EventsOptions, "q" | "format"> = {}): Promise<Required<EventPage>> {
+  async search(
+    q: string,
+    { limit = 20, ...query }: Omit<EventsOptions, "q" | "format"> = {},
+  ): Promise<Required<EventPage>> {
     let found: Required<EventPage> = { events: [], next_cursor: null, has_more: false, trimmed: false };
-    for await (const { events, trimmed = false, ...rest } of this.client.eventPages<LogEvent>(this.id, 1, undefined, { ...query, q, limit })) {
+    for await (const { events, trimmed = false, ...rest } of this.client.eventPages<LogEvent>(this.id, 1, undefined, {
+      ...query,
+      q,
+      limit,
+    })) {
       found = { ...rest, events: found.events.concat(events), trimmed: found.trimmed || trimmed };
     }
     return found;
@@ -219,7 +291,10 @@ export class Chat {
    */
   async reply<Chunk>(source: Source<Chunk>, options: ReplyOptions = {}): Promise<Reply<Chunk>> {
     const defaults = { format: this.format ?? "text", estimator: this.estimator } as const;
-    const requests = { takeReceipt: () => this.receipts.take(), reportOverflow: (error: unknown) => this.reportOverflow(error) };
+    const requests = {
+      takeReceipt: () => this.receipts.take(),
+      reportOverflow: (error: unknown) => this.reportOverflow(error),
+    };
     const reply = await Reply.begin(this.client.http, this.id, source, { ...defaults, ...options }, requests);
     this.client.track(`reply ${randomId()}`, reply.settled);
     return reply;
@@ -236,9 +311,12 @@ export class Chat {
     const { http } = this.client;
     http.warnOfUnknown("stop", unknown);
     for (const deadline = Date.now() + 1000 * wait_seconds; ; await sleep(STOP_POLL_MS)) {
-      const { replies } = await http.json<{ replies: { id: string }[] }>("GET", path(this.id, "/replies"))
+      const { replies } = await http
+        .json<{ replies: { id: string }[] }>("GET", path(this.id, "/replies"))
         // The request that is awaited may also create the conversation.
-        .catch((error) => (wait_seconds > 0 && isRefused(error, "not_found") ? { replies: [] } : Promise.reject(error)));
+        .catch((error) =>
+          wait_seconds > 0 && isRefused(error, "not_found") ? { replies: [] } : Promise.reject(error),
+        );
       if (replies.length > 0 || Date.now() >= deadline) return replies;
     }
   }
@@ -274,7 +352,8 @@ export class Chat {
   /** @internal */
   async summariseOrWarn(room = this.room): Promise<void> {
     this.room = room;
-    if (this.summariser) await this.summarise().catch((error) => console.warn(`fastpaca: could not summarise ${this.id}:`, error));
+    if (this.summariser)
+      await this.summarise().catch((error) => console.warn(`fastpaca: could not summarise ${this.id}:`, error));
   }
 
   /** What a page shows, again after each change. Ends when the conversation is deleted or erased. */
@@ -335,7 +414,9 @@ export class Chat {
   /** Changes settings, and merges `metadata`. With `touch: false`, the conversation keeps its position in lists. */
   async update({ metadata, touch, ...settings }: Settings & { touch?: boolean }): Promise<Conversation> {
     // `PUT` alone would create an erased conversation again.
-    const current = metadata ? await this.client.patchMetadata(this.id, metadata, { touch }).then(() => this.get()) : await this.get();
+    const current = metadata
+      ? await this.client.patchMetadata(this.id, metadata, { touch }).then(() => this.get())
+      : await this.get();
     return Object.keys(settings).length === 0 ? current : this.client.put(this.id, settings);
   }
 

@@ -10,9 +10,36 @@ import { readFor } from "./room.js";
 import { STALE_MAX } from "./summaries.js";
 import { Scope, sign, TOKEN_OPTIONS, TokenOptions } from "./token.js";
 import type {
-  Appended, AppendOptions, Conversation, ConversationPage, Edited, EditOptions, EventPage, EventsOptions, FollowOptions,
-  Format, Frame, ListedConversation, ListOptions, LogEvent, Metadata, NewEvent, NextRequest, Patched, PutOptions,
-  Queued, QueueOptions, RequestOptions, RewindOptions, Rewound, Switched, SwitchOptions, Synced, SyncOptions, Window, WindowOptions,
+  Appended,
+  AppendOptions,
+  Conversation,
+  ConversationPage,
+  Edited,
+  EditOptions,
+  EventPage,
+  EventsOptions,
+  FollowOptions,
+  Format,
+  Frame,
+  ListedConversation,
+  ListOptions,
+  LogEvent,
+  Metadata,
+  NewEvent,
+  NextRequest,
+  Patched,
+  PutOptions,
+  Queued,
+  QueueOptions,
+  RequestOptions,
+  RewindOptions,
+  Rewound,
+  Switched,
+  SwitchOptions,
+  Synced,
+  SyncOptions,
+  Window,
+  WindowOptions,
 } from "./types.js";
 
 const PAGE_MAX = 1_000;
@@ -52,7 +79,11 @@ export class Fastpaca {
    * @param options.keyName The key's name in the server's keys file. Only `token` needs it.
    * @param options.publicUrl The server's address in links to files, if browsers cannot reach `url`.
    */
-  constructor(url?: string | readonly string[], key?: Credential, { keyName, publicUrl, ...unknown }: { keyName?: string; publicUrl?: string } = {}) {
+  constructor(
+    url?: string | readonly string[],
+    key?: Credential,
+    { keyName, publicUrl, ...unknown }: { keyName?: string; publicUrl?: string } = {},
+  ) {
     const urls = nodeUrls(url ?? variable("FASTPACA_URL") ?? "http://localhost:4000");
     [this.url, this.urls] = [urls[0], urls];
     // The server reads the same variable, as a list.
@@ -74,7 +105,8 @@ export class Fastpaca {
 
   /** Creates a conversation unless it exists, and returns it either way. So of two users, only one becomes its owner. */
   async create(conversation: string, settings: Omit<PutOptions, "if_version"> = {}): Promise<Conversation> {
-    return this.http.json<Conversation>("PUT", path(conversation), settings, { headers: { "if-none-match": "*" } })
+    return this.http
+      .json<Conversation>("PUT", path(conversation), settings, { headers: { "if-none-match": "*" } })
       .catch((error) => (isRefused(error, "precondition_failed") ? this.get(conversation) : Promise.reject(error)));
   }
 
@@ -84,20 +116,38 @@ export class Fastpaca {
 
   /** All conversations that match, page by page. */
   async *conversations(options: ListOptions = {}): AsyncGenerator<ListedConversation> {
-    for await (const page of this.conversationPages(options)) for (const conversation of page.conversations) yield conversation;
+    for await (const page of this.conversationPages(options))
+      for (const conversation of page.conversations) yield conversation;
   }
 
   /** The `limit` most recently changed conversations that have every term, 20 by default, and the `cursor` for more. */
-  async search(q: string, { limit = 20, ...filters }: Omit<ListOptions, "q"> = {}): Promise<Required<ConversationPage> & { has_more: boolean }> {
+  async search(
+    q: string,
+    { limit = 20, ...filters }: Omit<ListOptions, "q"> = {},
+  ): Promise<Required<ConversationPage> & { has_more: boolean }> {
     let found: Required<ConversationPage> = { conversations: [], next_cursor: null, trimmed: false };
-    for await (const { conversations, next_cursor, trimmed = false } of this.conversationPages({ order: "updated", ...filters, q, limit })) {
-      found = { conversations: found.conversations.concat(conversations), next_cursor, trimmed: found.trimmed || trimmed };
+    for await (const { conversations, next_cursor, trimmed = false } of this.conversationPages({
+      order: "updated",
+      ...filters,
+      q,
+      limit,
+    })) {
+      found = {
+        conversations: found.conversations.concat(conversations),
+        next_cursor,
+        trimmed: found.trimmed || trimmed,
+      };
     }
     return { ...found, has_more: found.next_cursor !== null };
   }
 
-  private async *conversationPages({ max_results, limit: given, cursor, ...filters }: ListOptions): AsyncGenerator<ConversationPage> {
-    for (let limit = max_results ?? given ?? Infinity; limit > 0; ) {
+  private async *conversationPages({
+    max_results,
+    limit: given,
+    cursor,
+    ...filters
+  }: ListOptions): AsyncGenerator<ConversationPage> {
+    for (let limit = max_results ?? given ?? Infinity; limit > 0;) {
       const page = await this.conversationPage({ ...filters, cursor, limit: Math.min(limit, PAGE_MAX) });
       yield page;
       if (page.next_cursor === null) return;
@@ -107,14 +157,28 @@ export class Fastpaca {
   }
 
   /** One page of at most `limit` conversations, 100 by default, and the `cursor` for the next. */
-  async conversationPage({ metadata = {}, metadata_contains = {}, not_metadata = {}, ...query }: Omit<ListOptions, "max_results"> = {}): Promise<ConversationPage> {
-    const named = (prefix: string, filter: object) => Object.fromEntries(Object.entries(filter).map(([key, value]) => [prefix + key, value]));
-    const filters = [named("metadata.", metadata), named("metadata.", metadata_contains), named("not.metadata.", not_metadata)];
+  async conversationPage({
+    metadata = {},
+    metadata_contains = {},
+    not_metadata = {},
+    ...query
+  }: Omit<ListOptions, "max_results"> = {}): Promise<ConversationPage> {
+    const named = (prefix: string, filter: object) =>
+      Object.fromEntries(Object.entries(filter).map(([key, value]) => [prefix + key, value]));
+    const filters = [
+      named("metadata.", metadata),
+      named("metadata.", metadata_contains),
+      named("not.metadata.", not_metadata),
+    ];
     return this.http.json("GET", `/v1/conversations${queryString(query, ...filters)}`);
   }
 
   /** Merges keys into the metadata; `null` removes one. `touch: false` keeps the conversation's position in lists. */
-  async patchMetadata(conversation: string, metadata: Metadata, options: { touch?: boolean } = {}): Promise<{ version: number; metadata: Metadata }> {
+  async patchMetadata(
+    conversation: string,
+    metadata: Metadata,
+    options: { touch?: boolean } = {},
+  ): Promise<{ version: number; metadata: Metadata }> {
     return this.http.json("PATCH", path(conversation, "/metadata", options), { metadata });
   }
 
@@ -124,28 +188,57 @@ export class Fastpaca {
   }
 
   /** Appends a message as an SDK has it, or a list of them, exactly once. A string as `options` is the idempotency key. */
-  append(conversation: string, event: NewEvent | object | object[], options?: string | AppendOptions): Promise<Appended>;
+  append(
+    conversation: string,
+    event: NewEvent | object | object[],
+    options?: string | AppendOptions,
+  ): Promise<Appended>;
   append(conversation: string, event: NewEvent | object | object[], options: QueueOptions): Promise<Appended | Queued>;
-  async append(conversation: string, event: NewEvent | object | object[], options: string | AppendOptions | QueueOptions = {}): Promise<Appended | Queued> {
-    const { idempotency_key = randomId(), pin, usage, receipt, ...rest }: AppendOptions | QueueOptions = typeof options === "string" ? { idempotency_key: options } : options;
+  async append(
+    conversation: string,
+    event: NewEvent | object | object[],
+    options: string | AppendOptions | QueueOptions = {},
+  ): Promise<Appended | Queued> {
+    const {
+      idempotency_key = randomId(),
+      pin,
+      usage,
+      receipt,
+      ...rest
+    }: AppendOptions | QueueOptions = typeof options === "string" ? { idempotency_key: options } : options;
     const events = withMetadata(Array.isArray(event) ? event : [event], { pin, usage, receipt });
     const body = Array.isArray(event) ? { events } : { event: events[0] };
     return this.http.json("POST", path(conversation, "/events"), { ...rest, ...body, idempotency_key });
   }
 
   /** Makes the transcript end with a list of messages, atomically. `Chat.sync` sends less. */
-  async sync(conversation: string, messages: readonly object[], options: SyncOptions & { format: Format }): Promise<Synced> {
+  async sync(
+    conversation: string,
+    messages: readonly object[],
+    options: SyncOptions & { format: Format },
+  ): Promise<Synced> {
     const { idempotency_key = randomId(), ...rest } = options;
     return this.http.json("POST", path(conversation, "/sync"), { ...rest, messages, idempotency_key });
   }
 
   /** The log from one seq to another, page by page. `limit` in the query bounds the total. */
-  async *events<Event = LogEvent>(conversation: string, fromSeq = 1, toSeq?: number, query: EventsOptions = {}): AsyncGenerator<Event> {
-    for await (const page of this.eventPages<Event>(conversation, fromSeq, toSeq, query)) for (const event of page.events) yield event;
+  async *events<Event = LogEvent>(
+    conversation: string,
+    fromSeq = 1,
+    toSeq?: number,
+    query: EventsOptions = {},
+  ): AsyncGenerator<Event> {
+    for await (const page of this.eventPages<Event>(conversation, fromSeq, toSeq, query))
+      for (const event of page.events) yield event;
   }
 
   /** @internal */
-  async *eventPages<Event>(conversation: string, fromSeq: number, toSeq: number | undefined, query: EventsOptions): AsyncGenerator<EventPage<Event>> {
+  async *eventPages<Event>(
+    conversation: string,
+    fromSeq: number,
+    toSeq: number | undefined,
+    query: EventsOptions,
+  ): AsyncGenerator<EventPage<Event>> {
     const order = query.order ?? (query.q ? "desc" : undefined);
     let left = query.limit ?? Infinity;
     // The queries `id` and `after` exclude `from_seq`.
@@ -154,7 +247,9 @@ export class Fastpaca {
     while (left > 0 && fromSeq <= (toSeq ?? Infinity)) {
       const url = path(conversation, "/events", { ...query, ...range, order, limit: Math.min(left, PAGE_MAX) });
       const page = await this.http.json<EventPage<Event>>("GET", url);
-      yield query.media === "link" ? { ...page, events: page.events.map((event) => withUrls(event, this.http.filesUrl)) } : page;
+      yield query.media === "link"
+        ? { ...page, events: page.events.map((event) => withUrls(event, this.http.filesUrl)) }
+        : page;
       if (!page.has_more || page.next_cursor === null) return;
       // The cursor replaces the bound from which the reading began.
       range = { after: undefined, cursor: page.next_cursor, ...(order === "desc" ? { from_seq } : { to_seq: toSeq }) };
@@ -180,15 +275,23 @@ export class Fastpaca {
     for (let stale = 0; ; stale++) {
       const window = await this.window(conversation);
       if (!window.needs_compaction) return;
-      const summaries = window.messages.filter((message) => message.to_seq !== undefined && !Object(message.metadata?.window).omitted);
+      const summaries = window.messages.filter(
+        (message) => message.to_seq !== undefined && !Object(message.metadata?.window).omitted,
+      );
       const covered = Math.max(0, ...summaries.map((summary) => summary.to_seq ?? 0));
       const to_seq = (await this.get(conversation)).last_seq - keep;
       if (to_seq <= covered) return;
       const events: LogEvent[] = summaries;
-      for await (const event of this.events(conversation, covered + 1, to_seq, { include_taken_back: false })) events.push(event);
+      for await (const event of this.events(conversation, covered + 1, to_seq, { include_taken_back: false }))
+        events.push(event);
       const replacement = [{ role: "system", content: await summarise(events) }];
       try {
-        await this.http.json("POST", path(conversation, "/compact"), { from_seq: 1, to_seq, replacement, read_version: window.version });
+        await this.http.json("POST", path(conversation, "/compact"), {
+          from_seq: 1,
+          to_seq,
+          replacement,
+          read_version: window.version,
+        });
         return;
       } catch (error) {
         if (!isRefused(error, "stale_summary", "invalid_range") || stale === STALE_MAX) throw error;
@@ -208,15 +311,37 @@ export class Fastpaca {
   }
 
   /** Replaces one message, named by its seq or its ID. The later ones stay, under new seqs. */
-  async edit(conversation: string, event: number | string, message: object, options: EditOptions = {}): Promise<Edited> {
+  async edit(
+    conversation: string,
+    event: number | string,
+    message: object,
+    options: EditOptions = {},
+  ): Promise<Edited> {
     const { idempotency_key = randomId(), ...rest } = options;
-    return this.http.json("PUT", path(conversation, `/events/${segment(String(event))}`), { ...rest, event: message, idempotency_key });
+    return this.http.json("PUT", path(conversation, `/events/${segment(String(event))}`), {
+      ...rest,
+      event: message,
+      idempotency_key,
+    });
   }
 
   /** Takes one message out of the transcript, named by its seq or its ID. A call and its results go together. */
-  async remove(conversation: string, event: number | string, options: { if_version?: number } = {}): Promise<{ version: number }> {
-    const { seq } = typeof event === "number" ? { seq: event } : await this.http.json<LogEvent>("GET", path(conversation, `/events/${segment(event)}`));
-    return this.http.json("POST", path(conversation, "/compact"), { ...options, from_seq: seq, to_seq: seq, replacement: [], whole_rounds: true });
+  async remove(
+    conversation: string,
+    event: number | string,
+    options: { if_version?: number } = {},
+  ): Promise<{ version: number }> {
+    const { seq } =
+      typeof event === "number"
+        ? { seq: event }
+        : await this.http.json<LogEvent>("GET", path(conversation, `/events/${segment(event)}`));
+    return this.http.json("POST", path(conversation, "/compact"), {
+      ...options,
+      from_seq: seq,
+      to_seq: seq,
+      replacement: [],
+      whole_rounds: true,
+    });
   }
 
   /** Creates the conversation `id` from the first `atSeq` events of another, or from all. */
@@ -233,7 +358,10 @@ export class Fastpaca {
   }
 
   /** Redacts one event, named by its seq or its message ID. */
-  async redact(conversation: string, event: number | string): Promise<{ erasure: number; version: number; summaries: { from_seq: number; to_seq: number }[] }> {
+  async redact(
+    conversation: string,
+    event: number | string,
+  ): Promise<{ erasure: number; version: number; summaries: { from_seq: number; to_seq: number }[] }> {
     this.recent.forget(conversation);
     return this.http.json("DELETE", path(conversation, `/events/${segment(String(event))}`));
   }

@@ -72,14 +72,25 @@ class Server {
   private url?: string;
   private hasExited = false;
 
-  constructor(private readonly dataDir: string | undefined, { binary = program(), settings, ...unknown }: EmbeddedOptions) {
-    if (Object.keys(unknown).length > 0) console.warn(`fastpaca: embedded ignored these unknown options: ${Object.keys(unknown).join(", ")}`);
+  constructor(
+    private readonly dataDir: string | undefined,
+    { binary = program(), settings, ...unknown }: EmbeddedOptions,
+  ) {
+    if (Object.keys(unknown).length > 0)
+      console.warn(`fastpaca: embedded ignored these unknown options: ${Object.keys(unknown).join(", ")}`);
     const scratch = mkdtempSync(resolve(tmpdir(), "fastpaca-"));
     const keys_file = resolve(scratch, "keys.toml");
     writeFileSync(keys_file, `[${KEY_NAME}]\nsecret = "${this.secret}"\nrights = ["write"]\n`, { mode: 0o600 });
     const env = environment({
-      listen: "127.0.0.1:0", pin_workers: false, segment_bytes: "16MiB", api_key: randomId(), ...settings,
-      data_dir: dataDir ?? resolve(scratch, "data"), keys_file, log: "info,openraft=error,sled=warn", log_format: "json",
+      listen: "127.0.0.1:0",
+      pin_workers: false,
+      segment_bytes: "16MiB",
+      api_key: randomId(),
+      ...settings,
+      data_dir: dataDir ?? resolve(scratch, "data"),
+      keys_file,
+      log: "info,openraft=error,sled=warn",
+      log_format: "json",
     });
     this.child = spawn(binary, ["serve", "--stop-on-stdin-close"], { env });
     for (const input of [this.child.stdout, this.child.stderr]) {
@@ -93,17 +104,19 @@ class Server {
     process.once("exit", cleanUp);
     const advice = "Put fastpaca on PATH, pass { binary }, or install the server's package for this platform.";
     this.child.once("error", (error) => this.log.push(`${error}. ${advice}`));
-    this.exited = new Promise((exited) => this.child.once("close", () => {
-      this.hasExited = true;
-      process.off("exit", cleanUp);
-      cleanUp();
-      exited();
-    }));
+    this.exited = new Promise((exited) =>
+      this.child.once("close", () => {
+        this.hasExited = true;
+        process.off("exit", cleanUp);
+        cleanUp();
+        exited();
+      }),
+    );
   }
 
   async ready(): Promise<string> {
     for (const deadline = Date.now() + START_MAX_MS; !this.hasExited && Date.now() < deadline; await sleep(20)) {
-      const response = this.url && await fetch(`${this.url}/health/ready`, { method: "HEAD" }).catch(() => undefined);
+      const response = this.url && (await fetch(`${this.url}/health/ready`, { method: "HEAD" }).catch(() => undefined));
       if (!this.url || !response || !response.ok) continue;
       // A program that never calls `close` still exits.
       for (const handle of this.handles()) handle.unref();
@@ -120,7 +133,7 @@ class Server {
   }
 
   private handles() {
-    return [this.child, ...this.child.stdio.slice(0, 3) as Socket[]];
+    return [this.child, ...(this.child.stdio.slice(0, 3) as Socket[])];
   }
 
   private read(line: string): void {

@@ -6,7 +6,13 @@ import { PING_SECONDS, serverSentEvents } from "./sse.js";
 import type { FollowOptions, Frame } from "./types.js";
 
 /** If `isStale` says so when a token expires, the reader gets a `reset`, so that it reads the log again. */
-export async function* follow(http: Http, id: string, cursor: number | undefined, options: FollowOptions, isStale = () => false): AsyncGenerator<Frame> {
+export async function* follow(
+  http: Http,
+  id: string,
+  cursor: number | undefined,
+  options: FollowOptions,
+  isStale = () => false,
+): AsyncGenerator<Frame> {
   const { replies, media, signal, ...unknown } = options;
   http.warnOfUnknown("follow", unknown);
   const [seen, ping_seconds] = [new SeenChunks(), http.canFailOver ? PING_SECONDS : undefined];
@@ -14,7 +20,12 @@ export async function* follow(http: Http, id: string, cursor: number | undefined
     const { node } = http;
     let failure: unknown;
     try {
-      for await (const event of serverSentEvents(http, id, path(id, "/stream", { cursor, replies, media, ping_seconds }), signal)) {
+      for await (const event of serverSentEvents(
+        http,
+        id,
+        path(id, "/stream", { cursor, replies, media, ping_seconds }),
+        signal,
+      )) {
         if (event === "over" || signal?.aborted) return;
         failures = 0;
         // The first event has only an ID: the version from which a stream without a cursor starts.

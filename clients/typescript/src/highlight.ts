@@ -6,6 +6,9 @@ import type { Hit } from "./types.js";
 export function highlight({ snippet, matches }: Hit): { text: string; isMatch: boolean }[] {
   const characters = Array.from(snippet);
   const edges = [0, ...matches.flatMap(({ start, end }) => [start, end])];
-  const pieces = edges.map((edge, at) => ({ text: characters.slice(edge, edges[at + 1]).join(""), isMatch: at % 2 === 1 }));
+  const pieces = edges.map((edge, at) => ({
+    text: characters.slice(edge, edges[at + 1]).join(""),
+    isMatch: at % 2 === 1,
+  }));
   return pieces.filter(({ text }) => text !== "");
 }

@@ -60,7 +60,11 @@ export class Http {
   private readonly warned = new Set<string>();
   private readonly leaders: Leaders;
 
-  constructor(private readonly urls: string[], private readonly credential?: Credential, private readonly publicUrl?: string) {
+  constructor(
+    private readonly urls: string[],
+    private readonly credential?: Credential,
+    private readonly publicUrl?: string,
+  ) {
     this.leaders = new Leaders(urls.length);
   }
 
@@ -74,13 +78,18 @@ export class Http {
   }
 
   /** The parsed response, or `undefined` for a 204. A string as `body` is JSON already. */
-  async json<T>(method: string, path: string, body?: object | string, { patience, headers: given }: { patience?: Patience; headers?: object } = {}): Promise<T> {
+  async json<T>(
+    method: string,
+    path: string,
+    body?: object | string,
+    { patience, headers: given }: { patience?: Patience; headers?: object } = {},
+  ): Promise<T> {
     const text = typeof body === "object" ? encode(body) : body;
     const headers = { ...given, ...(text !== undefined && { "content-type": "application/json" }) };
     const attemptMs = patience?.attemptMs ?? (this.urls.length > 1 ? FAILOVER_MS : RESPONSE_MAX_MS);
     const deadline = patience && Date.now() + patience.totalMs;
     const conversation = this.urls.length > 1 && /^\/v1\/conversations\/([^/?]+)/.exec(path)?.[1];
-    for (let failures = 0; ; ) {
+    for (let failures = 0; ;) {
       const node = (conversation ? this.leaders.choose(conversation) : undefined) ?? this.node;
       const round = 1 + Math.floor(failures / this.urls.length);
       const limit = new AbortController();
@@ -196,7 +205,9 @@ export function segment(id: string): string {
 
 /** A list repeats its parameter. */
 export function queryString(...queries: object[]): string {
-  const given = queries.flatMap(Object.entries).flatMap(([name, values]) => (values === undefined ? [] : [values].flat()).map((value) => [name, String(value)]));
+  const given = queries
+    .flatMap(Object.entries)
+    .flatMap(([name, values]) => (values === undefined ? [] : [values].flat()).map((value) => [name, String(value)]));
   return given.length === 0 ? "" : `?${new URLSearchParams(given)}`;
 }
 

@@ -9,7 +9,8 @@ const MARK = /"(cache_control|cacheControl|cachePoint)":/;
 export function normalised(format: Format, instructions?: Instructions): string | object[] | undefined {
   if (typeof instructions !== "object") return instructions || undefined;
   const blocks = blocksOf(format, instructions);
-  const isText = (block: any) => Object.keys(block).every((name) => ["type", "role", "text", "content"].includes(name) || block[name] == null);
+  const isText = (block: any) =>
+    Object.keys(block).every((name) => ["type", "role", "text", "content"].includes(name) || block[name] == null);
   const isPlain = format === "openai-responses" || blocks.every(isText);
   return isPlain ? blocks.flatMap((block) => block.text || block.content || []).join("\n\n") || undefined : blocks;
 }
@@ -20,20 +21,29 @@ export function staysApart(instructions?: string | object[], cache_ttl?: string)
 }
 
 /** The window's request with the instructions, and with the cache breakpoint that the server has planned for them. */
-export function withInstructions(format: Format, window: NextRequest, instructions: string | object[], isAuto = false): any {
+export function withInstructions(
+  format: Format,
+  window: NextRequest,
+  instructions: string | object[],
+  isAuto = false,
+): any {
   const { request } = window;
   // Under `auto`, the prefix must keep its shape, whether or not a breakpoint is left for the instructions.
   const isApart = isAuto && (format === "anthropic" || window.binds_reasoning);
   const own = marked(format, instructions, window.instructions_breakpoint);
   const before = (system?: Instructions) => {
     if (!system) return own;
-    return !isApart && typeof own === "string" && typeof system === "string" ? `${own}\n\n${system}` : blocksOf(format, [own, system]);
+    return !isApart && typeof own === "string" && typeof system === "string"
+      ? `${own}\n\n${system}`
+      : blocksOf(format, [own, system]);
   };
   switch (format) {
     case "openai-chat": {
       const [first, ...rest] = request.messages;
       // Many chat templates accept only one system message.
-      const messages = isInstruction(first) ? [{ ...first, content: before(first.content) }, ...rest] : [{ role: "system", content: own }, ...request.messages];
+      const messages = isInstruction(first)
+        ? [{ ...first, content: before(first.content) }, ...rest]
+        : [{ role: "system", content: own }, ...request.messages];
       return { ...request, messages };
     }
     case "openai-responses":
@@ -44,22 +54,35 @@ export function withInstructions(format: Format, window: NextRequest, instructio
     case "bedrock":
       return { ...request, system: blocksOf(format, [own, request.system ?? []]) };
     case "gemini":
-      return { ...request, systemInstruction: { parts: blocksOf(format, [own, request.systemInstruction?.parts ?? []]) } };
+      return {
+        ...request,
+        systemInstruction: { parts: blocksOf(format, [own, request.systemInstruction?.parts ?? []]) },
+      };
   }
 }
 
 /** The application's own breakpoints take precedence. */
-export function marked<Given extends Instructions>(format: Format, instructions: Given, breakpoint?: any): Given | object[] {
+export function marked<Given extends Instructions>(
+  format: Format,
+  instructions: Given,
+  breakpoint?: any,
+): Given | object[] {
   if (breakpoint === undefined || MARK.test(JSON.stringify(instructions))) return instructions;
   const blocks = blocksOf(format, instructions);
   if (blocks.length === 0) return instructions;
   if (format === "bedrock") return [...blocks, breakpoint];
   const last = blocks.pop();
-  return [...blocks, format === "ai-sdk" ? withProviderOptions(last, breakpoint.providerOptions) : { ...last, ...breakpoint }];
+  return [
+    ...blocks,
+    format === "ai-sdk" ? withProviderOptions(last, breakpoint.providerOptions) : { ...last, ...breakpoint },
+  ];
 }
 
 export function withProviderOptions(holder: any, added: Record<string, object>): any {
-  const merged = Object.entries(added).map(([provider, options]) => [provider, { ...holder.providerOptions?.[provider], ...options }]);
+  const merged = Object.entries(added).map(([provider, options]) => [
+    provider,
+    { ...holder.providerOptions?.[provider], ...options },
+  ]);
   return { ...holder, providerOptions: { ...holder.providerOptions, ...Object.fromEntries(merged) } };
 }
 
@@ -77,7 +100,8 @@ function blocksOf(format: Format, given: any): any[] {
     const content = typeof given === "string" ? given : given.text;
     return content ? [{ role: "system", content, ...(providerOptions && { providerOptions }) }] : [];
   }
-  if (typeof given === "string") return given ? [{ ...(format !== "bedrock" && format !== "gemini" && { type: "text" }), text: given }] : [];
+  if (typeof given === "string")
+    return given ? [{ ...(format !== "bedrock" && format !== "gemini" && { type: "text" }), text: given }] : [];
   if (!given.role) return [given];
   const blocks = blocksOf(format, given.content ?? given.parts ?? []);
   // Gateways also take a breakpoint on the message.

@@ -4,7 +4,17 @@ const REPLACEMENT = "\ufffd";
 /** `JSON.stringify` escapes a surrogate only if it has no partner. An escaped backslash is matched to pass it. */
 const ESCAPED_SURROGATE = /\\\\|\\ud[89a-f][0-9a-f]{2}/g;
 /** The fields in which providers stream the pieces of a text. A chunk of the format `text` has the name "". */
-const DELTAS = new Set(["", "delta", "text", "content", "thinking", "reasoning_content", "arguments", "partial_json", "inputTextDelta"]);
+const DELTAS = new Set([
+  "",
+  "delta",
+  "text",
+  "content",
+  "thinking",
+  "reasoning_content",
+  "arguments",
+  "partial_json",
+  "inputTextDelta",
+]);
 
 export function encode(value: unknown, mend = (_name: string, text: string) => text): string {
   const json = JSON.stringify(value, function (name, converted) {
@@ -13,7 +23,9 @@ export function encode(value: unknown, mend = (_name: string, text: string) => t
     return typeof converted === "string" ? mend(name, converted) : converted;
   });
   if (json === undefined) throw new TypeError(`${typeof value} is not JSON`);
-  return json.includes("\\ud") ? json.replace(ESCAPED_SURROGATE, (escape) => (escape === "\\\\" ? escape : REPLACEMENT)) : json;
+  return json.includes("\\ud")
+    ? json.replace(ESCAPED_SURROGATE, (escape) => (escape === "\\\\" ? escape : REPLACEMENT))
+    : json;
 }
 
 /** Encodes the chunks of one stream. A character that is split between two deltas moves into the second. */
@@ -31,7 +43,9 @@ export function chunkEncoder(): (chunk: unknown) => string {
 
 /** A short name for a value, apart from its cache breakpoints. Not `crypto.subtle`, which a page has only with HTTPS. */
 export function digest(value: unknown): string {
-  const text = JSON.stringify(value, (name, each) => (["cache_control", "providerOptions"].includes(name) ? undefined : each));
+  const text = JSON.stringify(value, (name, each) =>
+    ["cache_control", "providerOptions"].includes(name) ? undefined : each,
+  );
   const hash = (factor: number) => {
     let state = 0x811c9dc5;
     for (let at = 0; at < text.length; at++) state = Math.imul(state ^ (state >>> 15) ^ text.charCodeAt(at), factor);
@@ -60,7 +74,10 @@ export function isEqual(a: any, b: any): boolean {
 
 /** A framework may run the application in another realm than `fetch`, so the prototype does not tell. */
 function isPlain(value: any): boolean {
-  return value?.constructor?.name === "Object" || (typeof value === "object" && value !== null && Object.hasOwn(value, "constructor"));
+  return (
+    value?.constructor?.name === "Object" ||
+    (typeof value === "object" && value !== null && Object.hasOwn(value, "constructor"))
+  );
 }
 
 export function base64(bytes: Uint8Array): string {

@@ -17,7 +17,8 @@ export class Leaders {
   choose(conversation: string): number | undefined {
     const leader = this.leaderOf.get(conversation);
     if (leader === undefined) return undefined;
-    const find = (wanted?: string) => this.nodes.findIndex(({ label, avoidUntil }) => label === wanted && avoidUntil <= Date.now());
+    const find = (wanted?: string) =>
+      this.nodes.findIndex(({ label, avoidUntil }) => label === wanted && avoidUntil <= Date.now());
     return [find(leader), find(undefined)].find((node) => node >= 0);
   }
 

@@ -8,11 +8,16 @@ const RETURNED = /^[^?]*\/v1\/conversations\/([^/?]*)\/events\/[^/?]*\/files\/[^
 
 /** Whether storing these messages would copy a file from another conversation. */
 export function hasForeignLink(value: unknown, id: string): boolean {
-  return typeof value === "object" && Object.entries(value ?? {}).some(([name, item]) => {
-    if (typeof item !== "string") return name !== "input" && hasForeignLink(item, id);
-    const named = FILE_FIELD.test(name) ? RETURNED.exec(item)?.[1] : undefined;
-    return named !== undefined && new URLSearchParams(`id=${named.replace(/[+&]/g, encodeURIComponent)}`).get("id") !== id;
-  });
+  return (
+    typeof value === "object" &&
+    Object.entries(value ?? {}).some(([name, item]) => {
+      if (typeof item !== "string") return name !== "input" && hasForeignLink(item, id);
+      const named = FILE_FIELD.test(name) ? RETURNED.exec(item)?.[1] : undefined;
+      return (
+        named !== undefined && new URLSearchParams(`id=${named.replace(/[+&]/g, encodeURIComponent)}`).get("id") !== id
+      );
+    })
+  );
 }
 
 /** Whether events may have links that expire. */
@@ -24,5 +29,7 @@ export function hasSignedLinks(events: object[]): boolean {
 export function withUrls<Event>(event: Event, url: string): Event {
   // A message may quote a link, but only to an earlier event.
   const isLink = (text: string) => Number(LINK.exec(text)?.[1]) === Object(event).seq;
-  return JSON.parse(JSON.stringify(event), (_, value) => (typeof value === "string" && isLink(value) ? url + value : value));
+  return JSON.parse(JSON.stringify(event), (_, value) =>
+    typeof value === "string" && isLink(value) ? url + value : value,
+  );
 }

@@ -19,5 +19,7 @@ export function withMetadata(messages: readonly any[], { pin, usage, receipt }: 
 /** Items of OpenAI's Responses API may have no role. Gemini's user may have none either. */
 export function isFromModel(message: object): boolean {
   const { role, type } = Object(message);
-  return role ? /^(assistant|model|ai|bot|gpt)$/i.test(role) : typeof type === "string" && !/_(output|response)$/.test(type);
+  return role
+    ? /^(assistant|model|ai|bot|gpt)$/i.test(role)
+    : typeof type === "string" && !/_(output|response)$/.test(type);
 }

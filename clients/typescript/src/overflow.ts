@@ -19,10 +19,19 @@ export interface Rejected {
   context_tokens?: number;
 }
 
-export interface Overflow { version: number; max_tokens: number; context_tokens?: number }
+export interface Overflow {
+  version: number;
+  max_tokens: number;
+  context_tokens?: number;
+}
 
 /** Resolves to the server's record, if it has made one. Never rejects, so that the provider's error is the one raised. */
-export async function reportOverflow(http: Http, id: string, { context_tokens = 0, ...rejected }: Rejected, error: unknown): Promise<Overflow | undefined> {
+export async function reportOverflow(
+  http: Http,
+  id: string,
+  { context_tokens = 0, ...rejected }: Rejected,
+  error: unknown,
+): Promise<Overflow | undefined> {
   if (rejected.receipt === undefined || !mayBeOverflow(error)) return undefined;
   const body = { ...rejected, error: textOf(error).slice(0, ERROR_CHARACTERS_MAX) };
   const overflow = await http.json<Overflow>("POST", path(id, "/overflow"), body).catch(() => undefined);
@@ -41,18 +50,23 @@ function mayBeOverflow(error: any): boolean {
 
 function textOf(error: any): string {
   if (typeof error === "string") return error;
-  return error instanceof Error ? [error.message, Object(error).code, Object(error).responseBody].filter(Boolean).join("\n") : JSON.stringify(error);
+  return error instanceof Error
+    ? [error.message, Object(error).code, Object(error).responseBody].filter(Boolean).join("\n")
+    : JSON.stringify(error);
 }
 
 /**
  * Opens a model's stream. If that fails before any output, `report` gets the error, and if it resolves to `true`, the
  * stream is opened once more. A second failure is reported too, for the sake of the next call.
  */
-export async function retryingOnce<T>(open: (isRetry: boolean) => Promise<Reader<T>>, report: (error: unknown) => Promise<boolean>): Promise<Reader<T>> {
+export async function retryingOnce<T>(
+  open: (isRetry: boolean) => Promise<Reader<T>>,
+  report: (error: unknown) => Promise<boolean>,
+): Promise<Reader<T>> {
   let [hasRetried, hasOutput] = [false, false];
   let stream: Reader<T> | undefined;
   const retried = async (error: unknown): Promise<boolean> => {
-    if (hasOutput || !await report(error) || hasRetried) return false;
+    if (hasOutput || !(await report(error)) || hasRetried) return false;
     hasRetried = true;
     stream?.close();
     await begin();
@@ -62,7 +76,7 @@ export async function retryingOnce<T>(open: (isRetry: boolean) => Promise<Reader
     try {
       stream = await open(hasRetried);
     } catch (error) {
-      if (!await retried(error)) throw error;
+      if (!(await retried(error))) throw error;
     }
   };
   const next = async (): Promise<IteratorResult<T, unknown>> => {
@@ -75,7 +89,7 @@ export async function retryingOnce<T>(open: (isRetry: boolean) => Promise<Reader
     }
     if (hasOutput || PREAMBLE.test(Object(step.value).type)) return step;
     const error = errorIn(Object(step.value));
-    if (error && await retried(error)) return next();
+    if (error && (await retried(error))) return next();
     hasOutput = true;
     return step;
   };

@@ -5,8 +5,9 @@ import type { Format } from "./types.js";
 
 /** The server knows this name: placeholders point to the tool, and the tool skips its own results. */
 export const RECALL_TOOL = "recall_conversation";
-const description = "Looks up earlier messages and tool results of this conversation that were omitted or shortened. "
-  + "Pass `query` to search, or `seq` to read one message.";
+const description =
+  "Looks up earlier messages and tool results of this conversation that were omitted or shortened. " +
+  "Pass `query` to search, or `seq` to read one message.";
 const parameters = () => ({
   type: "object",
   properties: {
@@ -26,7 +27,13 @@ export interface RecallOptions {
 export async function recall(http: Http, id: string, input: unknown, { max_tokens }: RecallOptions): Promise<string> {
   const { query, seq, offset, before } = Object(typeof input === "string" ? parsed(input) : input);
   const count = (value: unknown) => (/^[1-9]\d{0,14}$/.test(String(value)) ? Number(value) : undefined);
-  const given = { q: query == null ? undefined : String(query), seq: count(seq), offset: count(offset), before: count(before), max_tokens };
+  const given = {
+    q: query == null ? undefined : String(query),
+    seq: count(seq),
+    offset: count(offset),
+    before: count(before),
+    max_tokens,
+  };
   return (await http.json<{ text: string }>("GET", path(id, "/recall", given))).text;
 }
 
@@ -55,7 +62,9 @@ export function recallToolFor(format: Format, execute: (input: unknown) => Promi
       return { toolSpec: { name, description, inputSchema: { json: parameters() } } };
     case "ai-sdk": {
       const jsonSchema = { input: parameters, output: parameters };
-      const inputSchema = { "~standard": { version: 1, vendor: "fastpaca", validate: (value: unknown) => ({ value }), jsonSchema } };
+      const inputSchema = {
+        "~standard": { version: 1, vendor: "fastpaca", validate: (value: unknown) => ({ value }), jsonSchema },
+      };
       return { description, inputSchema, execute };
     }
   }

@@ -44,7 +44,12 @@ export class Recent {
 
   private evict(): void {
     for (const [id, { changedAt }] of this.entries) {
-      if (this.entries.size <= CONVERSATIONS_MAX && this.characters <= CHARACTERS_MAX && Date.now() < changedAt + IDLE_MAX_MS) return;
+      if (
+        this.entries.size <= CONVERSATIONS_MAX &&
+        this.characters <= CHARACTERS_MAX &&
+        Date.now() < changedAt + IDLE_MAX_MS
+      )
+        return;
       this.forget(id);
     }
   }

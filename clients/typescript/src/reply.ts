@@ -77,7 +77,13 @@ export class Reply<T> implements AsyncIterable<T> {
   readonly settled: Promise<void>;
 
   /** @internal */
-  static async begin<T>(http: Http, conversation: string, source: Source<T>, options: ReplyOptions, requests: Requests): Promise<Reply<T>> {
+  static async begin<T>(
+    http: Http,
+    conversation: string,
+    source: Source<T>,
+    options: ReplyOptions,
+    requests: Requests,
+  ): Promise<Reply<T>> {
     const { id = randomId(), batch_ms = 0, isUrgent, ...body } = options;
     const idleMs = 1000 * (options.idle_seconds ?? IDLE_SECONDS);
     // A silent node must be left while there is time to reach another.
@@ -89,8 +95,24 @@ export class Reply<T> implements AsyncIterable<T> {
       // Nobody else knows a random ID, so it was our own first response that got lost.
       if (begun.writer === undefined && options.id === undefined) begun = await put({ ...body, take_over: true });
       if (begun.writer === undefined) throw new Refused(409, "exists", `reply ${id} has begun before`);
-      const batches = { ms: Math.min(batch_ms, idleMs / 2), heartbeatMs: Math.min(HEARTBEAT_MAX_MS, idleMs / 6), isUrgent };
-      return new Reply(id, http, patience, batches, conversation, options.format, url, begun.writer, begun.next, source, requests);
+      const batches = {
+        ms: Math.min(batch_ms, idleMs / 2),
+        heartbeatMs: Math.min(HEARTBEAT_MAX_MS, idleMs / 6),
+        isUrgent,
+      };
+      return new Reply(
+        id,
+        http,
+        patience,
+        batches,
+        conversation,
+        options.format,
+        url,
+        begun.writer,
+        begun.next,
+        source,
+        requests,
+      );
     } catch (error) {
       if (typeof source !== "function") readerOf(source).close();
       throw error;
@@ -121,9 +143,12 @@ export class Reply<T> implements AsyncIterable<T> {
       if (this.modelEnd === undefined) this.model.abort();
       this.notify();
     });
-    this.settled = this.outcome.then(() => {}, (error) => {
-      if (!this.isObserved) console.warn(`fastpaca: reply ${id} failed:`, error);
-    });
+    this.settled = this.outcome.then(
+      () => {},
+      (error) => {
+        if (!this.isObserved) console.warn(`fastpaca: reply ${id} failed:`, error);
+      },
+    );
   }
 
   /** Aborted when the reply fails, or ends before the model does, as it does after a stop. */
@@ -151,12 +176,23 @@ export class Reply<T> implements AsyncIterable<T> {
 
   private async takeBetweenRounds(): Promise<number[]> {
     const { http, id, patience } = this;
-    const take = () => http.json<{ seqs: number[] }>("POST", path(this.conversation, "/queue/take", { reply: id, writer: this.writer }), undefined, { patience });
+    const take = () =>
+      http.json<{ seqs: number[] }>(
+        "POST",
+        path(this.conversation, "/queue/take", { reply: id, writer: this.writer }),
+        undefined,
+        { patience },
+      );
     const { seqs } = await take().catch(async (error) => {
       if (!isRefused(error, "unsaved_output")) throw error;
       // The version rules out a new reply, which would begin if this one was forgotten.
       const restart = { format: this.format, restart: true, if_version: Number.MAX_SAFE_INTEGER };
-      ({ writer: this.writer, next: this.next } = await http.json<{ writer: string; next: number }>("PUT", this.url, restart, { patience }));
+      ({ writer: this.writer, next: this.next } = await http.json<{ writer: string; next: number }>(
+        "PUT",
+        this.url,
+        restart,
+        { patience },
+      ));
       return take();
     });
     this.queued = 0;
@@ -170,7 +206,7 @@ export class Reply<T> implements AsyncIterable<T> {
   }
 
   async *[Symbol.asyncIterator](): AsyncGenerator<T> {
-    for (let at = 0; at < this.stored || !this.isOver; ) {
+    for (let at = 0; at < this.stored || !this.isOver;) {
       if (at === this.stored) await this.changed();
       else if (this.chunks[at++] !== undefined) yield this.chunks[at - 1] as T;
     }
@@ -218,7 +254,7 @@ export class Reply<T> implements AsyncIterable<T> {
     };
     const report = async (error: unknown) => {
       attempt ??= { receipt: requests.takeReceipt() };
-      return attempt.receipt !== undefined && await requests.reportOverflow(error) && typeof source === "function";
+      return attempt.receipt !== undefined && (await requests.reportOverflow(error)) && typeof source === "function";
     };
     try {
       const stream = await retryingOnce(open, report);
@@ -242,7 +278,8 @@ export class Reply<T> implements AsyncIterable<T> {
   private add(json: string, chunk?: T): void {
     this.unsent.push(json);
     this.chunks.push(chunk);
-    if (chunk !== undefined && this.batches.isUrgent?.(chunk)) this.dueAt = Math.min(this.dueAt, Date.now() + URGENT_MS);
+    if (chunk !== undefined && this.batches.isUrgent?.(chunk))
+      this.dueAt = Math.min(this.dueAt, Date.now() + URGENT_MS);
     this.notify();
   }
 
@@ -280,7 +317,7 @@ export class Reply<T> implements AsyncIterable<T> {
   /** Keeps one request in flight. What arrives meanwhile is the next batch. */
   private async writeChunks(): Promise<{ failed: boolean; error?: unknown }> {
     if (this.batches.isUrgent) await this.collect();
-    for (let chunksMax = BATCH_CHUNKS_MAX; ; ) {
+    for (let chunksMax = BATCH_CHUNKS_MAX; ;) {
       if (this.unsent.length + this.steps.length === 0 && this.modelEnd === undefined) await this.changed();
       await this.steps.shift()?.();
       if (this.unsent.length === 0 && this.modelEnd !== undefined) return this.modelEnd;
@@ -288,7 +325,9 @@ export class Reply<T> implements AsyncIterable<T> {
       const isAll = batch.length === this.unsent.length;
       if (isAll) this.dueAt = Infinity;
       try {
-        this.queued = (await this.post<{ waiting?: number }>("chunks", { from: this.next }, `{"chunks":[${batch.join()}]}`)).waiting ?? 0;
+        this.queued =
+          (await this.post<{ waiting?: number }>("chunks", { from: this.next }, `{"chunks":[${batch.join()}]}`))
+            .waiting ?? 0;
       } catch (error) {
         if (batch.length <= 1 || !isRefused(error, "invalid_json", "invalid_request", "too_large")) throw error;
         // Smaller batches save the chunks before the one that is rejected.
@@ -307,18 +346,22 @@ export class Reply<T> implements AsyncIterable<T> {
   private async collect(): Promise<void> {
     const end = Date.now() + this.batches.ms;
     const leftMs = () => Math.min(end, this.dueAt) - Date.now();
-    while (leftMs() > 0 && this.steps.length === 0 && !this.modelEnd && !this.signal.aborted) await this.changed(leftMs());
+    while (leftMs() > 0 && this.steps.length === 0 && !this.modelEnd && !this.signal.aborted)
+      await this.changed(leftMs());
   }
 
   private nextBatch(chunksMax: number): string[] {
     let characters = 0;
-    const isBeyond = (chunk: string, at: number) => ((characters += chunk.length) > BATCH_CHARACTERS_MAX && at > 0) || at === chunksMax;
+    const isBeyond = (chunk: string, at: number) =>
+      ((characters += chunk.length) > BATCH_CHARACTERS_MAX && at > 0) || at === chunksMax;
     const end = this.unsent.findIndex(isBeyond);
     return this.unsent.slice(0, end < 0 ? undefined : end);
   }
 
   private post<R>(route: string, query: object, body: object | string): Promise<R> {
-    return this.http.json<R>("POST", `${this.url}/${route}${queryString({ writer: this.writer, ...query })}`, body, { patience: this.patience });
+    return this.http.json<R>("POST", `${this.url}/${route}${queryString({ writer: this.writer, ...query })}`, body, {
+      patience: this.patience,
+    });
   }
 }
 

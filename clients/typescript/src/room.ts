@@ -14,7 +14,12 @@ export function splitRoom<Options extends Room>(options: Options): [Room, Omit<O
   return [Object.fromEntries(room), Object.fromEntries(entries.filter(([name]) => !FIELDS.includes(name))) as Options];
 }
 
-export function readFor<T>(http: Http, id: string, route: "/window" | "/compaction", options: Room & { preamble_id?: string }): Promise<T> {
+export function readFor<T>(
+  http: Http,
+  id: string,
+  route: "/window" | "/compaction",
+  options: Room & { preamble_id?: string },
+): Promise<T> {
   const [room, query] = splitRoom(options);
   const isPosted = Object.keys(room).some((name) => name !== "model" || query.preamble_id === undefined);
   return isPosted ? http.json("POST", path(id, route, query), room) : http.json("GET", path(id, route, options));

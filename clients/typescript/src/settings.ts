@@ -16,7 +16,12 @@ export function withDefaults(settings: Settings, context_tokens?: number): Setti
 /** The settings that the conversation does not have as given. Its metadata and expiry date may have changed since. */
 export function differences(settings: Settings, conversation: Conversation): Settings {
   const policy = typeof settings.policy === "string" ? { strategy: settings.policy } : settings.policy;
-  const compared = Object.entries({ ...settings, policy, metadata: undefined, ...(conversation.expires_at && { expires_at: undefined }) });
+  const compared = Object.entries({
+    ...settings,
+    policy,
+    metadata: undefined,
+    ...(conversation.expires_at && { expires_at: undefined }),
+  });
   return Object.fromEntries(compared.filter(([name, value]) => !has(Object(conversation)[name], value)));
 }
 
@@ -41,7 +46,12 @@ export async function warnOfIgnored(client: Fastpaca, id: string, settings: Sett
   if (client.checked.size === CHECKED_MAX) client.checked.clear();
   if (isNew || conversation) client.checked.add(key);
   if (conversation === undefined) return;
-  const names = [...Object.keys(differences(settings, conversation)), ...missingMetadata(settings, conversation).map(([key]) => `metadata.${key}`)];
+  const names = [
+    ...Object.keys(differences(settings, conversation)),
+    ...missingMetadata(settings, conversation).map(([key]) => `metadata.${key}`),
+  ];
   if (names.length === 0) return;
-  client.http.warnOnce(`a conversation exists without the given ${names.join(", ")}. Settings apply only when it is created: change them with update().`);
+  client.http.warnOnce(
+    `a conversation exists without the given ${names.join(", ")}. Settings apply only when it is created: change them with update().`,
+  );
 }

@@ -9,16 +9,26 @@ export const PING_SECONDS = 5;
 const PROBE_AFTER_MS = 6_000;
 const PROBE_MAX_MS = 4_000;
 
-interface ServerSentEvent { id?: string; data?: string }
+interface ServerSentEvent {
+  id?: string;
+  data?: string;
+}
 
 /** The complete events of one connection, or "over" if the server says that there will be no more. */
-export async function* serverSentEvents(http: Http, conversation: string, url: string, signal?: AbortSignal): AsyncGenerator<ServerSentEvent | "over"> {
+export async function* serverSentEvents(
+  http: Http,
+  conversation: string,
+  url: string,
+  signal?: AbortSignal,
+): AsyncGenerator<ServerSentEvent | "over"> {
   const connection = new AbortController();
   const close = () => connection.abort();
   const { node } = http;
   const unlessSilent = <T>(waiting: Promise<T>) => {
     const timer = setTimeout(close, SILENCE_MAX_MS);
-    const probe = http.canFailOver ? setInterval(async () => await isLost(http, node, conversation) && close(), PROBE_AFTER_MS) : undefined;
+    const probe = http.canFailOver
+      ? setInterval(async () => (await isLost(http, node, conversation)) && close(), PROBE_AFTER_MS)
+      : undefined;
     return waiting.finally(() => {
       clearTimeout(timer);
       clearInterval(probe);
@@ -55,6 +65,11 @@ export async function* serverSentEvents(http: Http, conversation: string, url: s
 
 /** Tells an idle conversation from a node that hangs or has lost its cluster. */
 function isLost(http: Http, node: number, conversation: string): Promise<boolean> {
-  const read = http.open(path(conversation), { signal: AbortSignal.timeout(PROBE_MAX_MS) }, node).then((response) => response.text());
-  return read.then(() => false, (error) => !(error instanceof Refused && error.status < 500));
+  const read = http
+    .open(path(conversation), { signal: AbortSignal.timeout(PROBE_MAX_MS) }, node)
+    .then((response) => response.text());
+  return read.then(
+    () => false,
+    (error) => !(error instanceof Refused && error.status < 500),
+  );
 }

@@ -10,7 +10,10 @@ export interface Reader<T> {
 export function readerOf<T>(stream: Stream<T>): Reader<T> {
   if ("getReader" in stream) {
     const reader = stream.getReader();
-    return { next: () => reader.read() as Promise<IteratorResult<T>>, close: () => void reader.cancel().catch(() => {}) };
+    return {
+      next: () => reader.read() as Promise<IteratorResult<T>>,
+      close: () => void reader.cancel().catch(() => {}),
+    };
   }
   const iterator = stream[Symbol.asyncIterator]();
   const close = () => {

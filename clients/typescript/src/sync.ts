@@ -21,7 +21,9 @@ export interface ChatSyncOptions extends SyncOptions {
   base?: Base;
 }
 
-export interface ChatSynced extends Synced { base: Base }
+export interface ChatSynced extends Synced {
+  base: Base;
+}
 
 type Send = (messages: readonly object[], options: SyncOptions) => Promise<Synced>;
 
@@ -32,10 +34,14 @@ export class SyncBase {
 
   constructor(private readonly receipts: Receipts) {}
 
-  async sync(list: readonly object[], { base: last = this.base, ...options }: ChatSyncOptions, send: Send): Promise<ChatSynced> {
+  async sync(
+    list: readonly object[],
+    { base: last = this.base, ...options }: ChatSyncOptions,
+    send: Send,
+  ): Promise<ChatSynced> {
     if (options.partial) {
       this.forget();
-      return { ...await this.send(list, 0, options, send), base: { count: 0, digest: "" } };
+      return { ...(await this.send(list, 0, options, send)), base: { count: 0, digest: "" } };
     }
     const found = list.findIndex((message) => !isInstruction(message));
     const first = found < 0 ? list.length : found;
@@ -56,8 +62,14 @@ export class SyncBase {
       return this.sync(list, { ...options, base: extended && { ...extended, stored: undefined } }, send);
     }
     // If the list lacks what others have appended, it may gain that later, and only the older base matches it then.
-    const next = isOwn || synced.unseen > 0 || synced.deduped ? stored : { count: messages.length, version: synced.version, fingerprint: synced.fingerprint };
-    [this.instructions, this.base] = [list.slice(0, first), { count: messages.length, digest: digest(messages), stored: next }];
+    const next =
+      isOwn || synced.unseen > 0 || synced.deduped
+        ? stored
+        : { count: messages.length, version: synced.version, fingerprint: synced.fingerprint };
+    [this.instructions, this.base] = [
+      list.slice(0, first),
+      { count: messages.length, digest: digest(messages), stored: next },
+    ];
     return { ...synced, skipped: synced.skipped.map((at) => known + at), base: this.base };
   }
 
@@ -68,6 +80,8 @@ export class SyncBase {
   /** The first reply from the position `added` on answers the handle's last request. */
   private send(list: readonly object[], added: number, options: SyncOptions, send: Send): Promise<Synced> {
     const fresh = list.slice(added);
-    return this.receipts.write(fresh.some(isFromModel), (receipt) => send([...list.slice(0, added), ...withMetadata(fresh, { receipt })], options));
+    return this.receipts.write(fresh.some(isFromModel), (receipt) =>
+      send([...list.slice(0, added), ...withMetadata(fresh, { receipt })], options),
+    );
   }
 }

@@ -21,12 +21,27 @@ export interface TokenOptions {
 
 export type Scope = { conversation: string } | { prefix: string };
 
-export const TOKEN_OPTIONS = ["conversation", "prefix", "see", "metadata", "stop", "seconds", "follow_seconds", "at_version", "fingerprint"];
+export const TOKEN_OPTIONS = [
+  "conversation",
+  "prefix",
+  "see",
+  "metadata",
+  "stop",
+  "seconds",
+  "follow_seconds",
+  "at_version",
+  "fingerprint",
+];
 
 const utf8 = (text: string) => new TextEncoder().encode(text);
 const base64url = (bytes: Uint8Array) => base64(bytes).replace(/=/g, "").replace(/\+/g, "-").replace(/\//g, "_");
 
-export async function sign(keyName: string, secret: string, sub: string, options: TokenOptions & Scope): Promise<string> {
+export async function sign(
+  keyName: string,
+  secret: string,
+  sub: string,
+  options: TokenOptions & Scope,
+): Promise<string> {
   const { seconds = 600, follow_seconds, ...claims } = options;
   const after = (seconds: number) => Math.floor(Date.now() / 1000 + seconds);
   const header = { alg: "HS256", typ: "JWT", kid: keyName };

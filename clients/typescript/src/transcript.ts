@@ -47,14 +47,16 @@ export async function* watch(client: Fastpaca, id: string, options: WatchOptions
     do await sleep(POLL_MS, signal);
     while (!signal?.aborted && !(await exists(client, id)));
   }
-  for (let hasBegun = false, isOver = false; !isOver && !signal?.aborted; ) {
+  for (let hasBegun = false, isOver = false; !isOver && !signal?.aborted;) {
     try {
       for await (const transcript of fromLog(client, id, { last, signal, versions, branch, media })) {
         if (signal?.aborted) return;
         hasBegun = true;
         isOver = transcript.status !== "active";
         // Replies continue the transcript, not another branch.
-        yield transcript.events.at(-1)?.taken_back ? { status: transcript.status, events: transcript.events, replies: [] } : transcript;
+        yield transcript.events.at(-1)?.taken_back
+          ? { status: transcript.status, events: transcript.events, replies: [] }
+          : transcript;
       }
     } catch (error) {
       // The conversation was erased while there was no connection.
@@ -66,7 +68,11 @@ export async function* watch(client: Fastpaca, id: string, options: WatchOptions
 }
 
 /** Reads the log and applies frames. Ends with the conversation, or if only the log can tell what the events are. */
-async function* fromLog(client: Fastpaca, id: string, { last, signal, ...show }: Omit<WatchOptions, "wait">): AsyncGenerator<Transcript> {
+async function* fromLog(
+  client: Fastpaca,
+  id: string,
+  { last, signal, ...show }: Omit<WatchOptions, "wait">,
+): AsyncGenerator<Transcript> {
   const { version, last_seq, status } = await client.get(id);
   const query = { ...show, order: "desc", include_taken_back: false, limit: last } as const;
   const events: LogEvent[] = [];
@@ -78,12 +84,19 @@ async function* fromLog(client: Fastpaca, id: string, { last, signal, ...show }:
 
   const addVersions = versionReader(client, id);
   const hasExpiredLinks = () => show.media === "link" && hasSignedLinks(transcript.events);
-  for await (const frame of follow(client.http, id, version, { replies: true, media: show.media, signal }, hasExpiredLinks)) {
+  for await (const frame of follow(
+    client.http,
+    id,
+    version,
+    { replies: true, media: show.media, signal },
+    hasExpiredLinks,
+  )) {
     if (frame.type === "gap" || frame.type === "reset" || (frame.type === "erased" && frame.seq)) return;
     if (frame.type === "compaction" && frame.removed) return;
     if (show.branch !== undefined && ["event", "rewind", "metadata"].includes(frame.type)) return;
     if (frame.type === "queue") {
-      if (frame.change === "added") queued = [...queued, ...(await queuedAt(client, id, frame.version)).filter((it) => it.queued === frame.queued)];
+      if (frame.change === "added")
+        queued = [...queued, ...(await queuedAt(client, id, frame.version)).filter((it) => it.queued === frame.queued)];
       else queued = queued.filter((it) => frame.change === "withdrawn" && it.queued !== frame.queued);
       // The events of joined messages come next.
       if (frame.change !== "joined") yield withQueued({ ...transcript });
@@ -92,11 +105,14 @@ async function* fromLog(client: Fastpaca, id: string, { last, signal, ...show }:
     let next = apply(transcript, frame);
     if (frame.type === "event" && show.versions) next = { ...next, events: await addVersions(next.events) };
     // A reply may also have ended before the stream connected.
-    const mayHaveOutcome = frame.type === "replies" ? frame.open.length === 0 : frame.type === "reply_ended" && frame.seqs.length === 0;
+    const mayHaveOutcome =
+      frame.type === "replies" ? frame.open.length === 0 : frame.type === "reply_ended" && frame.seqs.length === 0;
     if (mayHaveOutcome) next = await withOutcome(client, id, next);
     // The event that replaces a reply's text comes next. Waiting for it avoids a flicker.
-    const isBetween = frame.type === "reply_ended" && frame.seqs.length > 0
-      && transcript.replies.some((reply) => reply.id === frame.reply && reply.text.trim() !== "");
+    const isBetween =
+      frame.type === "reply_ended" &&
+      frame.seqs.length > 0 &&
+      transcript.replies.some((reply) => reply.id === frame.reply && reply.text.trim() !== "");
     if (next !== transcript && !isBetween) yield withQueued(next);
     transcript = next;
   }
@@ -104,7 +120,8 @@ async function* fromLog(client: Fastpaca, id: string, { last, signal, ...show }:
 
 /** The messages of that version that still wait. An older server has no queue. */
 async function queuedAt(client: Fastpaca, id: string, version: number): Promise<QueuedMessage[]> {
-  const { messages } = await client.http.json<{ messages: QueuedMessage[] }>("GET", path(id, "/queue"))
+  const { messages } = await client.http
+    .json<{ messages: QueuedMessage[] }>("GET", path(id, "/queue"))
     .catch((error) => (isRefused(error, "not_found") ? { messages: [] } : Promise.reject(error)));
   return messages.filter(({ queued }) => queued <= version);
 }
@@ -121,7 +138,10 @@ function versionReader(client: Fastpaca, id: string): (events: LogEvent[]) => Pr
     const newest = events[events.length - 1];
     if (!ahead.has(newest.seq)) {
       ahead.clear();
-      for await (const { seq, versions, copy_of } of client.events(id, newest.seq, undefined, { versions: true, media: "link" })) {
+      for await (const { seq, versions, copy_of } of client.events(id, newest.seq, undefined, {
+        versions: true,
+        media: "link",
+      })) {
         ahead.set(seq, { ...(versions && { versions }), ...(copy_of && { copy_of }) });
       }
     }
@@ -133,7 +153,10 @@ function versionReader(client: Fastpaca, id: string): (events: LogEvent[]) => Pr
 
 /** Like a stream, the wait outlasts an outage. */
 function exists(client: Fastpaca, id: string): Promise<boolean> {
-  return client.get(id).then(() => true, (error) => (isFinal(error) && !isRefused(error, "not_found") ? Promise.reject(error) : false));
+  return client.get(id).then(
+    () => true,
+    (error) => (isFinal(error) && !isRefused(error, "not_found") ? Promise.reject(error) : false),
+  );
 }
 
 function apply(transcript: Transcript, frame: Frame): Transcript {
@@ -142,9 +165,16 @@ function apply(transcript: Transcript, frame: Frame): Transcript {
     case "event":
       return { status, replies, events: [...events, { ...frame.event, seq: frame.seq }] };
     case "rewind":
-      return { status, replies, events: events.filter(({ seq }) => seq < frame.range.from_seq || seq > frame.range.to_seq) };
+      return {
+        status,
+        replies,
+        events: events.filter(({ seq }) => seq < frame.range.from_seq || seq > frame.range.to_seq),
+      };
     case "metadata":
-      return { ...transcript, events: events.map((event) => (event.seq === frame.seq ? { ...event, metadata: frame.metadata } : event)) };
+      return {
+        ...transcript,
+        events: events.map((event) => (event.seq === frame.seq ? { ...event, metadata: frame.metadata } : event)),
+      };
     case "replies": {
       if (replies.length === 0 && frame.open.length === 0) return transcript;
       const open = frame.open.map(({ id }) => replies.find((reply) => reply.id === id) ?? { id, text: "", chunks: [] });
@@ -154,7 +184,11 @@ function apply(transcript: Transcript, frame: Frame): Transcript {
       const extend = ({ id, text, chunks: before }: OpenReply) => {
         const chunks = before.concat(frame.chunks);
         for (const { from, next } of frame.replaced ?? []) chunks.fill(null, from, next);
-        return { id, chunks, text: frame.replaced ? chunks.map(textOf).join("") : text + frame.chunks.map(textOf).join("") };
+        return {
+          id,
+          chunks,
+          text: frame.replaced ? chunks.map(textOf).join("") : text + frame.chunks.map(textOf).join(""),
+        };
       };
       return { status, events, replies: replies.map((reply) => (reply.id === frame.reply ? extend(reply) : reply)) };
     }

@@ -13,7 +13,10 @@ export type QueueState = "awaits_reply" | "awaits_results" | "due";
 /** A system prompt: a text, your provider's blocks, or system messages. Their cache breakpoints are kept and counted. */
 export type Instructions = string | object | readonly object[];
 
-export interface Part { type: string; [more: string]: unknown }
+export interface Part {
+  type: string;
+  [more: string]: unknown;
+}
 
 export interface NewEvent {
   role: string;
@@ -67,7 +70,9 @@ export interface SearchOptions {
 }
 
 /** A message of a window. A summary, or the marker of a gap, has the last seq that it stands for. */
-export interface WindowMessage extends LogEvent { to_seq?: number }
+export interface WindowMessage extends LogEvent {
+  to_seq?: number;
+}
 
 interface WindowSize {
   version: number;
@@ -112,7 +117,10 @@ export interface NextRequest extends WindowSize {
   notes?: { seq: number; text: string }[];
 }
 
-export interface Policy { strategy: string; config?: Record<string, unknown> }
+export interface Policy {
+  strategy: string;
+  config?: Record<string, unknown>;
+}
 
 export interface Settings {
   token_budget?: number;
@@ -124,7 +132,11 @@ export interface Settings {
 }
 
 /** The claims of a share token. */
-export interface SharedOptions { at_version: number; fingerprint: string; see?: "text" | "messages" | "all" }
+export interface SharedOptions {
+  at_version: number;
+  fingerprint: string;
+  see?: "text" | "messages" | "all";
+}
 
 export interface PutOptions extends Settings {
   fork_of?: { id: string } & ({ at_seq: number } | SharedOptions);
@@ -255,7 +267,10 @@ export interface EventsOptions extends ReadOptions, ShowOptions, SearchOptions {
 }
 
 /** An event that was read with `format`. */
-export interface FormattedEvent<Message = any> extends Omit<LogEvent, "id" | "role" | "parts" | "metadata" | "token_count"> {
+export interface FormattedEvent<Message = any> extends Omit<
+  LogEvent,
+  "id" | "role" | "parts" | "metadata" | "token_count"
+> {
   message: Message;
   /** The patched keys, and metadata that the format has no field for. */
   metadata?: Metadata;
@@ -287,7 +302,10 @@ export interface AppendOptions {
   receipt?: string;
 }
 
-export interface SyncOptions extends Pick<AppendOptions, "idempotency_key" | "format" | "create" | "metadata" | "if_version" | "if_replying" | "estimator"> {
+export interface SyncOptions extends Pick<
+  AppendOptions,
+  "idempotency_key" | "format" | "create" | "metadata" | "if_version" | "if_replying" | "estimator"
+> {
   /** Allows an edit or a regenerate. Otherwise, a list that differs from the log is rejected with `moved_on`. */
   rewind?: boolean;
   /** For a list that rewrites old messages: whitespace, the query of a file's URL and tool results may differ. */
@@ -346,7 +364,9 @@ export interface Queued {
   deduped?: boolean;
 }
 
-export type QueuedMessage = Pick<LogEvent, "role" | "parts" | "metadata" | "token_count" | "inserted_at"> & { queued: number };
+export type QueuedMessage = Pick<LogEvent, "role" | "parts" | "metadata" | "token_count" | "inserted_at"> & {
+  queued: number;
+};
 
 export interface RewindOptions {
   /** That of the events in the result. By default, they have their stored form. */
@@ -356,7 +376,10 @@ export interface RewindOptions {
   if_replying?: "reject" | "stop";
 }
 
-export interface Rewound { version: number; events: LogEvent[] }
+export interface Rewound {
+  version: number;
+  events: LogEvent[];
+}
 
 export type SwitchOptions = Omit<RewindOptions, "idempotency_key" | "format">;
 
@@ -368,13 +391,24 @@ export interface Switched {
   changed: boolean;
 }
 
-export interface EditOptions extends RewindOptions { format?: Format; estimator?: string }
+export interface EditOptions extends RewindOptions {
+  format?: Format;
+  estimator?: string;
+}
 
 /** `seq` is that of the new message. `changed` is `false` if it had this content already. */
-export interface Edited { version: number; seq: number; changed: boolean }
+export interface Edited {
+  version: number;
+  seq: number;
+  changed: boolean;
+}
 
 /** A message's metadata after a patch. */
-export interface Patched { version: number; seq: number; metadata: Metadata }
+export interface Patched {
+  version: number;
+  seq: number;
+  metadata: Metadata;
+}
 
 /** The server's plan for the next summary. */
 export interface Plan {
@@ -420,5 +454,12 @@ export type Frame =
   | { type: "erased"; version: number; seq?: number }
   | { type: "reset" | "tombstoned" | "ping"; version: number }
   | { type: "replies"; version: number; open: { id: string; format: ReplyFormat }[] }
-  | { type: "chunks"; version: number; reply: string; from: number; chunks: unknown[]; replaced?: { from: number; next: number }[] }
+  | {
+      type: "chunks";
+      version: number;
+      reply: string;
+      from: number;
+      chunks: unknown[];
+      replaced?: { from: number; next: number }[];
+    }
   | { type: "reply_ended"; version: number; reply: string; status: Outcome["status"]; seqs: number[] };

@@ -18,8 +18,13 @@ test("a program for the released client survives a lossy network", async (t) => 
     if (method === "POST" && url.endsWith("/events") && ++appends % 7 === 0) return "lost";
     if (url.includes("/stream") && ++streams <= 3) return 1500;
   });
-  const { stdout } = await promisify(execFile)("node", ["released.js", url, "released"], { env: { ...process.env, FASTPACA_API_KEY: KEY } });
-  assert.equal(stdout, 'window: 6 messages, 25 questions about stock\nstream: true compaction of {"from_seq":1,"to_seq":25}\n');
+  const { stdout } = await promisify(execFile)("node", ["released.js", url, "released"], {
+    env: { ...process.env, FASTPACA_API_KEY: KEY },
+  });
+  assert.equal(
+    stdout,
+    'window: 6 messages, 25 questions about stock\nstream: true compaction of {"from_seq":1,"to_seq":25}\n',
+  );
   assert.ok(appends > 30 && streams > 3);
 });
 
@@ -39,7 +44,10 @@ test("following from now loses nothing when the link breaks before the first fra
 
 test("following ends with the conversation, also from its last version", async () => {
   await fp.append("ends", user("Hello"), { create: {}, close: true });
-  assert.deepEqual((await all(fp.follow("ends", 0))).map(({ type }) => type).filter((type) => type !== "window"), ["event", "tombstoned"]);
+  assert.deepEqual(
+    (await all(fp.follow("ends", 0))).map(({ type }) => type).filter((type) => type !== "window"),
+    ["event", "tombstoned"],
+  );
   assert.deepEqual(await all(fp.follow("ends", 2)), []);
 });
 
@@ -69,7 +77,8 @@ test("events are paged in both orders", async () => {
 });
 
 test("conversations are listed, renamed, forked and erased", async () => {
-  for (const id of ["u/a", "u/b", "u/c"]) await fp.conversation(id, { metadata: { user: id === "u/b" ? 7 : 42 } }).append(user(id), assistant("Hi"));
+  for (const id of ["u/a", "u/b", "u/c"])
+    await fp.conversation(id, { metadata: { user: id === "u/b" ? 7 : 42 } }).append(user(id), assistant("Hi"));
   assert.deepEqual(ids(await all(fp.conversations({ metadata: { user: 42 } }))), ["u/a", "u/c"]);
 
   const chat = fp.conversation("u/a");
@@ -87,7 +96,9 @@ test("conversations are listed, renamed, forked and erased", async () => {
 
 test("messages leave out notes and what was rewound or redacted", async (t) => {
   let rewinds = 0;
-  const { url } = await proxy(t, (request) => (request.url.endsWith("/rewind") && ++rewinds === 1 ? "lost" : undefined));
+  const { url } = await proxy(t, (request) =>
+    request.url.endsWith("/rewind") && ++rewinds === 1 ? "lost" : undefined,
+  );
   const chat = new Fastpaca(url, KEY).conversation("shown", { format: "openai-chat" });
   await chat.append(user("secret"), user("Hello"), assistant("Goodbye"));
   await chat.rewind(-1);
@@ -100,8 +111,13 @@ test("messages leave out notes and what was rewound or redacted", async (t) => {
 
 test("summaries are written in the background, and reach every format with the instructions", async () => {
   const prompts = [];
-  const chat = fp.conversation("summed", { format: "openai-chat", token_budget: 400, summarise: (prompt) => (prompts.push(prompt), "GIST") });
-  for (let turn = 1; turn <= 12; turn++) await chat.append(user(`Question ${turn}. `.repeat(5)), assistant("Yes. ".repeat(10)));
+  const chat = fp.conversation("summed", {
+    format: "openai-chat",
+    token_budget: 400,
+    summarise: (prompt) => (prompts.push(prompt), "GIST"),
+  });
+  for (let turn = 1; turn <= 12; turn++)
+    await chat.append(user(`Question ${turn}. `.repeat(5)), assistant("Yes. ".repeat(10)));
   await chat.append(user("And now?"));
   await Promise.all([chat.request(), chat.request()]);
   await chat.summarise();
@@ -125,7 +141,12 @@ test("summaries are written in the background, and reach every format with the i
 
 test("a summary of a message that was redacted meanwhile is written again", async () => {
   const chat = fp.conversation("stale", { format: "openai-chat", token_budget: 400 });
-  await chat.append(user("PASSPORT"), ...Array(10).fill([assistant("Yes. ".repeat(20)), user("More?")]).flat());
+  await chat.append(
+    user("PASSPORT"),
+    ...Array(10)
+      .fill([assistant("Yes. ".repeat(20)), user("More?")])
+      .flat(),
+  );
   await chat.summarise(async (prompt) => {
     if (!prompt.includes("PASSPORT")) return "GIST";
     await fp.redact("stale", 1);
@@ -138,7 +159,11 @@ test("a failed summary and a misspelt setting are warnings", async (t) => {
   const warn = t.mock.method(console, "warn", () => {});
   const client = new Fastpaca(fp.url, KEY);
   const chat = client.conversation("warned", { format: "anthropic", token_budget: 100, summarise: () => "" });
-  await chat.append(...Array(10).fill([assistant("Yes. ".repeat(10)), user("More?")]).flat());
+  await chat.append(
+    ...Array(10)
+      .fill([assistant("Yes. ".repeat(10)), user("More?")])
+      .flat(),
+  );
   await chat.request();
   await client.close();
   for (const _ of [1, 2]) await client.put("warned", { budget: 5 });
@@ -150,7 +175,8 @@ test("a failed summary and a misspelt setting are warnings", async (t) => {
 test("an option that has no effect is a warning", async (t) => {
   const warn = t.mock.method(console, "warn", () => {});
   const client = new Fastpaca(fp.url, KEY, { keyname: "web" });
-  for (const token_budget of [100, 100, 200]) await client.conversation("settled", { token_budget, policy: { strategy: "last_n" } }).append(user("Hello"));
+  for (const token_budget of [100, 100, 200])
+    await client.conversation("settled", { token_budget, policy: { strategy: "last_n" } }).append(user("Hello"));
   await client.conversation("settled").watch({ latest: 1 }).next();
   await client.conversation("misspelt", { budget: 5 }).append(user("Hello"));
   const warnings = warn.mock.calls.map((call) => call.arguments[0]);
@@ -166,21 +192,33 @@ test("a list of conversations continues at a cursor", async () => {
 });
 
 test("messages of another format are translated", async () => {
-  await fp.append("foreign", [{ role: "user", parts: [{ text: "Hello" }] }, { role: "model", parts: [{ text: "Hi" }, { functionCall: { name: "look", args: {} } }] }], { format: "gemini", create: {} });
+  await fp.append(
+    "foreign",
+    [
+      { role: "user", parts: [{ text: "Hello" }] },
+      { role: "model", parts: [{ text: "Hi" }, { functionCall: { name: "look", args: {} } }] },
+    ],
+    { format: "gemini", create: {} },
+  );
   const [asked, called] = await fp.conversation("foreign", { format: "openai-chat" }).messages();
   assert.deepEqual([asked, called.tool_calls[0].function.name], [user("Hello"), "look"]);
 });
 
 test("a sync sends only what is new, exactly once, and rewinds only when it may", async (t) => {
   const sizes = [];
-  const { url } = await proxy(t, ({ url, headers }) => (url.endsWith("/sync") && sizes.push(Number(headers["content-length"])) === 2 ? "lost" : undefined));
+  const { url } = await proxy(t, ({ url, headers }) =>
+    url.endsWith("/sync") && sizes.push(Number(headers["content-length"])) === 2 ? "lost" : undefined,
+  );
   const chat = new Fastpaca(url, KEY).conversation("synced", { format: "openai-chat" });
   const list = [{ role: "system", content: "Monday" }, user("Long ".repeat(1000))];
   await chat.sync(list);
   list[0].content = "Tuesday";
   list.push(assistant("Yes"), user("Yes"));
   assert.deepEqual((await chat.sync(list)).appended, [2, 3]);
-  assert.deepEqual(sizes.map((size) => size > 1000), [true, false, false]);
+  assert.deepEqual(
+    sizes.map((size) => size > 1000),
+    [true, false, false],
+  );
 
   list[3].content = "No";
   await assert.rejects(chat.sync(list), { code: "moved_on" });
@@ -201,7 +239,10 @@ test("a sync keeps what others have appended, and does not repeat it when the li
 
 test("bytes are sent as base64", async () => {
   const chat = fp.conversation("bytes", { format: "bedrock" });
-  await chat.append({ role: "user", content: [{ document: { format: "txt", name: "a", source: { bytes: Buffer.from("Hello") } } }] });
+  await chat.append({
+    role: "user",
+    content: [{ document: { format: "txt", name: "a", source: { bytes: Buffer.from("Hello") } } }],
+  });
   assert.equal((await chat.messages())[0].content[0].document.source.bytes, "SGVsbG8=");
 });
 
@@ -218,12 +259,20 @@ test("an embedded server keeps the data of a path, and is shared", async () => {
   await assert.rejects(embedded(undefined, { settings: { console: "perhaps" } }), /FASTPACA_CONSOLE/);
 });
 
-for (const [how, end] of [["ends", ""], ["is killed", "process.kill(process.pid, 'SIGKILL')"]]) {
+for (const [how, end] of [
+  ["ends", ""],
+  ["is killed", "process.kill(process.pid, 'SIGKILL')"],
+]) {
   test(`an embedded server stops when its parent ${how}`, async () => {
     const env = { ...process.env, TMPDIR: mkdtempSync(`${process.cwd()}/tmp-`), FASTPACA_LISTEN: "nonsense" };
     const program = `import { embedded } from "fastpaca/embedded"; console.log((await embedded()).url); ${end}`;
     const [url] = await once(execFile("node", ["--input-type=module", "-e", program], { env }).stdout, "data");
-    await until(() => fetch(`${url.trim()}/health/live`).then(() => false, () => true));
+    await until(() =>
+      fetch(`${url.trim()}/health/live`).then(
+        () => false,
+        () => true,
+      ),
+    );
     if (how === "ends") await until(() => readdirSync(env.TMPDIR).length === 0);
   });
 }
@@ -256,8 +305,24 @@ test("a sync whose base is of another history sends the whole list", async () =>
 });
 
 test("lists and errors have the names that mean the same in Python", async () => {
-  for (const [id, tags] of [["a", ["x", "y", "z"]], ["b", ["x"]], ["c", ["y", "x"]], ["d", ["x", "y"]]]) await fp.put(`tagged-${id}`, { metadata: { tags } });
-  const listed = await all(fp.conversations({ prefix: "tagged-", metadata: { tags: "x" }, metadata_contains: { tags: ["y"] }, max_results: 2 }));
-  assert.deepEqual(listed.map(({ id }) => id), ["tagged-a", "tagged-c"]);
+  for (const [id, tags] of [
+    ["a", ["x", "y", "z"]],
+    ["b", ["x"]],
+    ["c", ["y", "x"]],
+    ["d", ["x", "y"]],
+  ])
+    await fp.put(`tagged-${id}`, { metadata: { tags } });
+  const listed = await all(
+    fp.conversations({
+      prefix: "tagged-",
+      metadata: { tags: "x" },
+      metadata_contains: { tags: ["y"] },
+      max_results: 2,
+    }),
+  );
+  assert.deepEqual(
+    listed.map(({ id }) => id),
+    ["tagged-a", "tagged-c"],
+  );
   await assert.rejects(fp.get("unknown"), ({ body }) => body.error === "not_found" && typeof body.message === "string");
 });

@@ -9,8 +9,11 @@ import { all, assistant, fp, user } from "./support.js";
 
 /** As the server of these tests counts a text. */
 const tokensOf = (value) => JSON.stringify(value).length / 4;
-const tools = [{ type: "function", function: { name: "look", description: "Looks. ".repeat(400), parameters: { type: "object" } } }];
-const turns = (count) => Array.from({ length: count }, (_, at) => [user(`Question ${at}. `.repeat(20)), assistant("Yes. ".repeat(40))]).flat();
+const tools = [
+  { type: "function", function: { name: "look", description: "Looks. ".repeat(400), parameters: { type: "object" } } },
+];
+const turns = (count) =>
+  Array.from({ length: count }, (_, at) => [user(`Question ${at}. `.repeat(20)), assistant("Yes. ".repeat(40))]).flat();
 
 test("a context size chooses the settings of a new conversation, unless they are given", async (t) => {
   const warn = t.mock.method(console, "warn", () => {});
@@ -30,7 +33,12 @@ test("a context size chooses the settings of a new conversation, unless they are
 
 test("the whole request fits the context, and keeps the task and what is pinned", async () => {
   const instructions = "Be brief. ".repeat(200);
-  const chat = fp.conversation("fitted", { format: "openai-chat", context_tokens: 3_000, output_tokens: 500, instructions });
+  const chat = fp.conversation("fitted", {
+    format: "openai-chat",
+    context_tokens: 3_000,
+    output_tokens: 500,
+    instructions,
+  });
   await chat.append(user("TASK"), ...turns(2));
   await chat.append([user("RULE")], { pin: true });
   await chat.append(...turns(40), user("And now?"));
@@ -58,7 +66,11 @@ test("summaries are planned for the room of the request", async () => {
 
 for (const [format, output, usage] of [
   ["openai-chat", [assistant("Yes")], { prompt_tokens: 1_500, completion_tokens: 1 }],
-  ["openai-responses", [{ type: "reasoning", summary: [], encrypted_content: "x" }, assistant("Yes")], { input_tokens: 1_500, output_tokens: 1 }],
+  [
+    "openai-responses",
+    [{ type: "reasoning", summary: [], encrypted_content: "x" }, assistant("Yes")],
+    { input_tokens: 1_500, output_tokens: 1 },
+  ],
 ]) {
   test(`the usage of an append corrects the next estimate: ${format}`, async () => {
     const chat = fp.conversation(`billed ${format}`, { format, context_tokens: 9_000 });
@@ -72,11 +84,21 @@ for (const [format, output, usage] of [
 }
 
 test("a turn fits the steps of its run, and stores a bill that no page sees or sets", async () => {
-  const message = { id: "u1", role: "user", parts: [{ type: "text", text: "TASK" }], metadata: { window: { pinned: true, width: 80 } } };
+  const message = {
+    id: "u1",
+    role: "user",
+    parts: [{ type: "text", text: "TASK" }],
+    metadata: { window: { pinned: true, width: 80 } },
+  };
   const { request, save, done } = await turn(fp, { id: "run", message }, { context_tokens: 2_000 });
   const { version } = await history(fp, "run");
   request.onStart({ maxOutputTokens: 500 });
-  const step = { model: { specificationVersion: "v4", modelId: "test" }, steps: [], initialMessages: request.messages, responseMessages: [] };
+  const step = {
+    model: { specificationVersion: "v4", modelId: "test" },
+    steps: [],
+    initialMessages: request.messages,
+    responseMessages: [],
+  };
   for (let stepNumber = 0; stepNumber < 8; stepNumber++) {
     const { messages } = await request.prepareStep({ ...step, stepNumber });
     assert.ok(tokensOf(messages.flatMap(({ content }) => content).map((part) => part.output ?? "")) < 1_500);
@@ -85,14 +107,24 @@ test("a turn fits the steps of its run, and stores a bill that no page sees or s
     step.steps.push({ content: [], usage: { inputTokens: 11 } });
     step.responseMessages.push(
       { role: "assistant", content: [{ type: "tool-call", ...call, input: {} }] },
-      { role: "tool", content: [{ type: "tool-result", ...call, output: { type: "text", value: String(stepNumber).repeat(2_000) } }] },
+      {
+        role: "tool",
+        content: [{ type: "tool-result", ...call, output: { type: "text", value: String(stepNumber).repeat(2_000) } }],
+      },
     );
   }
-  const chunks = [{ type: "text-start", id: "0" }, { type: "text-delta", id: "0", delta: "Hi" }, { type: "text-end", id: "0" }];
+  const chunks = [
+    { type: "text-start", id: "0" },
+    { type: "text-delta", id: "0", delta: "Hi" },
+    { type: "text-end", id: "0" },
+  ];
   const shown = await all(save(ReadableStream.from(chunks)));
   await done;
   assert.equal((await all(fp.events("run")))[1].metadata.window.billed_tokens, 11);
   assert.deepEqual(shown.slice(1, -1), chunks);
   assert.doesNotMatch(await (await resume(fp, "run", version)).text(), /metadata/i);
-  assert.deepEqual((await history(fp, "run")).messages.map(({ metadata }) => metadata), [{ window: { width: 80 } }, undefined]);
+  assert.deepEqual(
+    (await history(fp, "run")).messages.map(({ metadata }) => metadata),
+    [{ window: { width: 80 } }, undefined],
+  );
 });

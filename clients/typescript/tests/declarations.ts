@@ -11,28 +11,48 @@ const complete = (call: OpenAI.ChatCompletionCreateParams) => openai.chat.comple
 
 export async function route(request: Request): Promise<ReadableStream<UIMessageChunk> | Response> {
   const fp: Fastpaca = await embedded();
-  const chat = fp.conversation("chat-1", { format: "openai-chat", token_budget: 1000, summarise: async (prompt) => prompt });
+  const chat = fp.conversation("chat-1", {
+    format: "openai-chat",
+    token_budget: 1000,
+    summarise: async (prompt) => prompt,
+  });
   await chat.append({ role: "user", content: "Hello" }, { role: "user", content: "there" });
   await chat.append([{ role: "user", content: "Hello" }], { rewind_to: 0 });
-  const reply = await chat.reply(async () => complete({ model: "m", ...await chat.request({ instructions: "Be brief.", strict: true }) }));
+  const reply = await chat.reply(async () =>
+    complete({ model: "m", ...(await chat.request({ instructions: "Be brief.", strict: true })) }),
+  );
   for await (const chunk of reply) console.log(chunk.choices);
   const outcome: Outcome = await reply.wait();
-  for await (const { events, replies } of chat.watch({ last: outcome.version })) console.log(events[0].seq, replies[0].text);
+  for await (const { events, replies } of chat.watch({ last: outcome.version }))
+    console.log(events[0].seq, replies[0].text);
   // @ts-expect-error: there is no such format
   fp.conversation("chat-1", { format: "openai" });
-  await chat.append(...await chat.messages<{ role: string }>());
+  await chat.append(...(await chat.messages<{ role: string }>()));
   await chat.append(JSON.parse("{}"), JSON.parse("{}"));
   const { version } = await chat.sync([{ role: "user", content: "Hello" }], { rewind: true });
   await chat.reply(async () => complete(await chat.request()), { if_version: version });
-  const sized = fp.conversation("chat-2", { format: "anthropic", policy: "auto", context_tokens: 200_000, model: "claude-sonnet-4-5" });
+  const sized = fp.conversation("chat-2", {
+    format: "anthropic",
+    policy: "auto",
+    context_tokens: 200_000,
+    model: "claude-sonnet-4-5",
+  });
   await sized.append([{ role: "assistant", content: "Yes" }], { pin: true, usage: { input_tokens: 9 } });
-  console.log(await sized.request({ tools: [{ name: "look" }] }), (await sized.window()).input_tokens, (await sized.get()).policy?.strategy);
+  console.log(
+    await sized.request({ tools: [{ name: "look" }] }),
+    (await sized.window()).input_tokens,
+    (await sized.get()).policy?.strategy,
+  );
   const tools = { look: tool({ description: "Looks.", inputSchema: jsonSchema<object>({}), execute: () => 7 }) };
   const { request: withTools } = await turn(fp, { id: "chat-1" }, { context_tokens: 200_000, tools });
   await new ToolLoopAgent({ model: "m", tools }).stream(withTools);
   console.log(withTools.tools.look.description, new Fastpaca(["http://a", "http://b"]).urls);
-  for await (const { events } of chat.watch({ versions: true, branch: 2, media: "link" })) await chat.switch(events[0].versions?.[0] ?? 1);
-  const { conversations, trimmed } = await fp.search("refund", { metadata: { tags: ["a", "b"] }, not_metadata: { archived: true } });
+  for await (const { events } of chat.watch({ versions: true, branch: 2, media: "link" }))
+    await chat.switch(events[0].versions?.[0] ?? 1);
+  const { conversations, trimmed } = await fp.search("refund", {
+    metadata: { tags: ["a", "b"] },
+    not_metadata: { archived: true },
+  });
   for (const { hit, replying } of conversations) console.log(hit && highlight(hit)[0].isMatch, replying, trimmed);
 
   // @ts-expect-error: each of these options or results is misspelled
@@ -61,10 +81,21 @@ export async function route(request: Request): Promise<ReadableStream<UIMessageC
   }
 }
 
-interface Owner { user: string }
+interface Owner {
+  user: string;
+}
 
-export async function typed(fp: Fastpaca, metadata: Owner, instructions: import("ai").SystemModelMessage, agent: import("ai").ToolLoopAgent) {
-  const { request } = await turn(fp, { id: "chat-1" }, { policy: "last_n", metadata, instructions, agent, tools: { recall_conversation: recallTool(fp, "chat-1") } });
+export async function typed(
+  fp: Fastpaca,
+  metadata: Owner,
+  instructions: import("ai").SystemModelMessage,
+  agent: import("ai").ToolLoopAgent,
+) {
+  const { request } = await turn(
+    fp,
+    { id: "chat-1" },
+    { policy: "last_n", metadata, instructions, agent, tools: { recall_conversation: recallTool(fp, "chat-1") } },
+  );
   return agent.stream(request);
 }
 

@@ -24,14 +24,24 @@ async function freePort() {
 /** A server that keeps its address and its data when it is killed and started again. */
 function node(t, port, settings = {}) {
   const env = {
-    PATH: process.env.PATH, FASTPACA_LISTEN: `127.0.0.1:${port}`, FASTPACA_DATA_DIR: mkdtempSync("node-"), FASTPACA_API_KEY: KEY,
-    FASTPACA_PIN_WORKERS: "false", FASTPACA_SEGMENT_BYTES: "16MiB", ...settings,
+    PATH: process.env.PATH,
+    FASTPACA_LISTEN: `127.0.0.1:${port}`,
+    FASTPACA_DATA_DIR: mkdtempSync("node-"),
+    FASTPACA_API_KEY: KEY,
+    FASTPACA_PIN_WORKERS: "false",
+    FASTPACA_SEGMENT_BYTES: "16MiB",
+    ...settings,
   };
   const url = `http://127.0.0.1:${port}`;
   let child;
   const start = async () => {
     child = spawn("fastpaca", ["serve", "--stop-on-stdin-close"], { env, stdio: ["pipe", "ignore", "ignore"] });
-    while (!(await fetch(`${url}/health/ready`).then(({ ok }) => ok, () => false))) {
+    while (
+      !(await fetch(`${url}/health/ready`).then(
+        ({ ok }) => ok,
+        () => false,
+      ))
+    ) {
       assert.equal(child.exitCode, null);
       await sleep(50);
     }
@@ -75,7 +85,12 @@ test("requests follow the leader that responses name, but only among the given U
   for (const label of "abcx") {
     const server = createServer((_, response) => {
       asked += label;
-      response.writeHead(label === down ? 503 : 200, label === old ? {} : { "fastpaca-node": label, "fastpaca-leader": leader }).end("{}");
+      response
+        .writeHead(
+          label === down ? 503 : 200,
+          label === old ? {} : { "fastpaca-node": label, "fastpaca-leader": leader },
+        )
+        .end("{}");
     });
     await once(server.listen(0, "127.0.0.1"), "listening");
     t.after(() => (server.close(), server.closeAllConnections()));
@@ -120,7 +135,9 @@ test("a stream leaves a node that hangs, but not one whose conversation is idle"
   t.mock.method(globalThis, "setInterval", (run, ms) => setInterval(run, ms === 6_000 ? 100 : ms));
   t.mock.method(AbortSignal, "timeout", (ms) => timeout(isHung ? 100 : ms));
   const { version } = await fp.put("hung");
-  const frames = collect(t, (signal) => new Fastpaca([hanging.url, healthy.url], KEY).follow("hung", version, { signal }));
+  const frames = collect(t, (signal) =>
+    new Fastpaca([hanging.url, healthy.url], KEY).follow("hung", version, { signal }),
+  );
   await fp.append("hung", user("Hello"));
   await sleep(500);
   assert.equal(streams, 0);
@@ -132,13 +149,21 @@ test("a resumed stream moves to another node without losing or repeating a chunk
   const relay = await proxy(t, () => undefined);
   const chat = fp.conversation("resumed", { format: "ai-sdk" });
   await chat.append(user("Count"));
-  const chunks = [{ type: "start", messageId: "m" }, { type: "data-a", data: 1 }, { type: "data-b", data: 2 }, { type: "finish" }];
+  const chunks = [
+    { type: "start", messageId: "m" },
+    { type: "data-a", data: 1 },
+    { type: "data-b", data: 2 },
+    { type: "finish" },
+  ];
   const fed = model(...chunks.slice(0, 2));
   await chat.reply(fed.stream);
   const response = await resume(new Fastpaca([relay.url, fp.url], KEY), chat.id);
   relay.cut();
   fed.end(...chunks.slice(2));
-  assert.equal(await response.text(), [...chunks.map((chunk) => JSON.stringify(chunk)), "[DONE]"].map((data) => `data: ${data}\n\n`).join(""));
+  assert.equal(
+    await response.text(),
+    [...chunks.map((chunk) => JSON.stringify(chunk)), "[DONE]"].map((data) => `data: ${data}\n\n`).join(""),
+  );
 });
 
 for (const seconds of [0, 20]) {
@@ -156,8 +181,15 @@ for (const seconds of [0, 20]) {
 
 test("a reply survives the loss of its writer's node in a cluster", async (t) => {
   const ports = [await freePort(), await freePort(), await freePort()];
-  const cluster = { FASTPACA_CLUSTER_SEED: ports.map((port) => `127.0.0.1:${port}`).join(), FASTPACA_CLUSTER_SECRET: "the-secret-of-the-tests" };
+  const cluster = {
+    FASTPACA_CLUSTER_SEED: ports.map((port) => `127.0.0.1:${port}`).join(),
+    FASTPACA_CLUSTER_SECRET: "the-secret-of-the-tests",
+  };
   const nodes = ports.map((port) => node(t, port, { ...cluster, FASTPACA_NODE_NAME: `node-${port}` }));
   await Promise.all(nodes.map(({ start }) => start()));
-  await assertSurvives(t, nodes.map(({ url }) => url), (say) => nodes[0].kill().then(say));
+  await assertSurvives(
+    t,
+    nodes.map(({ url }) => url),
+    (say) => nodes[0].kill().then(say),
+  );
 });

@@ -10,15 +10,25 @@ import { all, assistant, collect, fp, model, textOf, until, user } from "./suppo
 const GIF = "data:image/gif;base64,R0lGODlhAQABAAAAACw=";
 const photo = (url) => user([{ type: "image_url", image_url: { url } }]);
 const urlOf = (event) => event.parts[0].image_url.url;
-const download = async (url) => `data:image/gif;base64,${Buffer.from(await (await fetch(url)).arrayBuffer()).toString("base64")}`;
+const download = async (url) =>
+  `data:image/gif;base64,${Buffer.from(await (await fetch(url)).arrayBuffer()).toString("base64")}`;
 const open = (id) => fp.conversation(id, { format: "openai-chat" });
 const inBrowser = (chat, claims) => new Fastpaca(fp.url, () => chat.token("42", claims)).conversation(chat.id);
 
 /** Returns a function that waits until the page shows these texts, each with its version and rating. */
 function page(t, chat, options) {
-  const views = collect(t, (signal) => inBrowser(chat, { metadata: ["rating"] }).watch({ versions: true, ...options, signal }));
-  const line = (event) => [textOf(event), event.versions && `${event.versions.indexOf(event.seq) + 1}/${event.versions.length}`, event.metadata?.rating];
-  const shown = ({ events, replies }) => [...events.map((event) => line(event).filter(Boolean).join(" ")), ...replies.map(({ text }) => text)];
+  const views = collect(t, (signal) =>
+    inBrowser(chat, { metadata: ["rating"] }).watch({ versions: true, ...options, signal }),
+  );
+  const line = (event) => [
+    textOf(event),
+    event.versions && `${event.versions.indexOf(event.seq) + 1}/${event.versions.length}`,
+    event.metadata?.rating,
+  ];
+  const shown = ({ events, replies }) => [
+    ...events.map((event) => line(event).filter(Boolean).join(" ")),
+    ...replies.map(({ text }) => text),
+  ];
   return (...lines) => until(() => views.length > 0 && shown(views.at(-1)).join("|") === lines.join("|"));
 }
 
@@ -94,7 +104,7 @@ test("a sync continues after a patch, and after a switch only with the new branc
   assert.deepEqual((await chat.sync(list)).appended, [4]);
   await chat.switch(2);
   await assert.rejects(chat.sync([...list, assistant("Dinner")]), { code: "moved_on" });
-  assert.deepEqual((await chat.sync([...await chat.messages(), user("When?")])).appended, [6]);
+  assert.deepEqual((await chat.sync([...(await chat.messages()), user("When?")])).appended, [6]);
 });
 
 test("links load without a header, outlast the page's token, and may come back", async (t) => {
@@ -130,22 +140,53 @@ test("a search of one chat passes empty pages, and continues at its cursor", asy
   const chat = open("long");
   await chat.append(user("First refund"), user("🙂🙂 A REFUND, please"));
   for (let batch = 0; batch < 5; batch++) await chat.append(Array(900).fill(user("x")));
-  const { events: [{ hit }], next_cursor, trimmed } = await chat.search("refund", { limit: 1 });
-  assert.deepEqual(highlight(hit), [{ text: "🙂🙂 A ", isMatch: false }, { text: "REFUND", isMatch: true }, { text: ", please", isMatch: false }]);
-  assert.deepEqual([(await chat.search("refund", { cursor: next_cursor })).events.map(textOf), trimmed], [["First refund"], false]);
+  const {
+    events: [{ hit }],
+    next_cursor,
+    trimmed,
+  } = await chat.search("refund", { limit: 1 });
+  assert.deepEqual(highlight(hit), [
+    { text: "🙂🙂 A ", isMatch: false },
+    { text: "REFUND", isMatch: true },
+    { text: ", please", isMatch: false },
+  ]);
+  assert.deepEqual(
+    [(await chat.search("refund", { cursor: next_cursor })).events.map(textOf), trimmed],
+    [["First refund"], false],
+  );
 });
 
 test("a search of the list collects short pages, and reports trimmed messages of any", async (t) => {
-  const pages = [{ conversations: [], next_cursor: "a", trimmed: true }, { conversations: [{ id: "found" }], next_cursor: null }];
+  const pages = [
+    { conversations: [], next_cursor: "a", trimmed: true },
+    { conversations: [{ id: "found" }], next_cursor: null },
+  ];
   t.mock.method(globalThis, "fetch", async (url) => Response.json(pages[Number(url.includes("cursor=a"))]));
-  assert.deepEqual(await fp.search("refund"), { conversations: [{ id: "found" }], next_cursor: null, has_more: false, trimmed: true });
+  assert.deepEqual(await fp.search("refund"), {
+    conversations: [{ id: "found" }],
+    next_cursor: null,
+    has_more: false,
+    trimmed: true,
+  });
 });
 
 test("the list is filtered by tags, by absent keys and by words", async () => {
-  const chats = { a: { tags: ["work", "travel"] }, b: { tags: ["work"], archived: true }, c: { tags: ["work"], title: "Trip" } };
-  for (const [name, metadata] of Object.entries(chats)) await fp.conversation(`list/${name}`, { metadata }).append(user("A trip"));
-  const listed = async (filters) => (await all(fp.conversations({ prefix: "list/", ...filters }))).map(({ id, replying }) => [id, replying]);
+  const chats = {
+    a: { tags: ["work", "travel"] },
+    b: { tags: ["work"], archived: true },
+    c: { tags: ["work"], title: "Trip" },
+  };
+  for (const [name, metadata] of Object.entries(chats))
+    await fp.conversation(`list/${name}`, { metadata }).append(user("A trip"));
+  const listed = async (filters) =>
+    (await all(fp.conversations({ prefix: "list/", ...filters }))).map(({ id, replying }) => [id, replying]);
   assert.deepEqual(await listed({ metadata: { tags: ["travel", "work"] } }), [["list/a", false]]);
   const { conversations } = await fp.search("TRIP", { prefix: "list/", not_metadata: { archived: true } });
-  assert.deepEqual(conversations.map(({ id, hit }) => [id, hit.snippet]), [["list/c", "A trip"], ["list/a", "A trip"]]);
+  assert.deepEqual(
+    conversations.map(({ id, hit }) => [id, hit.snippet]),
+    [
+      ["list/c", "A trip"],
+      ["list/a", "A trip"],
+    ],
+  );
 });

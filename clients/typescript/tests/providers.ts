@@ -18,61 +18,118 @@ export const BILL = 40;
 export const requests: any[] = [];
 
 /** A response, whole and as a stream. */
-interface Written { whole: object; chunks: { type?: string; [more: string]: unknown }[] }
+interface Written {
+  whole: object;
+  chunks: { type?: string; [more: string]: unknown }[];
+}
 
 function responses(id: string, tool?: string): Written {
   const content = [{ type: "output_text", text: REPLY, annotations: [] }];
   const item = tool
-    ? { type: "function_call", id: `fc_${id}`, call_id: `call_${id}`, name: tool, arguments: JSON.stringify(INPUT), status: "completed" }
+    ? {
+        type: "function_call",
+        id: `fc_${id}`,
+        call_id: `call_${id}`,
+        name: tool,
+        arguments: JSON.stringify(INPUT),
+        status: "completed",
+      }
     : { type: "message", id: `msg_${id}`, role: "assistant", content, status: "completed" };
-  const whole = { id, object: "response", created_at: 1, model: "m", status: "completed", output: [item], usage: { input_tokens: BILL, output_tokens: 4 } };
+  const whole = {
+    id,
+    object: "response",
+    created_at: 1,
+    model: "m",
+    status: "completed",
+    output: [item],
+    usage: { input_tokens: BILL, output_tokens: 4 },
+  };
   const at = { item_id: item.id, output_index: 0, content_index: 0 };
-  const deltas = tool ? [] : [
-    { type: "response.content_part.added", ...at, part: { ...content[0], text: "" } },
-    ...PIECES.map((delta) => ({ type: "response.output_text.delta", ...at, delta })),
-  ];
-  return { whole, chunks: [
-    { type: "response.created", response: { ...whole, status: "in_progress", output: [], usage: null } },
-    { type: "response.output_item.added", output_index: 0, item: { ...item, ...(tool ? { arguments: "" } : { content: [] }) } },
-    ...deltas,
-    { type: "response.output_item.done", output_index: 0, item },
-    { type: "response.completed", response: whole },
-  ] };
+  const deltas = tool
+    ? []
+    : [
+        { type: "response.content_part.added", ...at, part: { ...content[0], text: "" } },
+        ...PIECES.map((delta) => ({ type: "response.output_text.delta", ...at, delta })),
+      ];
+  return {
+    whole,
+    chunks: [
+      { type: "response.created", response: { ...whole, status: "in_progress", output: [], usage: null } },
+      {
+        type: "response.output_item.added",
+        output_index: 0,
+        item: { ...item, ...(tool ? { arguments: "" } : { content: [] }) },
+      },
+      ...deltas,
+      { type: "response.output_item.done", output_index: 0, item },
+      { type: "response.completed", response: whole },
+    ],
+  };
 }
 
 function completions(id: string, tool?: string): Written {
   const call = { id: `call_${id}`, type: "function", function: { name: tool, arguments: JSON.stringify(INPUT) } };
-  const message = { role: "assistant", refusal: null, ...(tool ? { content: null, tool_calls: [call] } : { content: REPLY }) };
+  const message = {
+    role: "assistant",
+    refusal: null,
+    ...(tool ? { content: null, tool_calls: [call] } : { content: REPLY }),
+  };
   const deltas = tool ? [{ tool_calls: [{ index: 0, ...call }] }] : PIECES.map((content) => ({ content }));
   const [finish_reason, usage] = [tool ? "tool_calls" : "stop", { prompt_tokens: BILL, completion_tokens: 4 }];
-  const chunk = (choice: object) => ({ id, object: "chat.completion.chunk", created: 1, model: "m", choices: [{ index: 0, ...choice }] });
+  const chunk = (choice: object) => ({
+    id,
+    object: "chat.completion.chunk",
+    created: 1,
+    model: "m",
+    choices: [{ index: 0, ...choice }],
+  });
   return {
     whole: { ...chunk({ message, finish_reason }), object: "chat.completion", usage },
-    chunks: [...[{ role: "assistant" }, ...deltas].map((delta) => chunk({ delta })), { ...chunk({ delta: {}, finish_reason }), usage }],
+    chunks: [
+      ...[{ role: "assistant" }, ...deltas].map((delta) => chunk({ delta })),
+      { ...chunk({ delta: {}, finish_reason }), usage },
+    ],
   };
 }
 
 function messages(id: string, tool?: string): Written {
-  const block = tool ? { type: "tool_use", id: `toolu_${id}`, name: tool, input: INPUT } : { type: "text", text: REPLY };
-  const deltas = tool ? [{ type: "input_json_delta", partial_json: JSON.stringify(INPUT) }] : PIECES.map((text) => ({ type: "text_delta", text }));
+  const block = tool
+    ? { type: "tool_use", id: `toolu_${id}`, name: tool, input: INPUT }
+    : { type: "text", text: REPLY };
+  const deltas = tool
+    ? [{ type: "input_json_delta", partial_json: JSON.stringify(INPUT) }]
+    : PIECES.map((text) => ({ type: "text_delta", text }));
   const [stop_reason, usage] = [tool ? "tool_use" : "end_turn", { input_tokens: BILL, output_tokens: 4 }];
-  const whole = { id: `msg_${id}`, type: "message", role: "assistant", model: "m", content: [block], stop_reason, usage };
-  return { whole, chunks: [
-    { type: "message_start", message: { ...whole, content: [], stop_reason: null } },
-    { type: "content_block_start", index: 0, content_block: { ...block, ...(tool ? { input: {} } : { text: "" }) } },
-    ...deltas.map((delta) => ({ type: "content_block_delta", index: 0, delta })),
-    { type: "content_block_stop", index: 0 },
-    { type: "message_delta", delta: { stop_reason }, usage },
-    { type: "message_stop" },
-  ] };
+  const whole = {
+    id: `msg_${id}`,
+    type: "message",
+    role: "assistant",
+    model: "m",
+    content: [block],
+    stop_reason,
+    usage,
+  };
+  return {
+    whole,
+    chunks: [
+      { type: "message_start", message: { ...whole, content: [], stop_reason: null } },
+      { type: "content_block_start", index: 0, content_block: { ...block, ...(tool ? { input: {} } : { text: "" }) } },
+      ...deltas.map((delta) => ({ type: "content_block_delta", index: 0, delta })),
+      { type: "content_block_stop", index: 0 },
+      { type: "message_delta", delta: { stop_reason }, usage },
+      { type: "message_stop" },
+    ],
+  };
 }
 
 const server = createServer(async (request, response) => {
   const body: any = await json(request);
-  const [tool] = /function_call_output|tool_call_id|tool_result/.test(JSON.stringify(body)) ? [] : body.tools ?? [];
+  const [tool] = /function_call_output|tool_call_id|tool_result/.test(JSON.stringify(body)) ? [] : (body.tools ?? []);
   const write = body.input ? responses : request.url!.includes("completions") ? completions : messages;
   const { whole, chunks } = write(String(requests.push(body)), tool?.name ?? tool?.function.name);
-  const events = chunks.map((chunk) => `${chunk.type ? `event: ${chunk.type}\n` : ""}data: ${JSON.stringify(chunk)}\n\n`);
+  const events = chunks.map(
+    (chunk) => `${chunk.type ? `event: ${chunk.type}\n` : ""}data: ${JSON.stringify(chunk)}\n\n`,
+  );
   response.setHeader("content-type", body.stream ? "text/event-stream" : "application/json");
   response.end(body.stream ? events.join("") : JSON.stringify(whole));
 });
@@ -80,7 +137,12 @@ await once(server.listen(0, "127.0.0.1"), "listening");
 after(() => server.close());
 
 const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-Object.assign(process.env, { OPENAI_BASE_URL: url, OPENAI_API_KEY: "none", ANTHROPIC_BASE_URL: url, ANTHROPIC_API_KEY: "none" });
+Object.assign(process.env, {
+  OPENAI_BASE_URL: url,
+  OPENAI_API_KEY: "none",
+  ANTHROPIC_BASE_URL: url,
+  ANTHROPIC_API_KEY: "none",
+});
 
 // The AI SDK's default providers have read the environment already.
 export const openai = createOpenAI({ baseURL: url });

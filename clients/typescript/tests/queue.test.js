@@ -28,7 +28,8 @@ test("a page shows queued messages until they are withdrawn or have joined", asy
   const { due_version } = await reply.wait();
   await shows(undefined);
   assert.deepEqual(views.at(-1).events.map(textOf), ["Hello", "Hi", "one"]);
-  for (const view of views) assert.equal([...view.events, ...view.queued ?? []].filter((it) => textOf(it) === "one").length, 1);
+  for (const view of views)
+    assert.equal([...view.events, ...(view.queued ?? [])].filter((it) => textOf(it) === "one").length, 1);
   assert.ok((await fp.conversationPage({ queue: "due" })).conversations.some(({ version }) => version === due_version));
   assert.deepEqual(await chat.queued(), []);
 });

@@ -5,8 +5,11 @@ import { Fastpaca } from "fastpaca";
 
 import { all, assistant, collect, fp, KEY, model, proxy, textOf, until, user } from "./support.js";
 
-const delta = (content, finish_reason = null) =>
-  ({ id: "c", object: "chat.completion.chunk", choices: [{ index: 0, delta: { role: "assistant", content }, finish_reason }] });
+const delta = (content, finish_reason = null) => ({
+  id: "c",
+  object: "chat.completion.chunk",
+  choices: [{ index: 0, delta: { role: "assistant", content }, finish_reason }],
+});
 
 async function asked(id, client = fp, options = {}) {
   const chat = client.conversation(id, options);
@@ -67,7 +70,9 @@ test("a model's error fails the reply", async (t) => {
   fed.fail(new Error("overloaded"));
   await assert.rejects(reply.wait(), /overloaded/);
   await until(() => views.at(-1).replies.length === 0);
-  const outcome = await fetch(`${fp.url}/v1/conversations/failed/replies/${reply.id}`, { headers: { authorization: `Bearer ${KEY}` } });
+  const outcome = await fetch(`${fp.url}/v1/conversations/failed/replies/${reply.id}`, {
+    headers: { authorization: `Bearer ${KEY}` },
+  });
   const { status, error } = await outcome.json();
   assert.deepEqual([status, error.message], ["failed", "overloaded"]);
 });
@@ -93,7 +98,9 @@ test("a page follows a reply, a rewind and an erasure across cuts and new tokens
   let tokens = 0;
   const relay = await proxy(t, () => undefined);
   // The first token has expired already.
-  const browser = new Fastpaca(relay.url, () => chat.token("42", { seconds: ++tokens === 1 ? -60 : 600, follow_seconds: 2 }));
+  const browser = new Fastpaca(relay.url, () =>
+    chat.token("42", { seconds: ++tokens === 1 ? -60 : 600, follow_seconds: 2 }),
+  );
   const views = collect(t, (signal) => browser.conversation("page").watch({ signal }));
   const shown = ({ events, replies }) => [...events.map(textOf), ...replies.map(({ text }) => text)].join("|");
   const shows = (text) => until(() => views.length > 0 && shown(views.at(-1)) === text);
@@ -125,7 +132,10 @@ test("a token reads only its own conversations, and stops replies if it says so"
   const reply = await chat.reply(model("Hi").stream);
   const browser = async (options) => new Fastpaca(fp.url, await fp.token("42", { prefix: "users/42/", ...options }));
   const reader = await browser();
-  assert.deepEqual((await all(reader.conversations())).map(({ id }) => id), ["users/42/a"]);
+  assert.deepEqual(
+    (await all(reader.conversations())).map(({ id }) => id),
+    ["users/42/a"],
+  );
   await assert.rejects(reader.get("users/7/a"), { status: 403 });
   await assert.rejects(reader.conversation(chat.id).stop(), { status: 403 });
   await (await browser({ stop: true })).conversation(chat.id).stop();
@@ -141,10 +151,16 @@ test("half characters are joined across chunks, or else replaced", async () => {
   const chat = fp.conversation("halves", { format: "openai-chat" });
   await chat.append(user("cut \ud83d, and \\ud83d"));
   await (await chat.reply(ReadableStream.from([delta("a\ud83d"), delta("\ude00 \ude00"), delta("", "stop")]))).wait();
-  assert.deepEqual((await chat.messages()).map(({ content }) => content), ["cut \ufffd, and \\ud83d", "a\u{1F600} \ufffd"]);
+  assert.deepEqual(
+    (await chat.messages()).map(({ content }) => content),
+    ["cut \ufffd, and \\ud83d", "a\u{1F600} \ufffd"],
+  );
 });
 
-for (const [what, chunk] of [["the server rejects", { no: "text" }], ["is not JSON", 1n]]) {
+for (const [what, chunk] of [
+  ["the server rejects", { no: "text" }],
+  ["is not JSON", 1n],
+]) {
   test(`a chunk that ${what} fails the reply, aborts the model, and keeps the text before it`, async () => {
     const chat = await asked(`chunk that ${what}`);
     const fed = model("Once ", "upon", chunk);

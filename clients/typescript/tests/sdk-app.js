@@ -17,7 +17,11 @@ export const copy = (value) => JSON.parse(JSON.stringify(value));
 export const texts = (messages) => messages.map(({ parts }) => parts.map((part) => part.text ?? "").join(""));
 
 // A response of the model is a list of stream parts. It may also have pauses, or be an error.
-const finish = (unified) => ({ type: "finish", finishReason: { unified }, usage: { inputTokens: { total: 1 }, outputTokens: { total: 1 } } });
+const finish = (unified) => ({
+  type: "finish",
+  finishReason: { unified },
+  usage: { inputTokens: { total: 1 }, outputTokens: { total: 1 } },
+});
 export const words = (...pieces) => [
   { type: "text-start", id: "0" },
   ...pieces.map((delta) => (typeof delta === "string" ? { type: "text-delta", id: "0", delta } : delta)),
@@ -25,9 +29,13 @@ export const words = (...pieces) => [
 ];
 export const says = (...pieces) => [...words(...pieces), finish("stop")];
 export const use = (toolName, toolCallId = toolName) => ({ type: "tool-call", toolCallId, toolName, input: "{}" });
-export const calls = (...parts) => [...parts.map((part) => (typeof part === "string" ? use(part) : part)), finish("tool-calls")];
+export const calls = (...parts) => [
+  ...parts.map((part) => (typeof part === "string" ? use(part) : part)),
+  finish("tool-calls"),
+];
 export const thinks = (delta) => [
-  { type: "reasoning-start", id: "r" }, { type: "reasoning-delta", id: "r", delta },
+  { type: "reasoning-start", id: "r" },
+  { type: "reasoning-delta", id: "r", delta },
   { type: "reasoning-end", id: "r", providerMetadata: { anthropic: { signature: "S" } } },
 ];
 
@@ -38,7 +46,10 @@ export class Pause {
 
   wait(signal) {
     this.reach();
-    return Promise.race([this.released, new Promise((_, reject) => signal?.addEventListener("abort", () => reject(signal.reason)))]);
+    return Promise.race([
+      this.released,
+      new Promise((_, reject) => signal?.addEventListener("abort", () => reject(signal.reason))),
+    ]);
   }
 }
 
@@ -54,8 +65,12 @@ export const SURCHARGE = 1.25;
 const IMAGE_TOKENS = 1_000;
 
 function billOf({ prompt, tools = [], responseFormat }) {
-  const parts = prompt.flatMap(({ content }) => content).map((part) => part.text ?? part.input ?? part.output?.value ?? part);
-  const text = [...parts, ...tools, responseFormat ?? ""].map((each) => (typeof each === "string" ? each : JSON.stringify(each))).join("");
+  const parts = prompt
+    .flatMap(({ content }) => content)
+    .map((part) => part.text ?? part.input ?? part.output?.value ?? part);
+  const text = [...parts, ...tools, responseFormat ?? ""]
+    .map((each) => (typeof each === "string" ? each : JSON.stringify(each)))
+    .join("");
   const rest = text.split(/iVBOR\w+/);
   return Math.ceil(SURCHARGE * (rest.join("").length / 4 + 4 * prompt.length)) + IMAGE_TOKENS * (rest.length - 1);
 }
@@ -88,30 +103,50 @@ export class App {
       this.prompts.push(copy(prompt));
       this.bills.push(bill);
       if (bill + maxOutputTokens > setup.context) throw new Error(`${bill} tokens exceed the context`);
-      const parts = Array.isArray(script) ? script.shift() ?? says("Fine.") : script();
+      const parts = Array.isArray(script) ? (script.shift() ?? says("Fine.")) : script();
       if (parts instanceof Error) throw parts;
       return { stream: ReadableStream.from(play(parts, abortSignal, bill)) };
     };
-    this.model = { specificationVersion: "v4", provider: "test", modelId: "test", supportedUrls: { "*/*": [/./] }, doStream };
+    this.model = {
+      specificationVersion: "v4",
+      provider: "test",
+      modelId: "test",
+      supportedUrls: { "*/*": [/./] },
+      doStream,
+    };
 
     const inputSchema = ai.jsonSchema({ type: "object" });
-    const run = async (name, { abortSignal }, result) => (this.ran.push(name), await setup.during?.(abortSignal), result);
+    const run = async (name, { abortSignal }, result) => (
+      this.ran.push(name),
+      await setup.during?.(abortSignal),
+      result
+    );
     const image = "iVBORw0KGgo".padEnd(400_000, "aB3x");
     this.tools = {
       look: { inputSchema, execute: (_, call) => run("look", call, { left: 7 }) },
       pay: { inputSchema, needsApproval: true, execute: (_, call) => run("pay", call, "paid") },
       pick: { inputSchema },
       crash: { inputSchema, execute: (_, call) => run("crash", call).then(() => Promise.reject(new Error("no"))) },
-      load: { inputSchema, async *execute(_, call) { yield "loading"; yield run("load", call, "loaded"); } },
+      load: {
+        inputSchema,
+        async *execute(_, call) {
+          yield "loading";
+          yield run("load", call, "loaded");
+        },
+      },
       query: {
         inputSchema,
-        execute: (_, call) => run("query", call, { count: this.ran.filter((name) => name === "query").length, rows: ["FOR THE PAGE"] }),
+        execute: (_, call) =>
+          run("query", call, { count: this.ran.filter((name) => name === "query").length, rows: ["FOR THE PAGE"] }),
         toModelOutput: ({ output }) => ({ type: "text", value: `${output.count} rows` }),
       },
       photo: {
         inputSchema,
         execute: () => ({ image }),
-        toModelOutput: ({ output }) => ({ type: "content", value: [{ type: "file", mediaType: "image/png", data: { type: "data", data: output.image } }] }),
+        toModelOutput: ({ output }) => ({
+          type: "content",
+          value: [{ type: "file", mediaType: "image/png", data: { type: "data", data: output.image } }],
+        }),
       },
     };
   }
@@ -130,10 +165,17 @@ export class App {
     if (setup.isPlain) {
       this.plainCall = new AbortController();
       const messages = await ai.convertToModelMessages(body.messages, { tools });
-      return ai.createUIMessageStreamResponse({ stream: this.#stream({ instructions: "Be brief.", tools, messages, abortSignal: this.plainCall.signal }) });
+      return ai.createUIMessageStreamResponse({
+        stream: this.#stream({ instructions: "Be brief.", tools, messages, abortSignal: this.plainCall.signal }),
+      });
     }
     const size = setup.context ? { context_tokens: setup.context } : { token_budget: 50_000 };
-    const { request, save, done } = await turn(setup.client?.() ?? this.#client, body, { instructions: "Be brief.", ...size, tools, ...setup.options });
+    const { request, save, done } = await turn(setup.client?.() ?? this.#client, body, {
+      instructions: "Be brief.",
+      ...size,
+      tools,
+      ...setup.options,
+    });
     this.#jobs.push(done);
     return ai.createUIMessageStreamResponse({ stream: save(() => this.#stream(request)) });
   }
@@ -160,7 +202,9 @@ export class App {
       this.bodies.push(JSON.parse(body));
       return this.post(JSON.parse(body));
     };
-    const isComplete = (chat) => ai.lastAssistantMessageIsCompleteWithToolCalls(chat) || ai.lastAssistantMessageIsCompleteWithApprovalResponses(chat);
+    const isComplete = (chat) =>
+      ai.lastAssistantMessageIsCompleteWithToolCalls(chat) ||
+      ai.lastAssistantMessageIsCompleteWithApprovalResponses(chat);
     const page = new Page({
       id: this.id,
       messages,
@@ -186,7 +230,9 @@ export class App {
 export function visible(messages) {
   return copy(messages).flatMap(({ metadata = {}, ...message }) => {
     delete metadata.interrupted;
-    const parts = message.parts.filter(({ type }) => type !== "step-start").map((part) => (part.state === "streaming" ? { ...part, state: "done" } : part));
+    const parts = message.parts
+      .filter(({ type }) => type !== "step-start")
+      .map((part) => (part.state === "streaming" ? { ...part, state: "done" } : part));
     // A resumed call gets its input as a delta, whose text the SDK keeps until the call has a result.
     for (const part of parts) if (part.rawInput === JSON.stringify(part.input)) delete part.rawInput;
     return parts.length > 0 ? [{ ...message, metadata, parts }] : [];

@@ -8,20 +8,28 @@ import { branches, history } from "fastpaca/ai-sdk";
 import { App, calls, Pause, says, texts, use } from "./sdk-app.js";
 import { fp, picker } from "./support.js";
 
-const seeds = process.env.SEED ? [Number(process.env.SEED)] : Array.from({ length: Number(process.env.SEEDS ?? 4) }, (_, at) => at + 1);
+const seeds = process.env.SEED
+  ? [Number(process.env.SEED)]
+  : Array.from({ length: Number(process.env.SEEDS ?? 4) }, (_, at) => at + 1);
 const childrenIn = (nodes) => Map.groupBy(nodes, ({ parentId }) => parentId);
-const idsIn = (nodes) => Object.fromEntries([...childrenIn(nodes)].map(([parent, children]) => [parent, children.map(({ message }) => message.id)]));
+const idsIn = (nodes) =>
+  Object.fromEntries(
+    [...childrenIn(nodes)].map(([parent, children]) => [parent, children.map(({ message }) => message.id)]),
+  );
 
 for (const seed of seeds) {
   test(`a reload has the page's tree after random edits, regenerates and approvals: SEED=${seed}`, async () => {
     const pick = picker(seed);
     let count = 0;
-    const app = new App(() => pick([says("Yes"), says("Yes"), calls(use("pay", `c${count++}`))]), { options: { rewind: true } });
+    const app = new App(() => pick([says("Yes"), says("Yes"), calls(use("pay", `c${count++}`))]), {
+      options: { rewind: true },
+    });
     const page = await app.page();
     const tree = new Map();
     const pathTo = (id) => (id === null ? [] : [...pathTo(tree.get(id).parentId), tree.get(id).message]);
     const leaves = () => [...tree.keys()].filter((id) => !childrenIn(tree.values()).has(id));
-    const upTo = (role) => page.messages.slice(0, page.messages.indexOf(pick(page.messages.filter((message) => message.role === role))));
+    const upTo = (role) =>
+      page.messages.slice(0, page.messages.indexOf(pick(page.messages.filter((message) => message.role === role))));
     // A continued message becomes the newest of its versions.
     const approve = () => (tree.delete(page.lastMessage.id), page.decide(true));
     const actions = [
@@ -33,7 +41,9 @@ for (const seed of seeds) {
     for (let step = 0; step < 20; step++) {
       await page.idle();
       await app.assertShows(page);
-      page.messages.forEach((message, at) => tree.set(message.id, { parentId: page.messages[at - 1]?.id ?? null, message }));
+      page.messages.forEach((message, at) =>
+        tree.set(message.id, { parentId: page.messages[at - 1]?.id ?? null, message }),
+      );
       const { messages, headId } = await branches(fp, app.id);
       assert.deepEqual([idsIn(messages), headId], [idsIn(tree.values()), page.lastMessage.id]);
       page.messages = pathTo(pick([page.lastMessage.id, pick(leaves())]));
@@ -73,11 +83,16 @@ test("a tree has each ID once, and a chat that does not exist has an empty one",
 test("links replace files, but nothing in a tool's own output", async () => {
   const app = new App([calls("photo")]);
   const page = await app.page();
-  await page.sendMessage({ text: "Look", files: [{ type: "file", mediaType: "text/csv", url: "data:text/csv;base64,aGk=" }] });
+  await page.sendMessage({
+    text: "Look",
+    files: [{ type: "file", mediaType: "text/csv", url: "data:text/csv;base64,aGk=" }],
+  });
   const [before, output] = [page.messages, page.lastMessage.parts[1].output];
   const { messages } = await history(fp, app.id, { media: "link" });
   assert.deepEqual([/^http.*files/.test(messages[0].parts[0].url), messages[1].parts[1].output], [true, output]);
   await page.regenerate();
-  const rewound = (await branches(fp, app.id, { media: "link" })).messages.find(({ message }) => message.id === before[1].id);
+  const rewound = (await branches(fp, app.id, { media: "link" })).messages.find(
+    ({ message }) => message.id === before[1].id,
+  );
   assert.deepEqual(rewound.message.parts[1].output, output);
 });

@@ -13,8 +13,13 @@ import { App, calls, Pause, says, SURCHARGE, texts, use } from "./sdk-app.js";
 
 const CONTEXT = 6_000;
 const lines = (name, count) => Array.from({ length: count }, (_, at) => `${name} line ${at}`).join("\n");
-const results = (prompt) => prompt.filter(({ role }) => role === "tool").flatMap(({ content }) => content).map(({ output }) => output.value);
-const breakpoints = (prompt) => prompt.flatMap((message, at) => (JSON.stringify(message).includes("cacheControl") ? [at] : []));
+const results = (prompt) =>
+  prompt
+    .filter(({ role }) => role === "tool")
+    .flatMap(({ content }) => content)
+    .map(({ output }) => output.value);
+const breakpoints = (prompt) =>
+  prompt.flatMap((message, at) => (JSON.stringify(message).includes("cacheControl") ? [at] : []));
 const unmarked = (prompt) => JSON.stringify(prompt, (name, value) => (name === "providerOptions" ? undefined : value));
 
 /** The tool `read` returns `size()` lines. */
@@ -41,13 +46,21 @@ test("a run that outgrows the context keeps its task, reads each result whole, a
   await page.ask("TASK");
   await app.assertShows(page);
   const [prompts, whole] = [app.prompts.slice(), app.read];
-  assert.deepEqual(page.lastMessage.parts.flatMap((part) => part.output ?? []), whole);
-  assert.deepEqual(prompts.slice(1).map((prompt) => results(prompt).at(-1)), whole);
+  assert.deepEqual(
+    page.lastMessage.parts.flatMap((part) => part.output ?? []),
+    whole,
+  );
+  assert.deepEqual(
+    prompts.slice(1).map((prompt) => results(prompt).at(-1)),
+    whole,
+  );
   for (const prompt of prompts) {
     assert.match(JSON.stringify(prompt), /FIRST.*TASK/);
     assert.deepEqual(breakpoints(prompt), [0, 1, prompt.length - 1]);
   }
-  const extending = prompts.slice(1).filter((prompt, at) => unmarked(prompt).startsWith(unmarked(prompts[at]).slice(0, -1)));
+  const extending = prompts
+    .slice(1)
+    .filter((prompt, at) => unmarked(prompt).startsWith(unmarked(prompts[at]).slice(0, -1)));
   assert.ok(extending.length >= 20, `${extending.length} of 30`);
 
   await page.ask("Thanks");
@@ -72,7 +85,10 @@ test("a long task and a pinned message stay whole when the run needs room", asyn
   await app.chat.append([{ role: "user", content: lines("Rule", 200) }], { pin: true, create: { policy: "auto" } });
   await page.ask(lines("Task", 400));
   await app.settled();
-  assert.deepEqual([page.errors, app.prompts[1].slice(1, -2).map(({ content }) => content)], [[], app.prompts[0].slice(1).map(({ content }) => content)]);
+  assert.deepEqual(
+    [page.errors, app.prompts[1].slice(1, -2).map(({ content }) => content)],
+    [[], app.prompts[0].slice(1).map(({ content }) => content)],
+  );
   assert.match(app.lastPrompt, /Rule line 100.*Task line 200.*File 0 line 0.*omitted/);
 });
 
@@ -82,7 +98,8 @@ const names = Array.from({ length: 400 }, (_, at) => `the-value-${at}`);
 for (const [what, settings] of Object.entries({
   instructions: () => ({ instructions: description }),
   "a JSON schema": () => tool(ai.jsonSchema({ type: "object", description })),
-  "a schema of Zod 3": (z = v3) => tool(z.object({ list: z.array(z.object({ text: z.string().describe(description).optional() })) })),
+  "a schema of Zod 3": (z = v3) =>
+    tool(z.object({ list: z.array(z.object({ text: z.string().describe(description).optional() })) })),
   "a schema of Zod 4": (z = v4) => tool(z.object({ text: z.string().describe(description) })),
   "a schema of Zod Mini": (z = mini) => tool(z.object({ name: z.optional(z.enum(names)) })),
   "an output schema": () => ({ output: ai.Output.object({ schema: ai.jsonSchema({ type: "object", description }) }) }),
@@ -92,7 +109,10 @@ for (const [what, settings] of Object.entries({
     await page.ask("Hello");
     await app.assertShows(page);
     const { billed_tokens, reserved_tokens } = (await app.chat.messages())[1].metadata.window;
-    assert.ok(Math.abs(SURCHARGE * reserved_tokens / billed_tokens - 1) < 0.15, `${reserved_tokens} for ${billed_tokens}`);
+    assert.ok(
+      Math.abs((SURCHARGE * reserved_tokens) / billed_tokens - 1) < 0.15,
+      `${reserved_tokens} for ${billed_tokens}`,
+    );
   });
 }
 
@@ -111,7 +131,8 @@ test("the call's `maxOutputTokens` stay free", async () => {
 });
 
 test("an agent's own instructions and tools are left room for, and summaries are planned for that room", async () => {
-  const stream = ({ model, ...request }) => new ai.ToolLoopAgent({ model, instructions: description, ...tool(ai.jsonSchema({ description })) }).stream(request);
+  const stream = ({ model, ...request }) =>
+    new ai.ToolLoopAgent({ model, instructions: description, ...tool(ai.jsonSchema({ description })) }).stream(request);
   const options = { instructions: undefined, tools: undefined, output_tokens: 500, summarise: () => "GIST" };
   const { app, page } = await open([], { options, stream: (call) => stream(call).then(ai.toUIMessageStream) });
   for (let number = 0; number < 6; number++) await chatter(page, 1).then(() => app.settled());
@@ -136,7 +157,9 @@ test("the application's own messages and `prepareStep` stay in force", async () 
 test("messages that the application has rewritten are sent as they are", async (t) => {
   const warn = t.mock.method(console, "warn", () => {});
   const masked = (messages) => JSON.parse(JSON.stringify(messages).replaceAll("SECRET", "***"));
-  const { app, page } = await open([calls("read")], { stream: (call) => ai.toUIMessageStream(ai.streamText({ ...call, messages: masked(call.messages) })) });
+  const { app, page } = await open([calls("read")], {
+    stream: (call) => ai.toUIMessageStream(ai.streamText({ ...call, messages: masked(call.messages) })),
+  });
   await page.ask("SECRET");
   assert.deepEqual([app.prompts.length, JSON.stringify(app.prompts).includes("SECRET")], [2, false]);
   assert.match(warn.mock.calls[0].arguments[0], /not fitted/);
@@ -144,7 +167,11 @@ test("messages that the application has rewritten are sent as they are", async (
 
 test("the first step's bill survives an approval and a stop, and no page sees it", async () => {
   const pause = new Pause();
-  const stream = (call) => ai.toUIMessageStream({ stream: ai.streamText(call).stream, messageMetadata: ({ part }) => ({ [part.type]: true }) });
+  const stream = (call) =>
+    ai.toUIMessageStream({
+      stream: ai.streamText(call).stream,
+      messageMetadata: ({ part }) => ({ [part.type]: true }),
+    });
   const { app, page } = await open([calls("look"), calls("pay"), says("Paid", pause)], { stream });
   await page.ask("Pay");
   await page.decide(true);
@@ -168,7 +195,10 @@ test("the images of old results give way, in a run and in later turns", async ()
 
 test("an old result that is cut is still the tool's `toModelOutput`", async () => {
   const { app, page } = await open([calls("read")]);
-  Object.assign(app.tools.read, { execute: () => ({ rows: lines("FOR THE PAGE", 100) }), toModelOutput: () => ({ type: "text", value: "BRIEF" }) });
+  Object.assign(app.tools.read, {
+    execute: () => ({ rows: lines("FOR THE PAGE", 100) }),
+    toModelOutput: () => ({ type: "text", value: "BRIEF" }),
+  });
   await page.ask("Read it");
   await chatter(page, 14);
   await app.assertShows(page);
@@ -177,9 +207,22 @@ test("an old result that is cut is still the tool's `toModelOutput`", async () =
 
 test("a second call with the same request changes neither the reply's prompt nor its bill", async () => {
   let request;
-  const doGenerate = async () => ({ content: [], finishReason: { unified: "stop" }, usage: { inputTokens: { total: 5 }, outputTokens: {} }, warnings: [] });
-  const during = () => ai.generateText({ ...request, model: { ...app.model, doGenerate }, messages: [...request.messages, { role: "user", content: "SUGGEST" }] });
-  const { app, page } = await open([calls("look")], { during, stream: (call) => ai.toUIMessageStream(ai.streamText((request = call))) });
+  const doGenerate = async () => ({
+    content: [],
+    finishReason: { unified: "stop" },
+    usage: { inputTokens: { total: 5 }, outputTokens: {} },
+    warnings: [],
+  });
+  const during = () =>
+    ai.generateText({
+      ...request,
+      model: { ...app.model, doGenerate },
+      messages: [...request.messages, { role: "user", content: "SUGGEST" }],
+    });
+  const { app, page } = await open([calls("look")], {
+    during,
+    stream: (call) => ai.toUIMessageStream(ai.streamText((request = call))),
+  });
   await page.ask("How many?");
   await app.assertShows(page);
   assert.match(app.lastPrompt, /How many.*"left":7/);

@@ -11,12 +11,19 @@ import { turn } from "fastpaca/ai-sdk";
 import { App, calls, Pause, says, texts, use } from "./sdk-app.js";
 import { fp, KEY, proxy } from "./support.js";
 
-const message = (at, text = `Message ${at} `.repeat(20)) => ({ id: `m${at}`, role: at % 2 ? "assistant" : "user", parts: [{ type: "text", text }] });
+const message = (at, text = `Message ${at} `.repeat(20)) => ({
+  id: `m${at}`,
+  role: at % 2 ? "assistant" : "user",
+  parts: [{ type: "text", text }],
+});
 
 /** `asked` has each request that is not part of writing the reply. */
 async function open(t, script, setup) {
   const asked = [];
-  const relay = await proxy(t, ({ method, url }) => void (url.includes("/replies/") || asked.push(`${method} ${url.split(/[/?]/)[4] ?? ""}`)));
+  const relay = await proxy(
+    t,
+    ({ method, url }) => void (url.includes("/replies/") || asked.push(`${method} ${url.split(/[/?]/)[4] ?? ""}`)),
+  );
   const client = new Fastpaca(relay.url, KEY);
   return { app: new App(script, { client: () => client, context: 500_000, ...setup }), asked, relay, client };
 }
@@ -25,7 +32,11 @@ for (const rewind of [false, true]) {
   test(`the next turn of a long chat appends, and reads only what is new: rewind ${rewind}`, async (t) => {
     const script = [calls(use("query", "old"))];
     const { app, asked, relay } = await open(t, script, { options: { rewind, model: "test" } });
-    await fp.append(app.id, Array.from({ length: 1_000 }, (_, at) => message(at)), { format: "ai-sdk", create: { policy: "auto" } });
+    await fp.append(
+      app.id,
+      Array.from({ length: 1_000 }, (_, at) => message(at)),
+      { format: "ai-sdk", create: { policy: "auto" } },
+    );
     const page = await app.page();
     for (const text of ["One", "Two"]) await page.ask(text);
     [asked.length, relay.bytes] = [0, 0];
@@ -67,11 +78,17 @@ test("a transport that sends one message cannot store its ID twice", async (t) =
 
 test("a client remembers at most 1,000 conversations and 32 MiB, for ten minutes", (t) => {
   const { recent } = new Fastpaca();
-  const remember = (id, characters) => recent.update(id, { window: { delta: "", messages: [{ message: {}, characters }] } });
+  const remember = (id, characters) =>
+    recent.update(id, { window: { delta: "", messages: [{ message: {}, characters }] } });
   const has = (...ids) => ids.map((id) => recent.get(id).window !== undefined);
   for (let at = 0; at <= 1_000; at++) remember(`small-${at}`, 1);
   assert.deepEqual(has("small-0", "small-1"), [false, true]);
-  for (const [id, mebibytes] of [["a", 20], ["b", 20], ["c", 33]]) remember(id, mebibytes << 20);
+  for (const [id, mebibytes] of [
+    ["a", 20],
+    ["b", 20],
+    ["c", 33],
+  ])
+    remember(id, mebibytes << 20);
   assert.deepEqual(has("small-1000", "a", "b", "c"), [false, false, true, false]);
   const later = Date.now() + 600_000;
   t.mock.method(Date, "now", () => later);
@@ -84,7 +101,10 @@ test("text is written in batches, and the first word does not wait for one", asy
   // The second word arrives while the first is being written.
   const { url } = await proxy(t, ({ url }) => void (url.includes("/chunks?") && pauses[writes++].release()));
   const script = [says(...pauses.flatMap((pause) => ["word ", pause]))];
-  const app = new App(script, { client: () => new Fastpaca(url, KEY), options: { batch_ms: 300_000, idle_seconds: 600 } });
+  const app = new App(script, {
+    client: () => new Fastpaca(url, KEY),
+    options: { batch_ms: 300_000, idle_seconds: 600 },
+  });
   const page = await app.page();
   const asked = page.ask("Talk");
   await page.shows("word ");
@@ -110,7 +130,10 @@ test("no model is called with a request that lacks the turn's message, unless th
   await page.answer("red").then(() => page.idle());
   assert.deepEqual([app.prompts.length, /would not get the results/.test(page.errors)], [1, true]);
 
-  const forgetful = (call) => ai.toUIMessageStream(ai.streamText({ ...call, prepareStep: (step) => call.prepareStep({ ...step, responseMessages: [] }) }));
+  const forgetful = (call) =>
+    ai.toUIMessageStream(
+      ai.streamText({ ...call, prepareStep: (step) => call.prepareStep({ ...step, responseMessages: [] }) }),
+    );
   const looping = new App([calls("look")], { context: 50_000, stream: forgetful });
   await (await looping.page()).ask("Look");
   assert.equal(looping.prompts.length, 1);
@@ -120,20 +143,32 @@ test("200 users chat at once, through a host name", async () => {
   const client = new Fastpaca(fp.url.replace("127.0.0.1", "localhost"), KEY);
   const pauses = Array.from({ length: 200 }, () => new Pause());
   void Promise.all(pauses.map(({ reached }) => reached)).then(() => pauses.forEach(({ release }) => release()));
-  await Promise.all(pauses.map(async (pause, at) => {
-    const app = new App([calls("look"), says("For ", pause, `user ${at}`)], { client: () => client, context: 50_000, options: { model: "test" } });
-    await (await app.post({ id: app.id, message: message(0, "Hello") })).text();
-    assert.deepEqual([texts(await app.stored()), app.ran], [["Hello", `For user ${at}`], ["look"]]);
-  }));
+  await Promise.all(
+    pauses.map(async (pause, at) => {
+      const app = new App([calls("look"), says("For ", pause, `user ${at}`)], {
+        client: () => client,
+        context: 50_000,
+        options: { model: "test" },
+      });
+      await (await app.post({ id: app.id, message: message(0, "Hello") })).text();
+      assert.deepEqual([texts(await app.stored()), app.ran], [["Hello", `For user ${at}`], ["look"]]);
+    }),
+  );
 });
 
 test("50 tools of one step run at once, and the model gets each result", async (t) => {
   const warned = t.mock.method(process, "emitWarning");
   const pause = new Pause();
   const during = () => (app.ran.length === 50 ? pause.release() : pause.released);
-  const app = new App([calls(...Array.from({ length: 50 }, (_, at) => use("look", `c${at}`)))], { during, context: 50_000 });
+  const app = new App([calls(...Array.from({ length: 50 }, (_, at) => use("look", `c${at}`)))], {
+    during,
+    context: 50_000,
+  });
   const page = await app.page();
   for (const text of ["Look", "Thanks"]) await page.ask(text);
   await app.assertShows(page);
-  assert.deepEqual([app.prompts.map((prompt) => JSON.stringify(prompt).split('"left":7').length - 1), warned.mock.callCount()], [[0, 50, 50], 0]);
+  assert.deepEqual(
+    [app.prompts.map((prompt) => JSON.stringify(prompt).split('"left":7').length - 1), warned.mock.callCount()],
+    [[0, 50, 50], 0],
+  );
 });

@@ -15,7 +15,9 @@ const ACTIONS = 17;
 const FIRST_TURNS = 7;
 const SMALL_CONTEXT = 2_000;
 const MARKER = /messages? .{0,30}omitted/i;
-const seeds = process.env.SEED ? [Number(process.env.SEED)] : Array.from({ length: Number(process.env.SEEDS ?? 4) }, (_, at) => at + 1);
+const seeds = process.env.SEED
+  ? [Number(process.env.SEED)]
+  : Array.from({ length: Number(process.env.SEEDS ?? 4) }, (_, at) => at + 1);
 
 /** Texts and call IDs collide on purpose. */
 async function run(seed, setup) {
@@ -38,7 +40,10 @@ async function run(seed, setup) {
   const forced = [];
   // Most requests reach the same process, and what another one remembers is out of date.
   const [usual, other, pickClient] = [new Fastpaca(fp.url, KEY), new Fastpaca(fp.url, KEY), picker(-seed)];
-  const app = new App(() => forced.shift() ?? pick(responses)(), { ...setup, client: () => pickClient([usual, usual, usual, other]) });
+  const app = new App(() => forced.shift() ?? pick(responses)(), {
+    ...setup,
+    client: () => pickClient([usual, usual, usual, other]),
+  });
   let page = await app.page();
 
   const shown = (role) => visible(page.messages).filter((message) => !role || message.role === role);
@@ -60,7 +65,9 @@ async function run(seed, setup) {
     /** The plain SDK would run everything again, so only Fastpaca gets this request. */
     async repeat() {
       const body = app.bodies.at(-1);
-      const isEdit = body.trigger === "regenerate-message" || body.messages.some(({ id, role }) => role === "user" && id === body.messageId);
+      const isEdit =
+        body.trigger === "regenerate-message" ||
+        body.messages.some(({ id, role }) => role === "user" && id === body.messageId);
       if (!isPlain && !isEdit) await assert.rejects(app.post(body), { status: 409 });
     },
   };
@@ -90,7 +97,15 @@ async function run(seed, setup) {
     await finishTurn();
     if (!isPlain) await app.assertShows(page);
     const isChanged = isPlain ? undefined : JSON.stringify(await app.chat.messages()).includes('"receipt":"changed"');
-    trace.push({ step, action, isChanged, texts: texts(shown()), prompts: app.prompts.splice(0), ran: app.ran.toSorted(), page: shown() });
+    trace.push({
+      step,
+      action,
+      isChanged,
+      texts: texts(shown()),
+      prompts: app.prompts.splice(0),
+      ran: app.ran.toSorted(),
+      page: shown(),
+    });
   }
   return trace.map(comparable);
 }
@@ -101,27 +116,37 @@ async function run(seed, setup) {
  */
 function comparable(step) {
   const isBreakpoint = (value) => value?.anthropic && !value.anthropic.signature;
-  for (const { role, content } of step.prompts.flat()) if (role === "tool") content.sort((a, b) => a.toolCallId.localeCompare(b.toolCallId));
-  const json = JSON.stringify(step, (name, value) => (name === "id" || name === "approvalId" || isBreakpoint(value) ? undefined : value));
+  for (const { role, content } of step.prompts.flat())
+    if (role === "tool") content.sort((a, b) => a.toolCallId.localeCompare(b.toolCallId));
+  const json = JSON.stringify(step, (name, value) =>
+    name === "id" || name === "approvalId" || isBreakpoint(value) ? undefined : value,
+  );
   return JSON.parse(json.replace(/(call-[ab])_\d+/g, "$1").replaceAll("The user did not allow this call.\\n\\n", ""));
 }
 
 /** Reasoning that followed a denial, or results in another order, is bound to a request that is not repeated. */
 function withoutReasoning(step) {
-  const without = (message) => (message.role === "assistant" ? { ...message, content: message.content.filter(({ type }) => type !== "reasoning") } : message);
+  const without = (message) =>
+    message.role === "assistant"
+      ? { ...message, content: message.content.filter(({ type }) => type !== "reasoning") }
+      : message;
   return { ...step, prompts: step.prompts.map((prompt) => prompt.map(without)) };
 }
 
 /** What a cut leaves of the parts that it keeps. It may shorten a long message of the assistant. */
 function partsOf(prompt) {
-  const describe = (role, { type, text, toolName }) => JSON.stringify([role, type, role === "user" ? text : text?.slice(0, 8), toolName]);
+  const describe = (role, { type, text, toolName }) =>
+    JSON.stringify([role, type, role === "user" ? text : text?.slice(0, 8), toolName]);
   return prompt.flatMap(({ role, content }) => [content].flat().map((part) => describe(role, part)));
 }
 
 function assertIsCutFrom(prompt, whole) {
   const [parts, all] = [partsOf(prompt).filter((part) => !MARKER.test(part)), partsOf(whole)];
   const users = (list) => list.filter((part) => part.startsWith('["user"'));
-  assert.deepEqual([users(parts)[0], users(parts).at(-1), prompt[0], prompt.at(-1)], [users(all)[0], users(all).at(-1), whole[0], whole.at(-1)]);
+  assert.deepEqual(
+    [users(parts)[0], users(parts).at(-1), prompt[0], prompt.at(-1)],
+    [users(all)[0], users(all).at(-1), whole[0], whole.at(-1)],
+  );
   let from = 0;
   for (const part of parts) assert.ok((from = all.indexOf(part, from) + 1) > 0, part);
 }
@@ -135,7 +160,10 @@ for (const seed of seeds) {
     const small = await run(seed, { context: SMALL_CONTEXT });
     assert.match(JSON.stringify(small), MARKER);
     for (const [at, { isChanged: _, ...step }] of small.entries()) {
-      assert.deepEqual({ ...step, prompts: step.prompts.length }, { ...expected[at], prompts: expected[at].prompts.length });
+      assert.deepEqual(
+        { ...step, prompts: step.prompts.length },
+        { ...expected[at], prompts: expected[at].prompts.length },
+      );
       step.prompts.forEach((prompt, number) => assertIsCutFrom(prompt, expected[at].prompts[number]));
     }
   });

@@ -14,27 +14,51 @@ import { fp } from "./support.js";
 const mark = { anthropic: { cacheControl: { type: "ephemeral" } } };
 const lines = (name, count) => Array.from({ length: count }, (_, at) => `${name} line ${at}`).join("\n");
 const count = (value, pattern) => JSON.stringify(value).match(pattern)?.length ?? 0;
-const signatureOf = (prefix) => createHash("sha1").update(JSON.stringify(prefix, (name, value) => (name === "providerOptions" ? undefined : value))).digest("hex");
+const signatureOf = (prefix) =>
+  createHash("sha1")
+    .update(JSON.stringify(prefix, (name, value) => (name === "providerOptions" ? undefined : value)))
+    .digest("hex");
 
 /** Each response of the script begins with reasoning. `app.rejected` has the reasons for which requests were rejected. */
 async function open(script, { limit = Infinity, call, ui, ...setup } = {}) {
-  const stream = (given) => ai.toUIMessageStream({ stream: ai.streamText({ ...given, stopWhen: ai.isStepCount(20), ...call?.(given) }).stream, ...ui });
+  const stream = (given) =>
+    ai.toUIMessageStream({
+      stream: ai.streamText({ ...given, stopWhen: ai.isStepCount(20), ...call?.(given) }).stream,
+      ...ui,
+    });
   let signature;
-  const reasoning = () => [{ type: "reasoning-start", id: "r" }, { type: "reasoning-end", id: "r", providerMetadata: { anthropic: { signature } } }];
-  const app = new App(() => [...reasoning(), ...script.shift() ?? says("Fine.")], { context: 50_000, stream, ...setup });
+  const reasoning = () => [
+    { type: "reasoning-start", id: "r" },
+    { type: "reasoning-end", id: "r", providerMetadata: { anthropic: { signature } } },
+  ];
+  const app = new App(() => [...reasoning(), ...(script.shift() ?? says("Fine."))], {
+    context: 50_000,
+    stream,
+    ...setup,
+  });
   const { doStream } = app.model;
   const faultOf = ({ prompt, tools }) => {
     const size = Math.ceil(JSON.stringify([prompt, tools]).length / 4);
     if (size > limit) return `prompt is too long: ${size} tokens > ${limit} maximum`;
     if (count([prompt, tools], /cacheControl/g) > 4) return "too many breakpoints";
-    const isStale = (part, at) => part.type === "reasoning" && part.providerOptions.anthropic.signature !== signatureOf([tools, prompt.slice(0, at)]);
-    return prompt.some(({ content }, at) => [content].flat().some((part) => isStale(part, at))) ? "stale reasoning" : undefined;
+    const isStale = (part, at) =>
+      part.type === "reasoning" &&
+      part.providerOptions.anthropic.signature !== signatureOf([tools, prompt.slice(0, at)]);
+    return prompt.some(({ content }, at) => [content].flat().some((part) => isStale(part, at)))
+      ? "stale reasoning"
+      : undefined;
   };
   Object.assign(app.model, {
     modelId: "claude-opus-5-5",
     doStream(options) {
       const message = faultOf(options);
-      if (message) throw new ai.APICallError({ message: app.rejected[app.rejected.push(message) - 1], statusCode: 400, url: "", requestBodyValues: {} });
+      if (message)
+        throw new ai.APICallError({
+          message: app.rejected[app.rejected.push(message) - 1],
+          statusCode: 400,
+          url: "",
+          requestBodyValues: {},
+        });
       signature = signatureOf([options.tools, options.prompt]);
       return doStream(options);
     },
@@ -48,7 +72,9 @@ const reads = (length) => Array.from({ length }, (_, at) => calls(use("read", `c
 
 for (const context of [50_000, undefined]) {
   test(`a chat without a cut keeps all its reasoning: context ${context}`, async () => {
-    const { app, page } = await open([calls("look", "query"), calls("crash"), calls("pay"), calls("pick")], { context });
+    const { app, page } = await open([calls("look", "query"), calls("crash"), calls("pay"), calls("pick")], {
+      context,
+    });
     await page.ask("One");
     await page.decide(true).then(() => page.idle());
     await page.answer("red").then(() => page.idle());
@@ -60,9 +86,27 @@ for (const context of [50_000, undefined]) {
 
 for (const [what, script, setup, act] of [
   ["a cut within the run", reads(6), { context: 6_000 }],
-  ["a step with other tools", reads(3), { options: { prepareStep: ({ stepNumber }) => (stepNumber === 1 ? { activeTools: ["read"] } : undefined) } }],
-  ["a step with other instructions", reads(3), { options: { prepareStep: ({ stepNumber, instructions }) => ({ instructions: stepNumber === 1 ? `${instructions} Now.` : undefined }) } }],
-  ["a message that the route adds", reads(1), { call: ({ messages }) => ({ messages: [...messages, { role: "user", content: "Retrieved" }] }) }],
+  [
+    "a step with other tools",
+    reads(3),
+    { options: { prepareStep: ({ stepNumber }) => (stepNumber === 1 ? { activeTools: ["read"] } : undefined) } },
+  ],
+  [
+    "a step with other instructions",
+    reads(3),
+    {
+      options: {
+        prepareStep: ({ stepNumber, instructions }) => ({
+          instructions: stepNumber === 1 ? `${instructions} Now.` : undefined,
+        }),
+      },
+    },
+  ],
+  [
+    "a message that the route adds",
+    reads(1),
+    { call: ({ messages }) => ({ messages: [...messages, { role: "user", content: "Retrieved" }] }) },
+  ],
   ["an error that the page does not learn", [calls("crash")], { ui: { onError: () => "Hidden" } }],
   ["a denial", [calls("pay")], {}, (page) => page.decide(false, "No")],
   ["an approval that changes the order of results", [calls("pay", "look")], {}, (page) => page.decide(true)],
@@ -82,7 +126,10 @@ for (const [what, script, setup, act] of [
 
 test("a step that is rejected as too long is shortened and sent once more, and no tool runs twice", async (t) => {
   t.mock.method(console, "warn", () => {});
-  for (const [turns, script] of [[8, []], [0, [calls("look"), ...reads(4)]]]) {
+  for (const [turns, script] of [
+    [8, []],
+    [0, [calls("look"), ...reads(4)]],
+  ]) {
     const { app, page } = await open(script, { limit: 4_000 });
     for (let number = 0; number < turns; number++) await page.ask(lines(`Question ${number}`, 120));
     await page.ask("TASK");
@@ -94,11 +141,14 @@ test("a step that is rejected as too long is shortened and sent once more, and n
 
 test("the application's breakpoints are kept, and ours take what is left", async () => {
   const instructions = ["Be brief.", "Be kind."].map((content) => ({ role: "system", content, providerOptions: mark }));
-  const { app, page } = await open([calls("look", "query"), calls(use("look", "again"))], { options: { instructions } });
+  const { app, page } = await open([calls("look", "query"), calls(use("look", "again"))], {
+    options: { instructions },
+  });
   app.tools.look.providerOptions = mark;
   for (const text of ["One", "Two"]) await page.ask(text);
   await app.assertShows(page);
-  for (const prompt of app.prompts) assert.deepEqual([prompt.slice(0, 2), count(prompt.at(-1), /cacheControl/g)], [instructions, 1]);
+  for (const prompt of app.prompts)
+    assert.deepEqual([prompt.slice(0, 2), count(prompt.at(-1), /cacheControl/g)], [instructions, 1]);
   assert.equal(app.prompts[1].at(-1).providerOptions, undefined);
 });
 
@@ -106,7 +156,10 @@ test("a step with many blocks keeps the breakpoint of the one before, with the c
   const many = calls(...Array.from({ length: 10 }, (_, at) => use("look", `c${at}`)));
   const { app, page } = await open([calls("query"), many], { options: { cache_ttl: "1h" } });
   await page.ask("One");
-  assert.deepEqual(app.prompts[2].map((message) => count(message, /"ttl":"1h"/g)), [1, 1, 0, 1, 0, 1]);
+  assert.deepEqual(
+    app.prompts[2].map((message) => count(message, /"ttl":"1h"/g)),
+    [1, 1, 0, 1, 0, 1],
+  );
 });
 
 test("the model recalls what a cut has dropped", async () => {
@@ -122,8 +175,16 @@ test("the model recalls what a cut has dropped", async () => {
 });
 
 test("the steps of a run are cached if the user's own breakpoint is the fourth", async () => {
-  const { app, page } = await open([calls("look")], { options: { instructions: { role: "system", content: "Be brief.", providerOptions: mark } } });
+  const { app, page } = await open([calls("look")], {
+    options: { instructions: { role: "system", content: "Be brief.", providerOptions: mark } },
+  });
   for (const name of ["look", "query"]) app.tools[name].providerOptions = mark;
   await page.sendMessage({ parts: [{ type: "text", text: "One", providerMetadata: mark }] });
-  assert.deepEqual(app.prompts.map((prompt) => prompt.map((message) => count(message, /cacheControl/g))), [[1, 1], [1, 0, 0, 1]]);
+  assert.deepEqual(
+    app.prompts.map((prompt) => prompt.map((message) => count(message, /cacheControl/g))),
+    [
+      [1, 1],
+      [1, 0, 0, 1],
+    ],
+  );
 });

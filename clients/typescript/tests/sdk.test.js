@@ -77,7 +77,8 @@ test("a stop that overtakes its request still stops the reply", async () => {
 });
 
 test("a tool starts only when its call is stored, and no page undoes a stop", async () => {
-  const slowly = (call) => ai.toUIMessageStream(ai.streamText({ ...call, experimental_transform: ai.smoothStream({ delayInMs: 20 }) }));
+  const slowly = (call) =>
+    ai.toUIMessageStream(ai.streamText({ ...call, experimental_transform: ai.smoothStream({ delayInMs: 20 }) }));
   // The stop comes as early as it can, from the tool itself, while the text before its call is held back.
   const during = (signal) => Promise.all([app.stop(), new Pause().wait(signal)]);
   const { app, page } = await open([[...words("word ".repeat(60)), ...calls("look")]], { stream: slowly, during });
@@ -107,12 +108,18 @@ test("an approval keeps its reason, and the input that the tool's schema has tra
   const toolApproval = { pay: () => ({ type: "user-approval", reason: "It is a lot." }) };
   const stream = (call) => ai.toUIMessageStream(ai.streamText({ ...call, toolApproval }));
   const { app, page } = await open([calls({ ...use("pay"), input: '{"euros":"7"}' })], { stream });
-  app.tools.pay = { inputSchema: z.object({ euros: z.string().transform(Number) }), execute: ({ euros }) => app.ran.push(euros) };
+  app.tools.pay = {
+    inputSchema: z.object({ euros: z.string().transform(Number) }),
+    execute: ({ euros }) => app.ran.push(euros),
+  };
   await page.ask("Pay");
   await app.assertShows(page);
   await page.decide(true).then(() => page.idle());
   await app.assertShows(page);
-  assert.deepEqual([app.ran, page.lastMessage.parts.find(({ approval }) => approval).approval.requestReason], [[7], "It is a lot."]);
+  assert.deepEqual(
+    [app.ran, page.lastMessage.parts.find(({ approval }) => approval).approval.requestReason],
+    [[7], "It is a lot."],
+  );
 });
 
 test("of two pages that approve, only one runs the tool", async () => {
@@ -123,7 +130,10 @@ test("of two pages that approve, only one runs the tool", async () => {
   const stored = await app.stored();
   await late.decide(true);
   await late.idle();
-  assert.deepEqual([app.ran, app.prompts.length, page.errors.length + other.errors.length, late.errors.length], [["pay"], 2, 1, 1]);
+  assert.deepEqual(
+    [app.ran, app.prompts.length, page.errors.length + other.errors.length, late.errors.length],
+    [["pay"], 2, 1, 1],
+  );
   assert.deepEqual(await app.stored(), stored);
 });
 
@@ -145,16 +155,29 @@ test("with `rewind`, a page may drop messages, edit under a new ID, and return t
   const branch = page.messages;
   await page.regenerate();
   await page.ask("Dropped");
-  for (const [messages, expected] of [[page.messages.slice(0, 2), ["Hello", "Second"]], [branch, ["Hello", "First"]], [[], []]]) {
+  for (const [messages, expected] of [
+    [page.messages.slice(0, 2), ["Hello", "Second"]],
+    [branch, ["Hello", "First"]],
+    [[], []],
+  ]) {
     page.messages = messages;
     await page.ask("New");
     await app.assertShows(page);
-    assert.deepEqual(app.prompts.at(-1).slice(1).map(({ content }) => content[0].text), [...expected, "New"]);
+    assert.deepEqual(
+      app.prompts
+        .at(-1)
+        .slice(1)
+        .map(({ content }) => content[0].text),
+      [...expected, "New"],
+    );
   }
 });
 
 test("a message from another page stops the open reply, unless the route rejects it", async () => {
-  for (const [if_replying, expected] of [["stop", ["Count", "One ", "Enough", "Fine."]], ["reject", ["Count", "One two"]]]) {
+  for (const [if_replying, expected] of [
+    ["stop", ["Count", "One ", "Enough", "Fine."]],
+    ["reject", ["Count", "One two"]],
+  ]) {
     const pause = new Pause();
     const { app, page } = await open([says("One ", pause, "two")], { options: { if_replying } });
     const asked = page.ask("Count");
@@ -202,8 +225,14 @@ test("streams that are written by hand or merged are stored as the page shows th
     },
   ];
   for (const write of writers) {
-    const { app, page } = await open([], { stream: (call) => ai.createUIMessageStream({ execute: ({ writer }) => write(writer, call) }) });
-    await page.sendMessage({ text: "Hello", metadata: { tag: 1 }, files: [{ type: "file", mediaType: "text/csv", url: "data:text/csv;base64,YSxi" }] });
+    const { app, page } = await open([], {
+      stream: (call) => ai.createUIMessageStream({ execute: ({ writer }) => write(writer, call) }),
+    });
+    await page.sendMessage({
+      text: "Hello",
+      metadata: { tag: 1 },
+      files: [{ type: "file", mediaType: "text/csv", url: "data:text/csv;base64,YSxi" }],
+    });
     await app.assertShows(page);
     assert.equal((await app.stored())[1].metadata?.interrupted, undefined);
   }
@@ -224,17 +253,27 @@ test("an approved call may have the ID of an earlier one", async () => {
   await page.decide(true);
   await page.idle();
   await app.assertShows(page);
-  assert.deepEqual(page.lastMessage.parts.flatMap((part) => part.output ?? []), [{ left: 7 }, "paid"]);
+  assert.deepEqual(
+    page.lastMessage.parts.flatMap((part) => part.output ?? []),
+    [{ left: 7 }, "paid"],
+  );
 });
 
-const agent = ({ model, ...request }) => new ai.ToolLoopAgent({ model, instructions: "Be brief." }).stream(request).then(ai.toUIMessageStream);
+const agent = ({ model, ...request }) =>
+  new ai.ToolLoopAgent({ model, instructions: "Be brief." }).stream(request).then(ai.toUIMessageStream);
 for (const [where, setup] of Object.entries({
   "`turn`": {},
-  "`streamText`": { options: { instructions: undefined }, stream: (call) => ai.toUIMessageStream(ai.streamText({ instructions: "Be brief.", ...call })) },
+  "`streamText`": {
+    options: { instructions: undefined },
+    stream: (call) => ai.toUIMessageStream(ai.streamText({ instructions: "Be brief.", ...call })),
+  },
   "a `ToolLoopAgent`": { options: { instructions: undefined }, stream: agent },
 })) {
   test(`summaries reach the model together with the instructions of ${where}`, async () => {
-    const { app, page } = await open([], { ...setup, options: { token_budget: 400, summarise: () => "GIST", ...setup.options } });
+    const { app, page } = await open([], {
+      ...setup,
+      options: { token_budget: 400, summarise: () => "GIST", ...setup.options },
+    });
     for (let number = 1; number <= 6; number++) {
       await page.ask(`Question ${number}. ${"Why? ".repeat(60)}`);
       await app.settled();
@@ -262,7 +301,10 @@ test("with `rewind`, turns that the page deletes in the middle leave the log, bu
 });
 
 test("a page cancels an approval that the user has ignored, but cannot give it a result", async () => {
-  for (const [change, expected] of [[{ state: "output-error", errorText: "Cancelled" }, "output-error"], [{ state: "output-available", output: "paid" }, "approval-requested"]]) {
+  for (const [change, expected] of [
+    [{ state: "output-error", errorText: "Cancelled" }, "output-error"],
+    [{ state: "output-available", output: "paid" }, "approval-requested"],
+  ]) {
     const { app, page } = await open([calls("pay")]);
     await page.ask("Pay");
     const parts = page.lastMessage.parts.map(({ approval, ...part }) => (approval ? { ...part, ...change } : part));
@@ -286,14 +328,20 @@ test("a message that is too large does not block the next", async () => {
   await page.ask("Hello");
   await page.ask("x".repeat(9 << 20));
   await page.ask("Never mind");
-  assert.deepEqual([page.errors, texts(await app.stored())], [["too_large"], ["Hello", "Fine.", "Never mind", "Fine."]]);
+  assert.deepEqual(
+    [page.errors, texts(await app.stored())],
+    [["too_large"], ["Hello", "Fine.", "Never mind", "Fine."]],
+  );
 });
 
 test("the application names the reply, and a continuation keeps that name", async () => {
   const ids = ["first", "second"];
   const generateMessageId = () => ids.shift();
   const named = (call) => ai.toUIMessageStream({ stream: ai.streamText(call).stream, generateMessageId });
-  for (const [setup, id] of [[{ stream: named }, "first"], [{ options: { generateMessageId: () => "own" } }, "own"]]) {
+  for (const [setup, id] of [
+    [{ stream: named }, "first"],
+    [{ options: { generateMessageId: () => "own" } }, "own"],
+  ]) {
     const { app, page } = await open([calls("pay")], setup);
     await page.ask("Pay");
     await page.decide(true).then(() => page.idle());
@@ -306,10 +354,15 @@ test("a stop reaches the callbacks as it does without Fastpaca", async () => {
   const seen = [];
   for (const isPlain of [true, false]) {
     const told = seen[seen.push([]) - 1];
-    const stream = (call) => ai.toUIMessageStream({
-      stream: ai.streamText({ ...call, onAbort: ({ steps }) => told.push(`onAbort ${steps.length}`), onEnd: () => told.push("onEnd") }).stream,
-      onEnd: ({ isAborted }) => told.push(`isAborted ${isAborted}`),
-    });
+    const stream = (call) =>
+      ai.toUIMessageStream({
+        stream: ai.streamText({
+          ...call,
+          onAbort: ({ steps }) => told.push(`onAbort ${steps.length}`),
+          onEnd: () => told.push("onEnd"),
+        }).stream,
+        onEnd: ({ isAborted }) => told.push(`isAborted ${isAborted}`),
+      });
     const { app, page } = await open([calls("look"), says("One ", new Pause())], { stream, isPlain });
     const asked = page.ask("Count");
     await page.shows("One ");
@@ -320,13 +373,23 @@ test("a stop reaches the callbacks as it does without Fastpaca", async () => {
 
 test("`convertDataPart` shows the model a user's data, and the page only what it has sent", async () => {
   const convertDataPart = ({ type, data }) =>
-    ({ "data-code": { type: "text", text: data }, "data-scan": { type: "file", mediaType: "application/pdf", data: Buffer.from(data) } })[type];
+    ({
+      "data-code": { type: "text", text: data },
+      "data-scan": { type: "file", mediaType: "application/pdf", data: Buffer.from(data) },
+    })[type];
   const { app, page } = await open([], { options: { convertDataPart } });
-  await page.sendMessage({ parts: [{ type: "data-code", data: "let x" }, { type: "data-scan", data: "%PDF-1" }, { type: "data-own", data: "PRIVATE" }] });
+  await page.sendMessage({
+    parts: [
+      { type: "data-code", data: "let x" },
+      { type: "data-scan", data: "%PDF-1" },
+      { type: "data-own", data: "PRIVATE" },
+    ],
+  });
   await page.regenerate();
   await page.ask("Thanks");
   await app.assertShows(page);
-  for (const prompt of app.prompts) assert.match(JSON.stringify(prompt[1].content), /^[^P]*"let x"[^P]*JVBERi0x(?!.*(PRIVATE|converted))/);
+  for (const prompt of app.prompts)
+    assert.match(JSON.stringify(prompt[1].content), /^[^P]*"let x"[^P]*JVBERi0x(?!.*(PRIVATE|converted))/);
 });
 
 test("after a regenerate that failed, a reload finds the earlier reply", async () => {

@@ -33,7 +33,7 @@ export function picker(seed) {
   return (list) => {
     state = (state + 0x9e3779b9) | 0;
     const mixed = Math.imul(state ^ (state >>> 16), 0x21f0aaad);
-    return list[((Math.imul(mixed ^ (mixed >>> 15), 0x735a2d97) >>> 8) % list.length)];
+    return list[(Math.imul(mixed ^ (mixed >>> 15), 0x735a2d97) >>> 8) % list.length];
   };
 }
 

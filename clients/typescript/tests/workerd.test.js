@@ -49,13 +49,21 @@ function config() {
 test("a turn runs under workerd", async (t) => {
   writeFileSync("worker.js", WORKER);
   writeFileSync("worker.capnp", config());
-  const runtime = spawn(workerd, ["serve", "worker.capnp", "--control-fd=3"], { stdio: ["ignore", "inherit", "inherit", "pipe"] });
+  const runtime = spawn(workerd, ["serve", "worker.capnp", "--control-fd=3"], {
+    stdio: ["ignore", "inherit", "inherit", "pipe"],
+  });
   t.after(() => runtime.kill("SIGKILL"));
   const [listening] = await Promise.race([once(runtime.stdio[3], "data"), once(runtime, "exit")]);
   assert.equal(runtime.exitCode, null);
 
-  const body = JSON.stringify({ id: "worker", message: { id: "u1", role: "user", parts: [{ type: "text", text: "Hello" }] } });
+  const body = JSON.stringify({
+    id: "worker",
+    message: { id: "u1", role: "user", parts: [{ type: "text", text: "Hello" }] },
+  });
   const response = await fetch(`http://127.0.0.1:${JSON.parse(listening).port}`, { method: "POST", body });
-  assert.deepEqual((await response.json()).map(({ type }) => type), ["start", "text-start", "text-delta", "text-end", "finish"]);
+  assert.deepEqual(
+    (await response.json()).map(({ type }) => type),
+    ["start", "text-start", "text-delta", "text-end", "finish"],
+  );
   assert.deepEqual((await history(fp, "worker")).messages.map(textOf), ["Hello", "You said: Hello"]);
 });

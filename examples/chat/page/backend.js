@@ -1,7 +1,11 @@
 // Requests to the backend.
 
 export async function backend(path, body, method = "POST") {
-  const response = await fetch(path, { method, headers: { "content-type": "application/json" }, ...(body && { body: JSON.stringify(body) }) });
+  const response = await fetch(path, {
+    method,
+    headers: { "content-type": "application/json" },
+    ...(body && { body: JSON.stringify(body) }),
+  });
   const result = await response.json().catch(() => ({}));
   if (response.ok) return result;
   throw new Error([result.message, result.detail, response.statusText].find((words) => typeof words === "string"));

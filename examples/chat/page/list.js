@@ -19,8 +19,11 @@ async function recent(fp, user) {
     const chats = fp.conversations({ order: "updated", metadata: { user, ...metadata }, not_metadata, limit: 100 });
     return Array.fromAsync(chats, link);
   };
-  if ($("archived").checked) return [note("Archived"), ...await links({ archived: true })];
-  const [pinned, others] = await Promise.all([links({ pinned: true }, { archived: true }), links({}, { archived: true, pinned: true })]);
+  if ($("archived").checked) return [note("Archived"), ...(await links({ archived: true }))];
+  const [pinned, others] = await Promise.all([
+    links({ pinned: true }, { archived: true }),
+    links({}, { archived: true, pinned: true }),
+  ]);
   return pinned.length > 0 ? [note("Pinned"), ...pinned, note("Recent"), ...others] : others;
 }
 
@@ -38,6 +41,9 @@ function link({ id, metadata, hit }) {
   const name = id.split("/")[1];
   const marked = hit && highlight(hit).map(({ text, isMatch }) => (isMatch ? element("mark", {}, text) : text));
   const isOpen = location.hash.split("/")[0] === `#${name}`;
-  return element("a", { href: hit?.seq ? `#${name}/${hit.seq}` : `#${name}`, ariaCurrent: isOpen ? "page" : null },
-    ...(hit?.key === "title" ? marked : [metadata.title, hit?.seq && element("small", {}, ...marked)]));
+  return element(
+    "a",
+    { href: hit?.seq ? `#${name}/${hit.seq}` : `#${name}`, ariaCurrent: isOpen ? "page" : null },
+    ...(hit?.key === "title" ? marked : [metadata.title, hit?.seq && element("small", {}, ...marked)]),
+  );
 }

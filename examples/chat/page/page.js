@@ -65,7 +65,11 @@ function arrows({ seq, versions }) {
   if (!versions) return [];
   const at = versions.indexOf(seq);
   const step = (label, name, to) => ({ label, name, act: to && (() => watch(to)) });
-  return [step("‹", "Previous version", versions[at - 1]), `${at + 1}/${versions.length}`, step("›", "Next version", versions[at + 1])];
+  return [
+    step("‹", "Previous version", versions[at - 1]),
+    `${at + 1}/${versions.length}`,
+    step("›", "Next version", versions[at + 1]),
+  ];
 }
 
 function show(next) {
@@ -74,25 +78,35 @@ function show(next) {
   const nodes = events.map((event, at) => {
     const { seq, role, metadata } = event;
     const shown = content(event);
-    const actions = role === "user"
-      ? [{ label: "Edit", act: () => compose({ ...shown, replaces: seq }) }]
-      : [["Good", "good"], ["Bad", "bad"]].map(([label, rating]) => {
-        const pressed = metadata.rating === rating;
-        return { label, pressed, act: () => post("rating", { seq, rating: pressed ? null : rating }) };
-      });
-    if (role !== "user" && isIdle) actions.push({ label: "Regenerate", act: () => regenerate(events[at - 1].seq, seq) });
-    if (role !== "user" && isIdle) actions.push({ label: "Correct", act: () => compose({ text: shown.text, corrects: seq }) });
+    const actions =
+      role === "user"
+        ? [{ label: "Edit", act: () => compose({ ...shown, replaces: seq }) }]
+        : [
+            ["Good", "good"],
+            ["Bad", "bad"],
+          ].map(([label, rating]) => {
+            const pressed = metadata.rating === rating;
+            return { label, pressed, act: () => post("rating", { seq, rating: pressed ? null : rating }) };
+          });
+    if (role !== "user" && isIdle)
+      actions.push({ label: "Regenerate", act: () => regenerate(events[at - 1].seq, seq) });
+    if (role !== "user" && isIdle)
+      actions.push({ label: "Correct", act: () => compose({ text: shown.text, corrects: seq }) });
     return message(seq, { ...shown, actions: [...actions, ...arrows(event)] });
   });
   nodes.push(...replies.map(({ id, text }) => message(id, { role: "assistant", text, isOpen: true })));
-  nodes.push(...queued.map((waiting) => {
-    const actions = ["Queued", { label: "Withdraw", act: () => post("withdraw", { queued: waiting.queued }) }];
-    return message(`queued-${waiting.queued}`, { ...content(waiting), actions });
-  }));
+  nodes.push(
+    ...queued.map((waiting) => {
+      const actions = ["Queued", { label: "Withdraw", act: () => post("withdraw", { queued: waiting.queued }) }];
+      return message(`queued-${waiting.queued}`, { ...content(waiting), actions });
+    }),
+  );
   const last = events.at(-1);
   if (isIdle && last?.role === "user") {
     const actions = [{ label: "Try again", act: () => regenerate(last.seq) }];
-    nodes.push(message(`after-${last.seq}`, { role: "missing", problem: (outcome && reason(outcome)) ?? "No reply.", actions }));
+    nodes.push(
+      message(`after-${last.seq}`, { role: "missing", problem: (outcome && reason(outcome)) ?? "No reply.", actions }),
+    );
   }
 
   // Messages that have not changed stay in place, with their selection and focus.
@@ -116,7 +130,10 @@ async function showLabels() {
     { label: pinned ? "Unpin" : "Pin", act: () => change("labels", { pinned: !pinned }) },
     { label: archived ? "Unarchive" : "Archive", act: () => change("labels", { archived: !archived }) },
     { label: "Share", act: () => keepBranch().then(() => change("share")) },
-    { label: "Erase", act: () => confirm("Erase this chat for good?") && backend(`/chats/${opened}`, undefined, "DELETE") },
+    {
+      label: "Erase",
+      act: () => confirm("Erase this chat for good?") && backend(`/chats/${opened}`, undefined, "DELETE"),
+    },
   ];
   $("title").textContent = title;
   $("actions").replaceChildren(...(opened ? actions.map(button) : []));

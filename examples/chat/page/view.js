@@ -40,10 +40,13 @@ export function message(key, shown) {
 
   const copying = text && !isOpen && button({ label: "Copy", act: (click) => copy(text, click) });
   const buttons = actions.map((action) => (typeof action === "string" ? element("span", {}, action) : button(action)));
-  return element("article", { id: `message-${key}`, className: role, ariaBusy: Boolean(isOpen), look },
+  return element(
+    "article",
+    { id: `message-${key}`, className: role, ariaBusy: Boolean(isOpen), look },
     photo && element("img", { src: photo, alt: "A photo" }),
     (text || isOpen) && element("div", { className: "text", dir: "auto" }, role === "user" ? text : markdown(text)),
-    element("footer", {}, problem && element("em", {}, problem), copying, ...buttons));
+    element("footer", {}, problem && element("em", {}, problem), copying, ...buttons),
+  );
 }
 
 /** A photo as a data URL, no larger than models look at it. */

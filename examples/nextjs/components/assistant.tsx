@@ -16,7 +16,15 @@ import type { Listed } from "@/lib/chats";
 import { Sidebar } from "./sidebar";
 import { Thread } from "./thread";
 
-export function Assistant({ id, stored, chats }: { id: string; stored: Branches<UIMessage>; chats: Listed[] }): ReactNode {
+export function Assistant({
+  id,
+  stored,
+  chats,
+}: {
+  id: string;
+  stored: Branches<UIMessage>;
+  chats: Listed[];
+}): ReactNode {
   const router = useRouter();
   const [loaded] = useState(stored);
   const api = `/api/chat/${id}/stream`;
@@ -24,12 +32,16 @@ export function Assistant({ id, stored, chats }: { id: string; stored: Branches<
     id,
     sendAutomaticallyWhen: lastAssistantMessageIsCompleteWithApprovalResponses,
     transport: new DefaultChatTransport({
-      prepareReconnectToStreamRequest: () => ({ api: `${api}?version=${loaded.version}&last=${encodeURIComponent(loaded.headId ?? "")}` }),
+      prepareReconnectToStreamRequest: () => ({
+        api: `${api}?version=${loaded.version}&last=${encodeURIComponent(loaded.headId ?? "")}`,
+      }),
     }),
   });
 
   // A page that loads during a regenerate must count as running, or assistant-ui drops the earlier replies.
-  const [isRegenerating, setRegenerating] = useState(loaded.messages.some(({ parentId }) => parentId === loaded.headId));
+  const [isRegenerating, setRegenerating] = useState(
+    loaded.messages.some(({ parentId }) => parentId === loaded.headId),
+  );
   const { resumeStream } = chat;
   useEffect(() => void resumeStream().finally(() => setRegenerating(false)), [resumeStream]);
   const status = isRegenerating && chat.status === "ready" ? "submitted" : chat.status;
@@ -43,26 +55,29 @@ export function Assistant({ id, stored, chats }: { id: string; stored: Branches<
   // The `stop` of `useChat` only closes the connection, as a reload does.
   const [isStopping, startStopping] = useTransition();
   const stop = (): Promise<void> => {
-    startStopping(async () => void await fetch(api, { method: "DELETE" }));
+    startStopping(async () => void (await fetch(api, { method: "DELETE" })));
     return chat.stop();
   };
 
-  const runtime = useAISDKRuntime({ ...chat, status, stop }, {
-    messageRepository: loaded,
-    isSendDisabled: isStopping,
-    adapters: {
-      threadList: {
-        threadId: id,
-        threads: chats.map((listed) => ({ ...listed, status: "regular" })),
-        onSwitchToNewThread: () => router.push("/"),
-        onSwitchToThread: (other) => router.push(`/chat/${other}`),
-        async onDelete(erased) {
-          await eraseChat(erased);
-          if (erased === id) router.replace("/");
+  const runtime = useAISDKRuntime(
+    { ...chat, status, stop },
+    {
+      messageRepository: loaded,
+      isSendDisabled: isStopping,
+      adapters: {
+        threadList: {
+          threadId: id,
+          threads: chats.map((listed) => ({ ...listed, status: "regular" })),
+          onSwitchToNewThread: () => router.push("/"),
+          onSwitchToThread: (other) => router.push(`/chat/${other}`),
+          async onDelete(erased) {
+            await eraseChat(erased);
+            if (erased === id) router.replace("/");
+          },
         },
       },
     },
-  });
+  );
 
   return (
     <AssistantRuntimeProvider runtime={runtime}>

@@ -12,5 +12,9 @@ const PATHS = {
 };
 
 export function Icon({ name }: { name: keyof typeof PATHS }): ReactNode {
-  return <svg viewBox="0 0 24 24" aria-hidden><path d={PATHS[name]} /></svg>;
+  return (
+    <svg viewBox="0 0 24 24" aria-hidden>
+      <path d={PATHS[name]} />
+    </svg>
+  );
 }

@@ -1,6 +1,10 @@
 import {
-  ActionBarPrimitive as Actions, BranchPickerPrimitive as Branch, ComposerPrimitive as Composer, ErrorPrimitive,
-  MessagePrimitive as Message, type ToolCallMessagePartProps,
+  ActionBarPrimitive as Actions,
+  BranchPickerPrimitive as Branch,
+  ComposerPrimitive as Composer,
+  ErrorPrimitive,
+  MessagePrimitive as Message,
+  type ToolCallMessagePartProps,
 } from "@assistant-ui/react";
 import { MarkdownTextPrimitive } from "@assistant-ui/react-markdown";
 import type { ReactNode } from "react";
@@ -13,9 +17,13 @@ const Markdown = (): ReactNode => <MarkdownTextPrimitive className="text" disall
 export function UserMessage(): ReactNode {
   return (
     <Message.Root className="message user">
-      <div className="text"><Message.Parts /></div>
+      <div className="text">
+        <Message.Parts />
+      </div>
       <Actions.Root className="actions" hideWhenRunning>
-        <Actions.Edit className="icon" aria-label="Edit"><Icon name="edit" /></Actions.Edit>
+        <Actions.Edit className="icon" aria-label="Edit">
+          <Icon name="edit" />
+        </Actions.Edit>
         <Versions />
       </Actions.Root>
     </Message.Root>
@@ -38,10 +46,16 @@ export function AssistantMessage(): ReactNode {
   return (
     <Message.Root className="message assistant">
       <Message.Parts components={{ Text: Markdown, tools: { Fallback: ToolCall } }} />
-      <Message.Error><ErrorPrimitive.Root className="error"><ErrorPrimitive.Message /></ErrorPrimitive.Root></Message.Error>
+      <Message.Error>
+        <ErrorPrimitive.Root className="error">
+          <ErrorPrimitive.Message />
+        </ErrorPrimitive.Root>
+      </Message.Error>
       <Actions.Root className="actions" hideWhenRunning>
         <Versions />
-        <Actions.Reload className="icon" aria-label="Regenerate"><Icon name="regenerate" /></Actions.Reload>
+        <Actions.Reload className="icon" aria-label="Regenerate">
+          <Icon name="regenerate" />
+        </Actions.Reload>
       </Actions.Root>
     </Message.Root>
   );
@@ -50,24 +64,48 @@ export function AssistantMessage(): ReactNode {
 function Versions(): ReactNode {
   return (
     <Branch.Root className="versions" hideWhenSingleBranch>
-      <Branch.Previous className="icon" aria-label="Previous version"><Icon name="previous" /></Branch.Previous>
+      <Branch.Previous className="icon" aria-label="Previous version">
+        <Icon name="previous" />
+      </Branch.Previous>
       <Branch.Number /> / <Branch.Count />
-      <Branch.Next className="icon" aria-label="Next version"><Icon name="next" /></Branch.Next>
+      <Branch.Next className="icon" aria-label="Next version">
+        <Icon name="next" />
+      </Branch.Next>
     </Branch.Root>
   );
 }
 
-function ToolCall({ toolName, args, result, isError, approval, status, respondToApproval }: ToolCallMessagePartProps): ReactNode {
+function ToolCall({
+  toolName,
+  args,
+  result,
+  isError,
+  approval,
+  status,
+  respondToApproval,
+}: ToolCallMessagePartProps): ReactNode {
   const isAsking = approval !== undefined && approval.approved === undefined && status.type === "requires-action";
   const outcome = approval?.approved === false ? "Denied" : isError ? "Not done" : result;
   return (
     <div className="tool">
       <div>
         <code>{toolName}</code>
-        <small>{Object.entries(args).map(([name, value]) => `${name}: ${value}`).join(" · ")}</small>
+        <small>
+          {Object.entries(args)
+            .map(([name, value]) => `${name}: ${value}`)
+            .join(" · ")}
+        </small>
       </div>
-      {isAsking && <button className="secondary" onClick={() => respondToApproval({ approved: false })}>Deny</button>}
-      {isAsking && <button className="primary" onClick={() => respondToApproval({ approved: true })}>Approve</button>}
+      {isAsking && (
+        <button className="secondary" onClick={() => respondToApproval({ approved: false })}>
+          Deny
+        </button>
+      )}
+      {isAsking && (
+        <button className="primary" onClick={() => respondToApproval({ approved: true })}>
+          Approve
+        </button>
+      )}
       {outcome !== undefined && <output>{String(outcome)}</output>}
     </div>
   );

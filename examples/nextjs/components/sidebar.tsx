@@ -7,13 +7,20 @@ export function Sidebar(): ReactNode {
   return (
     <List.Root className="sidebar" role="navigation">
       <h1>Trip planner</h1>
-      <List.New className="new"><Icon name="add" />New chat</List.New>
+      <List.New className="new">
+        <Icon name="add" />
+        New chat
+      </List.New>
       <div className="chats">
         <List.Items>
           {() => (
             <Item.Root className="chat">
-              <Item.Trigger className="title"><Item.Title /></Item.Trigger>
-              <Item.Delete className="icon" aria-label="Erase"><Icon name="erase" /></Item.Delete>
+              <Item.Trigger className="title">
+                <Item.Title />
+              </Item.Trigger>
+              <Item.Delete className="icon" aria-label="Erase">
+                <Icon name="erase" />
+              </Item.Delete>
             </Item.Root>
           )}
         </List.Items>

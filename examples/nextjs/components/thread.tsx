@@ -4,7 +4,12 @@ import type { ReactNode } from "react";
 import { Icon } from "./icon";
 import { AssistantMessage, EditedMessage, UserMessage } from "./messages";
 
-const SUGGESTIONS = ["Plan a day in Lisbon", "How is the weather in Porto?", "Book a hotel in Rome", "Count, while I reload the page"];
+const SUGGESTIONS = [
+  "Plan a day in Lisbon",
+  "How is the weather in Porto?",
+  "Book a hotel in Rome",
+  "Count, while I reload the page",
+];
 
 export function Thread(): ReactNode {
   return (
@@ -12,20 +17,36 @@ export function Thread(): ReactNode {
       <AuiIf condition={({ thread }) => thread.isEmpty}>
         <div className="welcome">
           <h2>Where would you like to go?</h2>
-          {SUGGESTIONS.map((prompt) => <ThreadPrimitive.Suggestion key={prompt} prompt={prompt} send>{prompt}</ThreadPrimitive.Suggestion>)}
+          {SUGGESTIONS.map((prompt) => (
+            <ThreadPrimitive.Suggestion key={prompt} prompt={prompt} send>
+              {prompt}
+            </ThreadPrimitive.Suggestion>
+          ))}
         </div>
       </AuiIf>
       <ThreadPrimitive.Messages>
-        {({ message }) => (message.role !== "user" ? <AssistantMessage /> : message.composer.isEditing ? <EditedMessage /> : <UserMessage />)}
+        {({ message }) =>
+          message.role !== "user" ? (
+            <AssistantMessage />
+          ) : message.composer.isEditing ? (
+            <EditedMessage />
+          ) : (
+            <UserMessage />
+          )
+        }
       </ThreadPrimitive.Messages>
       <ThreadPrimitive.ViewportFooter className="footer">
         <Composer.Root className="composer">
           <Composer.Input aria-label="Message" placeholder="Ask about a trip" autoFocus />
           <AuiIf condition={({ thread }) => !thread.isRunning}>
-            <Composer.Send className="primary round" aria-label="Send"><Icon name="send" /></Composer.Send>
+            <Composer.Send className="primary round" aria-label="Send">
+              <Icon name="send" />
+            </Composer.Send>
           </AuiIf>
           <AuiIf condition={({ thread }) => thread.isRunning}>
-            <Composer.Cancel className="primary round" aria-label="Stop"><Icon name="stop" /></Composer.Cancel>
+            <Composer.Cancel className="primary round" aria-label="Stop">
+              <Icon name="stop" />
+            </Composer.Cancel>
           </AuiIf>
         </Composer.Root>
       </ThreadPrimitive.ViewportFooter>

@@ -6,7 +6,10 @@ import { notFound } from "next/navigation";
 
 export const fp = new Fastpaca();
 
-export interface Listed { id: string; title: string }
+export interface Listed {
+  id: string;
+  title: string;
+}
 
 async function currentUser(): Promise<string> {
   const user = (await cookies()).get("user")?.value ?? "";

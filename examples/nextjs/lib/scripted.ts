@@ -4,7 +4,8 @@ import { simulateReadableStream } from "ai";
 import { MockLanguageModelV4 } from "ai/test";
 
 type Call = Parameters<MockLanguageModelV4["doStream"]>[0];
-type Part = Awaited<ReturnType<MockLanguageModelV4["doStream"]>>["stream"] extends ReadableStream<infer Each> ? Each : never;
+type Part =
+  Awaited<ReturnType<MockLanguageModelV4["doStream"]>>["stream"] extends ReadableStream<infer Each> ? Each : never;
 
 const usage = {
   inputTokens: { total: undefined, noCache: undefined, cacheRead: undefined, cacheWrite: undefined },
@@ -18,15 +19,20 @@ let plans = 0;
 
 export const scripted = new MockLanguageModelV4({ modelId: "scripted" });
 // As an option, the mock would keep every request.
-scripted.doStream = async ({ prompt }) => ({ stream: simulateReadableStream({ chunks: replyTo(prompt), chunkDelayInMs: 30 }) });
+scripted.doStream = async ({ prompt }) => ({
+  stream: simulateReadableStream({ chunks: replyTo(prompt), chunkDelayInMs: 30 }),
+});
 
 function replyTo(prompt: Call["prompt"]): Part[] {
   const last = prompt.at(-1);
   const result = last?.role === "tool" ? last.content.find((part) => part.type === "tool-result") : undefined;
   if (result?.output.type === "execution-denied") return say("All right, I have booked nothing.");
-  if (result) return say(result.toolName === "weather" ? "Tomorrow is a good day to be outside." : "Your room is booked.");
+  if (result)
+    return say(result.toolName === "weather" ? "Tomorrow is a good day to be outside." : "Your room is booked.");
 
-  const asked = prompt.filter((message) => message.role === "user").map(({ content }) => content.map((part) => (part.type === "text" ? part.text : "")).join(" "));
+  const asked = prompt
+    .filter((message) => message.role === "user")
+    .map(({ content }) => content.map((part) => (part.type === "text" ? part.text : "")).join(" "));
   const text = asked.at(-1) ?? "";
   const city = [...asked.join(" ").matchAll(/ in (\p{Lu}\p{L}+)/gu)].at(-1)?.[1] ?? "Lisbon";
   if (/weather/i.test(text)) return call("weather", { city });

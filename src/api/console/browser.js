@@ -12,23 +12,57 @@ const PREVIEW_READS_MAX = 5;
 
 export function showBrowser(root, signal) {
   const q = h("input", { type: "search", name: "q", autocomplete: "off", placeholder: 'words or "a phrase"' });
-  const prefix = h("input", { type: "search", name: "prefix", autocomplete: "off", spellcheck: "false", placeholder: "any" });
-  const status = h("select", { name: "status" },
-    [["", "any"], ["active", "active"], ["tombstoned", "deleted"]].map(([value, text]) => h("option", { value }, text)));
+  const prefix = h("input", {
+    type: "search",
+    name: "prefix",
+    autocomplete: "off",
+    spellcheck: "false",
+    placeholder: "any",
+  });
+  const status = h(
+    "select",
+    { name: "status" },
+    [
+      ["", "any"],
+      ["active", "active"],
+      ["tombstoned", "deleted"],
+    ].map(([value, text]) => h("option", { value }, text)),
+  );
   const metadata = h("input", {
-    type: "search", name: "metadata", autocomplete: "off", spellcheck: "false", placeholder: "key=value",
-    pattern: "[^=]+=.+", title: "key=value",
+    type: "search",
+    name: "metadata",
+    autocomplete: "off",
+    spellcheck: "false",
+    placeholder: "key=value",
+    pattern: "[^=]+=.+",
+    title: "key=value",
   });
   const rows = h("ul", { class: "conversations" });
   const more = h("button", { type: "button", hidden: true }, "More");
   const said = h("p", { class: "muted", role: "status" });
   root.append(
-    h("div", { class: "row spread" }, h("h1", {}, "Conversations"),
-      h("form", { class: "row filters", role: "search", onsubmit: (event) => (event.preventDefault(), list()) },
-        field("Text", q), field("ID or prefix", prefix), field("Metadata", metadata), field("Status", status),
+    h(
+      "div",
+      { class: "row spread" },
+      h("h1", {}, "Conversations"),
+      h(
+        "form",
+        { class: "row filters", role: "search", onsubmit: (event) => (event.preventDefault(), list()) },
+        field("Text", q),
+        field("ID or prefix", prefix),
+        field("Metadata", metadata),
+        field("Status", status),
         h("button", { type: "submit", class: "primary" }, "Filter"),
-        h("button", { type: "button", onclick: () => prefix.value && (location.hash = linkTo(prefix.value)) }, "Open ID"))),
-    rows, said, more,
+        h(
+          "button",
+          { type: "button", onclick: () => prefix.value && (location.hash = linkTo(prefix.value)) },
+          "Open ID",
+        ),
+      ),
+    ),
+    rows,
+    said,
+    more,
   );
 
   // Each preview costs a request and may be large, so it is loaded when its row comes into view.
@@ -36,7 +70,10 @@ export function showBrowser(root, signal) {
   const visible = new IntersectionObserver((entries) => {
     for (const { target } of entries.filter((entry) => entry.isIntersecting)) {
       visible.unobserve(target);
-      lastMessage(previews.get(target), signal).then((line) => target.append(...line), () => {});
+      lastMessage(previews.get(target), signal).then(
+        (line) => target.append(...line),
+        () => {},
+      );
     }
   });
   signal.addEventListener("abort", () => visible.disconnect());
@@ -45,10 +82,14 @@ export function showBrowser(root, signal) {
     const preview = hit ? snippet(hit) : h("p", { class: "preview muted" });
     previews.set(preview, conversation);
     if (!hit) visible.observe(preview);
-    return h("li", {},
+    return h(
+      "li",
+      {},
       h("a", { href: linkTo(id, hit?.seq), dir: "auto" }, titleOf(conversation)),
       h("time", { class: "muted", datetime: conversation.updated_at }, time(conversation.updated_at)),
-      preview, about(conversation));
+      preview,
+      about(conversation),
+    );
   }
 
   let cursor = null;
@@ -66,7 +107,12 @@ export function showBrowser(root, signal) {
       cursor = page.next_cursor;
       rows.append(...page.conversations.map(row));
       const shown = rows.children.length;
-      said.textContent = cursor !== null ? `${count(shown)} so far` : shown === 0 ? "No conversations found." : plural(shown, "conversation");
+      said.textContent =
+        cursor !== null
+          ? `${count(shown)} so far`
+          : shown === 0
+            ? "No conversations found."
+            : plural(shown, "conversation");
       isTrimmed ||= page.trimmed;
       if (isTrimmed) said.append(" (archived messages were not searched)");
       more.hidden = cursor === null;
@@ -96,15 +142,25 @@ function linkTo(id, seq) {
 function snippet({ seq, key, snippet: text, matches }) {
   const points = [...text];
   const piece = (from, to) => points.slice(from, to).join("");
-  const marked = matches.flatMap(({ start, end }, at) => [h("mark", {}, piece(start, end)), piece(end, matches[at + 1]?.start)]);
-  return h("p", { class: "hit muted" }, h("b", {}, `${key ?? `#${count(seq)}`}: `), h("bdi", {}, piece(0, matches[0]?.start), marked));
+  const marked = matches.flatMap(({ start, end }, at) => [
+    h("mark", {}, piece(start, end)),
+    piece(end, matches[at + 1]?.start),
+  ]);
+  return h(
+    "p",
+    { class: "hit muted" },
+    h("b", {}, `${key ?? `#${count(seq)}`}: `),
+    h("bdi", {}, piece(0, matches[0]?.start), marked),
+  );
 }
 
 /** The role and gist of the newest message that was not rewound. Notes, such as ratings, have no gist. */
 async function lastMessage({ id }, signal) {
   const newest = { order: "desc", limit: 1, include_taken_back: "false" };
   for (let reads = 0; reads < PREVIEW_READS_MAX; reads++) {
-    const { events: [event] } = await getLocal(conversationPath(id, "/events"), signal, newest);
+    const {
+      events: [event],
+    } = await getLocal(conversationPath(id, "/events"), signal, newest);
     if (!event) break;
     const line = gist(event);
     if (line !== "") return [h("b", {}, `${event.role}: `), h("bdi", {}, line)];
@@ -123,8 +179,13 @@ export function about(conversation) {
   const { id, metadata, last_seq, status, replying } = conversation;
   const hasTitle = titleOf(conversation) !== id;
   const entries = Object.entries(metadata).filter(([key]) => key !== "title" || !hasTitle);
-  return h("p", { class: "about muted" },
-    hasTitle && h("bdi", { class: "id" }, id), h("span", {}, plural(last_seq, "message")),
+  return h(
+    "p",
+    { class: "about muted" },
+    hasTitle && h("bdi", { class: "id" }, id),
+    h("span", {}, plural(last_seq, "message")),
     status !== "active" && h("span", { class: "chip", "data-level": "warn" }, "deleted"),
-    replying && h("span", { class: "chip", "data-level": "ok" }, "replying"), chips(entries));
+    replying && h("span", { class: "chip", "data-level": "ok" }, "replying"),
+    chips(entries),
+  );
 }

@@ -35,7 +35,8 @@ export async function getText(path, signal) {
 export async function erase(id) {
   const response = await ask("DELETE", conversationPath(id), null, { erase: "true" }, "application/json");
   // A node of an older version knows no erasures.
-  if (response.status !== 202) throw new RequestError(response.status, "", "It was only deleted, since this node is of an older version.");
+  if (response.status !== 202)
+    throw new RequestError(response.status, "", "It was only deleted, since this node is of an older version.");
   return (await response.json()).erasure;
 }
 
@@ -50,7 +51,8 @@ export async function fork(id, seq, name) {
   const body = JSON.stringify({ fork_of: { id, at_seq: seq } });
   const response = await ask("PUT", conversationPath(name), null, {}, "application/json", body);
   // A node of an older version does not know what it should copy.
-  if ((await response.json()).last_seq < seq) throw new RequestError(response.status, "", "It has no events, since this node is of an older version.");
+  if ((await response.json()).last_seq < seq)
+    throw new RequestError(response.status, "", "It has no events, since this node is of an older version.");
 }
 
 /** Makes the branch through `seq` the transcript. */
@@ -73,7 +75,13 @@ async function ask(method, path, signal, params, accept, body) {
   let response;
   try {
     const type = body && { "content-type": "application/json" };
-    response = await fetch(url, { method, signal, body, headers: { accept, ...type, ...authorization() }, cache: "no-store" });
+    response = await fetch(url, {
+      method,
+      signal,
+      body,
+      headers: { accept, ...type, ...authorization() },
+      cache: "no-store",
+    });
   } catch (error) {
     if (signal?.aborted) throw error;
     throw new RequestError(0, "unreachable", "The server does not respond.");
@@ -81,7 +89,11 @@ async function ask(method, path, signal, params, accept, body) {
   if (response.ok) return response;
   if (response.status === 401) demand();
   const said = await response.json().catch(() => ({}));
-  throw new RequestError(response.status, said.error ?? "", said.message ?? said.reason ?? `The server responded with ${response.status}.`);
+  throw new RequestError(
+    response.status,
+    said.error ?? "",
+    said.message ?? said.reason ?? `The server responded with ${response.status}.`,
+  );
 }
 
 /** Calls `onFrame` with every frame of a conversation's stream until the stream ends. */

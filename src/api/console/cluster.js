@@ -21,11 +21,18 @@ export function showCluster(root, signal) {
   const titleOfRates = h("h2", {}, "This node");
   const about = h("p", { class: "muted" });
   root.append(
-    h("h1", {}, "Cluster"), verdict, about,
+    h("h1", {}, "Cluster"),
+    verdict,
+    about,
     h("section", { class: "card" }, h("h2", {}, "Who leads the groups"), map.element),
     h("section", { class: "card" }, h("h2", {}, "Nodes"), tableOfNodes(nodes)),
-    h("section", { class: "card" }, titleOfRates,
-      h("p", { class: "muted" }, "Rates and quantiles over the last 30 seconds; lines over the last minutes."), tiles.element),
+    h(
+      "section",
+      { class: "card" },
+      titleOfRates,
+      h("p", { class: "muted" }, "Rates and quantiles over the last 30 seconds; lines over the last minutes."),
+      tiles.element,
+    ),
   );
   const history = new History(KEPT_MS);
   let seen = null;
@@ -33,7 +40,9 @@ export function showCluster(root, signal) {
   repeat(LOOK_MS, signal, async () => {
     try {
       const [cluster, metrics, ready] = await Promise.all([
-        getJson("v1/cluster", signal), getText("metrics", signal), readiness(signal),
+        getJson("v1/cluster", signal),
+        getText("metrics", signal),
+        readiness(signal),
       ]);
       seen = new Date();
       history.add(performance.now(), parse(metrics));
@@ -41,7 +50,10 @@ export function showCluster(root, signal) {
       tiles.draw(history);
       nodes.replaceChildren(...cluster.nodes.map((node) => row(node, cluster)));
       say(titleOfRates, `This node: ${cluster.answered_by}`);
-      say(about, `Cluster ${cluster.cluster_id ?? "none"}, state version ${count(cluster.version)}, seen ${seen.toLocaleTimeString("en-GB")}`);
+      say(
+        about,
+        `Cluster ${cluster.cluster_id ?? "none"}, state version ${count(cluster.version)}, seen ${seen.toLocaleTimeString("en-GB")}`,
+      );
       judgement(verdict, findings(cluster, history, ready), cluster);
     } catch (error) {
       if (signal.aborted) return;
@@ -68,16 +80,23 @@ function findings(cluster, history, unready) {
   const found = [];
   const note = (level, text) => found.push({ level, text });
   if (cluster.groups_without_leader > 0) {
-    note("bad", `${plural(cluster.groups_without_leader, "group")} of ${cluster.groups} without a reachable leader: appends to their conversations fail.`);
+    note(
+      "bad",
+      `${plural(cluster.groups_without_leader, "group")} of ${cluster.groups} without a reachable leader: appends to their conversations fail.`,
+    );
   }
   const reached = cluster.nodes.filter((node) => node.link === "up").length;
   if (reached <= cluster.nodes.length / 2) {
-    note("bad", `${reached} of ${plural(cluster.nodes.length, "node")} reachable: groups without a majority reject appends.`);
+    note(
+      "bad",
+      `${reached} of ${plural(cluster.nodes.length, "node")} reachable: groups without a majority reject appends.`,
+    );
   }
   if (cluster.leaders_by_group[cluster.groups] === undefined) {
     note("bad", "The group of the cluster state has no leader: members cannot be changed.");
   }
-  if (history.gauge("fastpaca_disk_full") > 0) note("bad", `The disk of ${cluster.answered_by} is full: it rejects appends.`);
+  if (history.gauge("fastpaca_disk_full") > 0)
+    note("bad", `The disk of ${cluster.answered_by} is full: it rejects appends.`);
   for (const node of cluster.nodes) {
     if (node.link === "down") {
       const since = node.link_seconds === null ? "" : ` for ${seconds(node.link_seconds)}`;
@@ -105,8 +124,16 @@ function judgement(verdict, found, cluster) {
   verdict.replaceChildren(
     h("h2", {}, words[level]),
     found.length === 0
-      ? h("p", {}, `${nodes} reachable, ${cluster.groups} of ${cluster.groups} groups have a leader, nothing is moving.`)
-      : h("ul", {}, found.map((finding) => h("li", { "data-level": finding.level }, finding.text))),
+      ? h(
+          "p",
+          {},
+          `${nodes} reachable, ${cluster.groups} of ${cluster.groups} groups have a leader, nothing is moving.`,
+        )
+      : h(
+          "ul",
+          {},
+          found.map((finding) => h("li", { "data-level": finding.level }, finding.text)),
+        ),
   );
 }
 
@@ -120,13 +147,25 @@ function tableOfNodes(body) {
 function row(node, cluster) {
   const here = node.name === cluster.answered_by;
   const names = cluster.nodes.map(({ name }) => name);
-  const link = here ? "this node" : node.link === "up" ? `up ${seconds(node.link_seconds)}` : `down ${seconds(node.link_seconds)}`;
+  const link = here
+    ? "this node"
+    : node.link === "up"
+      ? `up ${seconds(node.link_seconds)}`
+      : `down ${seconds(node.link_seconds)}`;
   const cells = [
     [h("span", { class: "cell", "data-colour": String(colour(names, node.name)) }), ` ${node.name}`],
     h("span", { class: "chip", "data-level": node.state === "active" ? "ok" : "warn" }, node.state),
     h("span", { class: "chip", "data-level": node.link === "up" ? "ok" : "bad", title: node.link_error }, link),
-    count(node.leaders), count(node.groups), count(node.lag),
-    node.rtt_us === null ? "–" : `${short(node.rtt_us / 1000)} ms`, node.address, count(node.incarnation),
+    count(node.leaders),
+    count(node.groups),
+    count(node.lag),
+    node.rtt_us === null ? "–" : `${short(node.rtt_us / 1000)} ms`,
+    node.address,
+    count(node.incarnation),
   ];
-  return h("tr", {}, cells.map((cell, at) => h("td", { "data-name": COLUMNS[at] }, cell)));
+  return h(
+    "tr",
+    {},
+    cells.map((cell, at) => h("td", { "data-name": COLUMNS[at] }, cell)),
+  );
 }

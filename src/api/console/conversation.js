@@ -9,7 +9,12 @@ import { live } from "./live.js";
 import { log } from "./log.js";
 import { windowView } from "./window.js";
 
-const TABS = [["Log", log], ["Window", windowView], ["Live", live], ["Settings", settings]];
+const TABS = [
+  ["Log", log],
+  ["Window", windowView],
+  ["Live", live],
+  ["Settings", settings],
+];
 
 export async function showConversation(root, signal, id, seq) {
   const heading = h("div", { class: "heading" }, h("h1", { dir: "auto" }, id));
@@ -18,7 +23,8 @@ export async function showConversation(root, signal, id, seq) {
   /** Reads the conversation, and updates the heading if it has changed. */
   const load = async () => {
     const conversation = await getLocal(conversationPath(id), signal);
-    if (conversation.version !== drawn) heading.replaceChildren(h("h1", { dir: "auto" }, titleOf(conversation)), about(conversation));
+    if (conversation.version !== drawn)
+      heading.replaceChildren(h("h1", { dir: "auto" }, titleOf(conversation)), about(conversation));
     drawn = conversation.version;
     return conversation;
   };
@@ -42,15 +48,24 @@ function facts(conversation) {
   const fact = (name, value) => h("div", {}, h("dt", {}, name), h("dd", {}, value));
   const json = (value) => h("pre", {}, JSON.stringify(value, null, 2));
   const { expires_at: end, expires_in_seconds: after } = conversation;
-  return h("div", { class: "card" },
-    h("dl", { class: "facts" },
+  return h(
+    "div",
+    { class: "card" },
+    h(
+      "dl",
+      { class: "facts" },
       fact("Version", count(conversation.version)),
       fact("Token budget", count(conversation.token_budget)),
       fact("Compaction from", `${count(conversation.trigger_ratio * 100)} %`),
       fact("Created", time(conversation.created_at)),
       fact("Updated", time(conversation.updated_at)),
-      (end || after) && fact("Expires", end ? time(end) : `${seconds(after)} after its last write`)),
-    h("h3", {}, "Policy"), json(conversation.policy), h("h3", {}, "Metadata"), json(conversation.metadata));
+      (end || after) && fact("Expires", end ? time(end) : `${seconds(after)} after its last write`),
+    ),
+    h("h3", {}, "Policy"),
+    json(conversation.policy),
+    h("h3", {}, "Metadata"),
+    json(conversation.metadata),
+  );
 }
 
 /**
@@ -61,14 +76,23 @@ function tabs(start, signal) {
   const panel = h("div", { role: "tabpanel", id: "panel", class: "panel" });
   let leaving = new AbortController();
   signal.addEventListener("abort", () => leaving.abort());
-  const buttons = TABS.map(([name, show], at) => h("button", {
-    type: "button", role: "tab", id: `tab-${at}`, "aria-controls": "panel",
-    onclick: () => choose(at, show),
-    onkeydown: (event) => {
-      const step = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
-      if (step) buttons[(at + step + TABS.length) % TABS.length].click();
-    },
-  }, name));
+  const buttons = TABS.map(([name, show], at) =>
+    h(
+      "button",
+      {
+        type: "button",
+        role: "tab",
+        id: `tab-${at}`,
+        "aria-controls": "panel",
+        onclick: () => choose(at, show),
+        onkeydown: (event) => {
+          const step = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
+          if (step) buttons[(at + step + TABS.length) % TABS.length].click();
+        },
+      },
+      name,
+    ),
+  );
   function choose(at, show) {
     leaving.abort();
     leaving = new AbortController();
@@ -83,5 +107,10 @@ function tabs(start, signal) {
     start(root, leaving.signal, show);
   }
   choose(0, TABS[0][1]);
-  return h("section", { "aria-label": "Contents" }, h("div", { role: "tablist", class: "tabs", "aria-label": "Contents" }, buttons), panel);
+  return h(
+    "section",
+    { "aria-label": "Contents" },
+    h("div", { role: "tablist", class: "tabs", "aria-label": "Contents" }, buttons),
+    panel,
+  );
 }

@@ -24,9 +24,19 @@ export function eraseForm(id) {
       button.disabled = false;
     }
   }
-  return h("details", {}, h("summary", {}, "Erase this conversation"),
+  return h(
+    "details",
+    {},
+    h("summary", {}, "Erase this conversation"),
     h("p", {}, "This removes the conversation from every node and the archive. It cannot be undone."),
-    h("form", { class: "row", "aria-label": "Erase", onsubmit: submit }, field("Type its ID to confirm", typed), button), said);
+    h(
+      "form",
+      { class: "row", "aria-label": "Erase", onsubmit: submit },
+      field("Type its ID to confirm", typed),
+      button,
+    ),
+    said,
+  );
 }
 
 /** A form that redacts a message, and then shows how far that is. */
@@ -43,8 +53,14 @@ export function redactEventForm(id, seq) {
       button.disabled = false;
     }
   }
-  return h("details", {}, h("summary", {}, "Redact"), h("p", {}, "This erases the content. The event keeps its seq. It cannot be undone."),
-    h("form", { class: "row", "aria-label": "Redact", onsubmit: submit }, button), said);
+  return h(
+    "details",
+    {},
+    h("summary", {}, "Redact"),
+    h("p", {}, "This erases the content. The event keeps its seq. It cannot be undone."),
+    h("form", { class: "row", "aria-label": "Redact", onsubmit: submit }, button),
+    said,
+  );
 }
 
 /** Tells how far an erasure is, until it is done. */
@@ -52,15 +68,25 @@ export function showErasure(root, signal, number) {
   const said = h("p", { role: "status" }, "The data can no longer be read.");
   const obstacles = h("ul");
   root.replaceChildren(
-    h("p", { class: "back" }, h("a", { href: "#/conversations" }, "All conversations")), h("h1", {}, `Erasure ${number}`),
-    h("section", { class: "card" }, said, obstacles));
+    h("p", { class: "back" }, h("a", { href: "#/conversations" }, "All conversations")),
+    h("h1", {}, `Erasure ${number}`),
+    h("section", { class: "card" }, said, obstacles),
+  );
   let isDone = false;
   async function look() {
     const { due_at, done_at, waits_for } = await getJson(`v1/erasures/${number}`, signal);
     isDone = done_at !== null;
-    say(said, isDone ? `Done: wiped from every node and the archive at ${time(done_at)}.`
-      : `The data can no longer be read. By ${time(due_at)} it will be wiped from every file.`);
-    obstacles.replaceChildren(...waits_for.map(({ node, why, archive, forks }) => h("li", {}, node ? `${node}: ${why}` : archive ? `the archive: ${archive}` : `forks: ${forks}`)));
+    say(
+      said,
+      isDone
+        ? `Done: wiped from every node and the archive at ${time(done_at)}.`
+        : `The data can no longer be read. By ${time(due_at)} it will be wiped from every file.`,
+    );
+    obstacles.replaceChildren(
+      ...waits_for.map(({ node, why, archive, forks }) =>
+        h("li", {}, node ? `${node}: ${why}` : archive ? `the archive: ${archive}` : `forks: ${forks}`),
+      ),
+    );
   }
   // Errors are ignored: the next round tries again.
   repeat(LOOK_MS, signal, () => (isDone ? undefined : look().catch(() => {})));

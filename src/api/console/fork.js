@@ -19,6 +19,16 @@ export function forkForm(id, seq) {
       button.disabled = false;
     }
   }
-  return h("details", {}, h("summary", {}, "Fork from here"),
-    h("form", { class: "row", "aria-label": "Fork", onsubmit: submit }, field("ID of the new conversation", name), button), said);
+  return h(
+    "details",
+    {},
+    h("summary", {}, "Fork from here"),
+    h(
+      "form",
+      { class: "row", "aria-label": "Fork", onsubmit: submit },
+      field("ID of the new conversation", name),
+      button,
+    ),
+    said,
+  );
 }

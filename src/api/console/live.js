@@ -14,10 +14,19 @@ const AGAIN_MS = 1_000;
 export function live({ root, id, signal, load }) {
   const list = h("div", { class: "messages", role: "log", "aria-label": "Frames, newest first" });
   const said = h("p", { class: "muted", role: "status" });
-  const from = h("select", {}, h("option", { value: "" }, "from now on"), h("option", { value: "0" }, "from the beginning"));
+  const from = h(
+    "select",
+    {},
+    h("option", { value: "" }, "from now on"),
+    h("option", { value: "0" }, "from the beginning"),
+  );
   const button = h("button", { type: "button", class: "primary" }, "Stop");
   root.append(
-    h("div", { class: "row" }, h("label", { class: "field" }, h("span", {}, "Begin"), from), button), said, openReplies(id, signal), list);
+    h("div", { class: "row" }, h("label", { class: "field" }, h("span", {}, "Begin"), from), button),
+    said,
+    openReplies(id, signal),
+    list,
+  );
 
   // The heading is updated when frames come, but at most once per second.
   let telling = null;

@@ -25,16 +25,43 @@ export function log({ root, id, seq: start, signal, load }) {
   const said = h("p", { class: "muted", role: "status" });
   const older = h("button", { type: "button" }, "Older");
   const newer = h("button", { type: "button" }, "Newer");
-  const seq = h("input", { type: "number", min: "1", step: "1", required: true, inputmode: "numeric", placeholder: "seq", "aria-label": "Go to seq" });
+  const seq = h("input", {
+    type: "number",
+    min: "1",
+    step: "1",
+    required: true,
+    inputmode: "numeric",
+    placeholder: "seq",
+    "aria-label": "Go to seq",
+  });
   const bar = h("div");
   root.append(
-    h("div", { class: "toolbar" }, said, older, newer, h("button", { type: "button", onclick: () => newest() }, "Newest"),
-      h("form", { onsubmit: (event) => (event.preventDefault(), jump(Number(seq.value))) }, seq, h("button", { type: "submit" }, "Go"))),
-    bar, list, openReplies(id, signal));
+    h(
+      "div",
+      { class: "toolbar" },
+      said,
+      older,
+      newer,
+      h("button", { type: "button", onclick: () => newest() }, "Newest"),
+      h(
+        "form",
+        { onsubmit: (event) => (event.preventDefault(), jump(Number(seq.value))) },
+        seq,
+        h("button", { type: "submit" }, "Go"),
+      ),
+    ),
+    bar,
+    list,
+    openReplies(id, signal),
+  );
   // An image has no height until it is decoded, and would then push the end out of view.
-  list.addEventListener("load", ({ target }) => {
-    if (belowView() - target.height < AT_END) list.scrollTop = list.scrollHeight;
-  }, { capture: true });
+  list.addEventListener(
+    "load",
+    ({ target }) => {
+      if (belowView() - target.height < AT_END) list.scrollTop = list.scrollHeight;
+    },
+    { capture: true },
+  );
   const belowView = () => list.scrollHeight - list.scrollTop - list.clientHeight;
   // So would a growing reply, which takes height from the list.
   let height = 0;
@@ -54,8 +81,13 @@ export function log({ root, id, seq: start, signal, load }) {
   let version = null;
   let otherChanges = 0;
   const withForms = (event) =>
-    message(event, () => [forkForm(id, event.seq), event.erased !== true && redactEventForm(id, event.seq)], versionsOf(event, view));
-  const pageOf = (params) => getLocal(conversationPath(id, "/events"), signal, { limit: PAGE, versions: true, branch, ...params });
+    message(
+      event,
+      () => [forkForm(id, event.seq), event.erased !== true && redactEventForm(id, event.seq)],
+      versionsOf(event, view),
+    );
+  const pageOf = (params) =>
+    getLocal(conversationPath(id, "/events"), signal, { limit: PAGE, versions: true, branch, ...params });
   const attempt = async (work) => {
     older.disabled = newer.disabled = true;
     try {
@@ -72,13 +104,17 @@ export function log({ root, id, seq: start, signal, load }) {
       older.disabled = newer.disabled = false;
     }
   };
-  const newest = () => attempt(async () => {
-    shown = (await pageOf({ order: "desc" })).events.reverse();
-    hasEnd = true;
-  }).then(() => (list.scrollTop = list.scrollHeight));
+  const newest = () =>
+    attempt(async () => {
+      shown = (await pageOf({ order: "desc" })).events.reverse();
+      hasEnd = true;
+    }).then(() => (list.scrollTop = list.scrollHeight));
   async function jump(from) {
     await attempt(async () => {
-      const [before, page] = await Promise.all([pageOf({ order: "desc", cursor: from, limit: CONTEXT }), pageOf({ from_seq: from })]);
+      const [before, page] = await Promise.all([
+        pageOf({ order: "desc", cursor: from, limit: CONTEXT }),
+        pageOf({ from_seq: from }),
+      ]);
       shown = [...before.events.reverse(), ...page.events];
       hasEnd = !page.has_more;
     });
@@ -94,23 +130,27 @@ export function log({ root, id, seq: start, signal, load }) {
     bar.replaceChildren(branch === null ? "" : branchBar(id, branch, () => view(null)));
     return branch === null ? newest() : jump(branch);
   }
-  older.addEventListener("click", () => attempt(async () => {
-    const { events } = await pageOf({ order: "desc", cursor: shown[0].seq });
-    const all = [...events.reverse(), ...shown];
-    hasEnd &&= all.length <= SHOWN_MAX;
-    shown = all.slice(0, SHOWN_MAX);
-  }));
-  newer.addEventListener("click", () => attempt(async () => {
-    const { events, has_more } = await pageOf({ cursor: shown.at(-1).seq });
-    shown = [...shown, ...events].slice(-SHOWN_MAX);
-    hasEnd = !has_more;
-  }));
+  older.addEventListener("click", () =>
+    attempt(async () => {
+      const { events } = await pageOf({ order: "desc", cursor: shown[0].seq });
+      const all = [...events.reverse(), ...shown];
+      hasEnd &&= all.length <= SHOWN_MAX;
+      shown = all.slice(0, SHOWN_MAX);
+    }),
+  );
+  newer.addEventListener("click", () =>
+    attempt(async () => {
+      const { events, has_more } = await pageOf({ cursor: shown.at(-1).seq });
+      shown = [...shown, ...events].slice(-SHOWN_MAX);
+      hasEnd = !has_more;
+    }),
+  );
 
   /** Reads the messages on the page again, and draws those that have changed, as by a rewind or new metadata. */
   async function refresh() {
     const old = shown;
     const fresh = [];
-    for (let cursor = old[0].seq - 1; cursor < old.at(-1).seq; ) {
+    for (let cursor = old[0].seq - 1; cursor < old.at(-1).seq;) {
       const { events, next_cursor, has_more } = await pageOf({ cursor, to_seq: old.at(-1).seq, limit: SHOWN_MAX });
       fresh.push(...events);
       cursor = has_more ? next_cursor : Infinity;

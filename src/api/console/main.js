@@ -25,7 +25,7 @@ function show(event) {
   }
   const root = h("div", { class: "view" });
   main.replaceChildren(root);
-  const title = view === "erasures" ? `Erasure ${id}` : id ?? (view === "cluster" ? "Cluster" : "Conversations");
+  const title = view === "erasures" ? `Erasure ${id}` : (id ?? (view === "cluster" ? "Cluster" : "Conversations"));
   document.title = `${title} · Fastpaca`;
   if (view === "cluster") showCluster(root, leaving.signal);
   else if (view === "erasures") showErasure(root, leaving.signal, id);

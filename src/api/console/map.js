@@ -61,18 +61,27 @@ export function groupMap() {
       cell.dataset.colour = leader === undefined ? "none" : String(colour(names, leader));
     });
     const led = (name) => state.cells.filter((_, group) => (state.leaders[group] ?? "") === name).length;
-    const entries = names.map((name) => ({ key: name, colour: String(colour(names, name)), text: name, led: led(name) }));
+    const entries = names.map((name) => ({
+      key: name,
+      colour: String(colour(names, name)),
+      text: name,
+      led: led(name),
+    }));
     if (led("") > 0) entries.push({ key: "", colour: "none", text: "no leader", led: led("") });
     const key = JSON.stringify(entries);
     if (legend.dataset.key !== key) {
       legend.dataset.key = key;
-      legend.replaceChildren(...entries.map((entry) => h(
-        "button",
-        { type: "button", "data-node": entry.key, onclick: () => choose(entry.key) },
-        h("span", { class: "cell", "data-colour": entry.colour }),
-        ` ${entry.text} `,
-        h("b", {}, String(entry.led)),
-      )));
+      legend.replaceChildren(
+        ...entries.map((entry) =>
+          h(
+            "button",
+            { type: "button", "data-node": entry.key, onclick: () => choose(entry.key) },
+            h("span", { class: "cell", "data-colour": entry.colour }),
+            ` ${entry.text} `,
+            h("b", {}, String(entry.led)),
+          ),
+        ),
+      );
     }
     // If one node leads all groups, a sentence says more than the map.
     const isAlone = names.length === 1 && entries.length === 1;

@@ -14,7 +14,12 @@ const CHIP_CHARS_MAX = 60;
 const RESERVED = ["reply", "interrupted", "window", "langchain", "openai_agents", "pydantic_ai"];
 const ROLES = ["system", "user", "assistant", "tool"];
 /** Why a reply was cut short, by its `metadata.interrupted`. */
-const INTERRUPTIONS = new Map([["stopped", "stopped"], ["failed", "failed"], ["abandoned", "abandoned"], ["too_large", "too large"]]);
+const INTERRUPTIONS = new Map([
+  ["stopped", "stopped"],
+  ["failed", "failed"],
+  ["abandoned", "abandoned"],
+  ["too_large", "too large"],
+]);
 
 /** The role for use in styles. Clients may send any role, so unknown ones become `other`. */
 export function roleClass(role) {
@@ -27,7 +32,10 @@ export function chips(entries) {
     const text = `${key}=${typeof value === "string" ? value : JSON.stringify(value)}`;
     return h("bdi", { class: "chip" }, text.length > CHIP_CHARS_MAX ? `${text.slice(0, CHIP_CHARS_MAX)}…` : text);
   };
-  return [...entries.slice(0, CHIPS_MAX).map(chip), entries.length > CHIPS_MAX && h("span", {}, `and ${entries.length - CHIPS_MAX} more`)];
+  return [
+    ...entries.slice(0, CHIPS_MAX).map(chip),
+    entries.length > CHIPS_MAX && h("span", {}, `and ${entries.length - CHIPS_MAX} more`),
+  ];
 }
 
 /**
@@ -45,31 +53,58 @@ export function message(event, actions = () => [], footer = null) {
   const tokens = plural(event.token_count, "token");
   const metadata = Object.entries(event.metadata ?? {}).filter(([key]) => !RESERVED.includes(key));
   const details = h("div", { class: "details", hidden: true });
-  const toggle = h("button", { type: "button", class: "more", "aria-label": `Details of message ${seq}`, "aria-expanded": "false" }, "⋯");
+  const toggle = h(
+    "button",
+    { type: "button", class: "more", "aria-label": `Details of message ${seq}`, "aria-expanded": "false" },
+    "⋯",
+  );
   toggle.addEventListener("click", () => {
     if (details.children.length === 0) {
-      details.append(h("div", {}, h("p", { class: "muted" }, tokens), actions(),
-        h("details", {}, h("summary", {}, "JSON"), cut(json(event), "pre", 40))));
+      details.append(
+        h(
+          "div",
+          {},
+          h("p", { class: "muted" }, tokens),
+          actions(),
+          h("details", {}, h("summary", {}, "JSON"), cut(json(event), "pre", 40)),
+        ),
+      );
     }
     details.hidden = !details.hidden;
     toggle.setAttribute("aria-expanded", String(!details.hidden));
     details.scrollIntoView({ block: "nearest" });
   });
-  return h("article", { class: event.taken_back ? "message rewound" : "message", "data-role": isSummary ? "summary" : roleClass(role) },
-    h("header", {}, h("span", { class: "muted" }, `#${seq}`), h("b", { class: "role" }, isSummary ? "summary" : role),
-      h("span", { class: "muted tokens" }, tokens)),
-    h("div", { class: "body" },
+  return h(
+    "article",
+    { class: event.taken_back ? "message rewound" : "message", "data-role": isSummary ? "summary" : roleClass(role) },
+    h(
+      "header",
+      {},
+      h("span", { class: "muted" }, `#${seq}`),
+      h("b", { class: "role" }, isSummary ? "summary" : role),
+      h("span", { class: "muted tokens" }, tokens),
+    ),
+    h(
+      "div",
+      { class: "body" },
       h("span", { class: "chip if-rewound" }, "rewound"),
       event.metadata?.window?.pinned === true && h("span", { class: "chip" }, "pinned"),
       event.erased === true ? h("span", { class: "chip" }, "redacted") : blocks.map(draw),
       event.erased !== true && blocks.length === 0 && h("p", { class: "muted" }, "No content"),
-      INTERRUPTIONS.has(event.metadata?.interrupted) && h("span", { class: "chip", "data-level": "warn" }, INTERRUPTIONS.get(event.metadata.interrupted)),
-      metadata.length > 0 && h("p", { class: "about muted" }, chips(metadata)), footer),
-    h("time", { class: "muted", datetime: date }, time(date)), toggle, details);
+      INTERRUPTIONS.has(event.metadata?.interrupted) &&
+        h("span", { class: "chip", "data-level": "warn" }, INTERRUPTIONS.get(event.metadata.interrupted)),
+      metadata.length > 0 && h("p", { class: "about muted" }, chips(metadata)),
+      footer,
+    ),
+    h("time", { class: "muted", datetime: date }, time(date)),
+    toggle,
+    details,
+  );
 }
 
 function draw(block) {
-  const labelled = (label, ...content) => h("div", { class: `part ${block.kind}` }, h("span", { class: "label" }, label), content);
+  const labelled = (label, ...content) =>
+    h("div", { class: `part ${block.kind}` }, h("span", { class: "label" }, label), content);
   switch (block.kind) {
     case "text":
       return cut(block.text, "p");
@@ -82,8 +117,10 @@ function draw(block) {
     case "call":
       return labelled(["Calls ", h("b", {}, block.name)], cut(block.input, "pre", TOOL_LINES_MAX));
     case "result":
-      return labelled(block.failed ? h("b", { class: "problem" }, "Failed") : "Result",
-        ...block.blocks.map((each) => (each.kind === "text" ? cut(each.text, "pre", TOOL_LINES_MAX) : draw(each))));
+      return labelled(
+        block.failed ? h("b", { class: "problem" }, "Failed") : "Result",
+        ...block.blocks.map((each) => (each.kind === "text" ? cut(each.text, "pre", TOOL_LINES_MAX) : draw(each))),
+      );
     default:
       return labelled(block.name, cut(block.input, "pre", TOOL_LINES_MAX));
   }
@@ -92,7 +129,10 @@ function draw(block) {
 /** A text, folded if it is long. The direction of people's text is detected; JSON has none. */
 export function cut(text, tag, linesMax = LINES_MAX) {
   const shown = h(tag, { class: "text", dir: tag === "p" ? "auto" : null });
-  const beginning = text.split("\n", linesMax).join("\n").slice(0, linesMax * LINE_CHARS);
+  const beginning = text
+    .split("\n", linesMax)
+    .join("\n")
+    .slice(0, linesMax * LINE_CHARS);
   if (beginning.length === text.length) {
     shown.append(text);
     return shown;

@@ -25,13 +25,14 @@ export function blocksOf({ role, parts }) {
 /** One line that stands for a message in a list. */
 export function gist(event) {
   if (event.erased === true) return "(redacted)";
-  const line = (block) => ({
-    text: () => block.text,
-    file: () => `[${block.text}]`,
-    image: () => "[image]",
-    call: () => `calls ${block.name}`,
-    result: () => block.blocks.map(line).join(" "),
-  })[block.kind]?.() ?? "";
+  const line = (block) =>
+    ({
+      text: () => block.text,
+      file: () => `[${block.text}]`,
+      image: () => "[image]",
+      call: () => `calls ${block.name}`,
+      result: () => block.blocks.map(line).join(" "),
+    })[block.kind]?.() ?? "";
   return blocksOf(event).map(line).join(" ").trim().slice(0, 300);
 }
 
@@ -51,7 +52,9 @@ function read(part) {
   if (/thinking|reasoning/.test(type) || part.thought === true) return [{ kind: "reasoning", text: reasoningOf(part) }];
   const said = text(part.text, part.refusal);
   if (said !== undefined) return [{ kind: "text", text: said }];
-  return tool(type, part) ?? media(type, part) ?? [{ kind: "other", name: type, input: json({ ...part, type: undefined }) }];
+  return (
+    tool(type, part) ?? media(type, part) ?? [{ kind: "other", name: type, input: json({ ...part, type: undefined }) }]
+  );
 }
 
 /** Parts inside a tool result of Bedrock have no `type`, only the one field that holds their content. */
@@ -66,14 +69,23 @@ function reasoningOf(part) {
 }
 
 function tool(type, part) {
-  const result = part.functionResponse ?? part.function_response ?? part.toolResult
-    ?? (/tool[_-]result$|_call_output$/.test(type) ? part : undefined);
+  const result =
+    part.functionResponse ??
+    part.function_response ??
+    part.toolResult ??
+    (/tool[_-]result$|_call_output$/.test(type) ? part : undefined);
   if (result) {
-    const output = result.content ?? result.output?.value ?? result.output ?? result.response ?? result.result ?? result.payload;
+    const output =
+      result.content ?? result.output?.value ?? result.output ?? result.response ?? result.result ?? result.payload;
     return [resultOf(output, result.is_error === true || result.status === "error")];
   }
-  const call = part.function ?? part.custom ?? part.functionCall ?? part.function_call ?? part.toolUse
-    ?? (/tool|function_call/.test(type) ? part : undefined);
+  const call =
+    part.function ??
+    part.custom ??
+    part.functionCall ??
+    part.function_call ??
+    part.toolUse ??
+    (/tool|function_call/.test(type) ? part : undefined);
   // The AI SDK's UI messages have the tool's name in the type, and the result in the same part.
   const name = call && text(call.name, call.toolName, type.match(/^tool-(?!approval-|call$)(.+)/)?.[1]);
   if (!name) return undefined;
@@ -86,9 +98,10 @@ function tool(type, part) {
 function resultOf(output, failed) {
   // A list may also be the tool's own data, which is shown whole.
   const isPart = (each) => typeof each === "object" && each !== null && RESULT_PART.test(typeOf(each));
-  const blocks = Array.isArray(output) && output.length > 0 && output.every(isPart)
-    ? output.flatMap(read)
-    : [{ kind: "text", text: text(output) ?? json(output ?? null) }];
+  const blocks =
+    Array.isArray(output) && output.length > 0 && output.every(isPart)
+      ? output.flatMap(read)
+      : [{ kind: "text", text: text(output) ?? json(output ?? null) }];
   return { kind: "result", blocks, failed };
 }
 
@@ -97,8 +110,20 @@ function media(type, part) {
   if (!MEDIA.test(type)) return undefined;
   const file = typeof part[type] === "object" && part[type] !== null ? part[type] : part;
   const { source } = file;
-  const content = text(source?.data, source?.bytes, source?.url, file.url, file.image_url, file.data, file.image,
-    file.file_data, file.file_url, file.fileUri, file.file_uri, file.result);
+  const content = text(
+    source?.data,
+    source?.bytes,
+    source?.url,
+    file.url,
+    file.image_url,
+    file.data,
+    file.image,
+    file.file_data,
+    file.file_url,
+    file.fileUri,
+    file.file_uri,
+    file.result,
+  );
   if (content === undefined) return undefined;
   const data = content.replace(DATA_URL, "");
   const isInline = BASE64.test(data);

@@ -31,8 +31,9 @@ export function openReplies(id, signal) {
   (async () => {
     while (!signal.aborted && !isOver) {
       // The log next to this element reports errors.
-      await follow(id, { includeEvents: "false", replies: "true", as: "text" }, signal, () => {}, onFrame)
-        .catch((error) => (isOver = error.status >= 400 && error.status < 500));
+      await follow(id, { includeEvents: "false", replies: "true", as: "text" }, signal, () => {}, onFrame).catch(
+        (error) => (isOver = error.status >= 400 && error.status < 500),
+      );
       // The next connection begins each reply again.
       [...open.keys()].forEach(forget);
       await pause(AGAIN_MS, signal);
@@ -45,9 +46,13 @@ function growing(id, reply) {
   const text = h("p", { class: "text", dir: "auto" });
   const body = h("div", { class: "body" }, text);
   const stop = () => stopReply(id, reply).catch((error) => body.append(problem(error)));
-  const element = h("article", { class: "message", "data-role": "assistant", "aria-busy": "true" },
+  const element = h(
+    "article",
+    { class: "message", "data-role": "assistant", "aria-busy": "true" },
     h("header", {}, h("b", { class: "role" }, "assistant"), h("span", { class: "muted", title: reply }, "replying")),
-    body, h("button", { type: "button", class: "stop", onclick: stop }, "Stop"));
+    body,
+    h("button", { type: "button", class: "stop", onclick: stop }, "Stop"),
+  );
   const all = [];
   const add = ({ chunks, replaced }) => {
     for (const chunk of chunks) all.push(chunk);

@@ -19,7 +19,11 @@ export interface Branches<Message> {
  * Takes one request for each branch. A tree has each ID once, so it lacks messages without an ID, and a branch ends where
  * it repeats one, as after an edit under the same ID.
  */
-export async function branches<Message = any>(client: Fastpaca, id: string, { media }: Pick<ShowOptions, "media"> = {}): Promise<Branches<Message>> {
+export async function branches<Message = any>(
+  client: Fastpaca,
+  id: string,
+  { media }: Pick<ShowOptions, "media"> = {},
+): Promise<Branches<Message>> {
   const messages: Branches<Message>["messages"] = [];
   const [ids, seqs] = [new Set<string>(), new Set<number>()];
 
@@ -30,11 +34,18 @@ export async function branches<Message = any>(client: Fastpaca, id: string, { me
     const events = read.events.slice(read.events.findIndex(({ message }) => message.id === parentId) + 1);
     const repeated = events.findIndex(({ message }) => ids.has(message.id));
     const line = repeated < 0 ? events : events.slice(0, repeated);
-    const shown = new Set(line.filter((event) => isShown(event) && event.message.id && !ids.has(event.message.id) && ids.add(event.message.id)));
+    const shown = new Set(
+      line.filter(
+        (event) => isShown(event) && event.message.id && !ids.has(event.message.id) && ids.add(event.message.id),
+      ),
+    );
     for (const event of line) {
       const { seq: own, versions = [] } = event;
       const isUnread = (seq: number) => seq !== own && !seqs.has(seq);
-      const [older, newer] = [versions.slice(0, versions.indexOf(own)).filter(isUnread), versions.slice(versions.indexOf(own)).filter(isUnread)];
+      const [older, newer] = [
+        versions.slice(0, versions.indexOf(own)).filter(isUnread),
+        versions.slice(versions.indexOf(own)).filter(isUnread),
+      ];
       for (const seq of versions) seqs.add(seq);
       const parent = parentId;
       for (const seq of older) await add(parent, seq);

@@ -13,7 +13,10 @@ const LOOKBACK_BLOCKS = 20;
 const FIELDS = { anthropic: "cacheControl", bedrock: "cachePoint" };
 
 type Mark = Record<string, object>;
-export interface Holder { type?: string; providerOptions?: ModelMessage["providerOptions"] }
+export interface Holder {
+  type?: string;
+  providerOptions?: ModelMessage["providerOptions"];
+}
 
 /**
  * Moves the breakpoint at the end of the window to the end of the messages.
@@ -22,7 +25,12 @@ export interface Holder { type?: string; providerOptions?: ModelMessage["provide
  * @param previousEnd The position of the previous request's last message.
  * @param others The instructions and tools, whose breakpoints count too.
  */
-export function withBreakpoints(given: ModelMessage[], windowEnd: number, previousEnd: number, others: Holder[]): ModelMessage[] {
+export function withBreakpoints(
+  given: ModelMessage[],
+  windowEnd: number,
+  previousEnd: number,
+  others: Holder[],
+): ModelMessage[] {
   const mark = markOf(given[windowEnd]);
   if (mark === undefined) return given;
   const messages = [...given];
@@ -43,7 +51,9 @@ export function withBreakpoints(given: ModelMessage[], windowEnd: number, previo
 
 /** Whether a message, a part or a tool has a breakpoint for any provider. */
 export function hasMark({ providerOptions = {} }: Holder): boolean {
-  return Object.values(providerOptions).some((options) => options?.cacheControl ?? options?.cache_control ?? options?.cachePoint);
+  return Object.values(providerOptions).some(
+    (options) => options?.cacheControl ?? options?.cache_control ?? options?.cachePoint,
+  );
 }
 
 /**
@@ -51,7 +61,10 @@ export function hasMark({ providerOptions = {} }: Holder): boolean {
  * message to each of its results, so one with several has it on the last.
  */
 function holderIn(message: ModelMessage): Holder {
-  const results = message.role === "tool" && message.content.length > 1 ? message.content.filter(({ type }) => type === "tool-result") : [];
+  const results =
+    message.role === "tool" && message.content.length > 1
+      ? message.content.filter(({ type }) => type === "tool-result")
+      : [];
   return partsOf(message).filter(hasMark).at(-1) ?? results.at(-1) ?? message;
 }
 
@@ -66,5 +79,7 @@ function markOf(message: ModelMessage, value = (field: unknown) => field): Mark 
 /** Without a `mark`, removes the one that the message has. */
 function withMark(message: ModelMessage, mark = markOf(message, () => undefined) ?? {}): ModelMessage {
   const holder = holderIn(message);
-  return holder === message ? withProviderOptions(message, mark) : withEachPart(message, (part) => (part === holder ? withProviderOptions(part, mark) : part));
+  return holder === message
+    ? withProviderOptions(message, mark)
+    : withEachPart(message, (part) => (part === holder ? withProviderOptions(part, mark) : part));
 }

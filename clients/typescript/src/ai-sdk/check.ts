@@ -8,29 +8,50 @@ import { callsOf, UIMessage } from "./message.js";
 import { partsOf } from "./parts.js";
 
 /** The message that a reply answers or continues, and the version at which the transcript ends with it. */
-export interface Newest { version: number; seq: number; message: UIMessage }
+export interface Newest {
+  version: number;
+  seq: number;
+  message: UIMessage;
+}
 
 /** `explained` reads the same window with the server's reasons. That is necessary only if something is missing. */
-export async function checkWindow(window: NextRequest, { version, seq, message }: Newest, explained: () => Promise<NextRequest>): Promise<void> {
+export async function checkWindow(
+  window: NextRequest,
+  { version, seq, message }: Newest,
+  explained: () => Promise<NextRequest>,
+): Promise<void> {
   const { messages } = window.request;
   // At another version, the message may have been rewound or redacted.
-  if (window.version !== version || (message.role === "user" ? hasTexts(messages, message) : hasResults(messages, message))) return;
+  if (
+    window.version !== version ||
+    (message.role === "user" ? hasTexts(messages, message) : hasResults(messages, message))
+  )
+    return;
   const { cut_seq, left_out = [], notes = [] } = await explained();
-  if (cut_seq > seq || left_out.some(({ from_seq, to_seq }) => from_seq <= seq && seq <= to_seq) || notes.some((note) => note.seq === seq)) return;
+  if (
+    cut_seq > seq ||
+    left_out.some(({ from_seq, to_seq }) => from_seq <= seq && seq <= to_seq) ||
+    notes.some((note) => note.seq === seq)
+  )
+    return;
   throw lost(message.role === "user" ? "the newest user message" : "the results of the continued message");
 }
 
 /** The results of a run's finished steps, which no window has yet. */
 export function checkSteps(messages: ModelMessage[], steps: Pick<StepResult<ToolSet>, "content">[]): void {
   const sent = new Set(resultIds(messages));
-  const missing = steps.flatMap(({ content }) => content).filter((part) => part.type === "tool-result").find(({ toolCallId }) => !sent.has(toolCallId));
+  const missing = steps
+    .flatMap(({ content }) => content)
+    .filter((part) => part.type === "tool-result")
+    .find(({ toolCallId }) => !sent.has(toolCallId));
   if (missing) throw lost(`the result of the call ${missing.toolCallId}`);
 }
 
 function hasTexts(messages: ModelMessage[], { parts }: UIMessage): boolean {
   const content = messages.filter(({ role }) => role === "user").at(-1)?.content;
   if (content === undefined) return false;
-  const sent = typeof content === "string" ? content : content.map((part) => (part.type === "text" ? part.text : "")).join("\n");
+  const sent =
+    typeof content === "string" ? content : content.map((part) => (part.type === "text" ? part.text : "")).join("\n");
   return parts.every(({ type, text }) => type !== "text" || sent.includes(JSON.parse(encode(text)).trim()));
 }
 

@@ -6,18 +6,30 @@ import { base64 } from "../json.js";
 import type { Part } from "../types.js";
 import { withoutWindow } from "./metadata.js";
 
-export interface UIMessage { id: string; role: string; parts: Part[]; metadata?: any }
+export interface UIMessage {
+  id: string;
+  role: string;
+  parts: Part[];
+  metadata?: any;
+}
 
 export function invalid(message: string): Refused {
   return new Refused(400, "invalid_request", message);
 }
 
 /** As the option of `convertToModelMessages`: a text or a file for the model, or nothing. */
-export type ConvertDataPart = (part: any) => { type: "text"; text: string } | { type: "file"; data: unknown; mediaType: string; filename?: string } | undefined;
+export type ConvertDataPart = (
+  part: any,
+) => { type: "text"; text: string } | { type: "file"; data: unknown; mediaType: string; filename?: string } | undefined;
 
 export function userMessage({ id, role, parts, metadata }: UIMessage, convert?: ConvertDataPart): UIMessage {
   const taken = parts.filter((part) => !isConverted(part)).map((part) => userPart(Object(part)));
-  return { id, role, metadata: withoutWindow(metadata), parts: taken.flatMap((part) => [part, ...converted(part, convert)]) };
+  return {
+    id,
+    role,
+    metadata: withoutWindow(metadata),
+    parts: taken.flatMap((part) => [part, ...converted(part, convert)]),
+  };
 }
 
 /** The result is stored after its data part, so that windows count it and summaries have it. No page gets it. */
@@ -25,7 +37,15 @@ function converted(part: Part, convert?: ConvertDataPart): Part[] {
   const result = part.type.startsWith("data-") ? convert?.(part) : undefined;
   if (result == null) return [];
   if (result.type === "text") return [{ type: "text", text: result.text, converted: true }];
-  return [{ type: "file", mediaType: result.mediaType, filename: result.filename, url: urlOf(result.data, result.mediaType), converted: true }];
+  return [
+    {
+      type: "file",
+      mediaType: result.mediaType,
+      filename: result.filename,
+      url: urlOf(result.data, result.mediaType),
+      converted: true,
+    },
+  ];
 }
 
 function urlOf(data: any, mediaType: string): string {
@@ -42,7 +62,8 @@ export function isConverted(part: Part): boolean {
 
 function userPart({ type, text, url, mediaType, filename, providerReference, providerMetadata, id, data }: Part): Part {
   if (type === "text" && typeof text === "string") return { type, text, providerMetadata };
-  if (type === "file" && typeof url === "string") return { type, url, mediaType, filename, providerReference, providerMetadata };
+  if (type === "file" && typeof url === "string")
+    return { type, url, mediaType, filename, providerReference, providerMetadata };
   if (typeof type === "string" && type.startsWith("data-")) return { type, id, data };
   throw invalid("a user message may have only text, file and data parts");
 }
@@ -72,9 +93,11 @@ function withApproval(call: Part, response: Part): Part {
 }
 
 function withResult(call: Part, { state, output, errorText }: Part): Part {
-  const isOpen = call.state === "input-available" || (call.state === "approval-responded" && Object(call.approval).approved);
+  const isOpen =
+    call.state === "input-available" || (call.state === "approval-responded" && Object(call.approval).approved);
   // A page cancels an approval that the user has ignored.
-  if (call.state === "approval-requested" && state === "output-error") return { ...call, state, approval: undefined, errorText: String(errorText) };
+  if (call.state === "approval-requested" && state === "output-error")
+    return { ...call, state, approval: undefined, errorText: String(errorText) };
   if (!isOpen || call.providerExecuted) return call;
   if (state === "output-available") return { ...call, state, output: output ?? null };
   return state === "output-error" ? { ...call, state, errorText: String(errorText) } : call;

@@ -2,7 +2,11 @@
 
 import type { Chunk } from "./stream.js";
 
-export interface WindowFields { receipt?: string; billed_tokens?: number; reserved_tokens?: number }
+export interface WindowFields {
+  receipt?: string;
+  billed_tokens?: number;
+  reserved_tokens?: number;
+}
 
 const FIELDS = ["pinned", "receipt", "billed_tokens", "reserved_tokens"];
 
@@ -18,7 +22,10 @@ export function withoutWindow(metadata: any): any {
 }
 
 /** Adds the fields to the message as soon as they are known, so that a reply that is stopped later has them too. */
-export async function* withWindow(chunks: AsyncIterable<Chunk>, fieldsBefore: (chunk: Chunk) => WindowFields): AsyncGenerator<Chunk> {
+export async function* withWindow(
+  chunks: AsyncIterable<Chunk>,
+  fieldsBefore: (chunk: Chunk) => WindowFields,
+): AsyncGenerator<Chunk> {
   let written = "{}";
   for await (const chunk of chunks) {
     const window = fieldsBefore(chunk);

@@ -19,11 +19,18 @@ export interface Recovery {
 export async function withRetry(given: LanguageModel, { report, refit }: Recovery): Promise<Model> {
   // Loaded only if necessary, so that ordinary steps depend on none of the SDK's internals.
   const sdk = () => import("ai/internal");
-  const model = Object(given).specificationVersion === "v4" ? given as Model : (await sdk()).resolveLanguageModel(given);
+  const model =
+    Object(given).specificationVersion === "v4" ? (given as Model) : (await sdk()).resolveLanguageModel(given);
   const shorter = async (abortSignal?: AbortSignal) => {
     const [{ system: instructions, messages }, supportedUrls] = [await refit(), await model.supportedUrls];
     const provider = model.provider.split(".")[0];
-    return (await sdk()).convertToLanguageModelPrompt({ prompt: { instructions, messages }, supportedUrls, download: undefined, abortSignal, provider });
+    return (await sdk()).convertToLanguageModelPrompt({
+      prompt: { instructions, messages },
+      supportedUrls,
+      download: undefined,
+      abortSignal,
+      provider,
+    });
   };
   // The SDK repeats a call after other errors, such as a 429, with the prompt that it knows.
   let prompt: ModelCall["prompt"] | undefined;

@@ -24,7 +24,17 @@ export interface History<Message> {
   /** With `limit`, if there are older messages. */
   cursor?: number;
   /** What the server knows about each message, by its ID. `metadata` has the patched keys. */
-  details: Record<string, { seq: number; created_at: string; finish_reason?: string; versions?: number[]; next_versions?: number[]; metadata?: Metadata }>;
+  details: Record<
+    string,
+    {
+      seq: number;
+      created_at: string;
+      finish_reason?: string;
+      versions?: number[];
+      next_versions?: number[];
+      metadata?: Metadata;
+    }
+  >;
 }
 
 export interface HistoryOptions extends ShowOptions {
@@ -35,13 +45,22 @@ export interface HistoryOptions extends ShowOptions {
 }
 
 /** The messages of a page, as they were when it showed them. */
-export async function history<Message = any>(client: Fastpaca, id: string, options: HistoryOptions = {}): Promise<History<Message>> {
+export async function history<Message = any>(
+  client: Fastpaca,
+  id: string,
+  options: HistoryOptions = {},
+): Promise<History<Message>> {
   try {
     const version = await versionOf(client, id);
     const { events, cursor } = await readEvents(client, id, 1, options);
     const shown = events.filter(isShown);
     const details = shown.filter(({ message }) => message.id).map((event) => [event.message.id, detailsOf(event)]);
-    return { messages: shown.map(asShown) as Message[], version, details: Object.fromEntries(details), ...(cursor && { cursor }) };
+    return {
+      messages: shown.map(asShown) as Message[],
+      version,
+      details: Object.fromEntries(details),
+      ...(cursor && { cursor }),
+    };
   } catch (error) {
     if (isRefused(error, "not_found")) return { messages: [], version: 0, details: {} };
     throw error;
@@ -50,14 +69,22 @@ export async function history<Message = any>(client: Fastpaca, id: string, optio
 
 /** Read it before the events, so that a reply that ends in between is replayed rather than missed. A share token gets 0. */
 export function versionOf(client: Fastpaca, id: string): Promise<number> {
-  return client.get(id).then(({ version }) => version, (error) => (isRefused(error, "forbidden") ? 0 : Promise.reject(error)));
+  return client.get(id).then(
+    ({ version }) => version,
+    (error) => (isRefused(error, "forbidden") ? 0 : Promise.reject(error)),
+  );
 }
 
 /** The newest events from a seq on, oldest first, and the cursor for those before them. */
-export async function readEvents(client: Fastpaca, id: string, fromSeq: number, options: HistoryOptions): Promise<{ events: Event[]; cursor?: number }> {
+export async function readEvents(
+  client: Fastpaca,
+  id: string,
+  fromSeq: number,
+  options: HistoryOptions,
+): Promise<{ events: Event[]; cursor?: number }> {
   let [events, cursor]: [Event[], number?] = [[]];
   for await (const page of client.eventPages<Event>(id, fromSeq, undefined, { ...options, ...NEWEST_FIRST })) {
-    [events, cursor] = [events.concat(page.events), page.has_more ? page.next_cursor ?? undefined : undefined];
+    [events, cursor] = [events.concat(page.events), page.has_more ? (page.next_cursor ?? undefined) : undefined];
   }
   if (options.media === "link") for (const event of events) await restoreOwnData(client, id, event, options.branch);
   return { events: events.reverse(), cursor };
@@ -68,13 +95,29 @@ async function restoreOwnData(client: Fastpaca, id: string, { seq, message }: Ev
   const isChanged = (part: Part) => !part.type.endsWith("file") && hasSignedLinks([part]);
   if (!message.parts?.some(isChanged)) return;
   for await (const inline of client.events<Event>(id, seq, seq, { format: "ai-sdk", branch })) {
-    if (!inline.erased) message.parts = message.parts.map((part, at) => (isChanged(part) ? inline.message.parts[at] : part));
+    if (!inline.erased)
+      message.parts = message.parts.map((part, at) => (isChanged(part) ? inline.message.parts[at] : part));
   }
 }
 
-function detailsOf({ seq, message, versions, next_versions, metadata, inserted_at, created_at = inserted_at }: Event): History<unknown>["details"][string] {
+function detailsOf({
+  seq,
+  message,
+  versions,
+  next_versions,
+  metadata,
+  inserted_at,
+  created_at = inserted_at,
+}: Event): History<unknown>["details"][string] {
   const finish_reason = finishReasonOf(message);
-  return { seq, created_at, ...(finish_reason && { finish_reason }), ...(versions && { versions }), ...(next_versions && { next_versions }), ...(metadata && { metadata }) };
+  return {
+    seq,
+    created_at,
+    ...(finish_reason && { finish_reason }),
+    ...(versions && { versions }),
+    ...(next_versions && { next_versions }),
+    ...(metadata && { metadata }),
+  };
 }
 
 function finishReasonOf({ role, metadata }: UIMessage): string | undefined {
@@ -83,19 +126,25 @@ function finishReasonOf({ role, metadata }: UIMessage): string | undefined {
 
 export function asShown({ message }: Event): UIMessage {
   removeServerFields(message, Boolean(finishReasonOf(message)));
-  return { ...message, parts: message.parts?.filter((part) => !isConverted(part)) ?? textParts(Object(message).content) };
+  return {
+    ...message,
+    parts: message.parts?.filter((part) => !isConverted(part)) ?? textParts(Object(message).content),
+  };
 }
 
 /** The page never had these, so a reload must not show them. The server's report may also have the words of an error. */
 function removeServerFields(message: UIMessage, hasReport: boolean): void {
   if (hasReport) delete message.metadata.reply;
   message.metadata = withoutWindow(message.metadata);
-  if (message.metadata === undefined || (hasReport && Object.keys(message.metadata).length === 0)) delete message.metadata;
+  if (message.metadata === undefined || (hasReport && Object.keys(message.metadata).length === 0))
+    delete message.metadata;
 }
 
 /** What another writer has appended is a `ModelMessage`, but a page renders `parts`. */
 function textParts(content: string | Part[] = []): Part[] {
-  return typeof content === "string" ? [{ type: "text", text: content }] : content.filter(({ type }) => type === "text");
+  return typeof content === "string"
+    ? [{ type: "text", text: content }]
+    : content.filter(({ type }) => type === "text");
 }
 
 export function isShown({ erased, message }: FormattedEvent): boolean {
@@ -107,15 +156,22 @@ export function isShown({ erased, message }: FormattedEvent): boolean {
  * page's `history`, also a reply that has ended since. With the ID of the page's last message, or "" if it has none,
  * only a reply that belongs there.
  */
-export async function resume(client: Fastpaca, id: string, afterVersion?: number | string | null, lastMessageId?: string | null): Promise<Response> {
+export async function resume(
+  client: Fastpaca,
+  id: string,
+  afterVersion?: number | string | null,
+  lastMessageId?: string | null,
+): Promise<Response> {
   const connection = new AbortController();
   const chunks = withoutAutoSend(forPage(followed(client.http, id, afterVersion ?? undefined, connection.signal)));
   // Until there is a response, the page stays ready. So a reply whose route has failed does not block it.
   const first = await chunks.next();
-  const fits = !first.done && await belongsOnPage(client, id, first.value.messageId, afterVersion, lastMessageId).catch((error) => {
-    connection.abort();
-    throw error;
-  });
+  const fits =
+    !first.done &&
+    (await belongsOnPage(client, id, first.value.messageId, afterVersion, lastMessageId).catch((error) => {
+      connection.abort();
+      throw error;
+    }));
   if (!fits) {
     connection.abort();
     return new Response(null, { status: 204 });
@@ -126,16 +182,26 @@ export async function resume(client: Fastpaca, id: string, afterVersion?: number
     "x-accel-buffering": "no",
     "x-vercel-ai-ui-message-stream": "v1",
   };
-  return new Response(readable(asEvents(first.value, chunks), () => connection.abort()), { headers });
+  return new Response(
+    readable(asEvents(first.value, chunks), () => connection.abort()),
+    { headers },
+  );
 }
 
 /** A stream cannot carry the user message that another tab has sent, so its reply must not appear without that. */
-async function belongsOnPage(client: Fastpaca, id: string, messageId?: string, version?: number | string | null, last?: string | null): Promise<boolean> {
+async function belongsOnPage(
+  client: Fastpaca,
+  id: string,
+  messageId?: string,
+  version?: number | string | null,
+  last?: string | null,
+): Promise<boolean> {
   if (last == null && version == null) return true;
   if (last != null) {
     for await (const event of client.events<Event>(id, 1, undefined, { ...NEWEST_FIRST, limit: TAIL_MAX })) {
       const { message } = event;
-      if (isShown(event) && message.id && message.id !== messageId && message.role !== "system") return [message.id, messageId].includes(last);
+      if (isShown(event) && message.id && message.id !== messageId && message.role !== "system")
+        return [message.id, messageId].includes(last);
     }
     return last === messageId;
   }

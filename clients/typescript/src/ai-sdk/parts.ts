@@ -10,6 +10,11 @@ export function partsOf({ content }: ModelMessage): ModelPart[] {
 }
 
 /** A copy of a message, with any number of parts in place of each. */
-export function withEachPart(message: ModelMessage, change: (part: ModelPart) => ModelPart | ModelPart[]): ModelMessage {
-  return Array.isArray(message.content) ? { ...message, content: partsOf(message).flatMap(change) } as ModelMessage : message;
+export function withEachPart(
+  message: ModelMessage,
+  change: (part: ModelPart) => ModelPart | ModelPart[],
+): ModelMessage {
+  return Array.isArray(message.content)
+    ? ({ ...message, content: partsOf(message).flatMap(change) } as ModelMessage)
+    : message;
 }

@@ -28,14 +28,18 @@ export class MessageReceipt {
   private hasChanged = false;
 
   /** A `continued` message keeps the receipt and the bill of its own first step. */
-  constructor(private readonly sent: (chunk: Chunk) => Sent, private readonly continued?: UIMessage) {}
+  constructor(
+    private readonly sent: (chunk: Chunk) => Sent,
+    private readonly continued?: UIMessage,
+  ) {}
 
   fieldsBefore(chunk: Chunk): WindowFields {
     const { type, toolCallId, output, errorText } = chunk;
     if (type === "tool-output-available") this.results.set(toolCallId, output);
     if (type === "tool-output-error" || type === "tool-input-error") this.results.set(toolCallId, errorText);
     const sent = this.sent(chunk);
-    if (type === "reasoning-start" && sent.first.receipt !== undefined) this.hasChanged ||= sent.hasChanged || !this.willRepeat(sent);
+    if (type === "reasoning-start" && sent.first.receipt !== undefined)
+      this.hasChanged ||= sent.hasChanged || !this.willRepeat(sent);
     return { ...(this.continued ? {} : sent.first), ...(this.hasChanged && { receipt: CHANGED }) };
   }
 
@@ -44,8 +48,12 @@ export class MessageReceipt {
     const turn = messages.slice(messages.map(({ role }) => role).lastIndexOf("user") + 1).flatMap(partsOf);
     const isReasoning = ({ type }: { type: string }) => type === "reasoning";
     if (this.continued?.parts.some(isReasoning) && !turn.some(isReasoning)) return false;
-    const calls = turn.flatMap((part) => (part.type === "tool-call" && !part.providerExecuted ? [part.toolCallId] : []));
-    const results = turn.filter((part) => part.type === "tool-result").filter(({ toolCallId }) => calls.includes(toolCallId));
+    const calls = turn.flatMap((part) =>
+      part.type === "tool-call" && !part.providerExecuted ? [part.toolCallId] : [],
+    );
+    const results = turn
+      .filter((part) => part.type === "tool-result")
+      .filter(({ toolCallId }) => calls.includes(toolCallId));
     return results.every((result, at) => result.toolCallId === calls[at] && this.isStored(result, tools));
   }
 
@@ -53,6 +61,10 @@ export class MessageReceipt {
   private isStored({ toolCallId, toolName, output }: ToolResultPart, tools: Tools = {}): boolean {
     if (output.type === "execution-denied") return false;
     const isConverted = Object(tools[toolName]).toModelOutput && !output.type.startsWith("error");
-    return isConverted || !this.results.has(toolCallId) || JSON.stringify(output.value) === JSON.stringify(this.results.get(toolCallId) ?? null);
+    return (
+      isConverted ||
+      !this.results.has(toolCallId) ||
+      JSON.stringify(output.value) === JSON.stringify(this.results.get(toolCallId) ?? null)
+    );
   }
 }

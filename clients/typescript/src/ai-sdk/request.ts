@@ -22,9 +22,17 @@ export interface Prompt {
 }
 
 /** A window whose `request` is as the model must get it. */
-export async function readWindow(client: Fastpaca, id: string, query: RequestOptions, newest: Stored, tools?: Tools): Promise<NextRequest> {
+export async function readWindow(
+  client: Fastpaca,
+  id: string,
+  query: RequestOptions,
+  newest: Stored,
+  tools?: Tools,
+): Promise<NextRequest> {
   const window = await readChanges(client, id, query);
-  await checkWindow(window, newest, () => client.window(id, { ...query, format: "ai-sdk", at_version: window.version, explain: true }));
+  await checkWindow(window, newest, () =>
+    client.window(id, { ...query, format: "ai-sdk", at_version: window.version, explain: true }),
+  );
   const parts: any[] = window.request.messages.flatMap(({ content }: any) => (Array.isArray(content) ? content : []));
   if (tools) await applyToModelOutput(client, id, parts, tools, query.context_tokens !== undefined);
   if (newest.continues) await restoreApprovedIds(parts, storedCalls(client, id, newest.seq));
@@ -40,7 +48,10 @@ async function readChanges(client: Fastpaca, id: string, query: RequestOptions):
   if (next_delta === undefined) return window;
   const entries: (object | [number, number])[] = window.request.messages;
   const messages = entries.flatMap((entry) =>
-    (Array.isArray(entry) ? known.slice(entry[0], entry[0] + entry[1]) : { message: entry, characters: JSON.stringify(entry).length }));
+    Array.isArray(entry)
+      ? known.slice(entry[0], entry[0] + entry[1])
+      : { message: entry, characters: JSON.stringify(entry).length },
+  );
   client.recent.update(id, { window: { delta: next_delta, messages } });
   return { ...window, request: { ...window.request, messages: messages.map(({ message }) => copy(message)) } };
 }
@@ -55,7 +66,8 @@ export function promptOf(window: NextRequest, given?: Instructions): Prompt {
 }
 
 export function shortenedUserMessages({ request }: NextRequest): number {
-  return request.messages.filter(({ role, content }: any) => role === "user" && SHORTENED.test(JSON.stringify(content))).length;
+  return request.messages.filter(({ role, content }: any) => role === "user" && SHORTENED.test(JSON.stringify(content)))
+    .length;
 }
 
 /** The tool calls of the transcript, or of one event, newest first. */
@@ -75,16 +87,31 @@ async function* storedCalls(client: Fastpaca, id: string, seq?: number): AsyncGe
 /** Whether a result in the request may be that of a stored call. The server adds a number to an ID that recurs. */
 function isResultOf({ toolName, toolCallId }: any, call: Part): boolean {
   const id = call.toolCallId as string;
-  return toolName === (call.toolName ?? call.type.slice("tool-".length)) && toolCallId.startsWith(id) && /^(_\d+)*$/.test(toolCallId.slice(id.length));
+  return (
+    toolName === (call.toolName ?? call.type.slice("tool-".length)) &&
+    toolCallId.startsWith(id) &&
+    /^(_\d+)*$/.test(toolCallId.slice(id.length))
+  );
 }
 
 /** The window may have only a part of an output, so the whole comes from the log. */
-async function applyToModelOutput(client: Fastpaca, id: string, parts: any[], tools: Tools, isFitted: boolean): Promise<void> {
-  const results = parts.filter(({ type, toolName, output }) =>
-    type === "tool-result" && ["text", "json"].includes(output.type) && Object(tools[toolName]).toModelOutput);
+async function applyToModelOutput(
+  client: Fastpaca,
+  id: string,
+  parts: any[],
+  tools: Tools,
+  isFitted: boolean,
+): Promise<void> {
+  const results = parts.filter(
+    ({ type, toolName, output }) =>
+      type === "tool-result" && ["text", "json"].includes(output.type) && Object(tools[toolName]).toModelOutput,
+  );
   if (results.length === 0) return;
   const [known, keys] = [client.recent.get(id).calls, keysOf(results, parts)];
-  const calls = await findCalls(results.filter((result) => !known?.has(keys.get(result) ?? "")), storedCalls(client, id));
+  const calls = await findCalls(
+    results.filter((result) => !known?.has(keys.get(result) ?? "")),
+    storedCalls(client, id),
+  );
   for (const [result, key] of keys) if (known?.has(key)) calls.set(result, known.get(key)!);
   client.recent.update(id, { calls: new Map([...keys].map(([result, key]) => [key, calls.get(result) ?? ""])) });
 
@@ -93,7 +120,11 @@ async function applyToModelOutput(client: Fastpaca, id: string, parts: any[], to
     const call = JSON.parse(json);
     const [wasWhole, length] = [isWhole(result, call), result.output.value?.length];
     const converted = await Object(tools[result.toolName]).toModelOutput(call);
-    result.output = wasWhole ? converted : isFitted && length <= CUT_CHARACTERS_MAX ? cutOutput(converted) : cutTo(length, converted);
+    result.output = wasWhole
+      ? converted
+      : isFitted && length <= CUT_CHARACTERS_MAX
+        ? cutOutput(converted)
+        : cutTo(length, converted);
   }
 }
 
@@ -101,9 +132,18 @@ async function applyToModelOutput(client: Fastpaca, id: string, parts: any[], to
 function keysOf(results: any[], parts: any[]): Map<object, string> {
   const calls = new Map(parts.filter(({ type }) => type === "tool-call").map((call) => [call.toolCallId, call]));
   const unnumbered = (id: string) => id.replace(/_\d+$/, "");
-  const recurring = new Set([...calls.keys()].filter((id) => unnumbered(id) !== id && calls.has(unnumbered(id))).flatMap((id) => [id, unnumbered(id)]));
+  const recurring = new Set(
+    [...calls.keys()]
+      .filter((id) => unnumbered(id) !== id && calls.has(unnumbered(id)))
+      .flatMap((id) => [id, unnumbered(id)]),
+  );
   const named = results.filter(({ toolCallId }) => !recurring.has(toolCallId));
-  return new Map(named.map((result) => [result, JSON.stringify([result.toolName, result.toolCallId, calls.get(result.toolCallId)?.input, result.output])]));
+  return new Map(
+    named.map((result) => [
+      result,
+      JSON.stringify([result.toolName, result.toolCallId, calls.get(result.toolCallId)?.input, result.output]),
+    ]),
+  );
 }
 
 /** The arguments of `toModelOutput` for each result, as JSON. The log is read only as far as necessary. */
@@ -113,7 +153,9 @@ async function findCalls(results: any[], calls: AsyncGenerator<Part>): Promise<M
   const isShortened = (result: any) => result.output.type === "text" && SHORTENED.test(result.output.value);
   for await (const call of calls) {
     if (call.state !== "output-available" || call.preliminary) continue;
-    const at = pending.findIndex((result) => isResultOf(result, call) && (isWhole(result, call) || isShortened(result)));
+    const at = pending.findIndex(
+      (result) => isResultOf(result, call) && (isWhole(result, call) || isShortened(result)),
+    );
     if (at < 0) continue;
     const { toolCallId, input, output } = call;
     found.set(pending.splice(at, 1)[0], JSON.stringify({ toolCallId, input, output }));
@@ -128,13 +170,19 @@ function isWhole(result: any, { output = null }: Partial<Part>): boolean {
 
 /** Keeps the text of an output within the room that the window has for it. Files stay whole. */
 function cutTo(length: number, output: any): any {
-  const cut = (text: string, max: number) => (text.length > max ? `${text.slice(0, max).replace(/[\ud800-\udbff]$/, "")}\n[... omitted ...]` : text);
+  const cut = (text: string, max: number) =>
+    text.length > max ? `${text.slice(0, max).replace(/[\ud800-\udbff]$/, "")}\n[... omitted ...]` : text;
   if (output.type === "content") {
     const each = Math.floor(length / output.value.length);
-    return { ...output, value: output.value.map((part: any) => (part.type === "text" ? { ...part, text: cut(part.text, each) } : part)) };
+    return {
+      ...output,
+      value: output.value.map((part: any) => (part.type === "text" ? { ...part, text: cut(part.text, each) } : part)),
+    };
   }
   const text = typeof output.value === "string" ? output.value : JSON.stringify(output.value ?? null);
-  return text.length > length ? { ...output, type: output.type.replace("json", "text"), value: cut(text, length) } : output;
+  return text.length > length
+    ? { ...output, type: output.type.replace("json", "text"), value: cut(text, length) }
+    : output;
 }
 
 /** The SDK reports the result of an approved call under its ID in the request. So the older call gets the new name. */
@@ -152,8 +200,12 @@ async function restoreApprovedIds(parts: any[], calls: AsyncGenerator<Part>): Pr
 
 /** If a user message follows a denial, the SDK never processes that. The model must still learn the reason. */
 function explainDenials(parts: any[]): void {
-  const approvalOf = new Map(parts.filter(({ type }) => type === "tool-approval-request").map((part) => [part.toolCallId, part.approvalId]));
-  const responses = new Map(parts.filter(({ type }) => type === "tool-approval-response").map((part) => [part.approvalId, part]));
+  const approvalOf = new Map(
+    parts.filter(({ type }) => type === "tool-approval-request").map((part) => [part.toolCallId, part.approvalId]),
+  );
+  const responses = new Map(
+    parts.filter(({ type }) => type === "tool-approval-response").map((part) => [part.approvalId, part]),
+  );
   for (const result of parts.filter(({ type }) => type === "tool-result")) {
     const response = responses.get(approvalOf.get(result.toolCallId));
     if (response?.approved === false) result.output = { type: "execution-denied", reason: response.reason };

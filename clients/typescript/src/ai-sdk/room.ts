@@ -47,7 +47,11 @@ function blocksOf(given: string | ModelMessage): object[] {
   const message: ModelMessage = typeof given === "string" ? { role: "system", content: given } : given;
   const holders: Holder[] = [message, ...partsOf(message)];
   const [content, marks] = [contentOf([message]).text, holders.filter(hasMark)];
-  const blocks = marks.map(({ providerOptions }, at) => ({ role: "system", content: at === 0 ? content : "", providerOptions }));
+  const blocks = marks.map(({ providerOptions }, at) => ({
+    role: "system",
+    content: at === 0 ? content : "",
+    providerOptions,
+  }));
   return blocks.length > 0 || content === "" ? blocks : [{ role: "system", content }];
 }
 
@@ -68,7 +72,10 @@ function piecesOf(part: any): (string | undefined)[] {
   return [toolName + toolCallId + (typeof value === "string" ? value : JSON.stringify(value))];
 }
 
-async function describe({ type, id, args, description, inputSchema, inputExamples, providerOptions }: any, setting?: object): Promise<object> {
+async function describe(
+  { type, id, args, description, inputSchema, inputExamples, providerOptions }: any,
+  setting?: object,
+): Promise<object> {
   if (type === "provider") return { type, id, args, providerOptions };
   return {
     description: typeof description === "function" ? setting && description(setting) : description,
@@ -90,11 +97,28 @@ function outline(schema: any, parents: unknown[]): object | undefined {
   if (definition === undefined || parents.includes(schema)) return undefined;
   const child = (each: unknown) => outline(each, [...parents, schema]);
   const { description } = schema;
-  const { innerType, schema: refined, in: piped, shape, element, type, valueType, values, entries, options } = definition;
+  const {
+    innerType,
+    schema: refined,
+    in: piped,
+    shape,
+    element,
+    type,
+    valueType,
+    values,
+    entries,
+    options,
+  } = definition;
   const wrapped = child(innerType ?? refined ?? piped);
   if (wrapped) return { ...wrapped, ...(description && { description }) };
   if (shape === undefined) {
-    return { type: "string", description, enum: values ?? (entries && Object.values(entries)), items: child(element ?? valueType ?? type), anyOf: options?.map(child) };
+    return {
+      type: "string",
+      description,
+      enum: values ?? (entries && Object.values(entries)),
+      items: child(element ?? valueType ?? type),
+      anyOf: options?.map(child),
+    };
   }
   const fields = Object.entries(typeof shape === "function" ? shape() : shape);
   const properties = Object.fromEntries(fields.map(([name, field]) => [name, child(field)]));

@@ -37,7 +37,13 @@ const MESSAGE_TOKENS = 10;
 export interface RunContext {
   client: Fastpaca;
   id: string;
-  options: Call & { context_tokens: number; output_tokens?: number; agent?: object; prepareStep?: PrepareStepFunction<ToolSet>; onStart?: (call: object) => unknown };
+  options: Call & {
+    context_tokens: number;
+    output_tokens?: number;
+    agent?: object;
+    prepareStep?: PrepareStepFunction<ToolSet>;
+    onStart?: (call: object) => unknown;
+  };
   /** `tools` convert the stored results, in place of those of the turn. */
   read(query: RequestOptions, tools?: Tools): Promise<NextRequest>;
 }
@@ -81,11 +87,16 @@ export class Run {
     const billed_tokens = this.first.reserved_tokens === undefined ? undefined : billed(this.results[0]);
     const first = billed_tokens ? { ...this.first, billed_tokens } : { receipt: this.first.receipt };
     // In a later request, the reply will not follow what the application has put after the window.
-    return { first, tools: this.tools, messages: [...this.window.request.messages, ...this.tail.messages], hasChanged: this.hasChanged || this.added?.[1].length !== 0 };
+    return {
+      first,
+      tools: this.tools,
+      messages: [...this.window.request.messages, ...this.tail.messages],
+      hasChanged: this.hasChanged || this.added?.[1].length !== 0,
+    };
   }
 
   async prepare(step: Step): Promise<object | undefined> {
-    const responses = [...step.responseMessages, ...step.experimental_steeringMessages ?? []];
+    const responses = [...step.responseMessages, ...(step.experimental_steeringMessages ?? [])];
     // Earlier steps were checked before, and a cut may have dropped them since.
     if (this.added) checkSteps(responses.slice(this.tail.taken), this.results.slice(this.checked));
     this.checked = this.results.length;
@@ -100,19 +111,23 @@ export class Run {
     const overrides = Object.fromEntries(Object.entries(own ?? {}).filter(([, value]) => value != null));
     const call = { ...this.call, ...step, instructions: own?.system ?? instructions, ...overrides };
     const { context_tokens, output_tokens = call.maxOutputTokens } = this.context.options;
-    const room = { ...await roomOf(call, this.added.flat()), context_tokens, output_tokens };
+    const room = { ...(await roomOf(call, this.added.flat())), context_tokens, output_tokens };
     await this.fit(room, responses);
 
     const { system, messages } = this.prompt(call.instructions);
     this.instructions = { given: call.instructions, sent: system };
-    const recovery = { report: (error: unknown) => this.report(error), refit: () => this.refit().then(() => this.prompt(call.instructions)) };
-    return { ...own, instructions: system, messages, model: call.model && await withRetry(call.model, recovery) };
+    const recovery = {
+      report: (error: unknown) => this.report(error),
+      refit: () => this.refit().then(() => this.prompt(call.instructions)),
+    };
+    return { ...own, instructions: system, messages, model: call.model && (await withRetry(call.model, recovery)) };
   }
 
   private prompt(instructions: Step["instructions"]): Prompt {
     const [before, after] = this.added ?? [[], []];
     const { window, tail } = this;
-    if (this.results.length === 0) this.first = { receipt: window.receipt, reserved_tokens: tail.taken === 0 ? window.reserved_tokens : undefined };
+    if (this.results.length === 0)
+      this.first = { receipt: window.receipt, reserved_tokens: tail.taken === 0 ? window.reserved_tokens : undefined };
     const system = instructions && marked("ai-sdk", instructions, window.instructions_breakpoint);
     const head = [...before, ...promptOf(window).messages];
     const messages = [...head, ...after, ...tail.messages];
@@ -152,7 +167,10 @@ export class Run {
       return new TextEncoder().encode(text).length + files * FILE_TOKENS + messages.length * MESSAGE_TOKENS;
     };
     const { used_tokens, reserved_tokens = 0 } = this.window;
-    return Math.max(used_tokens + this.tail.tokens + atMost(this.uncounted), bill - reserved_tokens) + atMost(fresh) <= this.available();
+    return (
+      Math.max(used_tokens + this.tail.tokens + atMost(this.uncounted), bill - reserved_tokens) + atMost(fresh) <=
+      this.available()
+    );
   }
 
   private async countTail(): Promise<void> {
@@ -181,9 +199,17 @@ export class Run {
   }
 
   private async report(error: unknown): Promise<boolean> {
-    const { client, id, options: { context_tokens } } = this.context;
+    const {
+      client,
+      id,
+      options: { context_tokens },
+    } = this.context;
     await this.countTail();
-    const rejected = { receipt: this.window.receipt, added_tokens: Math.ceil(this.tail.tokens) || undefined, context_tokens };
+    const rejected = {
+      receipt: this.window.receipt,
+      added_tokens: Math.ceil(this.tail.tokens) || undefined,
+      context_tokens,
+    };
     const overflow = await reportOverflow(client.http, id, rejected, error);
     if (overflow) this.limit = overflow.max_tokens;
     return overflow !== undefined;
@@ -217,7 +243,10 @@ export class Run {
     await this.shrinkWindow(Math.min(available / 2, Math.max(available / 4, available - this.tail.tokens)));
     this.notePrefixChanged();
     const left = available - this.window.used_tokens;
-    const messages = this.tail.tokens > left ? await shortenTo(left, this.tail.messages, (part) => this.count(part)) : this.tail.messages;
+    const messages =
+      this.tail.tokens > left
+        ? await shortenTo(left, this.tail.messages, (part) => this.count(part))
+        : this.tail.messages;
     this.tail = { ...this.tail, messages, tokens: await this.count(messages) };
   }
 
@@ -226,8 +255,9 @@ export class Run {
     const { used_tokens, reserved_tokens = 0, version } = this.window;
     for (let budget = Math.max(tokens, used_tokens / 8); budget < used_tokens; budget *= 1.25) {
       const context_tokens = Math.ceil((budget + reserved_tokens) / CONTEXT_SHARE);
-      const window = await this.read({ ...this.room, context_tokens, output_tokens: 0, at_version: version })
-        .catch((error) => (isRefused(error, "over_budget") ? undefined : Promise.reject(error)));
+      const window = await this.read({ ...this.room, context_tokens, output_tokens: 0, at_version: version }).catch(
+        (error) => (isRefused(error, "over_budget") ? undefined : Promise.reject(error)),
+      );
       if (window && shortenedUserMessages(window) <= shortenedUserMessages(this.window)) {
         this.window = window;
         return;
@@ -239,9 +269,18 @@ export class Run {
   private async count(messages: ModelMessage[]): Promise<number> {
     if (messages.length === 0) return 0;
     const { text, files } = contentOf(messages);
-    const query = { model: this.room.model, instructions: text.slice(0, COUNT_CHARACTERS_MAX), context_tokens: COUNT_TOKENS_MAX, at_version: 0 };
+    const query = {
+      model: this.room.model,
+      instructions: text.slice(0, COUNT_CHARACTERS_MAX),
+      context_tokens: COUNT_TOKENS_MAX,
+      at_version: 0,
+    };
     const { reserved_tokens = 0 } = await this.context.client.window(this.context.id, query);
-    return reserved_tokens * Math.max(1, text.length / COUNT_CHARACTERS_MAX) + files * FILE_TOKENS + messages.length * MESSAGE_TOKENS;
+    return (
+      reserved_tokens * Math.max(1, text.length / COUNT_CHARACTERS_MAX) +
+      files * FILE_TOKENS +
+      messages.length * MESSAGE_TOKENS
+    );
   }
 }
 

@@ -9,21 +9,34 @@ import { userMessage } from "./message.js";
 import { checkLinks, isMessage, messagesOf, Stored, StoreOptions, TurnBody } from "./store.js";
 
 export class Shortcut {
-  constructor(private readonly client: Fastpaca, private readonly body: TurnBody, private readonly options: StoreOptions) {}
+  constructor(
+    private readonly client: Fastpaca,
+    private readonly body: TurnBody,
+    private readonly options: StoreOptions,
+  ) {}
 
   /** `undefined` if this is not such a turn. */
   async take(): Promise<Stored | undefined> {
-    const { client, body, options: { create, rewind, estimator, convertDataPart } } = this;
+    const {
+      client,
+      body,
+      options: { create, rewind, estimator, convertDataPart },
+    } = this;
     const [{ end }, sent] = [client.recent.get(body.id), messagesOf(body)];
     const last = sent.at(-1);
     if (end?.settings !== JSON.stringify(create) || !isMessage(last) || last.role !== "user") return undefined;
     if (body.trigger === "regenerate-message" || body.messageId === last.id) return undefined;
-    if (!body.message && (sent.at(-2)?.id !== end.replyId || (rewind && end.page !== digest(this.ids.slice(0, -1))))) return undefined;
+    if (!body.message && (sent.at(-2)?.id !== end.replyId || (rewind && end.page !== digest(this.ids.slice(0, -1)))))
+      return undefined;
 
     const message = userMessage(last, convertDataPart);
     checkLinks([message], body.id);
     try {
-      const { version, seq, deduped } = await client.append(body.id, message, { format: "ai-sdk", if_version: end.version, estimator });
+      const { version, seq, deduped } = await client.append(body.id, message, {
+        format: "ai-sdk",
+        if_version: end.version,
+        estimator,
+      });
       return deduped ? undefined : { version, seq, message };
     } catch (error) {
       if (error instanceof Refused && [404, 409].includes(error.status)) return undefined;
@@ -33,7 +46,11 @@ export class Shortcut {
 
   /** `replyId` is absent if the reply has open calls, for which the page's next request may have results. */
   remember(stored: Stored, { status, version }: Outcome, replyId?: string): void {
-    const { client, body, options: { create, rewind } } = this;
+    const {
+      client,
+      body,
+      options: { create, rewind },
+    } = this;
     const isOnlyChange = status === "completed" && version === stored.version + 1;
     if (replyId === undefined || !isOnlyChange || messagesOf(body).at(-1)?.role !== "user") return;
     // With `rewind`, the log has what the page has, so the same IDs mean that it has deleted nothing since.

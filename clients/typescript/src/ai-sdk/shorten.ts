@@ -11,7 +11,11 @@ const CUT_CHARACTERS = 256;
  * Cuts old results, then drops old rounds, and shortens the newest round only if it still does not fit. That frees
  * more than is needed, so that the next steps extend a cached prefix.
  */
-export async function shortenTo(max: number, messages: ModelMessage[], count: (messages: ModelMessage[]) => Promise<number>): Promise<ModelMessage[]> {
+export async function shortenTo(
+  max: number,
+  messages: ModelMessage[],
+  count: (messages: ModelMessage[]) => Promise<number>,
+): Promise<ModelMessage[]> {
   const rounds: ModelMessage[][] = [];
   for (const message of messages) {
     if (message.role === "assistant" || rounds.length === 0) rounds.push([]);
@@ -27,8 +31,8 @@ export async function shortenTo(max: number, messages: ModelMessage[], count: (m
   }
 
   let newest = whole;
-  for (let length = JSON.stringify(whole).length; length > CUT_CHARACTERS; ) {
-    const share = (max - used) / await count(newest);
+  for (let length = JSON.stringify(whole).length; length > CUT_CHARACTERS;) {
+    const share = (max - used) / (await count(newest));
     if (share >= 1) break;
     length = Math.max(CUT_CHARACTERS, Math.floor(0.8 * share * length));
     newest = shortened(whole, length);
@@ -37,16 +41,27 @@ export async function shortenTo(max: number, messages: ModelMessage[], count: (m
 }
 
 export function withoutReasoning(messages: ModelMessage[]): ModelMessage[] {
-  return messages.map((message) => withEachPart(message, (part) => (part.type === "reasoning" ? [] : part))).filter(({ content }) => content.length > 0);
+  return messages
+    .map((message) => withEachPart(message, (part) => (part.type === "reasoning" ? [] : part)))
+    .filter(({ content }) => content.length > 0);
 }
 
 /** What a provider has run is in the assistant's message, and is accepted only whole. */
 function shortened(round: ModelMessage[], length: number): ModelMessage[] {
-  return round.map((message) => withEachPart(message, (part) => {
-    if (part.type === "tool-result" && message.role === "tool") return { ...part, output: cutOutput(part.output, length) };
-    if (part.type !== "tool-call" || part.providerExecuted || JSON.stringify(part.input ?? {}).length <= length) return part;
-    return { ...part, input: Object.fromEntries(Object.entries(Object(part.input)).map(([name, value]) => [name, ends(value, length)])) };
-  }));
+  return round.map((message) =>
+    withEachPart(message, (part) => {
+      if (part.type === "tool-result" && message.role === "tool")
+        return { ...part, output: cutOutput(part.output, length) };
+      if (part.type !== "tool-call" || part.providerExecuted || JSON.stringify(part.input ?? {}).length <= length)
+        return part;
+      return {
+        ...part,
+        input: Object.fromEntries(
+          Object.entries(Object(part.input)).map(([name, value]) => [name, ends(value, length)]),
+        ),
+      };
+    }),
+  );
 }
 
 /** Files stay, unless the output is cut as an old one. */
@@ -56,7 +71,12 @@ export function cutOutput(output: any, length = CUT_CHARACTERS): any {
     return value === output.value ? output : { ...output, type: output.type.replace("json", "text"), value };
   }
   const file = (part: any) => (length > CUT_CHARACTERS ? part : { type: "text", text: "[file omitted]" });
-  return { ...output, value: output.value.map((part: any) => (part.type === "text" ? { ...part, text: ends(part.text, length) } : file(part))) };
+  return {
+    ...output,
+    value: output.value.map((part: any) =>
+      part.type === "text" ? { ...part, text: ends(part.text, length) } : file(part),
+    ),
+  };
 }
 
 /** The value, or the beginning and end of its text. The marker counts, so that a second cut changes nothing. */
@@ -64,6 +84,9 @@ function ends(value: unknown, length: number): unknown {
   const text = typeof value === "string" ? value : JSON.stringify(value ?? null);
   if (text.length <= length) return value;
   const half = Math.floor(length / 2) - 20;
-  const [head, tail] = [text.slice(0, half).replace(/[\ud800-\udbff]$/, ""), text.slice(-half).replace(/^[\udc00-\udfff]/, "")];
+  const [head, tail] = [
+    text.slice(0, half).replace(/[\ud800-\udbff]$/, ""),
+    text.slice(-half).replace(/^[\udc00-\udfff]/, ""),
+  ];
   return `${head}\n[... ${text.length - head.length - tail.length} characters omitted ...]\n${tail}`;
 }

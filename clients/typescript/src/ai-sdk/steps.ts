@@ -29,13 +29,20 @@ export interface Calls {
 }
 
 /** Without a context size, the request has no callbacks of ours, so nothing more is learnt about the call. */
-export async function unfitted({ prepareStep, onStart, cache_ttl, ...call }: Call & Callbacks & { cache_ttl?: string }, read: RunContext["read"]): Promise<Calls> {
+export async function unfitted(
+  { prepareStep, onStart, cache_ttl, ...call }: Call & Callbacks & { cache_ttl?: string },
+  read: RunContext["read"],
+): Promise<Calls> {
   const { model, instructions, tools } = await roomOf(call);
   // The call is not posted, so that the budget stays for the messages alone.
   const preamble_id = digest([instructions, staysApart(normalised("ai-sdk", call.instructions), cache_ttl), tools]);
   const window = await read({ model, preamble_id, recall: Object.hasOwn(tools ?? {}, RECALL_TOOL) || undefined });
   const callbacks = { ...(prepareStep && { prepareStep }), ...(onStart && { onStart }) };
-  return { prompt: { ...promptOf(window, call.instructions), ...callbacks }, sentBefore: () => sentWith(window, call), room: {} };
+  return {
+    prompt: { ...promptOf(window, call.instructions), ...callbacks },
+    sentBefore: () => sentWith(window, call),
+    room: {},
+  };
 }
 
 function sentWith({ receipt, request }: NextRequest, { tools }: Call): Sent {
@@ -53,18 +60,29 @@ export class Steps implements Calls {
   /** Reads a window for what is known before the call. The SDK needs its approvals, and reports the rest to the callbacks. */
   static async read(context: RunContext): Promise<Steps> {
     const { options } = context;
-    const room = { ...await roomOf(options), context_tokens: options.context_tokens, output_tokens: options.output_tokens };
+    const room = {
+      ...(await roomOf(options)),
+      context_tokens: options.context_tokens,
+      output_tokens: options.output_tokens,
+    };
     return new Steps(context, room, await context.read(room));
   }
 
-  private constructor(private readonly context: RunContext, private readonly firstRoom: Room, private readonly window: NextRequest) {
+  private constructor(
+    private readonly context: RunContext,
+    private readonly firstRoom: Room,
+    private readonly window: NextRequest,
+  ) {
     this.given = copy(promptOf(window).messages);
   }
 
   get prompt(): Prompt & Callbacks {
     const { instructions: system } = this.context.options;
     const messages = [...promptOf(this.window).messages];
-    const callbacks: Callbacks = { onStart: (call) => this.start(call), prepareStep: (step) => this.runOf(step).prepare(step) };
+    const callbacks: Callbacks = {
+      onStart: (call) => this.start(call),
+      prepareStep: (step) => this.runOf(step).prepare(step),
+    };
     return { ...(system && { system }), messages, allowSystemInMessages: true, ...callbacks };
   }
 
@@ -74,7 +92,9 @@ export class Steps implements Calls {
 
   sentBefore({ type }: Chunk): Sent {
     if (type === "start-step" && this.started.length > 0 && this.runs.size === 0) {
-      this.warn("a `prepareStep` has replaced that of `request`, so steps are not fitted to the context. Give yours to `turn`.");
+      this.warn(
+        "a `prepareStep` has replaced that of `request`, so steps are not fitted to the context. Give yours to `turn`.",
+      );
     }
     const [run, second] = this.streams;
     if (run === undefined) return sentWith(this.window, this.context.options);
@@ -93,7 +113,11 @@ export class Steps implements Calls {
     if (!agent && !prepareStep && call.headers?.["user-agent"]?.includes("ai-sdk-agent")) {
       this.warn("`request` replaces any `prepareStep` of your agent. Give the `agent` to `turn`.");
     }
-    const textOf = (given: Call["instructions"]) => [given ?? []].flat().map((each) => each.content ?? each).join("\n");
+    const textOf = (given: Call["instructions"]) =>
+      [given ?? []]
+        .flat()
+        .map((each) => each.content ?? each)
+        .join("\n");
     if (!textOf(call.instructions).includes(textOf(instructions))) {
       this.warn("the `instructions` of the call or of its agent replace those of `turn`. Give them in only one place.");
     }
@@ -108,7 +132,10 @@ export class Steps implements Calls {
     let run = this.runs.get(steps);
     if (run === undefined) {
       const at = this.started.findIndex(({ messages = initialMessages }) => messages === initialMessages);
-      if (at < 0) this.warn("an `onStart` has replaced that of `request`, so only what `turn` was given is counted. Give yours to `turn`.");
+      if (at < 0)
+        this.warn(
+          "an `onStart` has replaced that of `request`, so only what `turn` was given is counted. Give yours to `turn`.",
+        );
       const call = at < 0 ? this.context.options : this.started.splice(at, 1)[0];
       run = new Run(this.context, call, this.firstRoom, this.window, this.addedIn(initialMessages), steps);
       this.runs.set(steps, run);
@@ -118,7 +145,8 @@ export class Steps implements Calls {
 
   private addedIn(messages: ModelMessage[]): Added | undefined {
     const start = messages.findIndex((message) => isEqual(message, this.given[0]));
-    if (this.given.every((message, at) => isEqual(message, messages[start + at]))) return [messages.slice(0, start), messages.slice(start + this.given.length)];
+    if (this.given.every((message, at) => isEqual(message, messages[start + at])))
+      return [messages.slice(0, start), messages.slice(start + this.given.length)];
     this.warn("the messages of `request` were changed, so its steps are not fitted to the context.");
     return undefined;
   }

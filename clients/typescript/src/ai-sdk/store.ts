@@ -53,7 +53,10 @@ export class Store {
   }
 
   async run(): Promise<Stored> {
-    const { sent, body: { trigger } } = this;
+    const {
+      sent,
+      body: { trigger },
+    } = this;
     const last = sent.at(-1);
     if (!isMessage(last)) throw invalid("the last message needs an id and parts");
     if (last.role !== "user" && last.role !== "assistant") throw invalid("a new message must have the role user");
@@ -62,11 +65,17 @@ export class Store {
     // A sync would rewind to the message, and leave the model nothing to reply to.
     if (known?.erased) throw movedOn("the message was redacted");
     // An edit under the same ID would be lost by a return to that ID's branch.
-    if (event?.taken_back && !event.erased && this.options.rewind && (last.role === "assistant" || trigger === "regenerate-message")) await this.returnTo(event);
+    if (
+      event?.taken_back &&
+      !event.erased &&
+      this.options.rewind &&
+      (last.role === "assistant" || trigger === "regenerate-message")
+    )
+      await this.returnTo(event);
     if (last.role === "user") return known ? this.repeat(known, last) : this.addWhatFits(sent);
     if (known === undefined) return this.retry(sent, last, event);
     if (trigger !== "regenerate-message") return this.continue(known, last);
-    return { ...await this.syncFrom(known, [known.message], { rewind: true }), replaces: true };
+    return { ...(await this.syncFrom(known, [known.message], { rewind: true })), replaces: true };
   }
 
   /** A stored user message: an edit, a regenerate, or the same request again. */
@@ -80,7 +89,7 @@ export class Store {
         if (!isRefused(error, "moved_on") || error.details.seq !== known.seq) throw error;
       }
     }
-    return { ...await this.syncFrom(known, list, { rewind: true }), replaces: true };
+    return { ...(await this.syncFrom(known, list, { rewind: true })), replaces: true };
   }
 
   /** A page keeps a message that was rejected as too large. That must not block those after it. */
@@ -90,7 +99,9 @@ export class Store {
       return await this.add(sent, lost);
     } catch (error) {
       if (!isRefused(error, "too_large")) throw error;
-      const [largest] = [sent[sent.length - 1], ...lost].sort((a, b) => JSON.stringify(b).length - JSON.stringify(a).length);
+      const [largest] = [sent[sent.length - 1], ...lost].sort(
+        (a, b) => JSON.stringify(b).length - JSON.stringify(a).length,
+      );
       if (!lost.includes(largest)) throw error;
       return this.addWhatFits(sent.filter((message) => message !== largest));
     }
@@ -122,7 +133,12 @@ export class Store {
       }
     }
     const base_version = this.conversation?.version;
-    return this.sync(rest, base_version === undefined || (rewind && sent.length <= LOOKUPS_MAX) ? { rewind } : { base_version, partial: true });
+    return this.sync(
+      rest,
+      base_version === undefined || (rewind && sent.length <= LOOKUPS_MAX)
+        ? { rewind }
+        : { base_version, partial: true },
+    );
   }
 
   /**
@@ -131,7 +147,9 @@ export class Store {
    */
   private async returnTo({ seq }: Event): Promise<void> {
     const options = { if_version: this.conversation?.version, if_replying: this.options.if_replying };
-    const switched = await this.client.switch(this.body.id, seq, options).catch((error) => (isRefused(error, "invalid_range") ? undefined : Promise.reject(error)));
+    const switched = await this.client
+      .switch(this.body.id, seq, options)
+      .catch((error) => (isRefused(error, "invalid_range") ? undefined : Promise.reject(error)));
     if (switched?.changed) throw changed();
   }
 
@@ -145,7 +163,7 @@ export class Store {
     const query = { order: "desc", limit: 1, include_taken_back: false } as const;
     const asked = isMessage(before) ? await this.find(before) : (await this.read(query))[0];
     if (asked?.message.role !== "user" || asked.taken_back) throw movedOn("there is no user message to reply to");
-    return { ...await this.syncFrom(asked, [asked.message]), messageId: failed.id };
+    return { ...(await this.syncFrom(asked, [asked.message])), messageId: failed.id };
   }
 
   /** A stored message of the assistant, usually with approvals or results. */
@@ -153,7 +171,10 @@ export class Store {
     const stored = known.message;
     const message = withResponses(stored, sent);
     const interrupted = stored.metadata?.interrupted;
-    if (interrupted && callsOf(stored.parts).some((call) => call.state === "approval-responded" && Object(call.approval).approved)) {
+    if (
+      interrupted &&
+      callsOf(stored.parts).some((call) => call.state === "approval-responded" && Object(call.approval).approved)
+    ) {
       throw movedOn("an approved tool was interrupted, and may have run");
     }
     if (message.parts.every((part, at) => part === stored.parts[at])) {
@@ -170,9 +191,13 @@ export class Store {
 
   /** The version, if the event's results have let queued messages join. The page may lack those, and the reply is to them too. */
   private async dueAfter({ seq }: Event): Promise<number | undefined> {
-    const later = seq < (this.conversation?.last_seq ?? 0) ? await this.read({ cursor: seq, limit: LOOKUPS_MAX, include_taken_back: false }) : [];
+    const later =
+      seq < (this.conversation?.last_seq ?? 0)
+        ? await this.read({ cursor: seq, limit: LOOKUPS_MAX, include_taken_back: false })
+        : [];
     if (later.length === 0 || later.some(({ message }) => message.role !== "user")) return undefined;
-    const { queue } = await this.client.http.json<{ queue?: string }>("GET", path(this.body.id, "/queue"))
+    const { queue } = await this.client.http
+      .json<{ queue?: string }>("GET", path(this.body.id, "/queue"))
       .catch((error) => (isRefused(error, "not_found") ? { queue: undefined } : Promise.reject(error)));
     return queue === "due" ? this.conversation?.version : undefined;
   }
@@ -181,7 +206,8 @@ export class Store {
   private async unshown({ seq }: Event): Promise<UIMessage[]> {
     if (seq >= (this.conversation?.last_seq ?? 0)) return [];
     const later = (await this.read({ cursor: seq, limit: LOOKUPS_MAX, include_taken_back: false }))
-      .filter(fitsList).map(({ message }) => message);
+      .filter(fitsList)
+      .map(({ message }) => message);
     const shown = later.findIndex(isOnEveryPage);
     return shown < 0 ? later : later.slice(0, shown);
   }
@@ -226,7 +252,8 @@ export class Store {
   private async read(query: EventsOptions): Promise<Event[]> {
     const events: Event[] = [];
     if (this.conversation === undefined) return events;
-    for await (const event of this.client.events<Event>(this.body.id, 1, undefined, { ...query, format: "ai-sdk" })) events.push(event);
+    for await (const event of this.client.events<Event>(this.body.id, 1, undefined, { ...query, format: "ai-sdk" }))
+      events.push(event);
     return events;
   }
 
@@ -234,7 +261,19 @@ export class Store {
     const { create, if_replying, estimator } = this.options;
     checkLinks(list, this.body.id);
     const if_version = this.conversation?.version;
-    const { version, appended, rewound, seq = 0 } = await this.client.sync(this.body.id, list, { create, if_replying, estimator, if_version, ...options, format: "ai-sdk" });
+    const {
+      version,
+      appended,
+      rewound,
+      seq = 0,
+    } = await this.client.sync(this.body.id, list, {
+      create,
+      if_replying,
+      estimator,
+      if_version,
+      ...options,
+      format: "ai-sdk",
+    });
     // The server checks `if_version` only if there is something to write, but the checks here relied on it.
     if (appended.length === 0 && !rewound && version !== if_version) throw changed();
     return { version, seq, message: list[list.length - 1], appended };

@@ -8,14 +8,26 @@ import { serverSentEvents } from "../sse.js";
 const RECONNECTS_MAX = 20;
 const DRAIN_MAX_MS = 1_000;
 
-export interface Chunk { type: string; messageId?: string; toolCallId?: string; messageMetadata?: unknown; output?: unknown; preliminary?: boolean; errorText?: string }
+export interface Chunk {
+  type: string;
+  messageId?: string;
+  toolCallId?: string;
+  messageMetadata?: unknown;
+  output?: unknown;
+  preliminary?: boolean;
+  errorText?: string;
+}
 
 /**
  * The model's chunks with one ID, on which the page and the log must agree, and with the `start` and `finish` that a
  * hand-written stream may lack. Unless it is given, the ID is that of the first chunk. `onRead` is called once the reply
  * has taken a chunk.
  */
-export async function* framed(reader: ReadableStreamDefaultReader<Chunk>, messageId: string | undefined, onRead: (chunk: Chunk, messageId: string) => void): AsyncGenerator<Chunk> {
+export async function* framed(
+  reader: ReadableStreamDefaultReader<Chunk>,
+  messageId: string | undefined,
+  onRead: (chunk: Chunk, messageId: string) => void,
+): AsyncGenerator<Chunk> {
   let [hasStarted, hasEnded, hasFailed] = [false, false, false];
   for (let step = await reader.read(); !step.done; step = await reader.read()) {
     const chunk = step.value;
@@ -47,7 +59,12 @@ export async function* written(reply: Reply<Chunk>): AsyncGenerator<Chunk> {
 }
 
 /** The chunks of the current reply, across lost connections. */
-export async function* followed(http: Http, id: string, after_version: unknown, signal: AbortSignal): AsyncGenerator<Chunk> {
+export async function* followed(
+  http: Http,
+  id: string,
+  after_version: unknown,
+  signal: AbortSignal,
+): AsyncGenerator<Chunk> {
   let url = path(id, "/replies/current/stream", { after_version });
   for (let failures = 1; !signal.aborted; failures++) {
     const { node } = http;

@@ -14,7 +14,11 @@ export function recallTool(client: Fastpaca, id: string, options: RecallOptions 
  * Makes each tool wait until its call is stored, so that whatever ran is in the log, and nothing starts after a stop.
  * `isStored` rejects if the reply has ended.
  */
-export function guarded<T extends Tools>(tools: T, isStored: (toolCallId: string) => Promise<void>, warn: (message: string) => void): T {
+export function guarded<T extends Tools>(
+  tools: T,
+  isStored: (toolCallId: string) => Promise<void>,
+  warn: (message: string) => void,
+): T {
   const guard = (tool: any) => {
     if (typeof tool?.execute !== "function") return tool;
     const start = async (input: unknown, options: { toolCallId: string }) => {
@@ -24,7 +28,9 @@ export function guarded<T extends Tools>(tools: T, isStored: (toolCallId: string
     // The SDK decides by the returned value whether a tool reports progress, so that must be known before it runs.
     const reportsProgress = tool.execute[Symbol.toStringTag] === "AsyncGeneratorFunction";
     const execute = reportsProgress
-      ? async function* (...call: Parameters<typeof start>) { yield* await start(...call); }
+      ? async function* (...call: Parameters<typeof start>) {
+          yield* await start(...call);
+        }
       : async (...call: Parameters<typeof start>) => lastOf(await start(...call), warn);
     return { ...tool, execute };
   };

@@ -81,12 +81,38 @@ export type FittedTurn<T extends Tools | undefined = undefined> = Turn<T> & { re
  * Stores the browser's message, reads the model's request, and begins the reply. Check first that the user owns
  * `body.id`. A body that the browser may not send throws `Refused` with a status of 400 or 409.
  */
-export function turn<T extends Tools | undefined = undefined>(client: Fastpaca, body: TurnBody, options: TurnOptions<T> & { context_tokens: number }): Promise<FittedTurn<T>>;
-export function turn<T extends Tools | undefined = undefined>(client: Fastpaca, body: TurnBody, options?: TurnOptions<T>): Promise<Turn<T>>;
-export async function turn<T extends Tools | undefined = undefined>(client: Fastpaca, body: TurnBody, options: TurnOptions<T> = {}): Promise<Turn<T>> {
+export function turn<T extends Tools | undefined = undefined>(
+  client: Fastpaca,
+  body: TurnBody,
+  options: TurnOptions<T> & { context_tokens: number },
+): Promise<FittedTurn<T>>;
+export function turn<T extends Tools | undefined = undefined>(
+  client: Fastpaca,
+  body: TurnBody,
+  options?: TurnOptions<T>,
+): Promise<Turn<T>>;
+export async function turn<T extends Tools | undefined = undefined>(
+  client: Fastpaca,
+  body: TurnBody,
+  options: TurnOptions<T> = {},
+): Promise<Turn<T>> {
   const { agent, context_tokens, output_tokens, instructions, cache_ttl, onStart, ...given } = options;
-  const { model = agent?.settings.model, prepareStep = agent?.settings.prepareStep, tools = agent?.settings.tools, ...rest } = given;
-  const { if_replying = "stop", rewind = false, idle_seconds, batch_ms, generateMessageId, convertDataPart, summarise, ...settings } = rest;
+  const {
+    model = agent?.settings.model,
+    prepareStep = agent?.settings.prepareStep,
+    tools = agent?.settings.tools,
+    ...rest
+  } = given;
+  const {
+    if_replying = "stop",
+    rewind = false,
+    idle_seconds,
+    batch_ms,
+    generateMessageId,
+    convertDataPart,
+    summarise,
+    ...settings
+  } = rest;
   const call = { output_tokens, model, prepareStep, onStart, instructions, tools };
   const [create, estimator] = [withDefaults(settings, context_tokens), estimatorFor(nameOf(model))];
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
@@ -101,21 +127,45 @@ export async function turn<T extends Tools | undefined = undefined>(client: Fast
   for (let attempt = 1; ; attempt++) {
     let mayStop = false;
     try {
-      const stored = (attempt === 1 && await shortcut.take()) || await store();
+      const stored = (attempt === 1 && (await shortcut.take())) || (await store());
       const { version: if_version, messageId = generateMessageId?.() } = stored;
       const continued = stored.continues ? stored : undefined;
       mayStop = stored.replaces === true && if_replying === "stop";
-      const read = (query: RequestOptions, ofCall?: Tools) => readWindow(client, chat.id, { ...query, cache_ttl }, stored, ofCall ?? tools);
-      const steps = await (context_tokens === undefined ? unfitted({ ...call, cache_ttl }, read) : Steps.read({ client, id: chat.id, options: { ...call, context_tokens, agent }, read }));
+      const read = (query: RequestOptions, ofCall?: Tools) =>
+        readWindow(client, chat.id, { ...query, cache_ttl }, stored, ofCall ?? tools);
+      const steps = await (context_tokens === undefined
+        ? unfitted({ ...call, cache_ttl }, read)
+        : Steps.read({ client, id: chat.id, options: { ...call, context_tokens, agent }, read }));
       const [{ prompt }, pace] = [steps, new Pace(batch_ms)];
-      const output = new Output(messageId, continued !== undefined, prompt, new MessageReceipt((chunk) => steps.sentBefore(chunk), continued?.message), pace);
+      const output = new Output(
+        messageId,
+        continued !== undefined,
+        prompt,
+        new MessageReceipt((chunk) => steps.sentBefore(chunk), continued?.message),
+        pace,
+      );
       const batches = { batch_ms: pace.batchMs, isUrgent: (chunk: Chunk) => pace.isUrgent(chunk) };
       // This is the lock: of several equal requests, only one begins its reply and gets to call the model.
-      const reply = await chat.reply((signal) => output.chunks(signal), { if_version, continues: continued?.seq, idle_seconds, estimator, ...batches });
-      reply.outcome.then((outcome) => shortcut.remember(stored, outcome, output.closedId), () => {});
+      const reply = await chat.reply((signal) => output.chunks(signal), {
+        if_version,
+        continues: continued?.seq,
+        idle_seconds,
+        estimator,
+        ...batches,
+      });
+      reply.outcome.then(
+        (outcome) => shortcut.remember(stored, outcome, output.closedId),
+        () => {},
+      );
       const done = reply.settled.then(() => output.drained).then(() => chat.summariseOrWarn(steps.room));
       client.track(`turn ${reply.id}`, done);
-      const waiting = tools && guarded(tools, (id) => output.isStored(reply, id), (message) => client.http.warnOnce(message));
+      const waiting =
+        tools &&
+        guarded(
+          tools,
+          (id) => output.isStored(reply, id),
+          (message) => client.http.warnOnce(message),
+        );
       const request = { ...prompt, abortSignal: reply.signal, ...(waiting && { tools: waiting }) };
       return { request: request as Turn<T>["request"], save: (stream) => output.save(reply, stream), done };
     } catch (error) {
@@ -128,10 +178,15 @@ export async function turn<T extends Tools | undefined = undefined>(client: Fast
 
 /** The conversation, if it exists. Applications often create it before the first turn, to record its owner. */
 async function withSettings(chat: Chat, settings: Settings): Promise<Conversation | undefined> {
-  const conversation = await chat.get().catch((error) => (isRefused(error, "not_found") ? undefined : Promise.reject(error)));
+  const conversation = await chat
+    .get()
+    .catch((error) => (isRefused(error, "not_found") ? undefined : Promise.reject(error)));
   if (conversation === undefined) return undefined;
   const metadata = missingMetadata(settings, conversation);
-  const changes = { ...differences(settings, conversation), ...(metadata.length > 0 && { metadata: Object.fromEntries(metadata) }) };
+  const changes = {
+    ...differences(settings, conversation),
+    ...(metadata.length > 0 && { metadata: Object.fromEntries(metadata) }),
+  };
   return Object.keys(changes).length > 0 ? chat.update(changes) : conversation;
 }
 
@@ -153,7 +208,8 @@ class Output {
     private readonly receipt: MessageReceipt,
     private readonly pace: Pace,
   ) {
-    for (const part of messages.flatMap(({ content }) => content)) if (part.type === "tool-approval-request") this.calls.add(part.toolCallId);
+    for (const part of messages.flatMap(({ content }) => content))
+      if (part.type === "tool-approval-request") this.calls.add(part.toolCallId);
   }
 
   /** The message's ID, unless it has open calls. */
@@ -162,7 +218,10 @@ class Output {
   }
 
   async chunks(signal: AbortSignal): Promise<AsyncIterable<Chunk>> {
-    const timer = setTimeout(() => this.provide(() => Promise.reject(new Error("the route did not call `save`"))), SAVE_MAX_MS);
+    const timer = setTimeout(
+      () => this.provide(() => Promise.reject(new Error("the route did not call `save`"))),
+      SAVE_MAX_MS,
+    );
     signal.addEventListener("abort", () => clearTimeout(timer));
     const stream = await this.provided.finally(() => clearTimeout(timer));
     const reader = (typeof stream === "function" ? await stream() : stream).getReader();
@@ -171,7 +230,8 @@ class Output {
     signal.addEventListener("abort", onAbort);
     const chunks = framed(reader, this.messageId, (chunk, messageId) => {
       [this.readAt, this.messageId] = [Date.now(), messageId];
-      if (chunk.type === "tool-input-available") for (const calls of [this.calls, this.open]) calls.add(chunk.toolCallId);
+      if (chunk.type === "tool-input-available")
+        for (const calls of [this.calls, this.open]) calls.add(chunk.toolCallId);
       if (closesCall(chunk)) this.open.delete(chunk.toolCallId);
     });
     return withWindow(chunks, (chunk) => this.receipt.fieldsBefore(chunk));

@@ -12,14 +12,24 @@ const MARKER = "// The page's examples.\n";
 
 /** One statement for each name, since several examples may import the same. Next.js runs only in its own server. */
 function imports(code) {
-  const statements = [...code.matchAll(IMPORT)].filter(([, , , from]) => !from.startsWith("next/")).flatMap(([, names, whole, from]) =>
-    (whole ? [whole] : names.split(",").map((name) => `{ ${name.trim()} }`)).map((what) => `import ${what} from "${from}";\n`));
+  const statements = [...code.matchAll(IMPORT)]
+    .filter(([, , , from]) => !from.startsWith("next/"))
+    .flatMap(([, names, whole, from]) =>
+      (whole ? [whole] : names.split(",").map((name) => `{ ${name.trim()} }`)).map(
+        (what) => `import ${what} from "${from}";\n`,
+      ),
+    );
   return [...new Set(statements)].join("");
 }
 
 function assemble(page, examples, frame) {
   const [before, after] = frame.split(MARKER);
-  const code = [before, ...examples.map((example) => `{\n${example.replace(/^export /gm, "")}`), after, "}".repeat(examples.length)].join("");
+  const code = [
+    before,
+    ...examples.map((example) => `{\n${example.replace(/^export /gm, "")}`),
+    after,
+    "}".repeat(examples.length),
+  ].join("");
   return `import { test } from "node:test";\nimport "./manual/reader.js";\n${imports(code)}
 test("the examples of ${page} run", async () => {\n${code.replace(IMPORT, "")}\n});\n`;
 }

@@ -29,4 +29,7 @@ function render(events: LogEvent | readonly LogEvent[], _replies?: unknown) {
 
 assert.match(JSON.stringify(await backend.conversation("chat-2").messages()), new RegExp(`B-20.*${REPLY}`));
 assert.deepEqual(shown, [["I want a refund.", "No."], ["I want a refund."], ["Done."]]);
-assert.deepEqual((await seeded.messages()).map(({ metadata }) => metadata.rating), ["good", undefined]);
+assert.deepEqual(
+  (await seeded.messages()).map(({ metadata }) => metadata.rating),
+  ["good", undefined],
+);

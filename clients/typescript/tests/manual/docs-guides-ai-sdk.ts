@@ -25,8 +25,17 @@ await seeded.append([said("second", "assistant")], { rewind_to: 1 });
 
 // The page's examples.
 
-assert.deepEqual([messages.map(({ id }) => id), details.first.versions], [["question", "first"], [2, 3]]);
-assert.deepEqual(tree.messages.map(({ parentId }) => parentId), [null, "question", "question"]);
+assert.deepEqual(
+  [messages.map(({ id }) => id), details.first.versions],
+  [
+    ["question", "first"],
+    [2, 3],
+  ],
+);
+assert.deepEqual(
+  tree.messages.map(({ parentId }) => parentId),
+  [null, "question", "question"],
+);
 
 const statuses: number[] = [];
 const { fetch: send } = globalThis;
@@ -48,4 +57,7 @@ await Promise.all(jobs);
 await page.stop();
 assert.deepEqual(statuses, [204, 200, 200, 200]);
 const stored = await history(fp, id);
-assert.deepEqual([stored.messages.length, stored.messages.at(-1).parts.at(-1).text, stored.details.first.metadata], [6, REPLY, { rating: "good" }]);
+assert.deepEqual(
+  [stored.messages.length, stored.messages.at(-1).parts.at(-1).text, stored.details.first.metadata],
+  [6, REPLY, { rating: "good" }],
+);

@@ -14,8 +14,13 @@ export const secret = crypto.randomUUID();
 const cwd = mkdtempSync("reader-");
 writeFileSync(`${cwd}/keys.toml`, `[web]\nsecret = "${secret}"\nrights = ["write"]\n`, { mode: 0o600 });
 const env = {
-  PATH: process.env.PATH, FASTPACA_LISTEN: "127.0.0.1:0", FASTPACA_KEYS_FILE: "keys.toml", FASTPACA_LOG_FORMAT: "json",
-  FASTPACA_API_KEY: crypto.randomUUID(), FASTPACA_PIN_WORKERS: "false", FASTPACA_SEGMENT_BYTES: "16MiB",
+  PATH: process.env.PATH,
+  FASTPACA_LISTEN: "127.0.0.1:0",
+  FASTPACA_KEYS_FILE: "keys.toml",
+  FASTPACA_LOG_FORMAT: "json",
+  FASTPACA_API_KEY: crypto.randomUUID(),
+  FASTPACA_PIN_WORKERS: "false",
+  FASTPACA_SEGMENT_BYTES: "16MiB",
 };
 const server = spawn("fastpaca", ["serve", "--stop-on-stdin-close"], { cwd, env });
 after(() => server.kill("SIGKILL"));

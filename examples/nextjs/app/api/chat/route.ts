@@ -9,14 +9,18 @@ import { fp, storedId } from "@/lib/chats";
 export async function POST(req: Request): Promise<Response> {
   const body = await req.json();
   try {
-    const { request, save, done } = await turn(fp, { ...body, id: await storedId(body.id) }, {
-      agent,
-      context_tokens: 128_000,
-      // assistant-ui edits and changes branches by dropping messages. Those stay in the log, as a branch.
-      rewind: true,
-      // A chat that has a title keeps it.
-      metadata: { title: String(body.messages?.[0]?.parts?.[0]?.text ?? "New chat").slice(0, 80) },
-    });
+    const { request, save, done } = await turn(
+      fp,
+      { ...body, id: await storedId(body.id) },
+      {
+        agent,
+        context_tokens: 128_000,
+        // assistant-ui edits and changes branches by dropping messages. Those stay in the log, as a branch.
+        rewind: true,
+        // A chat that has a title keeps it.
+        metadata: { title: String(body.messages?.[0]?.parts?.[0]?.text ?? "New chat").slice(0, 80) },
+      },
+    );
     after(done);
     return createUIMessageStreamResponse({ stream: save(async () => toUIMessageStream(await agent.stream(request))) });
   } catch (error) {
