@@ -15,8 +15,10 @@ import OpenAI from "openai";
 globalThis.AI_SDK_LOG_WARNINGS = false;
 
 const [name, url, key, baseURL] = process.argv.slice(2);
-const [fp, connection] = [new Fastpaca(url, key), { baseURL, apiKey: "none" }];
-const [anthropic, openai] = [new Anthropic(connection), new OpenAI(connection)];
+const fp = new Fastpaca(url, key);
+const connection = { baseURL, apiKey: "none" };
+const anthropic = new Anthropic(connection);
+const openai = new OpenAI(connection);
 const SCHEMA = { type: "object", properties: { crate: { type: "string" } }, required: ["crate"] };
 const STATELESS = { store: false, include: ["reasoning.encrypted_content"] };
 
@@ -78,7 +80,8 @@ const FORMATS = {
 
 async function withPackage(turn) {
   const { model, format } = turn;
-  const [chat, api] = [fp.conversation(turn.chat, { format, model, ...optionsOf(turn) }), FORMATS[format]];
+  const chat = fp.conversation(turn.chat, { format, model, ...optionsOf(turn) });
+  const api = FORMATS[format];
   const mark = (ttl) => (ttl && model.includes("claude") ? { cache_control: { type: "ephemeral", ttl } } : undefined);
   const marked = (text, ttl) => (mark(ttl) ? [{ type: "text", text, ...mark(ttl) }] : text);
   const tools = toolsOf(turn).map(({ ttl, ...definition }) => ({ ...api.tool(definition), ...mark(ttl) }));

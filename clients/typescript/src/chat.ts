@@ -234,7 +234,8 @@ export class Chat {
   async messages<Message = any>({ media }: Pick<ShowOptions, "media"> = {}): Promise<Message[]> {
     const messages: Message[] = [];
     const query = { format: this.format, include_taken_back: false, media };
-    let [hasForeign, hasUIMessages] = [false, false];
+    let hasForeign = false;
+    let hasUIMessages = false;
     try {
       for await (const event of this.client.events<any>(this.id, 1, undefined, query)) {
         const message = this.format ? event.message : event;

@@ -85,7 +85,8 @@ export class Fastpaca {
     { keyName, publicUrl, ...unknown }: { keyName?: string; publicUrl?: string } = {},
   ) {
     const urls = nodeUrls(url ?? variable("FASTPACA_URL") ?? "http://localhost:4000");
-    [this.url, this.urls] = [urls[0], urls];
+    this.url = urls[0];
+    this.urls = urls;
     // The server reads the same variable, as a list.
     this.#key = key ?? variable("FASTPACA_API_KEY")?.split(",")[0].trim();
     this.#keyName = keyName;

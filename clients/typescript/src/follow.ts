@@ -15,7 +15,8 @@ export async function* follow(
 ): AsyncGenerator<Frame> {
   const { replies, media, signal, ...unknown } = options;
   http.warnOfUnknown("follow", unknown);
-  const [seen, ping_seconds] = [new SeenChunks(), http.canFailOver ? PING_SECONDS : undefined];
+  const seen = new SeenChunks();
+  const ping_seconds = http.canFailOver ? PING_SECONDS : undefined;
   for (let failures = 1; !signal?.aborted; failures++) {
     const { node } = http;
     let failure: unknown;

@@ -63,7 +63,8 @@ export async function retryingOnce<T>(
   open: (isRetry: boolean) => Promise<Reader<T>>,
   report: (error: unknown) => Promise<boolean>,
 ): Promise<Reader<T>> {
-  let [hasRetried, hasOutput] = [false, false];
+  let hasRetried = false;
+  let hasOutput = false;
   let stream: Reader<T> | undefined;
   const retried = async (error: unknown): Promise<boolean> => {
     if (hasOutput || !(await report(error)) || hasRetried) return false;

@@ -14,7 +14,8 @@ export class Receipts {
   /** If different requests await their replies, nothing tells which reply answers which. */
   add(receipt?: string): void {
     if (this.hasWritten) this.waiting = { receipt: CHANGED, count: 0 };
-    [this.newest, this.hasWritten] = [receipt, false];
+    this.newest = receipt;
+    this.hasWritten = false;
     if (receipt === undefined) return;
     const { waiting } = this;
     waiting.receipt = waiting.count === 0 || waiting.receipt === receipt ? receipt : CHANGED;

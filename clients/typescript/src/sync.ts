@@ -66,10 +66,8 @@ export class SyncBase {
       isOwn || synced.unseen > 0 || synced.deduped
         ? stored
         : { count: messages.length, version: synced.version, fingerprint: synced.fingerprint };
-    [this.instructions, this.base] = [
-      list.slice(0, first),
-      { count: messages.length, digest: digest(messages), stored: next },
-    ];
+    this.instructions = list.slice(0, first);
+    this.base = { count: messages.length, digest: digest(messages), stored: next };
     return { ...synced, skipped: synced.skipped.map((at) => known + at), base: this.base };
   }
 

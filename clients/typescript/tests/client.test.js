@@ -13,7 +13,8 @@ import { all, assistant, collect, fp, KEY, proxy, textOf, until, user } from "./
 const ids = (conversations) => conversations.map(({ id }) => id);
 
 test("a program for the released client survives a lossy network", async (t) => {
-  let [appends, streams] = [0, 0];
+  let appends = 0;
+  let streams = 0;
   const { url } = await proxy(t, ({ method, url }) => {
     if (method === "POST" && url.endsWith("/events") && ++appends % 7 === 0) return "lost";
     if (url.includes("/stream") && ++streams <= 3) return 1500;

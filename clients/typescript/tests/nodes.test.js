@@ -80,7 +80,10 @@ test("nodes come as a list or with commas, and the client stays with one that wo
 });
 
 test("requests follow the leader that responses name, but only among the given URLs", async (t) => {
-  let [leader, down, old, asked] = ["c", "", "", ""];
+  let leader = "c";
+  let down = "";
+  let old = "";
+  let asked = "";
   const urls = [];
   for (const label of "abcx") {
     const server = createServer((_, response) => {
@@ -113,9 +116,12 @@ test("requests follow the leader that responses name, but only among the given U
   const { now } = Date;
   let skipped = 60_000;
   t.mock.method(Date, "now", () => now() + skipped);
-  [leader, down, old] = ["b", "", "b"];
+  leader = "b";
+  down = "";
+  old = "b";
   assert.equal(await ask("fourth", 3), "aba");
-  [old, skipped] = ["", 120_000];
+  old = "";
+  skipped = 120_000;
   assert.equal(await ask("fourth", 2), "bb");
 });
 
@@ -126,7 +132,8 @@ test("a writer leaves a silent node before the server gives its reply up", async
 });
 
 test("a stream leaves a node that hangs, but not one whose conversation is idle", async (t) => {
-  let [isHung, streams] = [false, 0];
+  let isHung = false;
+  let streams = 0;
   const hanging = await proxy(t, ({ url }) => (isHung ? "silent" : url.includes("/stream") ? 0 : undefined));
   const healthy = await proxy(t, ({ url }) => void (streams += url.includes("/stream")));
   // The probe comes after 100 ms instead of 6 s.

@@ -26,7 +26,8 @@ import { anthropic, BILL, INPUT, openai, REPLY, requests } from "./providers.js"
 const fp = await embedded();
 after(() => fp.close());
 
-const [gpt, claude] = [new OpenAI(), new Anthropic()];
+const gpt = new OpenAI();
+const claude = new Anthropic();
 const model = "m";
 const instructions = "Be brief.";
 const schema = { type: "object" as const, properties: { sku: { type: "string" } } };

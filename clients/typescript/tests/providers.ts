@@ -75,7 +75,8 @@ function completions(id: string, tool?: string): Written {
     ...(tool ? { content: null, tool_calls: [call] } : { content: REPLY }),
   };
   const deltas = tool ? [{ tool_calls: [{ index: 0, ...call }] }] : PIECES.map((content) => ({ content }));
-  const [finish_reason, usage] = [tool ? "tool_calls" : "stop", { prompt_tokens: BILL, completion_tokens: 4 }];
+  const finish_reason = tool ? "tool_calls" : "stop";
+  const usage = { prompt_tokens: BILL, completion_tokens: 4 };
   const chunk = (choice: object) => ({
     id,
     object: "chat.completion.chunk",
@@ -99,7 +100,8 @@ function messages(id: string, tool?: string): Written {
   const deltas = tool
     ? [{ type: "input_json_delta", partial_json: JSON.stringify(INPUT) }]
     : PIECES.map((text) => ({ type: "text_delta", text }));
-  const [stop_reason, usage] = [tool ? "tool_use" : "end_turn", { input_tokens: BILL, output_tokens: 4 }];
+  const stop_reason = tool ? "tool_use" : "end_turn";
+  const usage = { input_tokens: BILL, output_tokens: 4 };
   const whole = {
     id: `msg_${id}`,
     type: "message",

@@ -80,7 +80,8 @@ test("a model's error fails the reply", async (t) => {
 test("a page drops the text of an attempt that was restarted", async (t) => {
   const chat = await asked("restarted");
   const views = collect(t, (signal) => chat.watch({ signal }));
-  const [first, second] = [model("At nine"), model("At seven")];
+  const first = model("At nine");
+  const second = model("At seven");
   const dead = await chat.reply(first.stream, { id: "job" });
   await until(() => views.at(-1)?.replies[0]?.text === "At nine");
   const retried = await chat.reply(second.stream, { id: "job", restart: true });

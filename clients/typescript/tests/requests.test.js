@@ -90,7 +90,8 @@ test("a job that stores its reply again, without the receipt, is a retry", async
 test("messages are counted for the handle's model", async () => {
   const counts = await Promise.all(
     [model, "gpt-5.5"].map(async (model) => {
-      const [chat, text] = [open({ model }), "1234567 ".repeat(100)];
+      const chat = open({ model });
+      const text = "1234567 ".repeat(100);
       await chat.sync([user(text)]);
       await (await chat.reply(ReadableStream.from([text]), { format: "text" })).wait();
       await chat.append(user(text));
@@ -151,7 +152,8 @@ for (const [when, reject] of Object.entries({
 })) {
   test(`a reply that is rejected as too long ${when} calls the model once more`, async (t) => {
     t.mock.method(console, "warn", () => {});
-    const [chat, sizes] = [await long({ format: "openai-responses" }), []];
+    const chat = await long({ format: "openai-responses" });
+    const sizes = [];
     const reply = await chat.reply(async () => {
       const request = await chat.request();
       sizes.push(sizeOf(request));
@@ -172,7 +174,8 @@ test("a reply raises the provider's own error after a second overflow, and after
     [tooLong, 2],
     [() => Object.assign(new Error("Unknown tool"), { status: 400 }), 1],
   ]) {
-    const [chat, errors] = [await long(), []];
+    const chat = await long();
+    const errors = [];
     const reply = await chat.reply(async () => Promise.reject(errors[errors.push(errorFor(await chat.request())) - 1]));
     await assert.rejects(reply.wait(), (error) => error === errors.at(-1));
     assert.equal(errors.length, calls);

@@ -87,7 +87,8 @@ test("links replace files, but nothing in a tool's own output", async () => {
     text: "Look",
     files: [{ type: "file", mediaType: "text/csv", url: "data:text/csv;base64,aGk=" }],
   });
-  const [before, output] = [page.messages, page.lastMessage.parts[1].output];
+  const before = page.messages;
+  const output = page.lastMessage.parts[1].output;
   const { messages } = await history(fp, app.id, { media: "link" });
   assert.deepEqual([/^http.*files/.test(messages[0].parts[0].url), messages[1].parts[1].output], [true, output]);
   await page.regenerate();

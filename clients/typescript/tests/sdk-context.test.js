@@ -45,7 +45,8 @@ test("a run that outgrows the context keeps its task, reads each result whole, a
   script.push(...Array.from({ length: 30 }, (_, at) => calls(use("read", `c${at}`))));
   await page.ask("TASK");
   await app.assertShows(page);
-  const [prompts, whole] = [app.prompts.slice(), app.read];
+  const prompts = app.prompts.slice();
+  const whole = app.read;
   assert.deepEqual(
     page.lastMessage.parts.flatMap((part) => part.output ?? []),
     whole,

@@ -39,7 +39,8 @@ for (const rewind of [false, true]) {
     );
     const page = await app.page();
     for (const text of ["One", "Two"]) await page.ask(text);
-    [asked.length, relay.bytes] = [0, 0];
+    asked.length = 0;
+    relay.bytes = 0;
     script.push(calls("look"));
     await page.ask("Three");
     assert.deepEqual(asked, ["POST events", "POST window"]);

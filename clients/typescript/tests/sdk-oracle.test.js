@@ -39,7 +39,9 @@ async function run(seed, setup) {
   ];
   const forced = [];
   // Most requests reach the same process, and what another one remembers is out of date.
-  const [usual, other, pickClient] = [new Fastpaca(fp.url, KEY), new Fastpaca(fp.url, KEY), picker(-seed)];
+  const usual = new Fastpaca(fp.url, KEY);
+  const other = new Fastpaca(fp.url, KEY);
+  const pickClient = picker(-seed);
   const app = new App(() => forced.shift() ?? pick(responses)(), {
     ...setup,
     client: () => pickClient([usual, usual, usual, other]),
@@ -141,7 +143,8 @@ function partsOf(prompt) {
 }
 
 function assertIsCutFrom(prompt, whole) {
-  const [parts, all] = [partsOf(prompt).filter((part) => !MARKER.test(part)), partsOf(whole)];
+  const parts = partsOf(prompt).filter((part) => !MARKER.test(part));
+  const all = partsOf(whole);
   const users = (list) => list.filter((part) => part.startsWith('["user"'));
   assert.deepEqual(
     [users(parts)[0], users(parts).at(-1), prompt[0], prompt.at(-1)],

@@ -22,7 +22,8 @@ test("a page that loads during a reply resumes it, also if the reply ends first"
   const { app, page } = await open([calls("look"), says("Seven ", pause, "are left.")]);
   const asked = page.ask("How many?");
   await page.shows("Seven ");
-  const [early, late] = [await app.page(), await app.page()];
+  const early = await app.page();
+  const late = await app.page();
   const resumed = early.resumeStream();
   await early.shows("Seven ");
   pause.release();
@@ -125,7 +126,8 @@ test("an approval keeps its reason, and the input that the tool's schema has tra
 test("of two pages that approve, only one runs the tool", async () => {
   const { app, page } = await open([calls("pay"), says("Paid")]);
   await page.ask("Pay");
-  const [other, late] = [await app.page(), await app.page()];
+  const other = await app.page();
+  const late = await app.page();
   await Promise.all([page, other].map((each) => each.decide(true).then(() => each.idle())));
   const stored = await app.stored();
   await late.decide(true);
@@ -203,7 +205,8 @@ test("a message whose request was lost is stored with the next", async () => {
   const { app, page } = await open([]);
   page.isOffline = true;
   await page.ask("Hello");
-  [page.isOffline, page.errors] = [false, []];
+  page.isOffline = false;
+  page.errors = [];
   await page.ask("Anybody?");
   await app.assertShows(page);
 });

@@ -155,7 +155,8 @@ $("composer").onsubmit = async (event) => {
   event.preventDefault();
   const text = $("text").value.trim();
   if ($("send").disabled || (!text && !draft.photo)) return;
-  const [from, sent] = [name(), { text, ...draft }];
+  const from = name();
+  const sent = { text, ...draft };
   const target = from || crypto.randomUUID();
   const title = from ? undefined : Array.from(text).slice(0, 60).join("") || "Photo";
   $("send").disabled = true;

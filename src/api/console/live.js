@@ -31,7 +31,10 @@ export function live({ root, id, signal, load }) {
   // The heading is updated when frames come, but at most once per second.
   let telling = null;
   const tell = () => {
-    telling ??= setTimeout(() => ((telling = null), load().catch(() => {})), AGAIN_MS);
+    telling ??= setTimeout(() => {
+      telling = null;
+      load().catch(() => {});
+    }, AGAIN_MS);
   };
   let running = new AbortController();
   signal.addEventListener("abort", () => running.abort());

@@ -95,7 +95,8 @@ export function log({ root, id, seq: start, signal, load }) {
       const below = list.scrollHeight - list.scrollTop;
       list.replaceChildren(...shown.map(withForms));
       list.scrollTop = list.scrollHeight - below;
-      const [first, last] = [shown.at(0), shown.at(-1)];
+      const first = shown.at(0);
+      const last = shown.at(-1);
       said.textContent = first ? `Showing ${range(first.seq, last.seq)}` : "The log is empty here.";
       older.disabled = !first || first.seq <= 1;
       newer.disabled = !first || hasEnd;

@@ -29,7 +29,8 @@ const REASONS = {
 export function windowView({ root, id, signal, load }) {
   const number = () =>
     h("input", { type: "number", min: "0", step: "1", inputmode: "numeric", placeholder: "as it is" });
-  const [budget, version] = [number(), number()];
+  const budget = number();
+  const version = number();
   const format = h(
     "select",
     { onchange: () => draw() },

@@ -25,7 +25,8 @@ export async function branches<Message = any>(
   { media }: Pick<ShowOptions, "media"> = {},
 ): Promise<Branches<Message>> {
   const messages: Branches<Message>["messages"] = [];
-  const [ids, seqs] = [new Set<string>(), new Set<number>()];
+  const ids = new Set<string>();
+  const seqs = new Set<number>();
 
   /** Adds the transcript, or the branch from an event on. Returns the ID of its last message. */
   const add = async (parentId: string | null, branch?: number): Promise<string | null> => {
@@ -42,10 +43,8 @@ export async function branches<Message = any>(
     for (const event of line) {
       const { seq: own, versions = [] } = event;
       const isUnread = (seq: number) => seq !== own && !seqs.has(seq);
-      const [older, newer] = [
-        versions.slice(0, versions.indexOf(own)).filter(isUnread),
-        versions.slice(versions.indexOf(own)).filter(isUnread),
-      ];
+      const older = versions.slice(0, versions.indexOf(own)).filter(isUnread);
+      const newer = versions.slice(versions.indexOf(own)).filter(isUnread);
       for (const seq of versions) seqs.add(seq);
       const parent = parentId;
       for (const seq of older) await add(parent, seq);

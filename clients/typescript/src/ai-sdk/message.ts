@@ -74,7 +74,8 @@ export function callsOf(parts: Part[]): Part[] {
 
 /** The stored message with the browser's approvals and results. Any other change is ignored. */
 export function withResponses(stored: UIMessage, sent: UIMessage): UIMessage {
-  const [calls, responses] = [callsOf(stored.parts), callsOf(sent.parts)];
+  const calls = callsOf(stored.parts);
+  const responses = callsOf(sent.parts);
   const parts = stored.parts.map((call) => {
     // Some providers use the same IDs in every step, so the nth call with an ID gets the nth response.
     const hasItsId = ({ toolCallId }: Part) => toolCallId === call.toolCallId;

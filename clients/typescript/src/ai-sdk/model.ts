@@ -22,7 +22,8 @@ export async function withRetry(given: LanguageModel, { report, refit }: Recover
   const model =
     Object(given).specificationVersion === "v4" ? (given as Model) : (await sdk()).resolveLanguageModel(given);
   const shorter = async (abortSignal?: AbortSignal) => {
-    const [{ system: instructions, messages }, supportedUrls] = [await refit(), await model.supportedUrls];
+    const { system: instructions, messages } = await refit();
+    const supportedUrls = await model.supportedUrls;
     const provider = model.provider.split(".")[0];
     return (await sdk()).convertToLanguageModelPrompt({
       prompt: { instructions, messages },

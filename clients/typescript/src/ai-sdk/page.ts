@@ -82,9 +82,11 @@ export async function readEvents(
   fromSeq: number,
   options: HistoryOptions,
 ): Promise<{ events: Event[]; cursor?: number }> {
-  let [events, cursor]: [Event[], number?] = [[]];
+  let events: Event[] = [];
+  let cursor: number | undefined;
   for await (const page of client.eventPages<Event>(id, fromSeq, undefined, { ...options, ...NEWEST_FIRST })) {
-    [events, cursor] = [events.concat(page.events), page.has_more ? (page.next_cursor ?? undefined) : undefined];
+    events = events.concat(page.events);
+    cursor = page.has_more ? (page.next_cursor ?? undefined) : undefined;
   }
   if (options.media === "link") for (const event of events) await restoreOwnData(client, id, event, options.branch);
   return { events: events.reverse(), cursor };

@@ -57,7 +57,8 @@ async function readChanges(client: Fastpaca, id: string, query: RequestOptions):
 }
 
 export function promptOf(window: NextRequest, given?: Instructions): Prompt {
-  const [{ request }, instructions] = [window, normalised("ai-sdk", given)];
+  const { request } = window;
+  const instructions = normalised("ai-sdk", given);
   if (instructions) return withInstructions("ai-sdk", window, instructions);
   if (!request.system) return request;
   // As `system`, summaries would replace the instructions of the call, or be replaced by those of an agent.
@@ -78,7 +79,8 @@ async function* storedCalls(client: Fastpaca, id: string, seq?: number): AsyncGe
     let count = 0;
     for await (const event of client.events<FormattedEvent<UIMessage>>(id, 1, to_seq, query)) {
       for (const call of callsOf(event.message.parts ?? []).reverse()) yield call;
-      [to_seq, count] = [event.seq - 1, count + 1];
+      to_seq = event.seq - 1;
+      count++;
     }
     if (seq || count < limit) return;
   }
@@ -107,7 +109,8 @@ async function applyToModelOutput(
       type === "tool-result" && ["text", "json"].includes(output.type) && Object(tools[toolName]).toModelOutput,
   );
   if (results.length === 0) return;
-  const [known, keys] = [client.recent.get(id).calls, keysOf(results, parts)];
+  const known = client.recent.get(id).calls;
+  const keys = keysOf(results, parts);
   const calls = await findCalls(
     results.filter((result) => !known?.has(keys.get(result) ?? "")),
     storedCalls(client, id),
@@ -118,7 +121,8 @@ async function applyToModelOutput(
   for (const [result, json] of calls) {
     if (json === "") continue;
     const call = JSON.parse(json);
-    const [wasWhole, length] = [isWhole(result, call), result.output.value?.length];
+    const wasWhole = isWhole(result, call);
+    const length = result.output.value?.length;
     const converted = await Object(tools[result.toolName]).toModelOutput(call);
     result.output = wasWhole
       ? converted
@@ -148,7 +152,8 @@ function keysOf(results: any[], parts: any[]): Map<object, string> {
 
 /** The arguments of `toModelOutput` for each result, as JSON. The log is read only as far as necessary. */
 async function findCalls(results: any[], calls: AsyncGenerator<Part>): Promise<Map<any, string>> {
-  const [pending, found] = [[...results].reverse(), new Map<any, string>()];
+  const pending = [...results].reverse();
+  const found = new Map<any, string>();
   if (pending.length === 0) return found;
   const isShortened = (result: any) => result.output.type === "text" && SHORTENED.test(result.output.value);
   for await (const call of calls) {

@@ -46,7 +46,8 @@ export function nameOf(model?: string | { modelId: string }): string | undefined
 function blocksOf(given: string | ModelMessage): object[] {
   const message: ModelMessage = typeof given === "string" ? { role: "system", content: given } : given;
   const holders: Holder[] = [message, ...partsOf(message)];
-  const [content, marks] = [contentOf([message]).text, holders.filter(hasMark)];
+  const content = contentOf([message]).text;
+  const marks = holders.filter(hasMark);
   const blocks = marks.map(({ providerOptions }, at) => ({
     role: "system",
     content: at === 0 ? content : "",

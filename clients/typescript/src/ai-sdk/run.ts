@@ -139,7 +139,8 @@ export class Run {
 
   private async fit(room: Room, responses: ModelMessage[]): Promise<void> {
     const isFirst = this.results.length === 0;
-    const [bill, fresh] = [billed(this.results.at(-1)), responses.slice(this.tail.taken)];
+    const bill = billed(this.results.at(-1));
+    const fresh = responses.slice(this.tail.taken);
     const isSameRoom = JSON.stringify(room) === JSON.stringify(this.room);
     if (!isSameRoom || !this.surelyFits(fresh, bill)) await this.countTail();
     if (this.uncounted.length === 0) this.learn(bill);

@@ -22,7 +22,8 @@ export class Shortcut {
       body,
       options: { create, rewind, estimator, convertDataPart },
     } = this;
-    const [{ end }, sent] = [client.recent.get(body.id), messagesOf(body)];
+    const { end } = client.recent.get(body.id);
+    const sent = messagesOf(body);
     const last = sent.at(-1);
     if (end?.settings !== JSON.stringify(create) || !isMessage(last) || last.role !== "user") return undefined;
     if (body.trigger === "regenerate-message" || body.messageId === last.id) return undefined;

@@ -84,9 +84,7 @@ function ends(value: unknown, length: number): unknown {
   const text = typeof value === "string" ? value : JSON.stringify(value ?? null);
   if (text.length <= length) return value;
   const half = Math.floor(length / 2) - 20;
-  const [head, tail] = [
-    text.slice(0, half).replace(/[\ud800-\udbff]$/, ""),
-    text.slice(-half).replace(/^[\udc00-\udfff]/, ""),
-  ];
+  const head = text.slice(0, half).replace(/[\ud800-\udbff]$/, "");
+  const tail = text.slice(-half).replace(/^[\udc00-\udfff]/, "");
   return `${head}\n[... ${text.length - head.length - tail.length} characters omitted ...]\n${tail}`;
 }

@@ -224,10 +224,14 @@ export class Store {
     const ids = new Set(this.sent.filter(isMessage).map((message) => message.id));
     const isDeleted = (message: UIMessage) => isOnEveryPage(message) && !ids.has(message.id);
     const query = { format: "ai-sdk", include_taken_back: false } as const;
-    let [from, hasGap] = [end, false];
+    let from = end;
+    let hasGap = false;
     for await (const event of this.client.events<Event>(id, 1, end - 1, { ...query, order: "desc", media: "link" })) {
       if (!fitsList(event)) continue;
-      if (hasGap && ids.has(event.message.id)) [from, hasGap] = [event.seq, false];
+      if (hasGap && ids.has(event.message.id)) {
+        from = event.seq;
+        hasGap = false;
+      }
       hasGap ||= isDeleted(event.message);
       if (event.message.id !== undefined && event.message.id === this.sent[0]?.id) break;
     }

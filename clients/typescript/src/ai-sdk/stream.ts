@@ -28,7 +28,9 @@ export async function* framed(
   messageId: string | undefined,
   onRead: (chunk: Chunk, messageId: string) => void,
 ): AsyncGenerator<Chunk> {
-  let [hasStarted, hasEnded, hasFailed] = [false, false, false];
+  let hasStarted = false;
+  let hasEnded = false;
+  let hasFailed = false;
   for (let step = await reader.read(); !step.done; step = await reader.read()) {
     const chunk = step.value;
     messageId ||= (chunk.type === "start" && chunk.messageId) || randomId();
@@ -72,7 +74,10 @@ export async function* followed(
       for await (const event of serverSentEvents(http, id, url, signal)) {
         if (event === "over" || event.data?.trim() === "[DONE]") return;
         const [, reply, number] = event.id?.match(/^(.*):(\d+)$/) ?? [];
-        if (reply) [url, failures] = [path(id, `/replies/${segment(reply)}/stream`, { from: Number(number) + 1 }), 1];
+        if (reply) {
+          url = path(id, `/replies/${segment(reply)}/stream`, { from: Number(number) + 1 });
+          failures = 1;
+        }
         if (event.data) yield JSON.parse(event.data);
       }
       return;

@@ -114,7 +114,8 @@ export async function turn<T extends Tools | undefined = undefined>(
     ...settings
   } = rest;
   const call = { output_tokens, model, prepareStep, onStart, instructions, tools };
-  const [create, estimator] = [withDefaults(settings, context_tokens), estimatorFor(nameOf(model))];
+  const create = withDefaults(settings, context_tokens);
+  const estimator = estimatorFor(nameOf(model));
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
   const chat = client.conversation(body.id, { format: "ai-sdk", summarise });
   const storing = { create, if_replying, rewind, estimator, convertDataPart };
@@ -136,7 +137,8 @@ export async function turn<T extends Tools | undefined = undefined>(
       const steps = await (context_tokens === undefined
         ? unfitted({ ...call, cache_ttl }, read)
         : Steps.read({ client, id: chat.id, options: { ...call, context_tokens, agent }, read }));
-      const [{ prompt }, pace] = [steps, new Pace(batch_ms)];
+      const { prompt } = steps;
+      const pace = new Pace(batch_ms);
       const output = new Output(
         messageId,
         continued !== undefined,
@@ -229,7 +231,8 @@ class Output {
     if (signal.aborted) onAbort();
     signal.addEventListener("abort", onAbort);
     const chunks = framed(reader, this.messageId, (chunk, messageId) => {
-      [this.readAt, this.messageId] = [Date.now(), messageId];
+      this.readAt = Date.now();
+      this.messageId = messageId;
       if (chunk.type === "tool-input-available")
         for (const calls of [this.calls, this.open]) calls.add(chunk.toolCallId);
       if (closesCall(chunk)) this.open.delete(chunk.toolCallId);

@@ -9,7 +9,10 @@ const messages = [{ role: "user", content: "Is A-19 in stock?" }];
 const edited = [{ role: "user", content: "Is B-20 in stock?" }];
 
 // A user's chat, whose reply has two versions.
-const [userId, id, branch, seq] = ["42", "users/42/chat-1", 2, 1];
+const userId = "42";
+const id = "users/42/chat-1";
+const branch = 2;
+const seq = 1;
 const backend = new Fastpaca(url, secret, { keyName: "web" });
 const seeded = backend.conversation(id, { metadata: { user: userId, tags: ["work", "urgent"] } });
 await seeded.append({ role: "user", content: "I want a refund." }, { role: "assistant", content: "Done." });

@@ -17,7 +17,10 @@ const jobs: Promise<void>[] = [];
 const after = (job: Promise<void>) => jobs.push(job);
 
 // A chat whose reply has two versions.
-const [id, branch, seq, messageId] = ["chat-1", 2, 2, "first"];
+const id = "chat-1";
+const branch = 2;
+const seq = 2;
+const messageId = "first";
 const said = (id: string, role: string) => ({ id, role, parts: [{ type: "text", text: id }] });
 const seeded = new Fastpaca().conversation(id, { format: "ai-sdk" });
 await seeded.append(said("question", "user"), said("first", "assistant"));
