@@ -13,23 +13,23 @@ check: lint ## Formatting, lints, types and dependencies. Changes no files here.
 
 lint: tools ## The part of `make check` that compiles nothing.
 	cargo fmt --check
-	.ci/lint
-	.ci/deny bans licenses sources
+	.ci/check/lint
+	.ci/check/deny bans licenses sources
 
 fix: ## Format, apply what the lints suggest, and regenerate the generated pages.
 	cargo clippy --locked --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt
-	"$$(dirname "$$(.ci/python)")/ruff" check --fix --quiet
-	"$$(dirname "$$(.ci/python)")/ruff" format --quiet
+	"$$(dirname "$$(.ci/install/python-packages)")/ruff" check --fix --quiet
+	"$$(dirname "$$(.ci/install/python-packages)")/ruff" format --quiet
 	BLESS=1 cargo test --locked --test config --test advise --test docs
 	BLESS=1 cargo test --locked --test cli the_documentation
 
-test: tools ## All tests. Installs the tools they need.
-	.ci/tests
+test: tools ## All tests that this machine allows. Ends with those that it skipped.
+	.ci/check/tests
 
 sbom: ## Write target/fastpaca.cdx.json: what a release is made of, with licences and checksums (CycloneDX). Needs jq.
 	@mkdir -p target
-	.ci/sbom >target/fastpaca.cdx.json
+	.ci/release/sbom >target/fastpaca.cdx.json
 
 dist: ## Build a release in target/artifacts: archives, wheels, npm packages, SBOMs. Takes TARGETS and PROFILE.
 	@git diff --quiet HEAD || { echo 'A release names its commit: commit your changes first.' >&2; exit 1; }
@@ -41,11 +41,10 @@ test-dist: ## Install what `make dist` built for this platform, and run the READ
 	python3 .ci/release/install.py
 
 soak: tools ## The long fault suite: 30 kill cycles, as many of every other fault, and an upgrade of the last release and back.
-	.ci/soak
+	.ci/check/soak
 
-tools: ## Install what the tests call: strace, promtool, curl, ip, nft, faketime, Postgres, PgBouncer, nginx, docker-compose, kubectl, chromium, python3, java, jq, Node and npm packages.
-	@.ci/tools
-	@.ci/node >/dev/null
+tools: ## As root on Debian, install the programs that the tests call, such as Postgres and Chromium.
+	@.ci/install/debian-packages
 
 bench: ## Measure one node, each figure beside its floor.
 	cargo bench --locked --bench server
@@ -71,10 +70,10 @@ test-container: ## Build the image on bases made here, and run it as docs/deploy
 
 test-chart: ## Lint and render the Helm chart, and start three nodes with its settings. Needs helm. SERVER=PATH skips the build.
 	$(if $(SERVER),,cargo build --locked)
-	"$$(.ci/python)" docker/test/chart.py $(or $(SERVER),target/debug/fastpaca)
+	"$$(.ci/install/python-packages)" docker/test/chart.py $(or $(SERVER),target/debug/fastpaca)
 
 site: ## Build the documentation site in target/site/html. SITE_URL=URL says where it will be served.
-	"$$(.ci/python docs/site/requirements.txt site-python)" docs/site/build.py $(or $(SITE_URL),http://localhost:8000/)
+	"$$(.ci/install/python-packages docs/site/requirements.txt site-python)" docs/site/build.py $(or $(SITE_URL),http://localhost:8000/)
 
 drill: ## Three containers under load: kill, cut off, replace, restart. Nothing may be lost. Needs root, Docker, debootstrap, python3.
 	docker/test/drill

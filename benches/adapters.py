@@ -1,6 +1,6 @@
 """The cost of an agent's turn through each Python adapter, against the same framework with its own durable store.
 
-    python=$(.ci/packages install); $python -m pip install langgraph-checkpoint-sqlite
+    python=$(.ci/install/frameworks); $python -m pip install langgraph-checkpoint-sqlite
     PYTHONPATH=clients/python $python benches/adapters.py target/release/fastpaca
 
 In a turn, the model calls one tool and then replies. It is scripted, so nothing hides the cost of the store. Both sides

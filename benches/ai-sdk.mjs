@@ -1,7 +1,7 @@
 // The cost of a turn with one tool in a long chat: the AI SDK adapter against the store that the SDK documents, a JSON file
 // for each chat. Linux only.
 //
-//     PATH=$(.ci/node); tsc --project clients/typescript; node benches/ai-sdk.mjs target/release/fastpaca [MESSAGES...]
+//     PATH=$(.ci/install/npm-packages); tsc --project clients/typescript; node benches/ai-sdk.mjs target/release/fastpaca [MESSAGES...]
 //
 // In both, the page sends only its new message, the model gets the whole chat, and the turn is synced to disk. The file
 // is written only when the reply has ended. The SDK's guide validates what it loads from there, so the cheaper setup without

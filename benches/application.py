@@ -1,6 +1,6 @@
 """The whole cost of a turn for a Python application: our package against LangChain's `trim_messages` over Redis.
 
-    PYTHONPATH=clients/python $(.ci/packages install) benches/application.py target/release/fastpaca
+    PYTHONPATH=clients/python $(.ci/install/frameworks) benches/application.py target/release/fastpaca
 
 A turn appends the user's message, builds the `messages` for OpenAI from a conversation that is beyond its budget, and
 appends the reply. Both servers sync each append to disk, and both requests have the same messages.

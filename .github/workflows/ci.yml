@@ -23,7 +23,7 @@ jobs:
       - run: .ci/run
 
   portable:
-    name: Portable tests
+    name: Other platforms
     strategy:
       fail-fast: false
       matrix:
@@ -36,11 +36,7 @@ jobs:
       - uses: ./.github/actions/setup
       - uses: actions/setup-python@v6
         with: { python-version: "3.11" }
-      - if: runner.os == 'macOS'
-        run: |
-          brew install coreutils flock gnu-tar
-          printf '%s/libexec/gnubin\n' "$(brew --prefix coreutils)" "$(brew --prefix gnu-tar)" >>"$GITHUB_PATH"
-      - run: .ci/portable
+      - run: make test
 
   container:
     name: Container image

@@ -19,8 +19,8 @@ jobs:
         with: { persist-credentials: false }
       - uses: ./.github/actions/setup
       - run: make tools
-      - run: .ci/tests --no-run
-      - run: NEWEST=1 .ci/packages target/debug/fastpaca
+      - run: .ci/check/tests --no-run
+      - run: NEWEST=1 .ci/check/packages target/debug/fastpaca
 
   advisories:
     runs-on: ubuntu-24.04
@@ -29,4 +29,4 @@ jobs:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - uses: ./.github/actions/setup
-      - run: .ci/deny advisories
+      - run: .ci/check/deny advisories

@@ -24,6 +24,7 @@ mod today;
 use std::process::{Command, Output};
 
 use support::process::program;
+use support::skip::has;
 
 /// Runs `fastpaca advise` without the variables that control the tests.
 fn advise(arguments: &[&str]) -> Output {
@@ -47,16 +48,6 @@ fn printed(arguments: &[&str]) -> String {
 /// The path in which to look for tools. Not every user has the system's directories in it.
 fn path() -> String {
     format!("{}:/usr/sbin", std::env::var("PATH").unwrap_or_default())
-}
-
-/// Whether a tool is installed. If not, prints that the test is skipped, or panics in CI.
-fn has(tool: &str) -> bool {
-    let found = Command::new("sh").args(["-c", &format!("command -v {tool}")]).env("PATH", path()).output();
-    let found = found.is_ok_and(|output| output.status.success());
-    if !found {
-        support::faults::skip(&format!("{tool} is not installed"));
-    }
-    found
 }
 
 /// Runs a tool that must succeed, and returns its output.

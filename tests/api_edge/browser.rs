@@ -32,9 +32,7 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    /// Returns `None` and prints a line if Chromium is not installed. Panics instead if FASTPACA_TEST_NO_SKIP
-    /// is set.
-    #[allow(clippy::print_stderr, reason = "it tells that a test was skipped")]
+    /// Returns `None` and skips the test if Chromium is not installed.
     pub(crate) async fn open() -> Option<Browser> {
         let profile = tempfile::tempdir().unwrap();
         let started = Command::new(PROGRAM)
@@ -52,8 +50,7 @@ impl Browser {
             .stderr(Stdio::null())
             .spawn();
         let Ok(mut child) = started else {
-            assert!(std::env::var_os("FASTPACA_TEST_NO_SKIP").is_none(), "there is no {PROGRAM}");
-            eprintln!("skipped: there is no {PROGRAM}");
+            support::skip::skip(&format!("Install {PROGRAM}."));
             return None;
         };
         let url = page_url(&mut child, &profile.path().join("DevToolsActivePort")).await;

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use support::faults::skip;
 use support::process::Process;
+use support::skip::has;
 use support::{small_node, test_dir};
 
 use crate::run::{asking, fails, fed, given, json_of, succeeds, text};
@@ -464,8 +464,8 @@ fn a_redacted_message_does_not_pass_for_another_one() {
 /// The commands that the documentation gives for files of other products produce a valid import.
 #[test]
 fn the_documented_ways_into_an_import_work() {
-    if Command::new("jq").arg("--version").output().is_err() {
-        return skip("there is no jq");
+    if !has("jq") {
+        return;
     }
     let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/guides/import.md")).unwrap();
     let (_, ways) = page.split_once("## Other files\n").unwrap();

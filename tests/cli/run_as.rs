@@ -4,8 +4,8 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 
-use support::faults::skip;
 use support::process::Node;
+use support::skip::skip;
 use support::small_settings;
 
 const USER: u32 = 10_001;
@@ -13,7 +13,7 @@ const USER: u32 = 10_001;
 #[test]
 fn root_gives_the_data_to_the_user_and_continues_as_the_user() {
     if !rustix::process::geteuid().is_root() {
-        return skip("only root can be anybody else");
+        return skip("Run as root, to change the user.");
     }
     // Outside the build directory, which the user may not be able to access.
     let dir = tempfile::tempdir().unwrap();

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use support::faults::skip;
 use support::process::{Process, program};
+use support::skip::skip;
 use support::{small_node, test_dir};
 
 use crate::run::{asking, fails, fed, given, json_of, succeeds, text};
@@ -23,7 +23,7 @@ fn at_terminal(server: &Process, command: &str) -> Command {
 #[test]
 fn a_terminal_gets_hints_and_prompts() {
     if !Path::new(SCRIPT).exists() {
-        return skip("there is no `script` to make a terminal");
+        return skip("Install script from util-linux.");
     }
     let dir = test_dir();
     let server = small_node(&dir).start().unwrap();

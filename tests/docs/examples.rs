@@ -9,7 +9,7 @@ use std::path::Path;
 use serde_json::Value;
 use support::postgres::Postgres;
 use support::process::{self, Node, Process};
-use support::until;
+use support::{skip, until};
 
 use crate::{pages, run};
 
@@ -72,6 +72,10 @@ fn has(actual: &Value, shown: &Value) -> bool {
     }
 }
 
+fn can_run_shell_examples() -> bool {
+    skip::has("curl") && skip::has("jq")
+}
+
 /// Runs the `sh` examples of a page in `dir`, and returns how many there were.
 fn check_shell(server: &Process, dir: &Path, page: &Path, text: &str) -> usize {
     let url = server.url("");
@@ -91,6 +95,9 @@ fn check_shell(server: &Process, dir: &Path, page: &Path, text: &str) -> usize {
 
 #[test]
 fn the_shell_examples_print_what_the_pages_show() {
+    if !can_run_shell_examples() {
+        return;
+    }
     let dir = tempfile::tempdir().unwrap();
     let server = Node::in_dir(dir.path()).with_env("FASTPACA_ERASE_WITHIN_MS", "1000").start().unwrap();
     let checked: usize =
@@ -100,6 +107,9 @@ fn the_shell_examples_print_what_the_pages_show() {
 
 #[tokio::test]
 async fn the_search_guide_finds_its_message() {
+    if !can_run_shell_examples() {
+        return;
+    }
     let Some(postgres) = Postgres::start() else { return };
     let dir = tempfile::tempdir().unwrap();
     let node = Node::in_dir(dir.path()).with_env("FASTPACA_POSTGRES_URL", postgres.url());

@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use support::client::Client;
-use support::faults::skip;
+use support::installed::{path_with_node, python};
 use support::process::{Node, Process, get};
-use support::python::python;
+use support::skip::has;
 
 /// Longest wait for a response.
 const RESPONSE_MAX: Duration = Duration::from_secs(60);
@@ -64,8 +64,7 @@ struct Task {
 impl Task {
     /// Returns `None` and prints a line if the generator cannot run.
     fn of(language: &str) -> Option<Task> {
-        if Command::new("java").arg("-version").output().is_err() {
-            skip("there is no java");
+        if !has("java") {
             return None;
         }
         let python = python()?;
@@ -121,11 +120,10 @@ async fn a_generated_python_client_loses_nothing() {
 
 #[tokio::test]
 async fn a_generated_typescript_client_loses_nothing() {
+    let Some(path) = &path_with_node() else { return };
     let Some(task) = Task::of("typescript-fetch") else { return };
     let program = task.folder.join("check.ts");
     fs::copy(here("check.ts"), &program).unwrap();
-    let path = run(&mut Command::new(support::repository().join(".ci/node")));
-    let path = path.trim_end();
     let tsc = &mut Command::new("tsc");
     let options = ["--target", "es2022", "--module", "commonjs", "--lib", "es2022,dom", "--skipLibCheck"];
     run(tsc.env("PATH", path).current_dir(&task.folder).args(options).arg(&program));

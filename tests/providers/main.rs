@@ -7,8 +7,8 @@
 use std::env;
 use std::process::Command;
 
+use support::installed::python;
 use support::process::Node;
-use support::python::python;
 
 /// Runs a script against a new server.
 fn passes(script: &str, arguments: &[&str]) {

@@ -2,8 +2,8 @@
 //! change, because nothing sets it on a real machine either. To test a machine that stops completely, use
 //! SIGSTOP.
 
-use super::faults::skip;
 use super::process::Node;
+use super::skip::skip;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -25,7 +25,7 @@ impl Clock {
     /// line if libfaketime is not installed.
     pub fn of(node: Node, dir: &Path) -> Option<(Clock, Node)> {
         let Some(library) = LIBRARIES.iter().find(|library| Path::new(library).exists()) else {
-            skip("libfaketime is not installed");
+            skip("Install faketime.");
             return None;
         };
         let clock = Clock(dir.join("clock"));

@@ -2,6 +2,7 @@
 //! tmpfs.
 
 use super::process::Process;
+use super::skip::skip;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStderr, Command, Stdio};
@@ -37,21 +38,15 @@ fn filters(calls: &str, fault: &str) -> [String; 4] {
     ["-e".into(), format!("trace={calls}"), "-e".into(), format!("inject={calls}:{fault}")]
 }
 
-/// Whether strace is installed and allowed. If not, it prints that the test is skipped.
+/// Whether strace is installed and allowed. If not, the test is skipped.
 pub fn can_trace() -> bool {
     let [program, arguments @ ..] = &strace("getpid", "error=EIO")[..] else { return false };
     let traced = Command::new(program).args(arguments).arg("true").status();
     let can = traced.is_ok_and(|status| status.success());
     if !can {
-        skip("strace is not installed or may not trace here");
+        skip("Install strace, and allow it to trace.");
     }
     can
-}
-
-/// Prints that a test is skipped. Panics instead if `FASTPACA_TEST_NO_SKIP` is set, as in CI.
-pub fn skip(reason: &str) {
-    assert!(std::env::var_os("FASTPACA_TEST_NO_SKIP").is_none(), "cannot test: {reason}");
-    eprintln!("SKIPPED: {reason}");
 }
 
 /// A fault in a running server. Dropping the value ends it.
@@ -118,7 +113,7 @@ pub fn can_change_boot() -> bool {
     let [program, arguments @ ..] = &under_new_boot(&std::env::temp_dir())[..] else { return false };
     let can = Command::new(program).args(arguments).arg("true").status().is_ok_and(|status| status.success());
     if !can {
-        skip("mount namespaces are not allowed");
+        skip("Allow mount namespaces.");
     }
     can
 }
@@ -138,7 +133,7 @@ impl SmallDisk {
         if mounted.is_ok_and(|status| status.success()) {
             return Some(SmallDisk(at.into()));
         }
-        skip("mounting a tmpfs needs root");
+        skip("Run as root, to mount a small file system.");
         None
     }
 

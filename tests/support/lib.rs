@@ -10,16 +10,17 @@ pub mod faults;
 pub mod files;
 pub mod golden;
 pub mod ids;
+pub mod installed;
 pub mod jwt;
 pub mod ledger;
 pub mod netns;
 pub mod ports;
 pub mod postgres;
 pub mod process;
-pub mod python;
 pub mod recording;
 pub mod rich;
 pub mod rng;
+pub mod skip;
 pub mod stream;
 
 use process::{Node, START_MAX};

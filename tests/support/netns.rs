@@ -5,7 +5,7 @@
 //! The names of all resources contain the test's process id. They are removed when the value is dropped.
 //! Resources of a killed test are removed by the next one.
 
-use super::faults::skip;
+use super::skip::{has, skip};
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -39,6 +39,9 @@ pub struct Network {
 impl Network {
     /// Returns `None` and prints a line if namespaces are not allowed.
     pub fn of(hosts: usize) -> Option<Network> {
+        if !has("nft") || !has("curl") {
+            return None;
+        }
         clear_stale();
         let number = NETWORKS.fetch_add(1, Ordering::Relaxed);
         let pid = std::process::id();
@@ -47,7 +50,8 @@ impl Network {
         let subnet = [64 + (number & 63), (pid & 0xff) as u8];
         let network = Network { tag: format!("{PREFIX}{pid}-{}", letter(number)), subnet, hosts };
         if let Err(error) = network.build() {
-            skip(&format!("network namespaces cannot be made here: {error}"));
+            eprintln!("network namespaces cannot be made here: {error}");
+            skip("Run as root with iproute2, to make network namespaces.");
             return None;
         }
         Some(network)

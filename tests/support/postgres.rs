@@ -1,8 +1,8 @@
 //! Postgres and PgBouncer for tests. Each test starts its own, on a free port, and ends it. Neither can run
 //! as root, so another user runs them.
 
-use super::faults::skip;
 use super::ports::free_port;
+use super::skip::{find, skip};
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
@@ -62,7 +62,7 @@ impl Postgres {
 
     fn initialised(settings: &[&str]) -> Option<Postgres> {
         let Some(bin) = binaries() else {
-            skip("Postgres is not installed");
+            skip("Install PostgreSQL.");
             return None;
         };
         let dir = dir_of_nobody("postgres-");
@@ -216,10 +216,8 @@ pub struct PgBouncer {
 impl PgBouncer {
     /// Starts PgBouncer with only two connections, so that transactions share them.
     pub fn start(postgres: &Postgres) -> Option<PgBouncer> {
-        let Some(program) =
-            ["/usr/sbin/pgbouncer", "/usr/bin/pgbouncer"].map(Path::new).into_iter().find(|p| p.exists())
-        else {
-            skip("PgBouncer is not installed");
+        let Some(program) = find("pgbouncer") else {
+            skip("Install pgbouncer.");
             return None;
         };
         let dir = dir_of_nobody("pgbouncer-");
@@ -236,7 +234,7 @@ impl PgBouncer {
         fs::write(path("config"), config).expect("the directory is writable");
         fs::write(path("users"), format!("\"{ROLE}\" \"{PASSWORD}\"\n")).expect("the directory is writable");
         let process =
-            as_nobody(program).arg(path("config")).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+            as_nobody(&program).arg(path("config")).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         let bouncer = PgBouncer { _dir: dir, port, process: process.expect("pgbouncer can be run") };
         let deadline = Instant::now() + START_MAX;
         while !succeeds(&mut postgres.psql(&bouncer.url(), "SELECT 1")) {
@@ -282,11 +280,12 @@ fn stdout_of(command: &mut Command) -> Vec<u8> {
     output.stdout
 }
 
-/// The directory of the newest server that is installed, as on Debian.
+/// The directory of the server: Debian's newest, which is not on the `PATH`, or else the one that is.
 fn binaries() -> Option<PathBuf> {
-    let versions =
-        fs::read_dir("/usr/lib/postgresql").ok()?.flatten().map(|version| version.path().join("bin"));
-    versions.filter(|bin| bin.join("postgres").exists()).max()
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let debian =
+        versions.map(|version| version.path().join("bin")).filter(|bin| bin.join("postgres").exists());
+    debian.max().or_else(|| Some(find("postgres")?.parent()?.to_owned()))
 }
 
 /// A directory outside of the build directory, which the user nobody may not be able to access.

@@ -1,6 +1,6 @@
 """The Agents SDK's own session tests, with `FastpacaSession` in place of `SQLiteSession`.
 
-`.ci/packages` downloads the SDK's source distribution, and names its folder in `AGENTS_SDK_SOURCE`.
+`.ci/check/packages` downloads the SDK's source distribution, and names its folder in `AGENTS_SDK_SOURCE`.
 """
 
 import importlib

@@ -1,0 +1,42 @@
+# What the scripts that install and test share. They need no newer bash than 3.2, which macOS has.
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+target=${CARGO_TARGET_DIR:-$root/target}
+# Nothing is written to the user's home directory.
+export PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1 UV_CACHE_DIR=$target/cache/uv UV_SYSTEM_CERTS=1
+export npm_config_cache=$target/cache/npm npm_config_update_notifier=false
+
+# The exit status of an installer when the machine lacks a program, as opposed to an installation that failed.
+UNAVAILABLE=3
+
+absolute() { echo "$(cd "$(dirname "$1")" && pwd)/$(basename "$1")"; }
+
+# Ends an installer, and says what the user has to install.
+unavailable() {
+    echo "$1" >&2
+    exit "$UNAVAILABLE"
+}
+
+# Waits until no other process installs into this directory. macOS has no flock, but has perl.
+lock() {
+    mkdir -p "$(dirname "$1")"
+    exec 9>"$1.lock"
+    if command -v flock >/dev/null; then flock 9; else perl -e 'open my $file, ">&=9"; flock $file, 2'; fi
+}
+
+# conda_forge DIRECTORY PACKAGE: installs conda-forge's build of a program.
+conda_forge() {
+    micromamba create --quiet --yes --root-prefix "$target/cache/conda" --prefix "$1" \
+        --override-channels --channel conda-forge "$2" >&2
+}
+
+require_python() {
+    python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null ||
+        unavailable 'Install Python 3.11 or later, with venv.'
+}
+
+# skip TESTS REMEDY: notes tests that cannot run here, as `skip` in tests/support/skip.rs does.
+skip() {
+    echo "skipped $1: $2" >&2
+    [ -z "${FASTPACA_TEST_NO_SKIP:-}" ] || exit 1
+    printf '%s\t%s\n' "$2" "$1" >>"${FASTPACA_TEST_SKIPPED:-/dev/null}"
+}
