@@ -22,7 +22,7 @@ jobs:
       - uses: ./.github/actions/setup
       - run: .ci/run
 
-  portable:
+  platforms:
     name: Other platforms
     strategy:
       fail-fast: false
