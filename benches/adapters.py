@@ -47,7 +47,8 @@ CONTEXT_TOKENS = 10_000_000
 INSTRUCTIONS = "Be brief."
 TURNS = 11
 responses: list[httpx2.Response] = []
-words, loop = random.Random(0), asyncio.new_event_loop()
+words = random.Random(0)
+loop = asyncio.new_event_loop()
 
 
 class Past(NamedTuple):
@@ -124,7 +125,8 @@ def openai_agents(url: str | None, file: str, history: list[Past]) -> Turn:
         return agents.testing.function_call("look_up", {"order": 7}, call_id=call)
 
     agent = agents.Agent("shop", instructions=INSTRUCTIONS, model=Model(), tools=[agents.function_tool(look_up)])
-    id, client = Path(file).name, AsyncFastpaca(url)
+    id = Path(file).name
+    client = AsyncFastpaca(url)
     own = agents.SQLiteSession(id, file)
     items: list[Any] = []
     for asked, call, result, reply in history:
@@ -160,7 +162,8 @@ def pydantic(url: str | None, file: str, history: list[Past]) -> Turn:
 
     stores = [FastpacaHistory(AsyncFastpaca(url), context_tokens=CONTEXT_TOKENS)] if url else []
     agent = pydantic_ai.Agent(FunctionModel(respond), instructions=INSTRUCTIONS, tools=[look_up], capabilities=stores)
-    database, adapter = sqlite3.connect(file), m.ModelMessagesTypeAdapter
+    database = sqlite3.connect(file)
+    adapter = m.ModelMessagesTypeAdapter
     database.execute("CREATE TABLE messages (id INTEGER PRIMARY KEY, list TEXT)")
     unsaved: list[m.ModelMessage] = []
     for asked, call, result, reply in history:
@@ -210,9 +213,11 @@ def measure(turn: Turn, pid: int) -> Cost:
     # What `clock_getcpuclockid` returns on Linux.
     server_clock = (~pid << 3) | 2
     responses.clear()
-    client, server = time.process_time(), time.clock_gettime(server_clock)
+    client = time.process_time()
+    server = time.clock_gettime(server_clock)
     messages = turn(text(300))
-    client, server = time.process_time() - client, time.clock_gettime(server_clock) - server
+    client = time.process_time() - client
+    server = time.clock_gettime(server_clock) - server
     downloaded = sum(response.num_bytes_downloaded for response in responses)
     server = server if responses else 0
     return Cost((client + server) * 1e3, server * 1e3, len(responses), downloaded / 1e3, messages)

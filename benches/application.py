@@ -82,7 +82,8 @@ def over_redis(port: int, window: list[Message], log: list[Message]) -> Turn:
     redis: Any = Redis("127.0.0.1", port)
     # The approximation differs from a real count, so the budget is what it makes of Fastpaca's window.
     budget = count_tokens_approximately(window)
-    key, newest = f"chat-{budget}", len(window) * 5 // 4
+    key = f"chat-{budget}"
+    newest = len(window) * 5 // 4
 
     def append(*messages: Message) -> None:
         redis.rpush(key, *(json.dumps(message_to_dict(message)) for message in convert_to_messages(messages)))
@@ -125,10 +126,13 @@ def measure(turn: Turn, pid: int, messages: Iterator[Message]) -> Cost:
     # What `clock_getcpuclockid` returns on Linux. It is exact, whereas `/proc/PID/stat` counts in steps of 10 ms.
     server_clock = (~pid << 3) | 2
     client = latency = 0.0
-    turns, server = 0, time.clock_gettime(server_clock)
+    turns = 0
+    server = time.clock_gettime(server_clock)
     while latency < SECONDS:
-        message, reply = next(messages), next(messages)
-        began, used = time.perf_counter(), time.process_time()
+        message = next(messages)
+        reply = next(messages)
+        began = time.perf_counter()
+        used = time.process_time()
         turn(message, reply)
         client += time.process_time() - used
         latency += time.perf_counter() - began

@@ -16,7 +16,9 @@ from urllib.parse import unquote
 import pytest
 
 ROOT = Path(__file__).parents[2]
-CLIENT, SERVER, PROJECT = "@mine/chat", "@mine/chat-server-linux-x64", "pypi/chat/json"
+CLIENT = "@mine/chat"
+SERVER = "@mine/chat-server-linux-x64"
+PROJECT = "pypi/chat/json"
 
 
 class Registries(ThreadingHTTPServer):

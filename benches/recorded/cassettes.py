@@ -40,7 +40,8 @@ def calls(git_dir: str) -> Iterator[Call]:
             continue
         cassette = yaml.load(text, loader)
         for exchange in cassette.get("interactions") or cassette.get("http_interactions") or []:
-            sent, received = exchange.get("request", {}), exchange.get("response", {})
+            sent = exchange.get("request", {})
+            received = exchange.get("response", {})
             path = unquote(sent.get("uri", "")).partition("?")[0]
             format = next((format for format, pattern in ENDPOINTS.items() if re.search(pattern, path)), None)
             status = received.get("status") or received.get("status_code")
@@ -68,7 +69,8 @@ def objects(message: Json) -> list[Json]:
         body = base64.b64decode(body["base64_string"]) if "base64_string" in body else body.get("string") or b""
     if isinstance(body, bytes):
         body = (gzip.decompress(body) if body.startswith(b"\x1f\x8b") else body).decode(errors="replace")
-    found, end = [], 0
+    found = []
+    end = 0
     for start in re.finditer(r'\{\s*"', body):
         if start.start() >= end:
             try:

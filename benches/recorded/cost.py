@@ -21,7 +21,9 @@ from langchain_core.messages import BaseMessage, convert_to_messages, trim_messa
 Json = dict[str, Any]
 # What identifies each message of a request, its seq, and its tokens. `None` if the request is rejected.
 Window = list[tuple[Hashable, int, int]] | None
-READ, WRITE, CACHED_MIN = 0.1, 1.25, 1024
+READ = 0.1
+WRITE = 1.25
+CACHED_MIN = 1024
 # A path with a directory and an extension, or an ID of letters and digits.
 NAME = re.compile(r"(?:[\w.-]+/)+[\w-]+\.\w+|\b(?=\w*\d)(?=\w*[A-Za-z])\w{6,}", re.ASCII)
 
@@ -97,7 +99,8 @@ class Trajectory:
     def store(self, settings: Json) -> str:
         path = f"/v1/conversations/cost-{uuid.uuid4()}"
         for start in range(0, len(self.messages), 200):
-            events, create = self.messages[start : start + 200], {**settings, "expires_in_seconds": 600}
+            events = self.messages[start : start + 200]
+            create = {**settings, "expires_in_seconds": 600}
             self.send(path + "/events", {"create": create, "format": "openai-chat", "events": events})
         return path
 
@@ -116,10 +119,12 @@ class Trajectory:
 
     def recalled(self) -> Counter[str]:
         """Counts the paths and IDs that a reply uses although its window has lost them, and those that recall finds."""
-        path, totals = self.store({"token_budget": self.budget, "policy": "auto"}), Counter[str]()
+        path = self.store({"token_budget": self.budget, "policy": "auto"})
+        totals = Counter[str]()
         texts = [words_of(message) for message in self.messages]
         for end in self.calls:
-            window, earlier = json.dumps(self.send(f"{path}/window?at_version={end}")), "\n".join(texts[:end])
+            window = json.dumps(self.send(f"{path}/window?at_version={end}"))
+            earlier = "\n".join(texts[:end])
             for name in {name for name in NAME.findall(texts[end]) if name in earlier and name not in window}:
                 found = self.send(f"{path}/recall?{urlencode({'q': name, 'before': end + 1})}")["text"]
                 totals.update({"paths and IDs lost": 1, "recalled": name in found})
@@ -153,11 +158,13 @@ class Trajectory:
             if window is None:
                 totals["rejected"] += 1
                 continue
-            cached, node = 0, seen
+            cached = 0
+            node = seen
             for identity, _, tokens in window:
                 cached += tokens if identity in node else 0
                 node = node.setdefault(identity, {})
-            cached, shown = cached if cached >= CACHED_MIN else 0, {seq: tokens for _, seq, tokens in window}
+            cached = cached if cached >= CACHED_MIN else 0
+            shown = {seq: tokens for _, seq, tokens in window}
             used = sum(tokens for _, _, tokens in window)
             totals["cents"] += round(100 * (READ * cached + WRITE * (used - cached)))
             totals["lost task"] += self.calls[0] not in shown

@@ -94,7 +94,8 @@ def content(messages: list[Json]) -> str:
 
 def reply_end(earlier: Call, call: Call) -> int | None:
     """If `call` continues `earlier`, the index of the last message of the reply to that."""
-    before, messages = messages_of(earlier), messages_of(call)
+    before = messages_of(earlier)
+    messages = messages_of(call)
     if earlier.model != call.model or content(before) != content(messages[: len(before)]):
         return None
     length = next((n for n, message in enumerate(messages[len(before) :]) if not is_reply(message)), 0)
@@ -112,7 +113,8 @@ def why_left_out(call: Call) -> str | None:
 
 
 def group_of(call: Call, billed_reply: int | None) -> str:
-    messages, tools = messages_of(call), json.dumps(preamble_of(call).get("tools"))
+    messages = messages_of(call)
+    tools = json.dumps(preamble_of(call).get("tools"))
     if FILES.search(json.dumps(messages[billed_reply:])):
         return "no bill, with a file" if billed_reply is None else "later, adding a file"
     if billed_reply is not None:
@@ -131,7 +133,9 @@ def compare(recorded: Iterable[Call], window: Callable[[Call, list[Json]], Json]
             if reason := why_left_out(call):
                 yield reason
                 continue
-            messages, usage, at = messages_of(call), usage_of(call), None
+            messages = messages_of(call)
+            usage = usage_of(call)
+            at = None
             for previous, metadata in reversed(earlier):
                 if (at := reply_end(previous, call)) is not None:
                     messages[at] = {**messages[at], "metadata": metadata}
@@ -181,7 +185,8 @@ def percentile(values: Iterable[float], share: float) -> float:
 
 
 def report(outcomes: Iterable[Result | str]) -> None:
-    rows, left_out = defaultdict(list), Counter[str]()
+    rows = defaultdict(list)
+    left_out = Counter[str]()
     for outcome in outcomes:
         if isinstance(outcome, str):
             left_out[outcome] += 1

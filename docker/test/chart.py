@@ -175,7 +175,9 @@ def api_server() -> Iterator[str]:
     """Starts etcd and kube-apiserver. Yields the option with which Helm and kubectl use them."""
     with ExitStack() as stack:
         files = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        store, peers, address = free_address(), free_address(), free_address()
+        store = free_address()
+        peers = free_address()
+        address = free_address()
         subprocess.run(["openssl", "genrsa", "-out", files / "key", "2048"], check=True, capture_output=True)
         (files / "tokens").write_text("token-of-the-chart-test,admin,1,system:masters")
         etcd = f"""etcd --data-dir={files}/etcd --listen-client-urls=http://{store} --listen-peer-urls=http://{peers}
@@ -196,7 +198,8 @@ def api_server() -> Iterator[str]:
         }
         (files / "config").touch(0o600)
         (files / "config").write_text(json.dumps(config))
-        option, deadline = f"--kubeconfig={files}/config", time.monotonic() + 300
+        option = f"--kubeconfig={files}/config"
+        deadline = time.monotonic() + 300
         while subprocess.run(["kubectl", option, "get", "--raw=/readyz"], capture_output=True).returncode != 0:
             assert time.monotonic() < deadline, (files / "log").read_text()
             time.sleep(1)

@@ -30,7 +30,8 @@ class Nodes:
     """The connections of a worker: one at a time, to the next node after each failure."""
 
     def __init__(self, urls: list[str], first: int) -> None:
-        self.urls, self.at = urls, first
+        self.urls = urls
+        self.at = first
         self.connection: http.client.HTTPConnection | None = None
 
     def ask(self, method: str, path: str, body: Json | None = None) -> tuple[int, bytes]:
@@ -50,7 +51,8 @@ class Nodes:
     def turn(self) -> None:
         if self.connection:
             self.connection.close()
-        self.at, self.connection = self.at + 1, None
+        self.at = self.at + 1
+        self.connection = None
 
     def insist(
         self,
@@ -82,12 +84,15 @@ class Ledger:
         self.lock = threading.Lock()
         self.acknowledged: dict[str, dict[str, int]] = {}  # conversation -> {key: seq}
         self.retries: dict[str, int] = {}
-        self.count, self.pause, self.last = 0, 0.0, time.monotonic()
+        self.count = 0
+        self.pause = 0.0
+        self.last = time.monotonic()
 
     def acknowledge(self, conversation: str, key: str, seq: int) -> None:
         with self.lock:
             now = time.monotonic()
-            self.pause, self.last = max(self.pause, now - self.last), now
+            self.pause = max(self.pause, now - self.last)
+            self.last = now
             self.acknowledged.setdefault(conversation, {})[key] = seq
             self.count += 1
 
@@ -99,12 +104,14 @@ class Ledger:
         """Return what happened since the last call, and the total number of acknowledgements."""
         with self.lock:
             seen = {"acknowledged": self.count, "longest_pause_seconds": round(self.pause, 2), "retries": self.retries}
-            self.pause, self.retries = 0.0, {}
+            self.pause = 0.0
+            self.retries = {}
             return seen
 
 
 def work(number: int, urls: list[str], conversations: list[str], ledger: Ledger, stop: str) -> None:
-    nodes, key = Nodes(urls, number), 0
+    nodes = Nodes(urls, number)
+    key = 0
     while not os.path.exists(stop):
         key += 1
         name = f"{number}-{key}"
@@ -117,7 +124,8 @@ def work(number: int, urls: list[str], conversations: list[str], ledger: Ledger,
 
 
 def read_log(url: str, conversation: str) -> list[Json]:
-    nodes, cursor = Nodes([url], 0), 0
+    nodes = Nodes([url], 0)
+    cursor = 0
     events: list[Json] = []
     while True:
         path = f"/v1/conversations/{conversation}/events?cursor={cursor}&limit=1000"

@@ -30,20 +30,25 @@ def links(page: Path, text: str) -> Iterator[Path]:
 def convert(text: str) -> str:
     """Adapts GitHub's Markdown to Python-Markdown: indentation in lists, pipes in tables, and links to directories."""
     lines: list[str] = []
-    padding, in_block, fenced = "", False, False
+    padding = ""
+    in_block = False
+    fenced = False
     for line in text.splitlines():
         fenced ^= line.startswith("```")
         if fenced:
-            padding, in_block = "", False
+            padding = ""
+            in_block = False
         elif marker := re.match(r"(-|\d+\.) ", line):
             # After an item's second block, the next item needs an empty line.
             if in_block:
                 lines.append("")
-            padding, in_block = " " * (4 - marker.end()), False
+            padding = " " * (4 - marker.end())
+            in_block = False
         elif line.startswith(" "):
             line = padding + line
         elif line:
-            padding, in_block = "", False
+            padding = ""
+            in_block = False
             if line.startswith("|"):
                 line = re.sub(r"`[^`]*`", lambda code: code[0].replace("\\|", "|"), line)
         else:

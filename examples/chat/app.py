@@ -207,7 +207,8 @@ async def label(chat: Chat, labels: Labels) -> None:
 @app.post("/chats/{name}/share")
 async def share(chat: Chat) -> str:
     """Returns the secret of a link to the chat as it is now, which replaces any earlier link."""
-    now, secret = await chat.get(), secrets.token_hex(16)
+    now = await chat.get()
+    secret = secrets.token_hex(16)
     snapshot = {"claims": await chat.fingerprint(), "title": now["metadata"].get("title")}
     await chat.update(metadata={"share": secret, "snapshot": snapshot}, touch=False)
     return secret

@@ -56,7 +56,9 @@ class Talk:
     """A conversation that depends on its seed."""
 
     def __init__(self, server: Server, ask: dict[str, Ask], seed: int, provider: str) -> None:
-        self.server, self.ask, self.provider = server, ask, provider
+        self.server = server
+        self.ask = ask
+        self.provider = provider
         self.random = random.Random(seed)
         self.name = f"providers-{seed}-{provider}-{random.SystemRandom().randrange(10**9)}"
         self.requests = 0
@@ -150,7 +152,8 @@ def main() -> None:
     given = arguments.parse_args()
     print(f"--seed {given.seed}", file=sys.stderr)
     stub = Stub(given.seed)
-    ask, requests = asks(stub.url), 0
+    ask = asks(stub.url)
+    requests = 0
     for seed in range(given.seed, given.seed + given.talks):
         for provider in ask:
             talk = Talk(Server(given.url, given.key), ask, seed, provider)

@@ -128,7 +128,8 @@ def chat() -> Iterator[tuple[Json, list[Json]]]:
 
 def anthropic() -> Iterator[tuple[Json, list[Json]]]:
     text = {"type": "text", "text": "A"}
-    call, result = {"id": "msg_1", "name": "see", "input": {}}, {"tool_use_id": "msg_1", "content": "41"}
+    call = {"id": "msg_1", "name": "see", "input": {}}
+    result = {"tool_use_id": "msg_1", "content": "41"}
     for union in (ContentBlockParam, BetaContentBlockParam, ContentBlock, BetaContentBlock):
         for block in map(build, members(union)):
             said: list[tuple[str, list[Json]]]
@@ -216,7 +217,9 @@ def round_trip(server: Server, name: str, provider: str, member: Json, messages:
 
 
 def main() -> None:
-    server, count, faults = Server(sys.argv[1], None), 0, 0
+    server = Server(sys.argv[1], None)
+    count = 0
+    faults = 0
     for provider, cases in zip(FORMATS, [chat(), responses(), anthropic(), gemini(), bedrock()], strict=False):
         for member, messages in cases:
             count += 1

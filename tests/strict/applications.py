@@ -67,7 +67,9 @@ def tools_of(turn: Turn) -> list[tuple[str, str, Json]]:
 
 class InPython:
     def __init__(self, fp: Fastpaca, url: str) -> None:
-        self.fp, self.url, self.runner = fp, url, asyncio.Runner()
+        self.fp = fp
+        self.url = url
+        self.runner = asyncio.Runner()
         self.anthropic = anthropic.Anthropic(base_url=url, api_key="none")
         self.async_anthropic = anthropic.AsyncAnthropic(base_url=url, api_key="none")
         self.openai = openai.OpenAI(base_url=url, api_key="none")
@@ -93,7 +95,8 @@ class Python(InPython):
     models = (*CLAUDES, *GPTS, GATEWAY)
 
     def run(self, turn: Turn) -> None:
-        setup, format = turn.setup, format_of(turn.setup.model)
+        setup = turn.setup
+        format = format_of(turn.setup.model)
         chat = self.fp.conversation(
             turn.chat, format, model=setup.model, output_tokens=OUTPUT_TOKENS, **self.options(turn)
         )
@@ -170,7 +173,8 @@ class LangChain(InPython):
         def look_up(crate: str) -> str:
             return turn.results[crate]
 
-        setup, history = turn.setup, FastpacaMiddleware(self.fp, **self.options(turn))
+        setup = turn.setup
+        history = FastpacaMiddleware(self.fp, **self.options(turn))
         tools = [StructuredTool.from_function(look_up, name=n, description=d, extras=m) for n, d, m in tools_of(turn)]
         agent = create_agent(
             init_chat_model(
@@ -198,7 +202,8 @@ class PydanticAI(InPython):
         async def look_up(crate: str) -> str:
             return turn.results[crate]
 
-        setup, history = turn.setup, FastpacaHistory(self.fp, **self.options(turn))
+        setup = turn.setup
+        history = FastpacaHistory(self.fp, **self.options(turn))
         tools = [pydantic_ai.Tool(look_up, name=name, description=text) for name, text in setup.tools.items()]
         agent = pydantic_ai.Agent(
             self.model(turn),
@@ -213,7 +218,8 @@ class PydanticAI(InPython):
         self.runner.run(stream() if turn.streams else agent.run(turn.text, conversation_id=turn.chat))
 
     def model(self, turn: Turn) -> Any:
-        setup, format = turn.setup, format_of(turn.setup.model)
+        setup = turn.setup
+        format = format_of(turn.setup.model)
         settings: Any = {"max_tokens": OUTPUT_TOKENS}
         if format == "anthropic":
             own = {
@@ -295,7 +301,8 @@ class TypeScript:
 
 
 class AISDK(TypeScript):
-    name, models = "ai-sdk", (*CLAUDES, *GPTS)
+    name = "ai-sdk"
+    models = (*CLAUDES, *GPTS)
 
 
 APPLICATIONS: dict[str, Callable[[Fastpaca, str], Application]] = {

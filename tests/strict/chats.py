@@ -38,7 +38,10 @@ def until(condition: Callable[[], object]) -> None:
 
 class Chat:
     def __init__(self, fp: Fastpaca, id: str, seed: str, start: Callable[[Fastpaca, str], Application]) -> None:
-        self.fp, self.id, self.seed, self.random = fp, id, seed, random.Random(id + seed)
+        self.fp = fp
+        self.id = id
+        self.seed = seed
+        self.random = random.Random(id + seed)
         self.script = Script(seed, self.random, lambda: json.dumps(self.transcript()), partial(self.fault, "recall"))
         self.provider = Provider(self.respond, self.during_call)
         self.application = start(fp, self.provider.url)
@@ -85,7 +88,8 @@ class Chat:
             yield from self.random.sample(cards, len(cards))
 
     def changes(self) -> list[dict[str, Any]]:
-        pick, (main, *others) = self.random.choice, self.application.models
+        pick = self.random.choice
+        (main, *others) = self.application.models
         # Nobody can keep bound thinking valid whose prefix has a part that comes and goes unseen.
         unbound = [model for model in self.application.models if MODELS[model].thinking != "bound"]
         return [
@@ -143,22 +147,24 @@ class Chat:
         ends = [None, *(seq - 1 for seq, _ in self.questions()[1:][-2:])]
         id = self.script.name(self.id.split(".")[0] + ".")
         self.id = self.fp.conversation(self.id).fork(id, self.random.choice(ends)).id
-        self.branches, self.is_billed = [], False
+        self.branches = []
+        self.is_billed = False
 
     def ask(self, again: Turn | None = None) -> None:
-        setup, script, pick = self.setup, self.script, self.random.choice
+        setup = self.setup
+        script = self.script
+        pick = self.random.choice
         if again:
-            id, text, ttl = again.id, again.text, again.ttl
+            id = again.id
+            text = again.text
+            ttl = again.ttl
         else:
-            id, is_marked = (
-                script.name("question"),
-                "claude" in setup.model and (setup.tools_ttl or setup.instructions_ttl),
-            )
-            text, ttl = (
-                f"{id} {script.prose(script.size(40, 900))}",
-                pick([None, None, "5m", "1h"]) if is_marked else None,
-            )
-        results, streams = script.plan_turn(list(setup.tools)), pick([True, False])
+            id = script.name("question")
+            is_marked = "claude" in setup.model and (setup.tools_ttl or setup.instructions_ttl)
+            text = f"{id} {script.prose(script.size(40, 900))}"
+            ttl = pick([None, None, "5m", "1h"]) if is_marked else None
+        results = script.plan_turn(list(setup.tools))
+        streams = pick([True, False])
         self.turns[id] = turn = Turn(self.id, setup, id, text, ttl, streams, bool(again), results)
         if stops := streams and self.random.random() < 0.15:
             last = pick([says for says in script.plan if says.text])
@@ -222,7 +228,9 @@ class Chat:
         self.faults.append((kind, f"call {len(self.calls)} of {self.id}, {self.setup.model}: {detail}"))
 
     def check(self, call: Call) -> None:
-        prompt, setup, last = call.prompt, self.setup, self.calls[-1] if self.calls else None
+        prompt = call.prompt
+        setup = self.setup
+        last = self.calls[-1] if self.calls else None
         is_surprise = setup.overstated_tokens or (setup.unnamed_tokens and not self.is_billed)
         if isinstance(call.outcome, Rejected):
             if call.outcome.rule != "size" or not is_surprise:
@@ -234,7 +242,8 @@ class Chat:
                 self.has_overflowed = True
             return
         is_same_setup = self.accepted_setup == setup
-        self.is_billed, self.accepted_setup = True, setup
+        self.is_billed = True
+        self.accepted_setup = setup
         # Unnamed tools do not unpin the task. So the output may lack room when no result can be shortened further.
         results = [prompt.tokens_of(block) for block in prompt.blocks if block.kind == "result"]
         is_minimal = setup.unnamed_tokens and results and max(results) < 80

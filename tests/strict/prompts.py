@@ -169,7 +169,8 @@ class Prompt:
 
 def check_thinking(prompt: Prompt) -> None:
     if prompt.model.thinking == "bound":
-        digests, previous = prefixes(without_reasoning(prompt.blocks)), None
+        digests = prefixes(without_reasoning(prompt.blocks))
+        previous = None
         for at, signature in prompt.bound_thinking():
             has_changed = signature.prefix != digests[sum(b.kind != "reasoning" for b in prompt.blocks[:at]) - 1]
             if has_changed or previous not in (None, signature.previous):
@@ -193,7 +194,9 @@ def check_thinking(prompt: Prompt) -> None:
 
 def check_pairing(prompt: Prompt, unanswered: str, unasked: str) -> None:
     """The results of a response's calls must come before anything else. The texts are the protocol's errors."""
-    waiting, seen, previous = list[str](), set[str](), ""
+    waiting = list[str]()
+    seen = set[str]()
+    previous = ""
     for block in prompt.blocks:
         if block.kind == "result":
             if block.id not in waiting:
@@ -238,7 +241,8 @@ class Cache:
         self.entries: set[tuple[str, str]] = set()
 
     def bill(self, prompt: Prompt) -> Bill:
-        keys, sizes = [(prompt.model.name, prefix) for prefix in prefixes(prompt.read)], prompt.sizes
+        keys = [(prompt.model.name, prefix) for prefix in prefixes(prompt.read)]
+        sizes = prompt.sizes
         # Claude writes entries only at breakpoints, and looks for them only there and just before.
         ends = [at for at, block in enumerate(prompt.read) if block.ttl or not prompt.model.is_claude]
         ends = [at for at in ends if sizes[at] >= CACHED_TOKENS_MIN]

@@ -120,7 +120,8 @@ class Messages:
         return {"type": "error", "error": {"type": "invalid_request_error", "message": str(rejected)}}
 
     def whole(self, output: Output) -> Json:
-        bill, content = output.bill, list[Json]()
+        bill = output.bill
+        content = list[Json]()
         if output.signature:
             content.append({"type": "thinking", "thinking": output.thought, "signature": str(output.signature)})
         if output.text:
@@ -153,7 +154,8 @@ class Messages:
                 empty = {"input": {}}
                 deltas = [{"type": "input_json_delta", "partial_json": json.dumps(block["input"])}]
             elif block["type"] == "text":
-                empty, deltas = {"text": ""}, [{"type": "text_delta", "text": piece} for piece in output.pieces]
+                empty = {"text": ""}
+                deltas = [{"type": "text_delta", "text": piece} for piece in output.pieces]
             else:
                 empty = {"thinking": "", "signature": ""}
                 deltas = [{"type": f"{name}_delta", name: block[name]} for name in empty if block[name]]
@@ -192,7 +194,9 @@ class Completions(OpenAI):
     def blocks(self, request: Json) -> list[Block]:
         blocks = [tool(each["function"], each) for each in request.get("tools", [])]
         for message in request["messages"]:
-            role, content, calls = message["role"], message.get("content"), message.get("tool_calls") or []
+            role = message["role"]
+            content = message.get("content")
+            calls = message.get("tool_calls") or []
             require(content is not None or calls, "Invalid value for 'content': expected a string, got null.")
             if role == "tool":
                 blocks.append(result(message["tool_call_id"], content, message))
@@ -225,7 +229,8 @@ class Completions(OpenAI):
 
     def chunks(self, output: Output, request: Json) -> Iterator[Json]:
         whole = self.whole(output)
-        head, [choice] = whole | {"object": "chat.completion.chunk", "usage": None}, whole["choices"]
+        head = whole | {"object": "chat.completion.chunk", "usage": None}
+        [choice] = whole["choices"]
         deltas: list[Json] = [{"role": "assistant"}, *({"content": piece} for piece in output.pieces)]
         deltas += [{"tool_calls": [{"index": i, **c}]} for i, c in enumerate(choice["message"].get("tool_calls", []))]
         yield from (head | {"choices": [{"index": 0, "delta": delta, "finish_reason": None}]} for delta in deltas)
@@ -316,7 +321,8 @@ class Responses(OpenAI):
             chunks.append({"type": "output_item.added", "output_index": index, "item": item | empty})
             place = {"item_id": item["id"], "output_index": index}
             if item["type"] == "message":
-                place, [part] = place | {"content_index": 0}, item["content"]
+                place = place | {"content_index": 0}
+                [part] = item["content"]
                 chunks.append({"type": "content_part.added", "part": part | {"text": ""}, **place})
                 chunks += [{"type": "output_text.delta", "delta": p, "logprobs": [], **place} for p in output.pieces]
                 chunks.append({"type": "content_part.done", "part": part, **place})

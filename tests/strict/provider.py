@@ -45,7 +45,9 @@ class Provider(ThreadingHTTPServer):
     def __init__(self, script: Callable[[Prompt], Says], on_request: Callable[[str], object] = str) -> None:
         """`on_request` gets the model of each request, also of one that is then rejected."""
         super().__init__(("127.0.0.1", 0), Handler)
-        self.url, self.script, self.cache = f"http://127.0.0.1:{self.server_port}", script, Cache()
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.script = script
+        self.cache = Cache()
         self.on_request = on_request
         self.calls: list[Call] = []
         # By model. Others have 200,000 tokens.
@@ -119,7 +121,8 @@ class Handler(BaseHTTPRequestHandler):
     def stream(self, chunks: Iterable[Json], words: Iterable[str] = (), midway: Callable[[], object] = str) -> None:
         self.begin(200, "text/event-stream")
         for chunk in chunks:
-            name, data = f"event: {chunk['type']}\n" if "type" in chunk else "", json.dumps(chunk)
+            name = f"event: {chunk['type']}\n" if "type" in chunk else ""
+            data = json.dumps(chunk)
             self.wfile.write(f"{name}data: {data}\n\n".encode())
             if "delta" in data and any(json.dumps(word) in data for word in words):
                 midway()

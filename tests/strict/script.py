@@ -23,7 +23,10 @@ class Script:
     """`log` returns the transcript as text, and `fault` is told of a failed recall."""
 
     def __init__(self, seed: str, chance: random.Random, log: Callable[[], str], fault: Callable[[str], None]) -> None:
-        self.seed, self.random, self.log, self.fault = seed, chance, log, fault
+        self.seed = seed
+        self.random = chance
+        self.log = log
+        self.fault = fault
         self.numbers = itertools.count()
         # The responses in the rest of this turn.
         self.plan: list[Says] = []
@@ -45,8 +48,10 @@ class Script:
 
     def plan_turn(self, tools: list[str]) -> dict[str, str]:
         """Returns the results of the calls, by crate."""
-        pick, results = self.random.choice, {}
-        self.plan, self.wanted = [], None
+        pick = self.random.choice
+        results = {}
+        self.plan = []
+        self.wanted = None
         for _ in range(pick([0, 0, 1, 1, 2, 3, 8])):
             # The calls and results of the widest round are more blocks than a gateway's cache looks back.
             crates = [self.name("crate") for _ in range(pick([1] * 16 + [2, 2, 3, 11]))]

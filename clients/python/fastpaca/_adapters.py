@@ -51,7 +51,9 @@ class Store:
         if strategy in ("skip_parts", "strip_tool_results"):
             raise ValueError(f"adapters keep the framework's messages whole, so they cannot use the policy {strategy}")
         self.client = client._inner if isinstance(client, Fastpaca) else client
-        self._options, self._summarise, self._blocks = options, summarise, isinstance(client, Fastpaca)
+        self._options = options
+        self._summarise = summarise
+        self._blocks = isinstance(client, Fastpaca)
         # Without it, the budget covers only the messages, and no call is described or billed.
         self.context_tokens = options.get("context_tokens")
         self.cache_ttl = options.get("cache_ttl")
@@ -193,7 +195,8 @@ async def read_changes(
     entry = Entry(read_for=read_for or last.read_for)
     # An older node sends whole windows, so keeping them would gain nothing.
     if "next_delta" in window:
-        entry.delta, entry.messages = window["next_delta"], last.completed(window)
+        entry.delta = window["next_delta"]
+        entry.messages = last.completed(window)
         window["messages"] = list(entry.messages)
     cache.put(chat.id, entry)
     return window
@@ -279,7 +282,8 @@ def filled(kept: Json, parts: list[Json]) -> tuple[Any, bool]:
         try:
             string = at(parts, source)
         except (LookupError, TypeError):
-            string, is_complete = "", False
+            string = ""
+            is_complete = False
         at(kept["original"], path[:-1])[path[-1]] = string
     return kept["original"], is_complete
 

@@ -34,7 +34,8 @@ BREAKPOINTS = "cache_control_injection_points"
 
 
 async def describe(call: CallModelData[Any], config: Json) -> ModelCall:
-    agent, context = call.agent, RunContextWrapper(call.context)
+    agent = call.agent
+    context = RunContextWrapper(call.context)
     tools: list[Json] = [
         {"name": tool.name, "description": tool.description, "parameters": tool.params_json_schema}
         if isinstance(tool, FunctionTool)
@@ -46,7 +47,8 @@ async def describe(call: CallModelData[Any], config: Json) -> ModelCall:
         {"name": handoff.tool_name, "description": handoff.tool_description, "parameters": handoff.input_json_schema}
         for handoff in await get_handoffs(agent, context)
     ]
-    settings, schema = agent.model_settings.resolve(config.get("model_settings")), get_output_schema(agent)
+    settings = agent.model_settings.resolve(config.get("model_settings"))
+    schema = get_output_schema(agent)
     return {
         "model": model_name(agent, config).removeprefix("litellm/") or None,
         "output_tokens": settings.max_tokens,
@@ -71,7 +73,8 @@ def agents_of(first: Agent[Any]) -> list[Agent[Any]]:
 
 def run_settings(first: Agent[Any], config: Json, ttl: CacheTtl | None, shorten: Shorten) -> ModelSettings:
     """The run's `model_settings`. They apply to every agent, so each addition must suit them all."""
-    agents, settings = agents_of(first), ModelSettings().resolve(config.get("model_settings"))
+    agents = agents_of(first)
+    settings = ModelSettings().resolve(config.get("model_settings"))
     own = [agent.model_settings.resolve(settings) for agent in agents]
     names = [model_name(agent, config).lower() for agent in agents]
     is_claude = agents and all(name.startswith("litellm/") and "claude" in name for name in names)

@@ -66,15 +66,20 @@ class Input:
     def __init__(
         self, session: FastpacaSession, config: Json, save: Callable[[list[Json]], Awaitable[None]] | None = None
     ) -> None:
-        self._session, self._chat, self._config, self._save = session, session._chat, config, save
+        self._session = session
+        self._chat = session._chat
+        self._config = config
+        self._save = save
         self.wrapped = {name: unwrapped(config, name) for name in self.callbacks()}
-        self._combine, self._filter = self.wrapped["session_input_callback"], self.wrapped["call_model_input_filter"]
+        self._combine = self.wrapped["session_input_callback"]
+        self._filter = self.wrapped["call_model_input_filter"]
         self._limit = (session.session_settings or SessionSettings()).resolve(config.get("session_settings")).limit
         self._has_history = False
         # Whether the SDK has an input to save.
         self.is_new = False
         # The run's history and input.
-        self._view, self._new = View(), list[Json]()
+        self._view = View()
+        self._new = list[Json]()
         session._has_filter = True
         # Whether the next model call is the first of one of the run's own agents.
         self.agent_starts = False
@@ -92,7 +97,8 @@ class Input:
     async def combine(self, history: list[Json], new: list[Json]) -> list[Json]:
         """The input of a run. The SDK stores those of its items that are not from `history`."""
         # An agent that is a tool inherits this callback, but has read another session.
-        view, self._session._view = self._session._view, None
+        view = self._session._view
+        self._session._view = None
         is_own = not (self._save and self._has_history)
         self._has_history = True
         stored = list(history)
@@ -114,10 +120,13 @@ class Input:
         said = [await self._session._store.run(self._whole(seqs.get(identity(item)), item)) for item in asked]
         is_repeated = added and said == added and set(map(id, asked)) <= set(map(id, kept))
         if is_repeated and (end == len(stored) or await self._session._store.run(self._awaits_model(stored[-1]))):
-            combined, added = kept, []
+            combined = kept
+            added = []
         self.is_new = bool(added)
         if view is not None and is_own:
-            self._view, self._new, self.agent_starts = view, added, True
+            self._view = view
+            self._new = added
+            self.agent_starts = True
         return combined
 
     def is_plain(self, new: list[Json]) -> bool:
@@ -127,8 +136,11 @@ class Input:
 
     def begin(self, new: list[Json]) -> None:
         """Takes the place of `combine` for a plain input."""
-        view, self._session._view = self._session._view or View(), None
-        self._view, self._new, self.is_new = view, new, bool(new)
+        view = self._session._view or View()
+        self._session._view = None
+        self._view = view
+        self._new = new
+        self.is_new = bool(new)
         self._has_history = self.agent_starts = True
 
     async def _awaits_model(self, last: Json) -> bool:
@@ -146,11 +158,14 @@ class Input:
         described: ModelCall = {}
         self.probed = None
         if self._session._store.context_tokens and (is_due or self.agent_starts):
-            is_due, self.agent_starts, described = True, False, await describe(call, self._config)
+            described = await describe(call, self._config)
+            is_due = True
+            self.agent_starts = False
             # A streamed run saves its input only after this filter.
             if self._save is not None and self._unsaved():
                 await self._save(self._new)
-        self._fitted, self._window = (call, described) if is_due else None, {}
+        self._fitted = (call, described) if is_due else None
+        self._window = {}
         return await self._filtered(call, described if is_due else None)
 
     def receipt(self, sent: list[Json]) -> Receipt:
@@ -191,7 +206,8 @@ class Input:
         # Until the input is saved, this is about the previous run.
         check_budget(self._chat, None if unsaved else window.get("over_budget"))
         shown = await convert.window_items(self._chat, window)
-        self._window, self._shown = window, [item for _, item in shown]
+        self._window = window
+        self._shown = [item for _, item in shown]
         if items == self._shown:
             return items
         self._shown = self._replayed(self._shown)
@@ -207,7 +223,8 @@ class Input:
 
     def _is_unfiltered(self, items: list[Json], unsaved: list[str]) -> bool:
         """Whether the SDK's input has the history and the run's own items, and nothing else."""
-        history, known = self._view.items, self._session._saved[self._view.saved_count :] + unsaved
+        history = self._view.items
+        known = self._session._saved[self._view.saved_count :] + unsaved
         if (start := items[: len(history)]) == history or start == self._replayed(history):
             return Counter(map(fingerprint, items[len(history) :])) == Counter(known)
         return Counter(map(fingerprint, items)) == Counter(self._view.fingerprints + known)

@@ -86,8 +86,12 @@ class AgentRun(RunHooks[Any]):
     def __init__(self, session: FastpacaSession, agent: Agent[Any], options: Mapping[str, Any]) -> None:
         options = dict(options)
         metadata = options.pop("conversation_metadata", options.pop("metadata", None))
-        self.session_id, self.session_settings = session.session_id, session.session_settings
-        self._session, self._chat, self._call, self._metadata = session, session._chat, session._store.run, metadata
+        self.session_id = session.session_id
+        self.session_settings = session.session_settings
+        self._session = session
+        self._chat = session._chat
+        self._call = session._store.run
+        self._metadata = metadata
         self._hooks: RunHooks[Any] = options.get("hooks") or RunHooks()
         config = options.get("run_config") or {}
         self._config: Json = vars(config) if isinstance(config, RunConfig) else config
@@ -264,7 +268,8 @@ class AgentRun(RunHooks[Any]):
         items = [item | {"metadata": AWAITS_MODEL} if awaits_model and is_result(item) else item for item in items]
         for at, item in enumerate(items):
             if is_models(item):
-                items[at], self._billed_tokens = with_receipt(item, self._receipt, self._billed_tokens), 0
+                items[at] = with_receipt(item, self._receipt, self._billed_tokens)
+                self._billed_tokens = 0
         if items:
             # Every caller is a task of its own, so the variable needs no reset.
             saving.set(self._run)
@@ -285,7 +290,8 @@ class AgentRun(RunHooks[Any]):
     async def text(self, agent: Agent[Any], input: RunInput, on_result: OnResult | None) -> AsyncGenerator[str, None]:
         """The model's text. A stop stores what a reply has, so text waits for the guardrails that may reject it."""
         guardrails = agent.input_guardrails + (self._config.get("input_guardrails") or [])
-        input_guardrails, held = 0 if isinstance(input, RunState) else len(guardrails), list[str]()
+        input_guardrails = 0 if isinstance(input, RunState) else len(guardrails)
+        held = list[str]()
         async with (
             self.streamed(agent, input) as result,
             aclosing(cast(AsyncGenerator[Any, None], result.stream_events())) as events,
@@ -355,9 +361,11 @@ class AgentRun(RunHooks[Any]):
 
     async def on_llm_end(self, context: RunContextWrapper[Any], agent: Agent[Any], response: ModelResponse) -> None:
         await self._hooks.on_llm_end(context, agent, response)
-        self._before_tools, self._saved = cast(list[Json], response.to_input_items()), set()
+        self._before_tools = cast(list[Json], response.to_input_items())
+        self._saved = set()
         self._awaits_model = agent.tool_use_behavior == "run_llm_again"
-        self._receipt, self._sent = self._input.receipt(self._sent or []), None
+        self._receipt = self._input.receipt(self._sent or [])
+        self._sent = None
         self._billed_tokens = 0 if any(map(is_hosted, self._before_tools)) else response.usage.input_tokens
         for item in self._before_tools:
             if item.get("type") == "reasoning" and self._reasoning_ids == "omit":

@@ -55,7 +55,8 @@ class Reply:
     """A reply that is being written. Iterate over it for the provider's chunks, or `wait` for its outcome."""
 
     def __init__(self, inner: AsyncReply) -> None:
-        self._inner, self.id = inner, inner.id
+        self._inner = inner
+        self.id = inner.id
 
     __iter__ = iterating(AsyncReply.__aiter__)
     wait = blocking(AsyncReply.wait)
@@ -71,8 +72,11 @@ class Conversation(Generic[Request]):
     """Create one with `Fastpaca.conversation`. It holds no messages, so it is cheap to create for each request."""
 
     def __init__(self, inner: AsyncConversation[Request]) -> None:
-        self._inner, self.id, self.format = inner, inner.id, inner.format
-        self.token, self.recall_tool = inner.token, inner.recall_tool
+        self._inner = inner
+        self.id = inner.id
+        self.format = inner.format
+        self.token = inner.token
+        self.recall_tool = inner.recall_tool
 
     append = blocking(AsyncConversation.append)
     note = blocking(AsyncConversation.note)

@@ -106,7 +106,8 @@ class Cache:
     """Threads may share it. The entries that were used longest ago go first."""
 
     def __init__(self, bytes_max: int) -> None:
-        self.bytes_max, self.bytes = bytes_max, 0
+        self.bytes_max = bytes_max
+        self.bytes = 0
         self._entries: OrderedDict[str, Entry] = OrderedDict()
         self._lock = threading.Lock()
 
@@ -120,7 +121,8 @@ class Cache:
         with self._lock:
             self._remove(id)
             if entry.size <= self.bytes_max:
-                self._entries[id], self.bytes = entry, self.bytes + entry.size
+                self._entries[id] = entry
+                self.bytes = self.bytes + entry.size
             while self._entries:
                 oldest = next(iter(self._entries))
                 if self.bytes <= self.bytes_max and self._entries[oldest].used_at > entry.used_at - IDLE_SECONDS:

@@ -73,7 +73,9 @@ class Client:
         if key is None:
             # The server reads the same variable, as a list.
             key = os.environ.get("FASTPACA_API_KEY", "").split(",")[0].strip()
-        self.key, self.key_name, self._trust_env = key or None, key_name, trust_env
+        self.key = key or None
+        self.key_name = key_name
+        self._trust_env = trust_env
         self._http = Http(type(self)._runtime(trust_env), url, key, timeout)
         self._cache = Cache(cache_bytes)
         self._summarising: dict[str, object] = {}
@@ -236,7 +238,8 @@ class AsyncFastpaca(Client):
 
         `max_results` limits their number, and `limit` only that of one request.
         """
-        query, left = list_query(options), sys.maxsize if max_results is None else max_results
+        query = list_query(options)
+        left = sys.maxsize if max_results is None else max_results
         if max_results is not None:
             query["limit"] = query.get("limit") or min(max_results, PAGE_MAX)
         while left > 0:
@@ -383,7 +386,8 @@ class AsyncFastpaca(Client):
         Reconnects without losing a frame. With `pings`, an idle or broken stream yields `ping` frames, so that a
         relay can notice that its own reader has gone.
         """
-        failures, delivered = 0, dict[str, int]()
+        failures = 0
+        delivered = dict[str, int]()
         while True:
             url = self.url
             connection = self._http.server_sent_events(url + path(conversation, "stream"), cursor=cursor, **query)
@@ -394,7 +398,8 @@ class AsyncFastpaca(Client):
                             cursor = int(fields[b"id"]) if b"id" in fields else cursor
                             continue
                         frame = json.loads(fields[b"data"])
-                        failures, cursor = 0, frame["version"]
+                        failures = 0
+                        cursor = frame["version"]
                         if (pings or frame["type"] != "ping") and is_news(frame, delivered):
                             yield frame
                         # An `erased` frame with a `seq` redacts one message.
@@ -434,6 +439,7 @@ def is_news(frame: Json, delivered: dict[str, int]) -> bool:
     if frame["type"] != "chunks":
         return True
     known = max(0, delivered.get(frame["reply"], 0) - frame["from"])
-    frame["from"], frame["chunks"] = frame["from"] + known, frame["chunks"][known:]
+    frame["from"] = frame["from"] + known
+    frame["chunks"] = frame["chunks"][known:]
     delivered[frame["reply"]] = frame["from"] + len(frame["chunks"])
     return bool(frame["chunks"]) or not known

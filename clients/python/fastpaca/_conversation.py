@@ -89,8 +89,12 @@ class AsyncConversation(Generic[Request]):
         summarise: Summarise | None,
         options: ConversationOptions,
     ) -> None:
-        self.id, self.format = id, format
-        self._client, self._http, self._summarise, self._options = client, client._http, summarise, options
+        self.id = id
+        self.format = format
+        self._client = client
+        self._http = client._http
+        self._summarise = summarise
+        self._options = options
         self._limits, given = _budget.split(options)
         self._cache_ttl = given.pop("cache_ttl", None)
         self._settings = cast(Settings, {**_budget.default_settings(self._limits), **given})
@@ -144,7 +148,8 @@ class AsyncConversation(Generic[Request]):
         is_plain = base is None and not options.get("rewind") and options.get("base_version") is None
         if is_plain and self._base and history.extends(self._base):
             base = self._base
-        known, requests = base or self._base, self._requests
+        known = base or self._base
+        requests = self._requests
         start = history.unchanged(known) if known else _budget.start_of_last_response(history.messages) or 0
         history.messages = requests.stamped(history.messages, start)
         synced = await self._sync(history, base, options)
@@ -157,7 +162,8 @@ class AsyncConversation(Generic[Request]):
         options = {"format": self.format, "create": self._settings, "estimator": self._estimator, **options}
         if options.get("format") is None:
             raise ValueError("a sync needs a format, as in conversation(id, format='openai-chat')")
-        positions, offset = list(range(len(history.messages))), len(history.instructions)
+        positions = list(range(len(history.messages)))
+        offset = len(history.instructions)
         options.setdefault("fingerprint", True)
         whole = options
         if base is not None:
@@ -175,7 +181,8 @@ class AsyncConversation(Generic[Request]):
             if not (base and rejection.body.get("unknown_base")) or options.get("rewind"):
                 raise
             # A restore has lost the base. The whole list brings back what was lost, or is rejected.
-            positions, options = history.not_skipped(base), whole
+            positions = history.not_skipped(base)
+            options = whole
             response = await self._client.sync(self.id, [history.messages[at] for at in positions], **options)
         await self._check_settings(response)
         skipped = [offset + positions[at] for at in response["skipped"]]
@@ -202,7 +209,8 @@ class AsyncConversation(Generic[Request]):
 
     async def _check_settings(self, written: Mapping[str, object]) -> None:
         """Warns if the conversation was created with other settings than this handle's, which then have no effect."""
-        checked, key = self._client._checked, encode([self.id, self._settings])
+        checked = self._client._checked
+        key = encode([self.id, self._settings])
         if not self._settings or key in checked:
             return
         if len(checked) == CHECKED_MAX:
@@ -273,7 +281,8 @@ class AsyncConversation(Generic[Request]):
         return window
 
     async def _start_summary(self, call: ModelCall) -> None:
-        job, client = Future[None](), self._client
+        job = Future[None]()
+        client = self._client
         if client._summarising.setdefault(self.id, job) is not job:
             return
 
@@ -447,7 +456,9 @@ class AsyncConversation(Generic[Request]):
     async def _write_summaries(self, call: ModelCall) -> int:
         if self._summarise is None:
             raise ValueError("pass a function that calls your model, as in conversation(id, summarise=...)")
-        written, stale, done = 0, 0, None
+        written = 0
+        stale = 0
+        done = None
         while plan := await self._client._read_for_call(self.id, "compaction", call, {}):
             if (plan["from_seq"], plan["to_seq"]) == done:
                 raise ValueError(f"the summary is too long: it may have {plan['max_tokens']} tokens")
@@ -460,7 +471,8 @@ class AsyncConversation(Generic[Request]):
             body |= present(estimator=_budget.estimator_for(call.get("model")))
             try:
                 await self._http.json("POST", path(self.id, "compact"), body)
-                written, done = written + 1, (plan["from_seq"], plan["to_seq"])
+                written = written + 1
+                done = (plan["from_seq"], plan["to_seq"])
             except Refused as rejection:
                 stale += 1
                 if rejection.code != "stale_summary" or stale == ATTEMPTS_MAX:

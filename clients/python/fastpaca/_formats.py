@@ -72,7 +72,8 @@ class AutomaticCalls(Generic[T]):
         return bool(self._held)
 
     def release(self) -> list[T]:
-        held, self._held = self._held, []
+        held = self._held
+        self._held = []
         return held
 
     def finished_round(self, chunk: Any) -> list[Json]:

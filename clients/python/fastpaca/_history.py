@@ -41,12 +41,14 @@ class History:
 
     def to_send(self, base: Base) -> tuple[list[int], SyncOptions]:
         """The positions of the messages that the server needs, and the fields that describe them."""
-        known, unchanged = base["digests"].split(), self.unchanged(base)
+        known = base["digests"].split()
+        unchanged = self.unchanged(base)
         if unchanged == len(known):
             return list(range(unchanged, len(self.messages))), {"base_version": base["version"], "partial": True}
         # The server aligns the list by its first ID, so what others have appended before that stays.
         anchors = (at for at in reversed(range(unchanged)) if known[at][0] != SKIPPED and is_anchor(self.messages[at]))
-        skipped, old = self._skipped(base), {digest.lstrip(SKIPPED) for digest in known}
+        skipped = self._skipped(base)
+        old = {digest.lstrip(SKIPPED) for digest in known}
         positions = [at for at in range(next(anchors, 0), len(self.messages)) if at not in skipped]
         in_step = max((count for count, at in enumerate(positions, 1) if self.digests[at] in old), default=0)
         return positions, {"base_version": base["version"], "base_count": in_step}
@@ -67,7 +69,8 @@ class History:
 
     def _skipped(self, base: Base) -> set[int]:
         """The messages that the server left out before. Without an ID, only the position identifies one."""
-        known, unchanged = base["digests"].split(), self.unchanged(base)
+        known = base["digests"].split()
+        unchanged = self.unchanged(base)
         gone = {digest[1:] for digest in known if digest[0] == SKIPPED}
         by_id = (at for at, digest in enumerate(self.digests) if digest in gone and self.messages[at].get("id"))
         return {at for at in range(unchanged) if known[at][0] == SKIPPED}.union(by_id)

@@ -42,7 +42,9 @@ class Refused(Exception):
 
     def __init__(self, status: int, body: Json, retry_after: float = 0) -> None:
         super().__init__(f"{status} {body.get('error')}: {body.get('message')}")
-        self.status, self.body, self.retry_after = status, body, retry_after
+        self.status = status
+        self.body = body
+        self.retry_after = retry_after
         self.code = body.get("error")
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -100,7 +102,8 @@ def node_urls(given: str | Sequence[str]) -> list[str]:
 
 class Http:
     def __init__(self, runtime: Runtime, url: str | Sequence[str], key: str | None, timeout: float) -> None:
-        self.runtime, self.timeout = runtime, timeout
+        self.runtime = runtime
+        self.timeout = timeout
         # Requests go to the first one until it fails, unless another one leads their conversation.
         self.urls = node_urls(url)
         self._leaders = Leaders()
@@ -127,14 +130,17 @@ class Http:
         """The response's body, and the number of attempts that it took. Retries for at least `patience` seconds."""
         content = encode(body) if isinstance(body, dict) else body
         headers = {"content-type": "application/json", **(headers or {})}
-        timeout, long_poll = timeout or self.timeout, float(query.get("wait") or 0)
+        timeout = timeout or self.timeout
+        long_poll = float(query.get("wait") or 0)
         failover = min(timeout, FAILOVER_SECONDS + len(content or b"") / BYTES_PER_SECOND)
-        attempt, deadline = 1, time.monotonic() + patience
+        attempt = 1
+        deadline = time.monotonic() + patience
         conversation = path.split("/")[3] if path.startswith("/v1/conversations/") else ""
         if (asking := probe.get()) and asking.reply and path.startswith(f"{asking.path}/"):
             headers["fastpaca-reply"] = asking.reply
         while True:
-            url, wait = self._leaders.choose(self.urls, conversation), 0.0
+            url = self._leaders.choose(self.urls, conversation)
+            wait = 0.0
             # Each round tries every node once.
             rounds, tried = divmod(attempt, len(self.urls))
             limit = (failover if attempt < len(self.urls) else timeout) + long_poll
@@ -177,7 +183,8 @@ class Http:
         """
         silence = SILENCE_MAX
         if len(self.urls) > 1:
-            silence, query["ping_seconds"] = FAILOVER_SECONDS, PING_SECONDS
+            silence = FAILOVER_SECONDS
+            query["ping_seconds"] = PING_SECONDS
         response = await self._open("GET", url, query, {"accept": "text/event-stream"}, silence)
         if response.status_code == 204:
             await self._read(response)

@@ -63,7 +63,8 @@ def with_breakpoint(instructions: Instructions, format: Format, mark: Json | Non
 
 def instruct(window: Json, format: Format, given: Instructions, is_auto: bool) -> None:
     """Puts the instructions before the system prompt of the window's request."""
-    request, instructions = window["request"], with_breakpoint(given, format, window.get("instructions_breakpoint"))
+    request = window["request"]
+    instructions = with_breakpoint(given, format, window.get("instructions_breakpoint"))
     # Under `auto`, the prefix must keep its shape, whether or not a breakpoint is left for the system prompt.
     stays_apart = is_auto and (format == "anthropic" or window.get("binds_reasoning"))
 

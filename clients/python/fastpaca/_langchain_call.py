@@ -24,7 +24,8 @@ BREAKPOINTS_MAX = 4
 def describe(request: ModelRequest[Any], system: Sequence[BaseMessage], context_tokens: int | None) -> ModelCall:
     tools = [tool if isinstance(tool, dict) else convert_to_openai_tool(tool) for tool in request.tools]
     output: Any = request.response_format
-    choice, schema = request.tool_choice, None
+    choice = request.tool_choice
+    schema = None
     if isinstance(output, ProviderStrategy):
         schema = output.schema_spec.json_schema
     elif output is not None:

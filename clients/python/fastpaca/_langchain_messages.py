@@ -92,7 +92,8 @@ def from_events(events: list[Json]) -> list[BaseMessage]:
 
 def from_event(event: Json, role: str, parts: list[Json]) -> list[BaseMessage]:
     """The original message. One that the window has changed, or another writer has appended, is rebuilt."""
-    words, id = shared.text_of(parts), event.get("id")
+    words = shared.text_of(parts)
+    id = event.get("id")
     if message := original(event):
         return [message]
     if (kept := shared.shortened(FRAMEWORK, event)) and role == "user":
@@ -105,7 +106,8 @@ def from_event(event: Json, role: str, parts: list[Json]) -> list[BaseMessage]:
     messages: list[BaseMessage] = []
     for part in parts:
         if part["type"] == "tool-result":
-            call, status = part["toolCallId"], "error" if part["failed"] else "success"
+            call = part["toolCallId"]
+            status = "error" if part["failed"] else "success"
             # Its ID keeps a shortened result at its position among those of its round.
             messages.append(ToolMessage(part["text"], id=id, tool_call_id=call, name=part["toolName"], status=status))
     if words:
@@ -134,9 +136,11 @@ def paired(messages: list[BaseMessage], state: Sequence[BaseMessage]) -> list[Ba
         else:
             rounds.append((message, []))
             results_by_call.update((call, rounds[-1][1]) for call in call_ids(message))
-    positions, ordered = {message.id: at for at, message in enumerate(state)}, []
+    positions = {message.id: at for at, message in enumerate(state)}
+    ordered = []
     for message, results in rounds:
-        calls, answered = call_ids(message), {result.tool_call_id for result in results}
+        calls = call_ids(message)
+        answered = {result.tool_call_id for result in results}
         results += [ToolMessage(INTERRUPTED, tool_call_id=id, status="error") for id in calls if id not in answered]
         results.sort(key=lambda result: (positions.get(result.id, len(state)), calls.index(result.tool_call_id)))
         ordered += [message, *results]

@@ -76,7 +76,8 @@ class Step(Run):
         self.known: dict[str | None, Json] = {}
         # Changes to stored messages that must wait, because a log cannot be rewound while a reply is open.
         self.edits: dict[str | None, BaseMessage] = {}
-        self._has_checkpointer, self._is_first = has_checkpointer, not state.get("fastpaca_running")
+        self._has_checkpointer = has_checkpointer
+        self._is_first = not state.get("fastpaca_running")
         self._start, self._mark = self._find_mark(state.get("fastpaca_stored"))
         chat._count_for(self._mark.get("model"))
         # Of two simultaneous replies, the one that is rejected must not leave its user message in the log.
@@ -144,7 +145,8 @@ class Step(Run):
 
     def is_saved_in(self, window: Json) -> bool:
         """Whether the window shows that `save` would do nothing."""
-        events, tail = {event.get("id"): event for event in window["messages"]}, self.messages[self._start :]
+        events = {event.get("id"): event for event in window["messages"]}
+        tail = self.messages[self._start :]
         saved = [events.get(message.id, {}).get("metadata", {}).get(FRAMEWORK, {}).get("digest") for message in tail]
         self.base = {"version": window["version"], "digests": ""}
         return saved == [shared.digest(to_parts(message)) for message in tail]
@@ -224,7 +226,8 @@ class Step(Run):
             return await self._begin_anew(is_end)
         is_changed = bool(mark) and mark.get("digest") != self._digest(self._start)
         if (is_changed or self._first_edited(log) or self._first_dropped(log)) and await self._go_back():
-            version, log = await self._version(), await self.read()
+            version = await self._version()
+            log = await self.read()
 
         tail = self.messages[self._start :]
         last = max((at for at, message in enumerate(tail) if message.id in self.known), default=-1)
@@ -263,7 +266,8 @@ class Step(Run):
         """Adds messages that follow whatever the log has."""
         is_plain = self.reply is None and not is_end and list(map(role_of, messages)) == ["user"]
         if is_plain and not await self._open_turn() and (version := await self._append_if_new(to_event(messages[0]))):
-            given[messages[0].id], self.base = messages[0], {"version": version, "digests": ""}
+            given[messages[0].id] = messages[0]
+            self.base = {"version": version, "digests": ""}
             return
         version = await self._version()
         same_id = [event async for event in self.chat.events(id=messages[0].id)] if messages and version else []
@@ -380,7 +384,8 @@ class Step(Run):
             dropped = self._first_dropped(log)
             if not (undone := self._first_edited(log) or dropped):
                 return attempt > 1
-            newest, self._alone_since = {event.get("id"): event for event in log}, None
+            newest = {event.get("id"): event for event in log}
+            self._alone_since = None
             if self.reply is not None and self.reply._writer is not None:
                 if dropped and not is_reply_text(dropped):
                     message = "an open reply keeps the run from going back: start it with FastpacaMiddleware.reply"
@@ -388,12 +393,14 @@ class Step(Run):
                 self.edits = {m.id: m for m in self.messages if m.id in newest and is_edited(newest[m.id], m)}
                 return False
             kept = [event for event in log if event["seq"] < undone["seq"] and not event.get("taken_back")]
-            kept_ids, redacted = {event.get("id") for event in kept}, {e.get("id") for e in log if e.get("erased")}
+            kept_ids = {event.get("id") for event in kept}
+            redacted = {e.get("id") for e in log if e.get("erased")}
             # Rewound messages return only if the graph has changed to their branch, and no switch has replaced them.
             is_switched = kept and is_copy(kept[-1]) and all(m.id != kept[-1].get("id") for m in self.messages)
             again = [m for m in self._after(kept_ids) if m.id in newest and m.id not in redacted]
             again = [m for m in again if (dropped and not is_switched) or not newest[m.id].get("taken_back")]
-            to_seq, saves = kept[-1]["seq"] if kept else 0, defaultdict(list)
+            to_seq = kept[-1]["seq"] if kept else 0
+            saves = defaultdict(list)
             for event in log:
                 saves[event.get("id")].append(event)
             try:

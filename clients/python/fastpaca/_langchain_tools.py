@@ -39,7 +39,8 @@ class ToolCall:
     """Stores a call before its tool runs, and the result as soon as it exists."""
 
     def __init__(self, step: Step, request: ToolCallRequest) -> None:
-        self._step, self._call = step, request.tool_call
+        self._step = step
+        self._call = request.tool_call
         self._ends_turn = bool(request.tool and request.tool.return_direct)
         self._caller = next((m.id for m in reversed(step.messages) if isinstance(m, AIMessage)), None)
         # Models reuse call IDs, but every attempt at this call of this message gets the same ID for its result.
@@ -69,7 +70,8 @@ class ToolCall:
         return await self.save(result) if event.get("taken_back") and not event.get("erased") else result
 
     def _replayed(self, event: Json) -> ToolResult:
-        kept, message = event["metadata"].get(FRAMEWORK, {}), original(event)
+        kept = event["metadata"].get(FRAMEWORK, {})
+        message = original(event)
         if not isinstance(message, ToolMessage):
             words = next((part["text"] for part in parts_of(event) if part["type"] == "tool-result"), "erased")
             message = ToolMessage(words, id=self._id, tool_call_id=self._call["id"], name=self._call["name"])

@@ -143,7 +143,9 @@ class Entries:
         for entry in entries:
             if size >= PIECE_BYTES or len(batch) == ENTRIES_PER_REQUEST:
                 await self._write(batch, (), may_create)
-                batch, size, may_create = [], 0, False
+                batch = []
+                size = 0
+                may_create = False
             batch.append(present(key=entry.key, data=pack(entry.node), lazy=entry.is_lazy, copy_of=entry.copy_of))
             size += len(batch[-1]["data"])
             self._count(batch[-1], entry.is_lazy)

@@ -71,14 +71,18 @@ class Thread:
     """Runs one operation at a time, because each relies on what the earlier ones have stored."""
 
     def __init__(self, chat: AsyncConversation, refers: bool) -> None:
-        self._chat, self._refers = chat, refers
-        self._lock, self._unlocked = threading.Lock(), chat._http.runtime.signal()
+        self._chat = chat
+        self._refers = refers
+        self._lock = threading.Lock()
+        self._unlocked = chat._http.runtime.signal()
         # Whether the current run has seen checkpoints.
         self._had_entries = False
         self._forget()
 
     def _forget(self) -> None:
-        self._entries, self._known, self._is_read = Entries(self._chat), Known(), False
+        self._entries = Entries(self._chat)
+        self._known = Known()
+        self._is_read = False
         self._saved: dict[Place, Saved] = {}
         self._latest: dict[str, str] = {}
 
@@ -121,7 +125,8 @@ class Thread:
             saved.writes.pop(key, None)
             saved.writes[key] = node
         else:
-            saved.key, saved.node = key, node
+            saved.key = key
+            saved.node = node
             self._latest[namespace] = max(id, self._latest.get(namespace, ""))
 
     def _find(self, namespace: str, id: str | None) -> Saved | None:
@@ -140,7 +145,8 @@ class Thread:
             found = id or self._latest.get(namespace, "")
             if (saved := self._find(namespace, found)) is None:
                 return None
-            channels, pending = saved.channels, saved.pending()
+            channels = saved.channels
+            pending = saved.pending()
             await values.load([*channels.values(), *(value for _, _, value in pending)])
             saved.is_loaded = True
             checkpoint = saved.checkpoint(values)
@@ -187,12 +193,14 @@ class Thread:
     def _ancestors(self, place: Place, channels: Collection[str]) -> list[tuple[Place, Saved, set[str]]]:
         """Back to where each channel has a value, each with the channels that have none in a later one."""
         ancestors: list[tuple[Place, Saved, set[str]]] = []
-        unseeded, saved = set(channels), self._find(*place)
+        unseeded = set(channels)
+        saved = self._find(*place)
         while (
             unseeded and saved and (parent := self._find(place[0], saved.parent)) and len(ancestors) < len(self._saved)
         ):
             ancestors.append(((place[0], str(saved.parent)), parent, unseeded))
-            unseeded, saved = unseeded - parent.channels.keys(), parent
+            unseeded = unseeded - parent.channels.keys()
+            saved = parent
         return ancestors
 
     async def transcript(self, serde: Serde, ref: _TranscriptRef) -> _Transcript:
@@ -213,13 +221,15 @@ class Thread:
             if parent_id:
                 self._check_not_erased()
             parent = self._find(namespace, parent_id) or Saved()
-            inherited, versions = parent.channels, parent.checkpoint(values)["channel_versions"]
+            inherited = parent.channels
+            versions = parent.checkpoint(values)["channel_versions"]
             if not parent.is_loaded:
                 await values.load(inherited.values(), only_messages=True)
             channels = dict.fromkeys(checkpoint["channel_values"], Node(Kind.DATA))
             # Other channels may refer to the messages.
             for name in sorted(channels, key=lambda name: name != "messages"):
-                value, version = checkpoint["channel_values"][name], checkpoint["channel_versions"].get(name)
+                value = checkpoint["channel_values"][name]
+                version = checkpoint["channel_versions"].get(name)
                 if name in inherited and name not in new_versions and version and version == versions.get(name):
                     channels[name] = inherited[name]
                 elif isinstance(value, _TranscriptWrite | _TranscriptRef):

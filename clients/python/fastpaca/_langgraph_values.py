@@ -71,7 +71,10 @@ class Values:
     """For one operation. `refers`: the middleware stores this thread's messages."""
 
     def __init__(self, entries: Entries, known: Known, serde: SerializerProtocol, refers: bool) -> None:
-        self._entries, self._known, self.serde, self._refers = entries, known, serde, refers
+        self._entries = entries
+        self._known = known
+        self.serde = serde
+        self._refers = refers
         self._fetched: dict[str, Node] = {}
         self._has_news = False
 
@@ -231,7 +234,8 @@ class Values:
                 del known.copies[key]
 
     def _event_of(self, message: Message) -> Node | None:
-        id, value = message.node.detail[2], message.value
+        id = message.node.detail[2]
+        value = message.value
         for seq in self._known.seqs.get(id, ()) if isinstance(value, BaseMessage) else ():
             mark = value.response_metadata.get(MARK)
             if (event := self._known.events[seq]) and is_same(with_mark(event, mark), value):
@@ -250,7 +254,8 @@ class Values:
 
     async def _read_events(self, from_seq: int) -> None:
         """Reads the events from this seq on, unless they are known."""
-        known, chat = self._known, self._entries.chat
+        known = self._known
+        chat = self._entries.chat
         known_from = known.first_seq or from_seq
         ranges: list[tuple[int, int | None]] = [(from_seq, known_from - 1)] if from_seq < known_from else []
         known.first_seq = min(known_from, from_seq)
@@ -272,7 +277,8 @@ class Values:
 
     async def load(self, roots: Iterable[Node], *, only_messages: bool = False) -> None:
         """Reads what `decode` needs for these nodes, and learns which messages and lists they have."""
-        known, found = self._known, dict[Node, None]()
+        known = self._known
+        found = dict[Node, None]()
         lacking = self._explore(roots, not only_messages, found)
         while lacking:
             fetched = await self._entries.fetch(lacking)
@@ -290,15 +296,18 @@ class Values:
 
     def _explore(self, roots: Iterable[Node], wants_data: bool, found: dict[Node, None]) -> list[str]:
         """Adds unknown messages, events and inputs to `found`. Returns the keys of the data that must be fetched."""
-        nodes, lacking = self._entries.nodes, []
+        nodes = self._entries.nodes
+        lacking = []
         waiting = [(root, wants_data) for root in roots]
         while waiting:
             node, is_wanted = waiting.pop()
-            key, children = key_of(node), node.children
+            key = key_of(node)
+            children = node.children
             if node.kind in (Kind.MESSAGE, Kind.EVENT, Kind.INPUT):
                 if key in self._known.by_key or node in found:
                     continue
-                found[node], is_wanted = None, True
+                found[node] = None
+                is_wanted = True
             if key is not None and (target := nodes.get(key) or self._fetched.get(key)):
                 children = (target,)
                 if target.kind == Kind.CHAIN:

@@ -39,7 +39,8 @@ async def linked_file(http: Http, conversation: str, url: str) -> tuple[bytes, s
 
     The URL may come from a user, who must not read other conversations with the application's key.
     """
-    found, by_signature = LINK.fullmatch(url), is_foreign(url, conversation)
+    found = LINK.fullmatch(url)
+    by_signature = is_foreign(url, conversation)
     # A server without keys checks no signature.
     if by_signature and not (
         found and "link" in dict(parse_qsl(found["query"] or "")) and "authorization" in http.headers

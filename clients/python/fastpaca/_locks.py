@@ -60,7 +60,9 @@ class Claim:
     """The right to run one call of a round. `release` it even if `take` has raised."""
 
     def __init__(self, chat: AsyncConversation[Any], round: str, call: str) -> None:
-        self._chat, self._name, self._call = chat, round, call
+        self._chat = chat
+        self._name = round
+        self._call = call
         self._prefix = f"{round}-{INSTANCE}-{os.getpid()}-"
         self._round: Round | None = None
         # The lock, if this call has got it at the expected version, while no other reply was open.
@@ -72,7 +74,8 @@ class Claim:
             round = rounds.setdefault((self._chat.id, self._prefix), Round())
             if self._call in round.calls:
                 raise self._taken()
-            is_first, self._round = not round.calls, round
+            is_first = not round.calls
+            self._round = round
             round.calls.add(self._call)
         if is_first:
             # A cancelled waiter must not cancel the future for the others.

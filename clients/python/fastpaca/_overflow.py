@@ -22,7 +22,8 @@ def overflow_text(error: object) -> str | None:
     for _ in range(CAUSES_MAX):
         if cause is None or isinstance(cause, Refused):
             break
-        status, body = status_of(cause), getattr(cause, "body", None)
+        status = status_of(cause)
+        body = getattr(cause, "body", None)
         # An error inside a stream has a body, and the stream's status or none.
         if status in (400, 413, 422) or (body and status in (None, 200)):
             return f"{cause} {body or ''}"[:CHARACTERS_MAX]

@@ -32,7 +32,8 @@ def filter_text(value: object) -> str:
 
 async def full_page(http: Http, path: str, field: str, query: Json) -> Json:
     """Joins pages until their `field` has `limit` results, or there are no more."""
-    limit, cursor = query.get("limit") or RESULTS_DEFAULT, query.get("cursor")
+    limit = query.get("limit") or RESULTS_DEFAULT
+    cursor = query.get("cursor")
     results: list[Json] = []
     trimmed = False
     while True:

@@ -15,7 +15,8 @@ from ._types import CacheTtl, Json, ModelCall
 
 def describe(request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -> ModelCall:
     """`messages` have the run's system prompts."""
-    parameters, settings = request.model_request_parameters, settings_of(request)
+    parameters = request.model_request_parameters
+    settings = settings_of(request)
     prompts = [p for x in messages for p in x.parts if isinstance(p, m.SystemPromptPart) and p.timestamp != FROM_LOG]
     texts = [part.content for part in prompts] + [part.content for part in parameters.instruction_parts or []]
     tools = [

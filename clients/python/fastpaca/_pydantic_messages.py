@@ -112,7 +112,8 @@ def arranged(stored: Iterable[m.ModelMessage], conversation_id: str | None) -> l
     for _, following, result in sorted(results, key=lambda found: found[0]):
         parts_so_far = [*following.parts, *result.parts]
         following.parts = sorted(parts_so_far, key=lambda part: not isinstance(part, m.ToolReturnPart))
-        following.run_id, following.timestamp = result.run_id, result.timestamp
+        following.run_id = result.run_id
+        following.timestamp = result.timestamp
     for message in messages:
         message.conversation_id = conversation_id
     return [message for message in messages if message.parts or isinstance(message, m.ModelResponse)]

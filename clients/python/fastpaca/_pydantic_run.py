@@ -52,7 +52,10 @@ class Recorder:
     """Its methods wait only through the client, and must not overlap. `messages` are always the run's own."""
 
     def __init__(self, run: Run, run_id: str | None, conversation_id: str | None) -> None:
-        self._run, self._chat, self._run_id, self._id = run, run.chat, run_id, conversation_id
+        self._run = run
+        self._chat = run.chat
+        self._run_id = run_id
+        self._id = conversation_id
         self.turn = Turn([])
         # How many of the run's messages were taken, and those of them that are not stored yet.
         self.taken: int | None = None
@@ -101,7 +104,8 @@ class Recorder:
             # With no input to store, the reply's own condition decides who has the turn.
             await self._run.lock()
         self.turn = await find_turn(self._chat, self._id, history, has_prompt, has_answers)
-        self._pending, self._has_prompt = list(self.turn.adopted), has_prompt
+        self._pending = list(self.turn.adopted)
+        self._has_prompt = has_prompt
 
     async def earlier_loads(self) -> list[m.ModelRequestPart]:
         """Reads the first request's window already, if its call can be guessed. That has the loads too."""
@@ -114,7 +118,9 @@ class Recorder:
     async def resume(self, response: m.ModelResponse) -> None:
         """Takes the turn, to answer the calls of an earlier run."""
         await self._flush(len(self._pending))
-        self._calls, self._called_at, self._resumed = response.tool_calls, response.timestamp.isoformat(), set()
+        self._calls = response.tool_calls
+        self._called_at = response.timestamp.isoformat()
+        self._resumed = set()
         await self._claim()
         started = (await self._chat.get())["metadata"].get(STARTED)
         self._is_marked = self._has_crashed = started == self._called_at
@@ -154,7 +160,8 @@ class Recorder:
         if holds_result or returned is value or call.tool_kind:
             self._held.append(result)
             return
-        events, is_only_call = self._events([result]), self._calls == [call] and self._resumed is None
+        events = self._events([result])
+        is_only_call = self._calls == [call] and self._resumed is None
         if is_only_call and not self._early and await self._run.unlock_with(events):
             self._is_claimed = False
         else:
@@ -171,7 +178,8 @@ class Recorder:
         if not (holds_results or after_last_response(self._pending)):
             await self._write(self._results())
         read_for = self._call, self._preamble_id
-        self._call, self._preamble_id = call, preamble_id(messages)
+        self._call = call
+        self._preamble_id = preamble_id(messages)
         if not (self._is_read_ahead and read_for == (self._call, self._preamble_id)):
             await self._read_window()
         self._is_read_ahead = False
@@ -201,14 +209,17 @@ class Recorder:
         preamble = preamble_id(messages)
         is_as_pending = storable(new[::-1] if events else []) == storable(self._pending)
         is_changed = bool(events) or not self._has_written or (call, preamble) != (self._call, self._preamble_id)
-        self._pending, self._call, self._preamble_id = [], call, preamble
+        self._pending = []
+        self._call = call
+        self._preamble_id = preamble
         await (self._write(events) if self._has_written else self._begin_turn(events))
         is_changed |= await self._release()
         await self._run.check()
         if is_changed:
             await self._read_window()
         await self._check_window(messages[-1])
-        old, added = self._window[: len(seen)], self._window[len(seen) :]
+        old = self._window[: len(seen)]
+        added = self._window[len(seen) :]
         is_kept = [event["parts"] for event in old] == [event["parts"] for event in seen]
         is_as_seen = is_kept and len(added) == len(events) and all(shared.is_whole(FRAMEWORK, e) for e in added)
         self.is_request_current = is_as_seen and is_as_pending
@@ -297,7 +308,8 @@ class Recorder:
     def _take(self, messages: list[m.ModelMessage]) -> bool:
         """Makes the run's new messages pending, and returns whether a response is among them."""
         new = messages[self._start(messages) if self.taken is None else self.taken :]
-        new, self.taken = [message for message in new if message.state != "suspended"], len(messages)
+        new = [message for message in new if message.state != "suspended"]
+        self.taken = len(messages)
         self._pending += new
         return after_last_response(new) > 0
 
@@ -313,8 +325,11 @@ class Recorder:
                     events += self._events(self._held)
                     message = replace(message, parts=[part for part in message.parts if part not in self._early])
                     self._early = []
-                self._calls, self._called_at = message.tool_calls, message.timestamp.isoformat()
-                self._resumed, self._has_crashed, self._held = None, False, []
+                self._calls = message.tool_calls
+                self._called_at = message.timestamp.isoformat()
+                self._resumed = None
+                self._has_crashed = False
+                self._held = []
                 self._has_response |= message.run_id == self._run_id
                 self.turn.open_calls = {call.tool_call_id for call in self._calls}
                 receipt = self._receipt | (CHANGED if self.is_rewritten else {})
@@ -355,7 +370,8 @@ class Recorder:
         return replace(request, parts=[*held, *prompts])
 
     async def _flush(self, count: int) -> None:
-        messages, self._pending = self._pending[:count], self._pending[count:]
+        messages = self._pending[:count]
+        self._pending = self._pending[count:]
         await self._write(self._events(messages))
 
     async def _write(self, events: list[Json]) -> None:
@@ -367,7 +383,8 @@ class Recorder:
             # Of two requests with the same results, only one may go on.
             await self._claim()
         await self._append(events)
-        self._has_written, self._version = True, None
+        self._has_written = True
+        self._version = None
 
     async def _append(self, events: list[Json]) -> None:
         """Without a reply, nothing keeps a user message from coming between a request and its response."""
@@ -404,14 +421,16 @@ class Recorder:
                     raise
                 self._version = None
                 await self._read_window()
-        self._has_written, self._version = True, None
+        self._has_written = True
+        self._version = None
 
     async def _retry(self, events: list[Json]) -> bool:
         """Continues the log's last turn, if it is unfinished and the run has the same user message or none."""
         asked = [event for event in self._window if is_user(event) and "to_seq" not in event]
         if not asked or is_finished(self._window[-1]) or any(not is_user(event) for event in events):
             return False
-        question, replaces = asked[-1], self.turn.replaces
+        question = asked[-1]
+        replaces = self.turn.replaces
         if replaces and replaces["seq"] != question["seq"]:
             return False
         if events and (len(events) > 1 or not shared.says(FRAMEWORK, events[0]["content"], question)):
@@ -458,7 +477,8 @@ class Recorder:
         await self._run.lock()
         if is_exposed and self._version is not None:
             self._run.base = {"version": self._version, "digests": ""}
-            unseen, self._run.base = (await self._run.sync([]))["unseen"], None
+            unseen = (await self._run.sync([]))["unseen"]
+            self._run.base = None
             if unseen:
                 if self._has_written:
                     await self._check_not_overtaken()
@@ -482,7 +502,8 @@ class Recorder:
             if rejection.code != "not_found" or self._has_written:
                 raise
             return
-        self._window, self._over_budget = window["messages"], window.get("over_budget")
+        self._window = window["messages"]
+        self._over_budget = window.get("over_budget")
         self._receipt = receipt_of(window)
         if self._has_written or self._version is None:
             self._version = window["version"]

@@ -147,7 +147,8 @@ async def browser_turn(chat: AsyncConversation[Any], id: str | None, history: li
         # Models reuse call IDs, so an answer must belong to the same user message and the same round.
         waiting = found.open_calls | found.answered
         is_same_turn = asked_id is None or (events and events[0].get("id") == asked_id)
-        sent, stored = call_ids(history[asked or 0 : end]), call_ids(found.history)
+        sent = call_ids(history[asked or 0 : end])
+        stored = call_ids(found.history)
         if is_same_turn and any(0 < sent.count(call) == stored.count(call) for call in waiting):
             turn = replace(found, message_id=turn.message_id)
         elif not prompts:

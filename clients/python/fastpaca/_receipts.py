@@ -54,8 +54,10 @@ class Requests:
         receipt = receipt_of(window)
         # With two different requests open, either may have produced the next response.
         is_ambiguous = self._caller is not None and receipt != self.receipt and "receipt" in receipt
-        self.receipt, self.newest = receipt | CHANGED if is_ambiguous else receipt, receipt.get("receipt")
-        self._caller, self.count = caller(), self.count + 1
+        self.receipt = receipt | CHANGED if is_ambiguous else receipt
+        self.newest = receipt.get("receipt")
+        self._caller = caller()
+        self.count = self.count + 1
 
     def close(self) -> None:
         """Notes that the open request has been answered or abandoned."""
@@ -65,8 +67,10 @@ class Requests:
         """Gives the open request to a reply."""
         taken = Requests()
         if self._caller is not None:
-            taken.receipt, taken.newest = self.receipt, self.newest
-        self.receipt, self._caller = {}, None
+            taken.receipt = self.receipt
+            taken.newest = self.newest
+        self.receipt = {}
+        self._caller = None
         return taken
 
     def stamped(self, messages: Sequence[Json], start: int = 0) -> list[Json]:
@@ -82,10 +86,12 @@ class Requests:
         if not (said := [message for message in messages if not is_note(message)]):
             return
         if is_models(said[0]) or self._caller is None:
-            self.receipt, self._caller = self.receipt if all(map(is_models, said)) else {}, None
+            self.receipt = self.receipt if all(map(is_models, said)) else {}
+            self._caller = None
         elif self._caller is caller():
             # The caller has gone on without a response, probably after an error.
-            self.receipt, self._caller = self.receipt | CHANGED, None
+            self.receipt = self.receipt | CHANGED
+            self._caller = None
 
 
 def response_at(messages: Sequence[Json], start: int) -> list[int]:

@@ -58,7 +58,10 @@ class AsyncReply:
 
     def __init__(self, chat: AsyncConversation[Any], id: str, format: str, options: ReplyOptions) -> None:
         self.id = id
-        self._chat, self._http, self._format, self._options = chat, chat._http, format, options
+        self._chat = chat
+        self._http = chat._http
+        self._format = format
+        self._options = options
         self._changed = self._http.runtime.signal()
         # The first `_taken` of these are stored or done.
         self._queue: list[Chunk | Step] = []
@@ -149,7 +152,8 @@ class AsyncReply:
             step.done.set_exception(Refused(409, self._outcome | {"error": "reply_ended", "message": message}))
 
     async def _read(self, stream: Any) -> None:
-        runtime, automatic = self._http.runtime, AutomaticCalls[Chunk]()
+        runtime = self._http.runtime
+        automatic = AutomaticCalls[Chunk]()
 
         def take(value: Any) -> bool:
             self._queue_receipt()
@@ -288,13 +292,15 @@ class AsyncReply:
                 size += len(item.json)
         body = b'{"chunks":[' + b",".join(chunks) + b"]}"
         written = await self._request("POST", "chunks", body, writer=self._writer, **{"from": self._next})
-        self._next, self._waiting = self._next + len(chunks), written.get("waiting", 0)
+        self._next = self._next + len(chunks)
+        self._waiting = written.get("waiting", 0)
         return count
 
     async def _request(self, method: str, action: str | None, body: Json | bytes | None, **query: Any) -> Json:
         """Retries for as long as the server would wait, and leaves a silent node in time to try another."""
         idle = self._options.get("idle_seconds") or IDLE_SECONDS
-        url, timeout = self._path(action) if action else self._path(), min(self._http.timeout, idle / 3)
+        url = self._path(action) if action else self._path()
+        timeout = min(self._http.timeout, idle / 3)
         sent = self._http.exchange(method, url, body, query, timeout=timeout, patience=idle + RESTART_SECONDS)
         return cast(Json, (await sent)[0])
 
@@ -306,13 +312,15 @@ class AsyncReply:
             begun = await self._http.json("PUT", self._path(), body | {"take_over": True})
         if "writer" not in begun:
             raise Refused(409, begun | {"error": "exists", "message": f"the reply {self.id!r} has already begun"})
-        self._writer, self._next = begun["writer"], begun["next"]
+        self._writer = begun["writer"]
+        self._next = begun["next"]
 
     async def _restart(self) -> None:
         """Discards the unfinished output, for readers and for the message. Fails if the reply has ended."""
         # The version rules out a new reply: that would begin if this one was forgotten, or its conversation erased.
         begun = await self._request("PUT", None, {"format": self._format, "restart": True, "if_version": 2**53 - 1})
-        self._writer, self._next = begun["writer"], begun["next"]
+        self._writer = begun["writer"]
+        self._next = begun["next"]
 
     async def _between_rounds(self, take: Callable[..., Awaitable[None]]) -> None:
         try:
@@ -338,7 +346,8 @@ class AsyncReply:
                 return await self._request("POST", "end", end | final, writer=self._writer)
             except Refused as rejection:
                 # The text is better than nothing.
-                self._error, end["failed"] = self._error or rejection, True
+                self._error = self._error or rejection
+                end["failed"] = True
         return await self._request("POST", "end", end, writer=self._writer)
 
 

@@ -33,7 +33,10 @@ class Run:
         metadata: Mapping[str, Any] | None = None,
         format: Format | None = "ai-sdk",
     ) -> None:
-        self.chat, self.base, self._metadata, self._format = chat, base, metadata or None, format
+        self.chat = chat
+        self.base = base
+        self._metadata = metadata or None
+        self._format = format
         reply = _reply.current.get()
         self.reply = reply if reply is not None and reply._chat.id == chat.id else None
         self._is_lock = self._has_saved = self._has_appended = False
@@ -58,7 +61,8 @@ class Run:
                 # A summary or a note also changes the version.
                 if rejection.code != "conflict" or attempt == ATTEMPTS_MAX:
                     raise
-        self.base, self._has_saved = synced["base"], True
+        self.base = synced["base"]
+        self._has_saved = True
         self._has_appended |= bool(synced["appended"])
         await self._begin(synced["version"])
         return synced
@@ -83,7 +87,9 @@ class Run:
             given.update({"rewind_to": None, "if_version": None, "idempotency_key": None})
         if not events:
             return None
-        self._has_saved, self._has_appended, self._last_version = True, True, appended["version"]
+        self._has_saved = True
+        self._has_appended = True
+        self._last_version = appended["version"]
         await self._begin(appended["version"])
         return appended
 
@@ -94,7 +100,8 @@ class Run:
         """
         if self.reply is None or self.reply._writer is None or self.reply._has_ended or self._is_lock:
             return False
-        self.reply._final, self.reply._final_format = list(events), self._format
+        self.reply._final = list(events)
+        self.reply._final_format = self._format
         return True
 
     async def discard_text(self, text: str = "") -> None:
@@ -103,7 +110,8 @@ class Run:
             return
         reply._final = []
         # The framework may be ahead of the code that reads its stream.
-        arrived, reply._text = reply._text, ""
+        arrived = reply._text
+        reply._text = ""
         reply._late_text += text[len(arrived) :] if text.startswith(arrived) else ""
         await self.chat._http.runtime.wait(reply._step(reply._restart if arrived else lambda: reply._send_chunks([])))
 
@@ -126,14 +134,17 @@ class Run:
         """Begins the run's reply, or else an empty one until `unlock`. Raises `replying` if another run has one."""
         if self.reply is not None:
             return await self._begin(if_version)
-        self.reply, self._is_lock = await _locks.lock(self.chat, {"if_version": if_version}), True
+        self.reply = await _locks.lock(self.chat, {"if_version": if_version})
+        self._is_lock = True
         self._last_version = if_version
 
     async def unlock(self) -> bool:
         """Returns whether that has let queued messages join the transcript."""
         if not self._is_lock or self.reply is None:
             return False
-        reply, self.reply, self._is_lock = self.reply, None, False
+        reply = self.reply
+        self.reply = None
+        self._is_lock = False
         await _locks.unlock(reply)
         return "due_version" in reply._outcome
 

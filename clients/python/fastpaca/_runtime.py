@@ -223,7 +223,8 @@ class Tasks:
                         break
             else:
                 # boto3 has only blocking streams.
-                items, end = iter(stream), object()
+                items = iter(stream)
+                end = object()
                 while (item := await asyncio.to_thread(next, items, end)) is not end and take(item):
                     pass
 

@@ -51,11 +51,14 @@ def open(path: str | os.PathLike[str] | None, settings: Mapping[str, object]) ->
 class Server:
     def __init__(self, data: Path | None, settings: Mapping[str, object]) -> None:
         command = [program(), "serve", "--stop-on-stdin-close"]
-        self.settings, self.key, self.url = settings, secrets.token_urlsafe(32), ""
+        self.settings = settings
+        self.key = secrets.token_urlsafe(32)
+        self.url = ""
         self.users: weakref.WeakSet[object] = weakref.WeakSet()
         self.newest: int | None = None
         self._scratch = Path(tempfile.mkdtemp(prefix="fastpaca-"))
-        self._data, self._is_temporary = data or self._scratch / "data", data is None
+        self._data = data or self._scratch / "data"
+        self._is_temporary = data is None
         self._last_lines: deque[str] = deque(maxlen=10)
 
         # Only a named key can sign tokens.

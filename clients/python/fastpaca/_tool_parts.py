@@ -43,7 +43,8 @@ def steps(event: Json) -> list[Json]:
             own = [event | {"parts": said}] if said or not (results or found) else []
             answers = [event | {"role": "tool", "parts": [result]} for result in results]
             found += own + answers if is_reply else answers + own
-            said, results = [], []
+            said = []
+            results = []
         if part is not None and part["type"] != "step-start":
             (results if part["type"] == "tool-result" else said).append(part)
     # An ID names one message.
@@ -77,11 +78,13 @@ def parts_of(event: Json) -> Iterator[Json]:
     for at, part in enumerate(parts):
         kind = part["type"]
         fields = part | part[kind] if isinstance(part.get(kind), dict) else part
-        id, name = first(fields, *IDS, "id"), first(fields, *NAMES)
+        id = first(fields, *IDS, "id")
+        name = first(fields, *NAMES)
         if "state" in part and (kind == "dynamic-tool" or kind.startswith("tool-")):
             # A `UIMessage` has the call and its result in one part.
             if part["state"] in FINISHED:
-                name, failed = name or kind.removeprefix("tool-"), part["state"] != "output-available"
+                name = name or kind.removeprefix("tool-")
+                failed = part["state"] != "output-available"
                 yield call(id, name, part.get("input"))
                 yield result(id, name, part.get("errorText", DENIED) if failed else part.get("output"), failed)
         elif kind in CALLS and kind != "tool-call":

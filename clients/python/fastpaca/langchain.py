@@ -75,7 +75,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         prefix: str = "",
         **settings: Unpack[ConversationOptions],
     ) -> None:
-        self._store, self._prefix = shared.Store(client, summarise, settings), prefix
+        self._store = shared.Store(client, summarise, settings)
+        self._prefix = prefix
 
     def reply(
         self,
@@ -92,7 +93,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         Returns once the input is stored and the reply has begun. `reply_options` are fields such as `if_replying`,
         which may also be given directly.
         """
-        id, options = self._id(config.get("configurable", {}).get("thread_id")), (reply_options or {}) | options
+        id = self._id(config.get("configurable", {}).get("thread_id"))
+        options = (reply_options or {}) | options
 
         def stream() -> Iterator[str]:
             text = ReplyText(Run(self._store.conversation(id)))
@@ -120,7 +122,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         **options: Unpack[ReplyOptions],
     ) -> AsyncReply:
         """Like `reply`, as a task of the current event loop."""
-        id, options = self._id(config.get("configurable", {}).get("thread_id")), (reply_options or {}) | options
+        id = self._id(config.get("configurable", {}).get("thread_id"))
+        options = (reply_options or {}) | options
 
         async def stream() -> AsyncIterator[str]:
             text = ReplyText(Run(self._store.conversation(id)))
@@ -169,7 +172,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     ) -> ModelResponse[Any] | ExtendedModelResponse[Any]:
         if not (step := self._step(repaired_state(request), request.runtime)):
             return handler(request)
-        call, run = Call(step, request, self._store), self._store.run_blocking
+        call = Call(step, request, self._store)
+        run = self._store.run_blocking
         request = run(call.begin())
         try:
             response = handler(request)
@@ -184,7 +188,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     ) -> ModelResponse[Any] | ExtendedModelResponse[Any]:
         if not (step := self._step(repaired_state(request), request.runtime)):
             return await handler(request)
-        call, run = Call(step, request, self._store), self._store.run
+        call = Call(step, request, self._store)
+        run = self._store.run
         request = await run(call.begin())
         try:
             response = await handler(request)
@@ -197,7 +202,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], ToolResult]) -> ToolResult:
         if not (step := self._step(request.state, request.runtime)):
             return handler(request)
-        call, run = ToolCall(step, request), self._store.run_blocking
+        call = ToolCall(step, request)
+        run = self._store.run_blocking
         try:
             if (stored := run(call.begin())) is not None:
                 return stored
@@ -211,7 +217,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     ) -> ToolResult:
         if not (step := self._step(request.state, request.runtime)):
             return await handler(request)
-        call, run = ToolCall(step, request), self._store.run
+        call = ToolCall(step, request)
+        run = self._store.run
 
         async def call_tool() -> ToolResult:
             with call.running():
@@ -290,7 +297,9 @@ class Call:
     """One call of the model."""
 
     def __init__(self, step: Step, request: ModelRequest[Any], store: shared.Store) -> None:
-        self._step, self._request, self._store = step, request, store
+        self._step = step
+        self._request = request
+        self._store = store
         self._system: list[BaseMessage] = [request.system_message] if request.system_message else []
         self._system += [message for message in request.messages if is_instruction(message)]
         self._described = describe(request, self._system, store.context_tokens)
@@ -346,7 +355,8 @@ class Call:
         self._receipt = window.get("receipt")
         self._mark = step.mark(window["messages"]) | {"model": self._described["model"], "window": receipt}
         sent: list[Any] = paired(requested, step.messages)
-        self._sent, self._sent_count = sent, len(sent)
+        self._sent = sent
+        self._sent_count = len(sent)
         request = self._request.override(system_message=system, messages=sent)
         return with_cache(request, self._store.cache_ttl) if self._store.context_tokens else request
 
@@ -387,7 +397,8 @@ class ReplyText:
         self._message: str | None = None
 
     def is_replaced_by(self, message: AIMessage) -> bool:
-        previous, self._message = self._message, message.id
+        previous = self._message
+        self._message = message.id
         return previous not in (None, message.id)
 
     async def discard(self) -> None:

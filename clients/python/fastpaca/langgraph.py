@@ -62,11 +62,14 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         super().__init__(serde=serde)
         self._middleware: FastpacaMiddleware | None = None
         if isinstance(client, Fastpaca | AsyncFastpaca):
-            self._store, self._prefix = Store(client, None, settings), prefix
+            self._store = Store(client, None, settings)
+            self._prefix = prefix
         elif prefix or settings:
             raise ValueError("give `prefix` and the settings to the middleware: the saver has the same ones")
         else:
-            self._store, self._prefix, self._middleware = client._store, client._prefix, client
+            self._store = client._store
+            self._prefix = client._prefix
+            self._middleware = client
         self._refers = self._middleware is not None
         self._threads: dict[str, Thread] = {}
         self._lock = threading.Lock()
@@ -212,7 +215,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         limit: int | None,
     ) -> builtins.list[RunnableConfig]:
         given = (config or {}).get("configurable", {})
-        namespace, id = given.get("checkpoint_ns"), given.get("checkpoint_id")
+        namespace = given.get("checkpoint_ns")
+        id = given.get("checkpoint_id")
         end = get_checkpoint_id(before) if before else None
 
         def wanted(place: Place) -> bool:

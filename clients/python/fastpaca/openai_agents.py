@@ -179,7 +179,8 @@ class FastpacaSession(SessionABC):
             limit = self.session_settings.limit
         view = View()
         items = await self._store.run(self._read(limit, view))
-        view.items, view.saved_count = items, len(self._saved)
+        view.items = items
+        view.saved_count = len(self._saved)
         view.fingerprints = view.fingerprints or list(map(convert.fingerprint, items))
         self._stored.update(view.fingerprints)
         self._view = view
@@ -217,7 +218,8 @@ class FastpacaSession(SessionABC):
             self._store.client._cache.get(self.session_id).finished_at = version
         elif waiting or items:
             appended = await run.append(waiting + list(map(convert.to_event, items))) or {}
-            known, self._last_seq = self._last_seq, appended.get("last_seq")
+            known = self._last_seq
+            self._last_seq = appended.get("last_seq")
             before = (self._last_seq or 0) - len(items)
             if run.reply is None and known is not None and before > known and any(map(is_models, items)):
                 await self._warn_if_overtaken(known + 1, before)

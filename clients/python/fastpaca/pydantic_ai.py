@@ -106,7 +106,8 @@ class FastpacaHistory(AbstractCapability[Any]):
         conversation_metadata: Callable[[RunContext[Any]], Mapping[str, Any] | None] | None = None,
         **settings: Unpack[ConversationOptions],
     ) -> None:
-        self._store, self._prefix = shared.Store(client, summarise, settings), prefix
+        self._store = shared.Store(client, summarise, settings)
+        self._prefix = prefix
         self._metadata = conversation_metadata
         self._runs: dict[object, RunHistory] = {}
         self._is_bound = False
@@ -132,7 +133,8 @@ class FastpacaHistory(AbstractCapability[Any]):
 
         `on_result` gets the run's result, such as its deferred calls, before the reply ends. It may be asynchronous.
         """
-        id, text = self._prefix + conversation_id, self._text(agent, prompt, conversation_id, on_result, run)
+        id = self._prefix + conversation_id
+        text = self._text(agent, prompt, conversation_id, on_result, run)
         return await self._store.reply(id, text, reply_options or {})
 
     def reply_sync(
@@ -145,7 +147,8 @@ class FastpacaHistory(AbstractCapability[Any]):
         reply_options: ReplyOptions | None = None,
         **run: Unpack[RunOptions],
     ) -> Reply:
-        id, text = self._prefix + conversation_id, self._text(agent, prompt, conversation_id, on_result, run)
+        id = self._prefix + conversation_id
+        text = self._text(agent, prompt, conversation_id, on_result, run)
         return self._store.reply_blocking(id, text, reply_options or {})
 
     def recall_tool(self, max_tokens: int | None = None) -> Tool[Any]:
@@ -223,7 +226,9 @@ class RunHistory(AbstractCapability[Any]):
     _recorder: Recorder
 
     def __init__(self, history: FastpacaHistory, id: str = "") -> None:
-        self._history, self._id, self._busy = history, id, asyncio.Lock()
+        self._history = history
+        self._id = id
+        self._busy = asyncio.Lock()
         self._is_running = self._is_nested = self._has_overflowed = False
         self._messages: list[m.ModelMessage] = []
         # Of the request in progress: its last message and all its parts before the hooks, and its messages after.
@@ -246,7 +251,8 @@ class RunHistory(AbstractCapability[Any]):
             return await handler()
         metadata = self._history._metadata and self._history._metadata(ctx)
         run = Run(self._history._store.conversation(self._id), metadata=metadata or None)
-        self._recorder, self._is_running = Recorder(run, ctx.run_id, ctx.conversation_id), True
+        self._recorder = Recorder(run, ctx.run_id, ctx.conversation_id)
+        self._is_running = True
         self._history._runs[run_key(ctx)] = self
         try:
             result = await handler()
@@ -273,7 +279,9 @@ class RunHistory(AbstractCapability[Any]):
             if self._is_running and (final := getattr(node, "final_result", None)):
                 self._recorder.output_call = final.tool_call_id
             return node
-        answers, given, has_history = node.deferred_tool_results, list(ctx.messages), bool(ctx.messages)
+        answers = node.deferred_tool_results
+        given = list(ctx.messages)
+        has_history = bool(ctx.messages)
         await self._do(self._recorder.open(given, node.user_prompt is not None, answers is not None))
         turn = self._recorder.turn
         ctx.messages[:] = turn.history
@@ -304,8 +312,11 @@ class RunHistory(AbstractCapability[Any]):
     ) -> m.ModelResponse:
         if not self._is_running:
             return await handler(request_context)
-        self._messages, self._prepared, self._has_overflowed = ctx.messages, None, False
-        call, self._recorder.loaded = describe(request_context, ctx.messages), loaded(ctx)
+        self._messages = ctx.messages
+        self._prepared = None
+        self._has_overflowed = False
+        call = describe(request_context, ctx.messages)
+        self._recorder.loaded = loaded(ctx)
         await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
         request_context.messages = request = self._recorder.request(ctx.messages)
         self._outgoing = request[-1], storable(request[-1:])
@@ -335,7 +346,8 @@ class RunHistory(AbstractCapability[Any]):
                 expected = copies(storable(window))
                 if not is_as_seen and ctx.root_capability is not None:
                     # What the hooks have made of the earlier window would ignore the budget, or a retried turn.
-                    request_context.messages, processed = window, list(ctx.messages)
+                    request_context.messages = window
+                    processed = list(ctx.messages)
                     request_context = await ctx.root_capability.before_model_request(ctx, request_context)
                     # The framework has already noted where the new messages begin in this list.
                     ctx.messages[:] = processed
@@ -361,7 +373,8 @@ class RunHistory(AbstractCapability[Any]):
     ) -> m.ModelResponse:
         if self._outgoing is None or self._has_overflowed or not await self._do(self._recorder.after_error(error)):
             raise error
-        self._prepared, self._has_overflowed = None, True
+        self._prepared = None
+        self._has_overflowed = True
         raise RetryModelRequest
 
     async def wrap_tool_execute(
@@ -390,7 +403,8 @@ class RunHistory(AbstractCapability[Any]):
 
     async def _with_files(self, prompt: str | Sequence[m.UserContent]) -> str | Sequence[m.UserContent]:
         """Replaces Fastpaca's links by their files, which a model can read and a retry can compare with the log."""
-        store, content = self._history._store, [] if isinstance(prompt, str) else list(prompt)
+        store = self._history._store
+        content = [] if isinstance(prompt, str) else list(prompt)
         http = store.client._http
         for at, item in enumerate(content):
             if isinstance(item, m.FileUrl) and (file := await store.run(linked_file(http, self._id, item.url))):

@@ -47,7 +47,8 @@ def _fastpaca_erased(fastpaca_server: Fastpaca) -> Iterator[set[str]]:
 
 def reuse_ids(client: AsyncFastpaca, erased: set[str]) -> None:
     """Lets writes create the IDs of earlier tests again. IDs that this test erases are rejected, as in production."""
-    write, erase = client._write, client.erase
+    write = client._write
+    erase = client.erase
 
     async def write_again(conversation: str, action: str, body: Json) -> Json:
         try:

@@ -21,7 +21,8 @@ def look_up(page: int, words: int) -> str:
 
 class Script:
     def __init__(self):
-        self.inputs, self.raw = [], []
+        self.inputs = []
+        self.raw = []
 
     def ask(self, prompt, pages=0, words=30, recalls=None):
         self.calls = [("look_up", {"page": page, "words": words}) for page in range(pages)]
@@ -30,7 +31,8 @@ class Script:
 
     def step(self, raw, seen):
         """The ID, tool and arguments of the next tool call, if any."""
-        self.raw, self.inputs = raw, [*self.inputs, seen]
+        self.raw = raw
+        self.inputs = [*self.inputs, seen]
         return (uuid.uuid4().hex, *self.calls.pop(0)) if self.calls else None
 
 
@@ -43,7 +45,8 @@ class LangChain(Script):
         from langchain_core.outputs import ChatGeneration, ChatResult
 
         super().__init__()
-        script, self.asynchronous = self, asynchronous
+        script = self
+        self.asynchronous = asynchronous
 
         class Model(BaseChatModel):
             model: str
@@ -113,7 +116,8 @@ class OpenAIAgents(Script):
             call = self.step(request.input, seen)
             return [function_call(call[1], call[2], call_id=call[0]) if call else assistant_message("Done.")]
 
-        self.session, self.streamed = FastpacaSession("chat", fp, **settings), streamed
+        self.session = FastpacaSession("chat", fp, **settings)
+        self.streamed = streamed
         model = ScriptedModel([ModelStep.respond(respond)] * 100)
         tools = [function_tool(look_up)] + [recall_tool()] * recalls
         self.agent = Agent("shop", instructions=INSTRUCTIONS, model=model, tools=tools)

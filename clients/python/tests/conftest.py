@@ -15,7 +15,8 @@ class Driven:
     """Gives an asynchronous object the blocking interface, so that one test covers both clients."""
 
     def __init__(self, inner, loop):
-        self.inner, self.loop = inner, loop
+        self.inner = inner
+        self.loop = loop
 
     def run(self, work):
         async def wait():

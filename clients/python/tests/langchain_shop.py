@@ -72,10 +72,15 @@ class Scripted(BaseChatModel):
 
 class Shop:
     def __init__(self, fp, *guards, checkpointer=None, thread="chat", padding="", limits=None, **options):
-        self.model, self.ran, self.during = Scripted(script=[], inputs=[]), [], {}
+        self.model = Scripted(script=[], inputs=[])
+        self.ran = []
+        self.during = {}
         self.config = {"configurable": {"thread_id": thread}}
-        self.guards, self.checkpointer, self.options = guards, checkpointer, options
-        self.padding, self.limits = padding, limits or {"token_budget": 100_000}
+        self.guards = guards
+        self.checkpointer = checkpointer
+        self.options = options
+        self.padding = padding
+        self.limits = limits or {"token_budget": 100_000}
         self.start(fp)
 
     def start(self, fp):
@@ -104,7 +109,8 @@ class Shop:
             return run("delegate", subagent.invoke({"messages": ["Internal task."]})["messages"][-1].text)
 
         self.history = fp and FastpacaMiddleware(fp, **self.limits)
-        history, tools = [self.history] if fp else [], [pay, look_up, notify, delegate]
+        history = [self.history] if fp else []
+        tools = [pay, look_up, notify, delegate]
         self.agent = create_agent(
             self.model, tools, middleware=[*history, *self.guards], checkpointer=self.checkpointer, **self.options
         )

@@ -52,7 +52,8 @@ def binds_reasoning(request):
 
 
 def objection(call):
-    request, messages = call.request, call.messages
+    request = call.request
+    messages = call.messages
     parts = [part for message in messages for part in blocks(message)]
     calls = [p.get("call_id") or p["id"] for p in parts if p.get("type") in ("tool_use", "function_call")]
     results = [
@@ -83,12 +84,15 @@ def anthropic_response(call, arguments):
     end = {"stop_reason": "tool_use" if arguments else "end_turn"}
     chunks = [{"type": "message_start", "message": message | {"content": [], "usage": usage}}]
     for index, block in enumerate(content):
-        start, deltas = block, []
+        start = block
+        deltas = []
         if block["type"] == "tool_use":
-            start, deltas = block | {"input": {}}, [{"type": "input_json_delta", "partial_json": json.dumps(arguments)}]
+            start = block | {"input": {}}
+            deltas = [{"type": "input_json_delta", "partial_json": json.dumps(arguments)}]
         for name in ("text", "thinking", "signature"):
             if name in block:
-                start, deltas = start | {name: ""}, [*deltas, {"type": f"{name}_delta", name: block[name]}]
+                start = start | {name: ""}
+                deltas = [*deltas, {"type": f"{name}_delta", name: block[name]}]
         chunks.append({"type": "content_block_start", "index": index, "content_block": start})
         chunks += [{"type": "content_block_delta", "index": index, "delta": delta} for delta in deltas]
         chunks.append({"type": "content_block_stop", "index": index})
@@ -129,5 +133,6 @@ class StrictProvider(ScriptedModel):
     handler = StrictHandler
 
     def __init__(self):
-        self.calls, self.script = [], []
+        self.calls = []
+        self.script = []
         super().__init__()

@@ -33,14 +33,16 @@ class Proxy(socketserver.ThreadingTCPServer):
     `None` passes it on, a number cuts it off after that many bytes, and bytes replace it.
     """
 
-    daemon_threads, block_on_close = True, False
+    daemon_threads = True
+    block_on_close = False
 
     def __init__(self, url):
         super().__init__(("127.0.0.1", 0), None)
         self.upstream = (urlsplit(url).hostname, urlsplit(url).port)
         self.url = f"http://127.0.0.1:{self.server_address[1]}"
         self.fault = lambda request: None
-        self.links, self.received = [], b""
+        self.links = []
+        self.received = b""
         threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
 
     def __exit__(self, *exception):
@@ -102,7 +104,8 @@ def unpadded(value):
 
 def assert_window_of(whole, seen, required):
     """`seen` has the `required` entries of `whole`, and others at most once and in their order."""
-    whole, seen = list(map(unpadded, whole)), [unpadded(entry) for entry in seen if MARKER not in str(entry)]
+    whole = list(map(unpadded, whole))
+    seen = [unpadded(entry) for entry in seen if MARKER not in str(entry)]
     rest = iter(whole)
     assert all(entry in rest for entry in seen), f"{seen}\nis not part of\n{whole}"
     assert seen[-1:] == whole[-1:] and all(unpadded(entry) in seen for entry in required), f"{seen}\nof\n{whole}"

@@ -136,7 +136,8 @@ def test_redacted_words_never_reach_the_model(create, chat):
 
 @pytest.mark.parametrize("framework", [LangChain, OpenAIAgents, PydanticAI])
 def test_the_model_gets_the_file_of_a_link(fastpaca, framework):
-    album, agent = fastpaca.conversation("album", "openai-chat"), framework(fastpaca)
+    album = fastpaca.conversation("album", "openai-chat")
+    agent = framework(fastpaca)
     album.append(PHOTO)
     image = album.messages(media="link")[0]["content"][0]
     link = fastpaca.file_url(image["image_url"]["url"])
@@ -182,7 +183,8 @@ def test_pinned_and_shortened_messages_of_another_writer_reach_the_model_once(cr
 
 @pytest.mark.parametrize("framework", [LangChain, OpenAIAgents, PydanticAI])
 def test_a_retry_of_a_shortened_user_message_does_not_store_it_again(fastpaca, chat, framework, monkeypatch):
-    agent, prompt = framework(fastpaca, context_tokens=1_000), "Read" + " this" * 2_000
+    agent = framework(fastpaca, context_tokens=1_000)
+    prompt = "Read" + " this" * 2_000
     agent.ask("Hello.")
     with monkeypatch.context() as failing, pytest.raises(ZeroDivisionError):
         failing.setattr(agent, "step", lambda *_: 1 / 0)
@@ -207,7 +209,8 @@ def test_the_model_sees_a_gap_and_recalls_what_has_left_the_window(create, chat,
 @pytest.mark.parametrize("role", ["user", "tool"])
 @pytest.mark.parametrize("framework", [LangChain, OpenAIAgents, PydanticAI])
 def test_the_model_is_not_called_without_a_message_that_was_lost(fastpaca, framework, role, monkeypatch):
-    agent, exchange = framework(fastpaca, context_tokens=10_000), fastpaca._http.exchange
+    agent = framework(fastpaca, context_tokens=10_000)
+    exchange = fastpaca._http.exchange
     agent.ask("Hello.")
 
     def losing(method, path, body, *more, **options):
@@ -254,7 +257,8 @@ def test_a_run_that_holds_the_turn_leaves_queued_messages_due(fastpaca, async_fa
 
 def tool_round(format, id):
     """A call of `look_up` for page 7, and its result."""
-    name, input = "look_up", {"page": 7}
+    name = "look_up"
+    input = {"page": 7}
     function = {"name": name, "arguments": json.dumps(input)}
     return {
         "openai-chat": [

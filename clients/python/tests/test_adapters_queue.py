@@ -127,7 +127,8 @@ async def test_a_pydantic_approval_holds_the_queue_and_a_due_message_gets_one_re
 
 @pytest.mark.asyncio
 async def test_an_agents_approval_holds_the_queue_and_a_due_message_gets_one_reply(fastpaca, queue):
-    shop, session = agents_sdk.Shop("refund()", "Refunded.", "Done."), FastpacaSession("chat", fastpaca)
+    shop = agents_sdk.Shop("refund()", "Refunded.", "Done.")
+    session = FastpacaSession("chat", fastpaca)
     paused = (await session.run(shop.agent, "Refund.")).to_state().to_json()
     assert queue()["queue"] == "awaits_results"
     reply = await session.reply(shop.agent, await agents_sdk.approved(shop, paused))

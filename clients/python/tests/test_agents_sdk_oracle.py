@@ -97,7 +97,9 @@ class Application(RunHooks):
     """The agents, and a user who plays a scenario. `seen` has all that the models, the tools and the user saw."""
 
     def __init__(self, plan):
-        self.plan, self.seen, self.numbers = plan, [], itertools.count()
+        self.plan = plan
+        self.seen = []
+        self.numbers = itertools.count()
         self.paused = self.resumed = None
         self.restart()
 
@@ -176,7 +178,9 @@ class Application(RunHooks):
 
     async def play(self):
         for step in self.plan["steps"]:
-            self.text, self.responses, self.hangs = step["text"], list(step["responses"]), asyncio.Event()
+            self.text = step["text"]
+            self.responses = list(step["responses"])
+            self.hangs = asyncio.Event()
             if step["before"] == "restart":
                 self.restart()
             if step["before"] == "rewind":
@@ -191,10 +195,12 @@ class Application(RunHooks):
 
     async def take(self, step):
         saved = self.resumed if step["action"] == "approve again" else None if step["action"] == "ask" else self.paused
-        self.is_outdated, input = saved is not None and saved is not self.paused, step["text"]
+        self.is_outdated = saved is not None and saved is not self.paused
+        input = step["text"]
         if saved is not None:
             try:
-                input, self.text = await RunState.from_json(self.agent, saved), None
+                input = await RunState.from_json(self.agent, saved)
+                self.text = None
             except UserError:  # The SDK cannot restore every state whose history has one of its call IDs.
                 return self.seen.append(("user", "cannot resume", ""))
             for asked in input.get_interruptions()[: 1 if step["action"] == "approve one" else None]:
@@ -208,13 +214,15 @@ class Application(RunHooks):
         hanging = asyncio.create_task(self.hangs.wait())
         await asyncio.wait([running, hanging], return_when=asyncio.FIRST_COMPLETED)
         hanging.cancel()
-        pause, outcome = None, "stopped"
+        pause = None
+        outcome = "stopped"
         if self.hangs.is_set():
             await self.stop(running)
         else:
             try:
                 result = running.result()
-                pause, outcome = (result.interruptions and result.to_state().to_json()) or None, result.final_output
+                pause = (result.interruptions and result.to_state().to_json()) or None
+                outcome = result.final_output
             except (AgentsException, ConnectionError) as error:
                 outcome = type(error).__name__
             except Refused as rejection:
@@ -225,7 +233,8 @@ class Application(RunHooks):
         elif saved is None:
             # A user message makes the open approval outdated, but an old tab may still send it.
             saved = None if self.plan["reuses_call_ids"] else self.paused
-        self.paused, self.resumed = pause, saved or (None if self.plan["reuses_call_ids"] else self.resumed)
+        self.paused = pause
+        self.resumed = saved or (None if self.plan["reuses_call_ids"] else self.resumed)
         if step["way"] == "reply" and self.plan["final_output"] == "guarded" and outcome not in ("Yes.", None):
             self.shown = "(a reply shows nothing that the output guardrail has not accepted)"
         self.seen.append(("user", outcome, self.shown))
@@ -262,7 +271,8 @@ def words(item):
 
 class WithFastpaca(Application):
     def __init__(self, plan, server):
-        self.server, self.clients = server, []
+        self.server = server
+        self.clients = []
         super().__init__(plan)
 
     def restart(self):
@@ -278,7 +288,8 @@ class WithFastpaca(Application):
                 await client.close()
 
     async def run(self, way, input, **options):
-        self.reply, results = None, []
+        self.reply = None
+        results = []
         if way == "run":
             return await self.session.run(self.agent, input, **options)
         if way == "stream":
@@ -299,11 +310,16 @@ class WithFastpaca(Application):
 class WithSQLite(Application):
     def __init__(self, plan):
         super().__init__(plan)
-        self.session, self.unanswered, self.response, self.results = SQLiteSession("chat"), None, [], None
+        self.session = SQLiteSession("chat")
+        self.unanswered = None
+        self.response = []
+        self.results = None
 
     async def run(self, way, input, **options):
         stored = await self.session.get_items()
-        self.results, self.response, self.round_start = None, [], len(stored)
+        self.results = None
+        self.response = []
+        self.round_start = len(stored)
         if self.is_outdated:
             raise Refused(409, {"error": "moved_on"})
         if isinstance(input, str):
@@ -332,7 +348,8 @@ class WithSQLite(Application):
         return [] if is_open and is_visible and turn[0]["content"] == text else text
 
     async def on_llm_end(self, context, agent, response):
-        self.response, self.results = response.to_input_items(), None
+        self.response = response.to_input_items()
+        self.results = None
         self.round_start = len(await self.session.get_items())
 
     async def on_llm_start(self, *_):

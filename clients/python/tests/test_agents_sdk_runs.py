@@ -39,7 +39,9 @@ class Shop:
     """An agent whose model gives these responses. A name with parentheses is a tool call, and a function a stream."""
 
     def __init__(self, *script, **options):
-        self.ran, self.paying, self.may_pay = [], asyncio.Event(), asyncio.Event()
+        self.ran = []
+        self.paying = asyncio.Event()
+        self.may_pay = asyncio.Event()
         self.may_pay.set()
 
         @function_tool
@@ -128,7 +130,8 @@ async def log(session):
 
 @pytest.mark.parametrize("client", ["fastpaca", "async_fastpaca"])
 async def test_a_reply_has_the_text_and_stores_each_message_once(request, client, chat):
-    session, results = FastpacaSession("chat", request.getfixturevalue(client)), []
+    session = FastpacaSession("chat", request.getfixturevalue(client))
+    results = []
     shop = Shop("One moment.|pay()", "Paid.")
     shop.may_pay.clear()
     reply = await session.reply(shop.agent, "Pay.", on_result=results.append, conversation_metadata={"user": "noor"})
@@ -146,7 +149,8 @@ async def test_a_reply_has_the_text_and_stores_each_message_once(request, client
 
 
 async def test_a_reply_runs_on_a_thread(fastpaca):
-    session, threads = FastpacaSession("chat", fastpaca), []
+    session = FastpacaSession("chat", fastpaca)
+    threads = []
     agent = Shop("One moment.|look()", "Seven.").agent
     reply = session.reply_sync(agent, "Stock?", on_result=lambda _: threads.append(threading.current_thread()))
     assert list(reply) == ["One moment.", "Seven."] and threads != [threading.current_thread()]
@@ -209,7 +213,8 @@ async def test_a_cancelled_run_keeps_its_calls_and_its_retry_continues(session):
         async def on_tool_end(self, *_):
             has_looked.set()
 
-    shop, has_looked = Shop("look()|pay()", "I will check."), asyncio.Event()
+    shop = Shop("look()|pay()", "I will check.")
+    has_looked = asyncio.Event()
     shop.may_pay.clear()
     running = asyncio.create_task(session.run(shop.agent, "Pay.", hooks=Signals()))
     await asyncio.gather(shop.paying.wait(), has_looked.wait())
@@ -371,7 +376,8 @@ async def test_other_formats_are_translated_and_shortened(async_fastpaca, fastpa
     for message in json.loads(messages):
         chat.append(message)
         chat.note("rating", 5)
-    session, shop = FastpacaSession("chat", async_fastpaca), Shop("pay()", "Paid.")
+    session = FastpacaSession("chat", async_fastpaca)
+    shop = Shop("pay()", "Paid.")
     await session.run(shop.agent, "Pay.")
     items = shop.model.last_call.input
     assert [item.get("role", item.get("type")) for item in items] == [
@@ -428,7 +434,8 @@ HOSTED = {
 @pytest.mark.parametrize("tool", ["pay", "refund"])
 @pytest.mark.parametrize("between", HOSTED)
 async def test_other_items_between_two_calls_do_not_end_their_round(session, between, tool):
-    first, second = function_call(tool, {}, call_id="first"), function_call("look", {}, call_id="second")
+    first = function_call(tool, {}, call_id="first")
+    second = function_call("look", {}, call_id="second")
     reasoning = responses.ResponseReasoningItem(type="reasoning", id="rs_1", summary=[])
     shop = Shop([reasoning, first, *HOSTED[between], second], "Paid.", "Yes.")
     result = await session.run(shop.agent, "Pay.")
@@ -441,7 +448,8 @@ async def test_other_items_between_two_calls_do_not_end_their_round(session, bet
 
 @pytest.mark.parametrize("is_shared", [True, False])
 async def test_an_agent_that_is_a_tool_reads_its_callers_session_or_keeps_its_own(session, async_fastpaca, is_shared):
-    clerk, own = Shop("look()", "Seven."), FastpacaSession("own", async_fastpaca)
+    clerk = Shop("look()", "Seven.")
+    own = FastpacaSession("own", async_fastpaca)
     tool = clerk.agent.as_tool("clerk", "Counts.", session=session if is_shared else own)
     await session.run(Shop("clerk()", "Done.", tools=[tool]).agent, "Stock?")
     assert clerk.last_input == ["Stock?"] * is_shared + ["Hi", "look()", "Page 1:"]
@@ -459,7 +467,8 @@ async def test_an_error_handler_may_repeat_the_models_words(session):
 async def test_no_tool_starts_and_no_model_is_called_after_a_run_was_stopped(session, chat, monkeypatch):
     monkeypatch.setattr("fastpaca._reply.HEARTBEAT_SECONDS", 20)
     for hook, ran in (("on_llm_end", []), ("on_tool_end", ["look"])):
-        hooks, shop = RunHooks(), Shop("look()", "Seven.")
+        hooks = RunHooks()
+        shop = Shop("look()", "Seven.")
         setattr(hooks, hook, lambda *_: asyncio.to_thread(chat.stop))
         with pytest.raises(Refused, match="reply_ended"):
             await session.run(shop.agent, f"Stop {hook}.", hooks=hooks)

@@ -26,7 +26,8 @@ from pydantic_ai.providers.anthropic import AnthropicProvider
 from strict_provider import CONTEXT, OUTPUT, StrictProvider
 from support import assistant, until, user
 
-OLDER, NEWER = "claude-haiku-4-5", "claude-sonnet-5-5"
+OLDER = "claude-haiku-4-5"
+NEWER = "claude-sonnet-5-5"
 THINKING = {OLDER: {"type": "enabled", "budget_tokens": 100}, NEWER: {"type": "adaptive"}}
 INSTRUCTIONS = "Be brief." + " rule" * 400
 DESCRIPTION = "Returns a page." + " manual" * 400
@@ -82,7 +83,8 @@ def with_openai(fp, url, **options):
 
 def with_langchain(fp, url, name=OLDER, streams=False, middleware=(), **options):
     model = ChatAnthropic(model=name, base_url=url, api_key="none", max_tokens=OUTPUT, thinking=THINKING[name])
-    history, config = FastpacaMiddleware(fp, **options), {"configurable": {"thread_id": "chat"}}
+    history = FastpacaMiddleware(fp, **options)
+    config = {"configurable": {"thread_id": "chat"}}
     saver = InMemorySaver() if streams else None
     agent = create_agent(
         model, [look_up], system_prompt=INSTRUCTIONS, middleware=[history, *middleware], checkpointer=saver
@@ -114,7 +116,8 @@ def with_agents_sdk(fp, url, streams=False, config=None, **options):
     async def ask(prompt):
         session = FastpacaSession("chat", fp, **options)
         async with openai.AsyncOpenAI(base_url=url, api_key="none") as client:
-            model, settings = agents.OpenAIResponsesModel("gpt-5", client), agents.ModelSettings(max_tokens=OUTPUT)
+            model = agents.OpenAIResponsesModel("gpt-5", client)
+            settings = agents.ModelSettings(max_tokens=OUTPUT)
             tools = [agents.function_tool(look_up)]
             agent = agents.Agent("shop", instructions=INSTRUCTIONS, model=model, model_settings=settings, tools=tools)
             if streams:
@@ -154,14 +157,16 @@ def pages(*numbers, words=350):
 
 
 def test_a_long_conversation_fits_keeps_its_task_and_extends_its_prefix(fastpaca, provider, start):
-    ask, chat = start(), fastpaca.conversation("chat")
+    ask = start()
+    chat = fastpaca.conversation("chat")
     provider.script = pages(*range(9))
     ask(TASK)
     chat.append(user("Deliver to Lisbon."), pin=True)
     provider.script = pages(*range(9, 14))
     ask("And the rest?")
 
-    calls, events = provider.calls, list(chat.events())
+    calls = provider.calls
+    events = list(chat.events())
     assert len(calls) == 16 and max(call.billed for call in calls) > 0.75 * CONTEXT
     assert all(str(call.messages).count(TASK) == 1 for call in calls)
     assert all(str(call.messages).count("Lisbon") == 1 for call in calls[10:])
@@ -174,7 +179,8 @@ def test_a_long_conversation_fits_keeps_its_task_and_extends_its_prefix(fastpaca
 
     assert len(events) == 3 + 16 + 14 and "omitted" not in str(events) and "taken_back" not in str(events)
     for call, reply in zip(calls, [event for event in events if event["role"] == "assistant"], strict=True):
-        usage, stated = reply.get("usage") or reply["metadata"].get("usage", {}), reply["metadata"]["window"]
+        usage = reply.get("usage") or reply["metadata"].get("usage", {})
+        stated = reply["metadata"]["window"]
         billed = usage.get("input_tokens", 0) + usage.get("cache_read_input_tokens", 0)
         assert (billed or stated["billed_tokens"]) == call.billed and stated["reserved_tokens"] > 800
     assert (chat.get()["policy"]["strategy"], chat.get()["token_budget"]) == ("auto", CONTEXT)
@@ -217,7 +223,8 @@ def test_summaries_are_planned_for_the_room_of_the_call(fastpaca, provider, star
 
 @pytest.mark.parametrize("application", [with_langchain, with_pydantic_ai, with_agents_sdk])
 def test_without_a_context_size_nothing_is_described_billed_or_cached(fastpaca, proxy, provider, application):
-    requests, fastpaca.url = [], proxy.url
+    requests = []
+    fastpaca.url = proxy.url
     proxy.fault = requests.append
     application(fastpaca, provider.url, token_budget=2_000)(TASK)
     assert {request.split()[0] for request in requests if "/window" in request} == {"GET"}
@@ -288,9 +295,11 @@ def test_a_handle_describes_its_calls_and_keeps_the_given_settings(fp, caplog):
         count: int = pydantic.Field(description="The number of items." + " manual" * 200)
 
     chat = fp.conversation("chat", "openai-chat", policy="auto", token_budget=9_000, context_tokens=4_000)
-    question, usage = user(TASK), openai.types.CompletionUsage(prompt_tokens=900, completion_tokens=1, total_tokens=901)
+    question = user(TASK)
+    usage = openai.types.CompletionUsage(prompt_tokens=900, completion_tokens=1, total_tokens=901)
     chat.append(question, pin=True)
-    plain, described = chat.window(), chat.window(instructions=INSTRUCTIONS, output_schema=Answer, output_tokens=100)
+    plain = chat.window()
+    described = chat.window(instructions=INSTRUCTIONS, output_schema=Answer, output_tokens=100)
     assert plain["budget_tokens"] == 4_000 - 1_000 - 200 - plain["reserved_tokens"]
     assert described["reserved_tokens"] > 600 and described["budget_tokens"] == 3_700 - described["reserved_tokens"]
     chat.append(assistant("Seven."), user("Sure?"), usage=usage)

@@ -103,7 +103,8 @@ def test_an_erased_conversation_stays_erased(fp):
 
 
 def test_following_ends_with_the_conversation(fp):
-    chat, text = fp.conversation("chat"), "line\u2028break\x85" + "x" * 200_000
+    chat = fp.conversation("chat")
+    text = "line\u2028break\x85" + "x" * 200_000
     chat.append(user(text))
     chat.delete()
     frames = list(chat.follow(0))

@@ -40,7 +40,8 @@ def test_a_bad_setting_is_named():
 @pytest.mark.parametrize("killed", [False, True])
 def test_the_server_ends_with_its_process(tmp_path, killed):
     script = "from fastpaca import Fastpaca; print(Fastpaca.embedded().url, flush=True); input()"
-    env, pipe = os.environ | {"TMPDIR": str(tmp_path)}, subprocess.PIPE
+    env = os.environ | {"TMPDIR": str(tmp_path)}
+    pipe = subprocess.PIPE
     with subprocess.Popen([sys.executable, "-c", script], env=env, stdin=pipe, stdout=pipe, text=True) as parent:
         url = parent.stdout.readline().strip()
         assert is_listening(url) and list(tmp_path.iterdir())

@@ -81,7 +81,8 @@ def test_reasoning_with_the_receipt_of_an_earlier_release_is_not_sent(fastpaca, 
 
 def test_langchain_travels_in_time(fastpaca, chat):
     script = LangChain(fastpaca, InMemorySaver())
-    agent, checkpoints = script.agent, []
+    agent = script.agent
+    checkpoints = []
     for prompt in "ABC":
         script.ask(prompt)
         checkpoints.append(agent.get_state(script.config).config)
@@ -121,7 +122,8 @@ def test_a_checkpointer_does_not_refill_an_erased_conversation(fastpaca, chat):
 
 
 def test_a_session_returns_items_as_they_were_sent(fastpaca, chat):
-    session, text = OpenAIAgents(fastpaca).session, {"type": "output_text", "text": "Seven.", "annotations": []}
+    session = OpenAIAgents(fastpaca).session
+    text = {"type": "output_text", "text": "Seven.", "annotations": []}
     items = [
         {"role": "user", "content": [{"type": "input_image", "image_url": f"data:image/png;base64,{BASE64}"}]},
         {"type": "reasoning", "id": "rs_1", "summary": [], "encrypted_content": "c2ln"},

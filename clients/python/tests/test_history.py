@@ -17,7 +17,8 @@ def regenerated(fp):
 
 def test_a_switch_and_a_patch_reach_readers_but_not_guests(fp):
     chat = regenerated(fp)
-    version, shared = chat.get()["version"], chat.fingerprint()
+    version = chat.get()["version"]
+    shared = chat.fingerprint()
     assert [event.get("versions") for event in chat.events(branch=2, versions=True)] == [None, [2, 4], None]
     with pytest.raises(Refused, match="conflict"):
         chat.switch(2, if_version=1)

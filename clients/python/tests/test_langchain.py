@@ -109,7 +109,8 @@ def test_a_retry_continues_after_the_tools_of_a_failed_run(fastpaca, earlier):
 
 
 def test_an_equal_message_after_a_reply_is_a_new_one(fastpaca):
-    shop, again = Shop(fastpaca), HumanMessage("Go on.")
+    shop = Shop(fastpaca)
+    again = HumanMessage("Go on.")
     for message in (again, "And?", "And?", again):
         shop.ask(message)
     assert shop.stored()[::2] == ["Go on.", "And?", "And?", "Go on."]
@@ -139,7 +140,8 @@ def test_concurrent_runs_both_stay(fastpaca):
 
 @pytest.mark.parametrize("process", ["same", "other"])
 def test_a_repeated_approval_runs_the_tool_once(fastpaca, monkeypatch, process):
-    shop, rejections = approving(fastpaca), []
+    shop = approving(fastpaca)
+    rejections = []
     shop.ask("Pay.")
     paused = shop.agent.get_state(shop.config).config
 
@@ -176,10 +178,8 @@ def test_a_cancelled_run_stores_the_result_of_its_running_tool(async_fastpaca, f
     shop = Shop(async_fastpaca).will(calls("pay"))
 
     async def run():
-        task, loop = (
-            asyncio.ensure_future(shop.agent.ainvoke({"messages": ["Pay."]}, shop.config)),
-            asyncio.get_running_loop(),
-        )
+        task = asyncio.ensure_future(shop.agent.ainvoke({"messages": ["Pay."]}, shop.config))
+        loop = asyncio.get_running_loop()
         shop.during["pay"] = lambda: asyncio.run_coroutine_threadsafe(cancel(task), loop).result()
         await task
 
@@ -346,7 +346,8 @@ def test_a_reply_stores_each_message_once(fastpaca, async_fastpaca, chat, how):
             if how == "chat.reply"
             else (in_parent_graph(shop) if how == "node" else shop).reply("Pay.")
         )
-        texts, outcome = list(reply), reply.wait()
+        texts = list(reply)
+        outcome = reply.wait()
     assert "".join(texts) == "One moment. One payment made."
     assert (outcome["status"], outcome["seqs"]) == ("completed", [5]) and len(list(chat.events())) == 5
     assert sorted(Shop(fastpaca).stored()[1:4]) == [
@@ -425,7 +426,9 @@ def test_a_subclass_may_change_the_response(fastpaca, monkeypatch, saver, rebuil
 
 
 def test_the_input_of_a_rejected_reply_does_not_return_from_the_checkpointer(fastpaca, chat):
-    shop, waits, goes_on = Shop(fastpaca, checkpointer=InMemorySaver()), threading.Event(), threading.Event()
+    shop = Shop(fastpaca, checkpointer=InMemorySaver())
+    waits = threading.Event()
+    goes_on = threading.Event()
     first = shop.will([waits.set, goes_on.wait, "Late."]).reply("Hi.")
     waits.wait()
     with pytest.raises(Refused, match="replying"):
@@ -438,7 +441,8 @@ def test_the_input_of_a_rejected_reply_does_not_return_from_the_checkpointer(fas
 
 
 def test_of_two_simultaneous_replies_only_one_stores_its_input(fastpaca, chat, monkeypatch):
-    shop, add = Shop(fastpaca), Step._add
+    shop = Shop(fastpaca)
+    add = Step._add
 
     async def overtaken(step, *arguments):
         monkeypatch.undo()
@@ -481,7 +485,9 @@ def test_messages_without_ids_are_stored_once_each(fastpaca, saver):
 
 
 def test_fifty_tools_at_once_share_one_lock(async_fastpaca, fastpaca):
-    started, all_started, locks = [], asyncio.Event(), []
+    started = []
+    all_started = asyncio.Event()
+    locks = []
 
     async def wait() -> str:
         """Waits for the others."""
@@ -508,7 +514,9 @@ def test_a_replayed_tool_updates_the_state_again_without_running(fastpaca, chat)
         added = ToolMessage("added", tool_call_id=runtime.tool_call_id)
         return Command(update={"cart": {"apple"}, "messages": [*runtime.state["messages"], added]})
 
-    ran, model, config = [], Scripted(script=[calls("add")], inputs=[]), {"configurable": {"thread_id": "chat"}}
+    ran = []
+    model = Scripted(script=[calls("add")], inputs=[])
+    config = {"configurable": {"thread_id": "chat"}}
     options = {"middleware": [FastpacaMiddleware(fastpaca)], "state_schema": State, "checkpointer": InMemorySaver()}
     agent = create_agent(model, [add], **options)
     first = agent.invoke({"messages": ["For X1234567."]}, config)
@@ -524,7 +532,8 @@ def test_a_result_that_is_too_large_to_store_does_not_fail_the_run(fastpaca, cha
         """Sends the report."""
         return ("sent", bytes(7_000_000)) if large == "artifact" else ("sent " * 2_000_000, b"")
 
-    model, config = Scripted(script=[calls("report")], inputs=[]), {"configurable": {"thread_id": "chat"}}
+    model = Scripted(script=[calls("report")], inputs=[])
+    config = {"configurable": {"thread_id": "chat"}}
     agent = create_agent(model, [report], middleware=[FastpacaMiddleware(fastpaca)], checkpointer=InMemorySaver())
     for text in ("Send it.", "Thanks."):
         agent.invoke({"messages": [text]}, config)

@@ -38,7 +38,9 @@ class Scenario:
     """One user's visit. Its choices depend only on the seed and on what the agent has done."""
 
     def __init__(self, seed, connect, **shop):
-        self.random, self.connect, self.keeper = random.Random(seed), connect, KEEPERS[seed % len(KEEPERS)]
+        self.random = random.Random(seed)
+        self.connect = connect
+        self.keeper = KEEPERS[seed % len(KEEPERS)]
         self.can_resume = self.keeper in ("checkpointer", "parent graph")
         self.has_our_saver = bool(connect) and self.can_resume and seed % 4 != 0
         self.driver = self.random.choice(["stream", "astream", "reply"])
@@ -55,7 +57,10 @@ class Scenario:
         self.saver = InMemorySaver() if self.can_resume or (self.keeper == "nobody" and not connect) else None
         own = self.saver if self.keeper != "parent graph" else None
         self.shop = Shop(None, *guards, checkpointer=own, thread=f"seed-{seed}", system_prompt="Be brief.", **shop)
-        self.config, self.held, self.turn_ends, self.trace = self.shop.config, [], [], []
+        self.config = self.shop.config
+        self.held = []
+        self.turn_ends = []
+        self.trace = []
         self.restart()
 
     def play(self):
@@ -120,7 +125,8 @@ class Scenario:
         self.shop.will(*self.script())
         while True:
             error = self.run(input, config or self.config)
-            config, paused = None, self.agent.get_state(self.config).interrupts if self.can_resume else ()
+            config = None
+            paused = self.agent.get_state(self.config).interrupts if self.can_resume else ()
             # A parent graph forgets the tools of a failed run unless it resumes that run.
             if error and self.keeper == "checkpointer" and not paused and self.random.random() < 0.3:
                 input = {"messages": [self.random.choice(TEXTS)]}
@@ -142,7 +148,8 @@ class Scenario:
         for _ in range(self.random.choice([0, 1, 1, 2])):
             names = self.random.sample(["pay", "look_up", "delegate"], self.random.randint(1, 3))
             if self.can_resume and self.random.random() < 0.2:
-                names, self.shop.during["notify"] = ["notify"], self.fail_once
+                names = ["notify"]
+                self.shop.during["notify"] = self.fail_once
             responses.append(calls(*names, text=self.random.choice(["", *TEXTS])))
         responses.append(self.random.choice(TEXTS))
         if self.random.random() < 0.3:
@@ -161,7 +168,9 @@ class Scenario:
         await asyncio.Event().wait()
 
     def run(self, input, config):
-        shown, error, options = [], None, {"stream_mode": ["messages", "values"], "subgraphs": True}
+        shown = []
+        error = None
+        options = {"stream_mode": ["messages", "values"], "subgraphs": True}
 
         def take(namespace, mode, data):
             if mode == "values" and not namespace:
@@ -196,7 +205,8 @@ class Scenario:
 
 def finished(messages):
     """Without calls that have no result. LangGraph passes those on, and providers reject them."""
-    lines, results = [], []
+    lines = []
+    results = []
     for message in reversed(messages):
         if message.type == "tool":
             results += [] if message.text.startswith("Interrupted") else [message]

@@ -42,7 +42,9 @@ class Agent(Shop):
 
 def stored(fp, id="chat"):
     """The data of all entries, as the server has it."""
-    http, entries, page = fp._inner._http, {}, {"has_more": True, "cursor": None}
+    http = fp._inner._http
+    entries = {}
+    page = {"has_more": True, "cursor": None}
 
     def read(**query):
         return asyncio.run(http.json("GET", f"/v1/conversations/{id}/checkpoints", **query))
@@ -103,13 +105,15 @@ def summary(state):
 @pytest.mark.parametrize("channel", CHANNELS)
 @pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "1"))))
 def test_random_runs_on_several_workers_equal_those_with_langgraphs_saver(fastpaca, channel, seed):
-    rng, builder = random.Random(seed), workflow(channel)
+    rng = random.Random(seed)
+    builder = workflow(channel)
     oracle = builder.compile(InMemorySaver())
     workers = [builder.compile(FastpacaSaver(fastpaca)) for _ in range(2)]
     config = {"configurable": {"thread_id": "graph"}}
     for step in range(16):
         graph = rng.choice([*workers, builder.compile(FastpacaSaver(fastpaca))])
-        action, position = rng.choice(["ask", "ask", "ask", "edit", "remove", "travel"]), rng.random()
+        action = rng.choice(["ask", "ask", "ask", "edit", "remove", "travel"])
+        position = rng.random()
         durability = rng.choice(["sync", "async", "exit"])
         for each in (oracle, graph):
             state = each.get_state(config)
@@ -128,7 +132,8 @@ def test_random_runs_on_several_workers_equal_those_with_langgraphs_saver(fastpa
         assert summary(graph.get_state(config)) == summary(oracle.get_state(config)), step
 
     expected = list(map(summary, oracle.get_state_history(config)))
-    graph, copy = workers[0], {"configurable": {"thread_id": "copy"}}
+    graph = workers[0]
+    copy = {"configurable": {"thread_id": "copy"}}
     graph.checkpointer.copy_thread("graph", "copy")
     for thread in (config, copy):
         assert list(map(summary, workers[1].get_state_history(thread))) == expected
@@ -142,8 +147,10 @@ def test_random_runs_on_several_workers_equal_those_with_langgraphs_saver(fastpa
 
 
 def test_a_thread_that_was_moved_here_from_another_saver_resumes(fastpaca):
-    builder, config = workflow("list"), {"configurable": {"thread_id": "chat"}}
-    theirs, ours = builder.compile(InMemorySaver()), builder.compile(FastpacaSaver(fastpaca))
+    builder = workflow("list")
+    config = {"configurable": {"thread_id": "chat"}}
+    theirs = builder.compile(InMemorySaver())
+    ours = builder.compile(FastpacaSaver(fastpaca))
     theirs.invoke({"messages": [HumanMessage("Hello", id="1")]}, config)
     for saved in theirs.checkpointer.list(config):
         parent = saved.parent_config or {"configurable": saved.config["configurable"] | {"checkpoint_id": None}}
@@ -155,7 +162,8 @@ def test_a_state_larger_than_a_request_is_stored_once_and_pruning_removes_old_on
     State = TypedDict("State", {"file": bytes, "count": int})  # noqa: UP013
     builder = StateGraph(State).add_sequence([(name, lambda state: {"count": 1}) for name in "abc"])
     builder.add_edge(START, "a")
-    graph, config = builder.compile(FastpacaSaver(fastpaca)), {"configurable": {"thread_id": "chat"}}
+    graph = builder.compile(FastpacaSaver(fastpaca))
+    config = {"configurable": {"thread_id": "chat"}}
     file = random.randbytes(9 << 20)
     graph.invoke({"count": 0}, config)
     graph.update_state(config, {"file": file})
@@ -303,7 +311,8 @@ def test_an_approval_resumes_in_another_process_after_its_node_was_killed(tmp_pa
 
 def test_storage_grows_with_the_steps_and_a_warm_worker_reads_only_what_is_new(fastpaca, proxy):
     """`STEPS=500` checks the figure in the guide."""
-    steps, rng = int(os.environ.get("STEPS", "50")), random.Random(1)
+    steps = int(os.environ.get("STEPS", "50"))
+    rng = random.Random(1)
 
     def read() -> str:
         """Reads a page."""
@@ -314,7 +323,8 @@ def test_storage_grows_with_the_steps_and_a_warm_worker_reads_only_what_is_new(f
     agent = create_agent(model, [read], middleware=[history], checkpointer=FastpacaSaver(history))
     config = {"configurable": {"thread_id": "chat"}}
     assert len(agent.invoke({"messages": ["Read."]}, config)["messages"]) == 2 * steps + 2
-    log, checkpoints = len(str(list(fastpaca.events("chat")))), len(stored(fastpaca))
+    log = len(str(list(fastpaca.events("chat"))))
+    checkpoints = len(stored(fastpaca))
     print(f"{log} bytes of events, {checkpoints} bytes of checkpoints")
     assert log + checkpoints <= steps * 8_000
 
@@ -324,7 +334,8 @@ def test_storage_grows_with_the_steps_and_a_warm_worker_reads_only_what_is_new(f
 
 
 def test_another_clients_edits_outlast_a_change_of_the_state(fastpaca):
-    agent, chat = Agent(fastpaca), fastpaca.conversation("chat", "openai-chat")
+    agent = Agent(fastpaca)
+    chat = fastpaca.conversation("chat", "openai-chat")
     first = agent.will("Hi.").ask("Hello.")[-1]
     call = agent.will(calls("look_up"), "Found.").ask(f"I am {SECRET}.")[-2].tool_call_id
     chat.edit(5, {"role": "tool", "tool_call_id": call, "content": "eve@example.com"})

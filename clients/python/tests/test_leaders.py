@@ -15,7 +15,8 @@ def nodes(fp):
 
     Those that are `down` respond with 503, those that are `hung` never, and those that are `old` without labels.
     """
-    state, over = SimpleNamespace(leader="c", down="", hung="", old="", asked=""), threading.Event()
+    state = SimpleNamespace(leader="c", down="", hung="", old="", asked="")
+    over = threading.Event()
 
     class Node(BaseHTTPRequestHandler):
         def do_GET(self):
@@ -73,7 +74,8 @@ def test_a_leader_is_found_after_its_upgrade(nodes, monkeypatch):
 def test_a_hung_node_is_left_before_the_timeout(nodes, fp, monkeypatch):
     monkeypatch.setattr("fastpaca._http.FAILOVER_SECONDS", 1)
     getattr(fp, "inner", fp).timeout = 600
-    nodes.hung, nodes.leader = "a", "b"
+    nodes.hung = "a"
+    nodes.leader = "b"
     began = time.monotonic()
     assert nodes.ask("chat", "chat") == "abb"
     assert time.monotonic() - began < 60

@@ -87,7 +87,9 @@ def pydantic(client, look_up, pages):
 def test_all_tools_run_at_the_same_time_and_once(fastpaca, request, framework, kind, is_reply, users, tools):
     # To resolve a host name, an event loop needs one of its own threads.
     client = kind(fastpaca.url.replace("127.0.0.1", "localhost"), fastpaca.key, trust_env=False)
-    ids, ran, all_run = [f"{request.node.callspec.id}-{user}" for user in range(users)], Counter(), asyncio.Event()
+    ids = [f"{request.node.callspec.id}-{user}" for user in range(users)]
+    ran = Counter()
+    all_run = asyncio.Event()
 
     async def look_up(page: int) -> str:
         """Returns a page."""

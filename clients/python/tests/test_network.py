@@ -21,7 +21,8 @@ def page(status):
 
 
 def test_a_program_for_the_released_client_survives_a_lossy_network(fastpaca, proxy):
-    appends, streams = itertools.count(1), itertools.count(1)
+    appends = itertools.count(1)
+    streams = itertools.count(1)
 
     def fault(request):
         if request.startswith("POST") and request.endswith("/events"):
@@ -118,14 +119,17 @@ def test_either_client_works_with_any_event_loop(fastpaca, monkeypatch):
 def test_a_stream_leaves_a_hung_node_and_repeats_no_chunk(fp, proxy, fastpaca_server, monkeypatch):
     monkeypatch.setattr("fastpaca._http.FAILOVER_SECONDS", 1)
     version = fp.conversation("chat").append(user("How many?"))["version"]
-    chat, is_back = fastpaca_server.conversation("chat"), threading.Event()
+    chat = fastpaca_server.conversation("chat")
+    is_back = threading.Event()
 
     def stream():
         yield "We "
         is_back.wait(30)
         yield "have seven."
 
-    reply, chunks, streams = chat.reply(stream), [], []
+    reply = chat.reply(stream)
+    chunks = []
+    streams = []
     proxy.fault = streams.append
     getattr(fp, "inner", fp).url = [proxy.url, fastpaca_server.url]
     for frame in fp.conversation("chat").follow(version, replies=True):

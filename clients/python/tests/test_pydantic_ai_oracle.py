@@ -51,7 +51,9 @@ class App:
     padding: str = ""
 
     def __post_init__(self):
-        self.history, self.seen, self.id = [], [], f"pydantic-oracle-{self.seed}-{len(self.padding)}"
+        self.history = []
+        self.seen = []
+        self.id = f"pydantic-oracle-{self.seed}-{len(self.padding)}"
 
     def capabilities(self):
         return []
@@ -144,7 +146,8 @@ class App:
                 yield {at: DeltaToolCall(part.tool_name, part.args, tool_call_id=part.tool_call_id)}
 
     async def drive(self, prompt, **options):
-        agent, text = self.agent(), ""
+        agent = self.agent()
+        text = ""
         if self.driver == "run":
             await agent.run(prompt, **options)
         elif self.driver == "iter":
@@ -163,7 +166,8 @@ class App:
 
     async def run(self, prompt, steps, history, **options):
         """Returns whether the run has succeeded."""
-        self.steps, self.hangs = list(steps), asyncio.Event()
+        self.steps = list(steps)
+        self.hangs = asyncio.Event()
         with capture_run_messages() as messages:
             options |= {"message_history": history, "conversation_id": self.id}
             task = asyncio.create_task(self.drive(prompt, **options))
@@ -203,7 +207,8 @@ class AppWithFastpaca(App):
 
     def __post_init__(self):
         super().__post_init__()
-        self.kept, self.clients = [], []
+        self.kept = []
+        self.clients = []
 
     def capabilities(self):
         self.clients.append(AsyncFastpaca(self.server.url, self.server.key, trust_env=False))
@@ -255,7 +260,8 @@ class AppWithFastpaca(App):
         self.kept = self.history
         if has_succeeded and not is_paused(self.history):
             # The second click does nothing.
-            seen, kept = list(self.seen), self.history
+            seen = list(self.seen)
+            kept = self.history
             with pytest.raises(Refused, match="moved_on"):
                 await self.run(None, [], history, deferred_tool_results=results)
             assert self.seen == seen and self.history is kept
@@ -310,7 +316,8 @@ async def play(app, seed):
 
     # For each turn, whether it has ended with a reply. The first always has, since an edit needs one to hold on to.
     await app.ask("Hello.", ["Done."])
-    turns, prompt = [True], None
+    turns = [True]
+    prompt = None
     for _ in range(5):
         action = dice.choice(["ask"] * 4 + ["edit", "regenerate", "blocked", "limited"])
         finished = [turn for turn, is_finished in enumerate(turns) if turn and is_finished]
@@ -340,7 +347,8 @@ async def play(app, seed):
 
 
 def applications(server, seed, padding=""):
-    dice, driver = random.Random(-seed), ["reply", "run", "events", "iter"][seed % 4]
+    dice = random.Random(-seed)
+    driver = ["reply", "run", "events", "iter"][seed % 4]
     options = {"seed": seed, "driver": driver, "redacts": dice.random() < 0.4, "padding": padding}
     return App(**options), AppWithFastpaca(
         **options, server=server, passes=dice.choice(["all", "successes", "nothing"])
@@ -351,7 +359,8 @@ def applications(server, seed, padding=""):
 def test_a_chat_goes_as_with_message_history(fastpaca_server, seed):
     theirs, ours = applications(fastpaca_server, seed)
     try:
-        expected, seen = asyncio.run(play(theirs, seed)), asyncio.run(play(ours, seed))
+        expected = asyncio.run(play(theirs, seed))
+        seen = asyncio.run(play(ours, seed))
         assert not (difference := "\n".join(unified_diff(lines(expected), lines(seen), n=12))), f"{ours}\n{difference}"
         events = list(fastpaca_server.events(ours.id))
         assert not any(word in str(events) for word in ("blocked", "rude", "Help."))
@@ -367,7 +376,8 @@ def test_a_small_context_only_takes_old_messages_from_the_model(fastpaca_server,
     theirs, ours = applications(fastpaca_server, seed, PADDING)
     ours.limits = {"context_tokens": 1_000, "output_tokens": 50}
     try:
-        expected, actual = asyncio.run(play(theirs, seed)), asyncio.run(play(ours, seed))
+        expected = asyncio.run(play(theirs, seed))
+        actual = asyncio.run(play(ours, seed))
         for (kind, whole), seen in zip(expected, actual, strict=True):
             if kind == "input":
                 asked = [

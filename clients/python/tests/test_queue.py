@@ -12,7 +12,8 @@ def contents(chat):
 
 
 def test_a_queued_message_joins_after_the_reply_and_one_worker_claims_its_turn(fp):
-    chat, go_on = fp.conversation("chat", "openai-chat"), threading.Event()
+    chat = fp.conversation("chat", "openai-chat")
+    go_on = threading.Event()
     chat.append(user("Hello"))
 
     def words():

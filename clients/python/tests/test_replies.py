@@ -109,7 +109,8 @@ def test_a_failing_provider_fails_the_reply_and_keeps_its_text(chat):
 
 
 def test_stopping_from_elsewhere_closes_the_provider(fp, chat, fastpaca_server):
-    closed, may_continue = threading.Event(), threading.Event()
+    closed = threading.Event()
+    may_continue = threading.Event()
 
     def blocking():
         try:
@@ -172,7 +173,8 @@ def test_a_function_that_geminis_sdk_runs_is_stored_with_its_result(fastpaca):
 
         def __init__(self, part, history=None):
             super().__init__(candidates=[{"content": {"role": "model", "parts": [part]}, "finishReason": "STOP"}])
-            self.function_calls, self.automatic_function_calling_history = part.get("functionCall"), history
+            self.function_calls = part.get("functionCall")
+            self.automatic_function_calling_history = history
 
     question = {"role": "user", "parts": [{"text": "How many?"}]}
     call = {"role": "model", "parts": [{"functionCall": {"name": "stock", "args": {}}}]}

@@ -34,10 +34,12 @@ def long_chat(fp, format="anthropic"):
 
 @pytest.mark.parametrize("how", ["append", "sync", "reply", "reply of a function"])
 def test_reasoning_stays_until_the_instructions_change(fp, fastpaca_server, how):
-    chat, history = fp.conversation("chat", "anthropic"), [user("How many?")]
+    chat = fp.conversation("chat", "anthropic")
+    history = [user("How many?")]
     chat.sync(history)
     chunks = anthropic_chunks([])
-    chunks[0]["message"]["model"], chunks[1]["content_block"] = MODEL, THOUGHT["content"][0]
+    chunks[0]["message"]["model"] = MODEL
+    chunks[1]["content_block"] = THOUGHT["content"][0]
     chunks[3:3] = [chunk | {"index": 1} for chunk in anthropic_chunks(["Seven."])[1:4]]
     if how == "reply of a function":
         other = fastpaca_server.conversation("chat", "anthropic")
@@ -57,7 +59,8 @@ def test_reasoning_stays_until_the_instructions_change(fp, fastpaca_server, how)
 def test_only_the_response_to_a_request_gets_its_receipt(fastpaca):
     chat = fastpaca.conversation("chat", "openai-responses")
     chat.append(user("How many?"))
-    receipt, call = chat.window(format=chat.format)["receipt"], {"call_id": "c", "name": "count", "arguments": "{}"}
+    receipt = chat.window(format=chat.format)["receipt"]
+    call = {"call_id": "c", "name": "count", "arguments": "{}"}
     chat.request(), chat.request()
     chat.note("rating", 5)
     chat.append(assistant("One moment."))
@@ -82,7 +85,8 @@ def test_a_handle_does_not_guess_between_two_requests(fastpaca):
 
 def test_an_overflow_is_reported_and_other_errors_are_not(fp):
     chat = long_chat(fp)
-    before, version = chat.request(), chat.get()["version"]
+    before = chat.request()
+    version = chat.get()["version"]
     for error in (TimeoutError(TOO_LONG), rejection(429, TOO_LONG), rejection(400, {"message": "no such model"})):
         assert not chat.report_overflow(error)
     assert chat.get()["version"] == version and chat.report_overflow(rejection(400, TOO_LONG))
@@ -91,7 +95,8 @@ def test_an_overflow_is_reported_and_other_errors_are_not(fp):
 
 @pytest.mark.parametrize("rejections", [1, 2])
 def test_a_reply_calls_its_function_once_more_after_an_overflow(fastpaca, rejections):
-    chat, sizes = long_chat(fastpaca, "openai-responses"), []
+    chat = long_chat(fastpaca, "openai-responses")
+    sizes = []
     error = {"type": "error", "error": {"code": "context_length_exceeded", "message": "Your input exceeds the context"}}
 
     def respond(request):
@@ -110,7 +115,8 @@ def test_a_reply_calls_its_function_once_more_after_an_overflow(fastpaca, reject
 
 
 def test_a_reply_that_has_output_is_not_repeated(fastpaca):
-    chat, calls = long_chat(fastpaca), []
+    chat = long_chat(fastpaca)
+    calls = []
 
     def stream():
         calls.append(chat.request())
@@ -137,7 +143,8 @@ def test_instructions_get_a_breakpoint_and_a_sync_keeps_the_callers(fastpaca, fo
         return request.get("system") or request["messages"][0]["content"]
 
     options = {"model": MODEL, "context_tokens": 9_000}
-    chat, question = fastpaca.conversation("chat", format, **options), {"role": "user", "content": [{"text": "Hi."}]}
+    chat = fastpaca.conversation("chat", format, **options)
+    question = {"role": "user", "content": [{"text": "Hi."}]}
     question = question if format == "bedrock" else user("Hi.")
     chat.sync([*expected, question] if format == "ai-sdk" else [{"role": "system", "content": expected}, question])
     assert system(chat.request()) == expected and chat.request(format="openai-responses")["instructions"] == "Rules."

@@ -10,7 +10,8 @@ def fill(chat, turns=30):
 
 
 def test_one_background_job_summarises_and_close_waits_for_it(fp, fastpaca_server):
-    prompts, may_finish = [], threading.Event()
+    prompts = []
+    may_finish = threading.Event()
 
     def summarise(prompt):
         prompts.append(prompt)

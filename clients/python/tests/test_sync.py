@@ -18,7 +18,8 @@ def with_id(id, text):
 
 
 def test_a_growing_list_is_stored_once_and_its_instructions_reach_the_model(fp):
-    chat, history = fp.conversation("chat", "anthropic"), [{"role": "system"}]
+    chat = fp.conversation("chat", "anthropic")
+    history = [{"role": "system"}]
     for day in ("Monday", "Tuesday"):
         history[0]["content"] = f"It is {day}."
         history.append(user("Again?"))
@@ -31,9 +32,11 @@ def test_a_growing_list_is_stored_once_and_its_instructions_reach_the_model(fp):
 
 
 def test_only_new_messages_are_sent_so_a_chat_may_outgrow_a_request(fastpaca, monkeypatch):
-    sent, write = [], fastpaca._inner._write
+    sent = []
+    write = fastpaca._inner._write
     monkeypatch.setattr(fastpaca._inner, "_write", lambda *args: sent.append(args[2]["messages"]) or write(*args))
-    chat, history = fastpaca.conversation("chat", "openai-chat"), [user("a"), assistant("b")]
+    chat = fastpaca.conversation("chat", "openai-chat")
+    history = [user("a"), assistant("b")]
     first = chat.sync(history[:1])
     chat.sync(history)
     fastpaca.conversation("chat", "openai-chat").sync(history, json.loads(json.dumps(first["base"])))
@@ -113,7 +116,8 @@ def test_defaults_of_own_models_and_broken_characters_are_stored(fastpaca):
 
 @pytest.mark.parametrize(("erases", "kept"), [(False, ["a"]), (True, [])])
 def test_removed_messages_do_not_return_with_a_later_edit(fastpaca, erases, kept):
-    chat, history = fastpaca.conversation("chat", "openai-chat"), [user("a"), assistant("secret"), user("b")]
+    chat = fastpaca.conversation("chat", "openai-chat")
+    history = [user("a"), assistant("secret"), user("b")]
     base = chat.sync(history)["base"]
     if erases:
         chat.erase()

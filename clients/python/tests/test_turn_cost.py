@@ -41,9 +41,13 @@ def test_a_turn_with_a_tool_takes_eight_requests_and_downloads_little(create, fa
     monkeypatch.setattr("fastpaca._reply.HEARTBEAT_SECONDS", 20)
     old = [say(f"{number}" + " stock" * 200) for number in range(60) for say in (user, assistant)]
     fastpaca.conversation("chat", **settings).append(old)
-    agent, requests, fastpaca.url = create(**settings), [], proxy.url
+    agent = create(**settings)
+    requests = []
+    fastpaca.url = proxy.url
     agent.ask("First?", pages=1)
-    first, proxy.received, proxy.fault = len(proxy.received), b"", requests.append
+    first = len(proxy.received)
+    proxy.received = b""
+    proxy.fault = requests.append
     agent.ask("Second?", pages=1)
     assert len(requests) <= 8, requests
     assert len(proxy.received) < first / 3 and len(agent.inputs[-1]) > 90
@@ -68,7 +72,8 @@ def test_what_a_model_or_a_hook_changes_in_a_message_does_not_last(create):
 
 
 def test_changes_of_another_process_reach_the_model(create, fastpaca_server):
-    agent, chat = create(context_tokens=100_000), fastpaca_server.conversation("chat")
+    agent = create(context_tokens=100_000)
+    chat = fastpaca_server.conversation("chat")
     for prompt in ("My passport is X1234567.", "Second?", "Third?"):
         agent.ask(prompt, pages=1)
     chat.redact(1)
@@ -80,7 +85,8 @@ def test_changes_of_another_process_reach_the_model(create, fastpaca_server):
 
 def test_the_kept_windows_are_bounded_and_forgotten(fastpaca, monkeypatch):
     with Fastpaca(fastpaca.url, fastpaca.key, cache_bytes=10 * OVERHEAD_BYTES) as client:
-        agent, kept = LangChain(client, token_budget=100_000), client._cache._entries
+        agent = LangChain(client, token_budget=100_000)
+        kept = client._cache._entries
 
         def ask(thread, prompt="Hello."):
             agent.config = {"configurable": {"thread_id": f"bounded-{thread}"}}

@@ -31,7 +31,9 @@ class Call:
     """One streaming request to the model, which says what the test tells it to."""
 
     def __init__(self, messages):
-        self.messages, self.deltas, self.hung_up = messages, Queue(), threading.Event()
+        self.messages = messages
+        self.deltas = Queue()
+        self.hung_up = threading.Event()
 
     def say(self, text):
         self.deltas.put(({"role": "assistant", "content": text}, None))
@@ -81,7 +83,9 @@ class Model(BaseHTTPRequestHandler):
 @pytest.fixture(scope="session")
 def model():
     server = ThreadingHTTPServer(("127.0.0.1", 0), Model)
-    server.calls, server.summarised, server.is_failing = Queue(), [], False
+    server.calls = Queue()
+    server.summarised = []
+    server.is_failing = False
     server.next_call = lambda: server.calls.get(timeout=PATIENCE)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     return server
