@@ -27,20 +27,68 @@ ENTRIES_PER_REQUEST = 500
 class Kind(IntEnum):
     """The numbers are stored. Each comment describes a node's detail, and then its children."""
 
-    DATA = 0  # (type, bytes) of the serialiser
+    DATA = 0  # `Serialised`
     STORED = 1  # the key of the entry that has the node
     PIECES = 2  # the type of the serialiser; the pieces of the bytes
     LIST = 3  # nothing; the items
-    CHAIN = 4  # (key of an earlier chain, number of its items that come first); the other items
+    CHAIN = 4  # `Base`; the other items
     DICT = 5  # the names; the values
     WITH = 6  # an attribute's name; an object without it, and its value
-    MESSAGE = 7  # (key, type, ID, tool call ID). A redaction removes the entry with that key.
+    MESSAGE = 7  # `MessageDetail`
     EVENT = 8  # the seq; the middleware's mark, if the message has one
     PART = 9  # the ID of a tool call, or nothing for the content; the message
     TRANSCRIPT = 10  # the length; the chain of a `TranscriptChannel`
-    CHECKPOINT = 11  # (namespace, ID, parent's ID, channels); the checkpoint, its metadata and the channels' values
-    WRITES = 12  # (namespace, checkpoint's ID, task's ID, task's path, (index, channel) of each); the values
+    CHECKPOINT = 11  # `CheckpointDetail`; the checkpoint, its metadata and the channels' values
+    WRITES = 12  # `WritesDetail`; the values
     INPUT = 13  # as `STORED`, for the content of a message that does not exist yet
+
+
+class Serialised(NamedTuple):
+    """A value as the serialiser returns it."""
+
+    type: str
+    data: bytes
+
+
+class Base(NamedTuple):
+    """The earlier chain whose first `length` items begin a chain."""
+
+    key: str | None
+    length: int
+
+
+class MessageDetail(NamedTuple):
+    # A redaction removes the entry with this key.
+    key: str
+    type: str
+    id: str | None
+    tool_call_id: str | None
+
+
+class CheckpointDetail(NamedTuple):
+    namespace: str
+    checkpoint_id: str
+    parent_id: str | None
+    channels: tuple[str, ...]
+
+
+class WritesDetail(NamedTuple):
+    namespace: str
+    checkpoint_id: str
+    task_id: str
+    task_path: str
+    # The index and the channel of each write.
+    targets: tuple[tuple[int, str], ...]
+
+
+# Details are stored as arrays, so the order of their fields is part of the format.
+DETAILS: dict[int, Any] = {
+    Kind.DATA: Serialised,
+    Kind.CHAIN: Base,
+    Kind.MESSAGE: MessageDetail,
+    Kind.CHECKPOINT: CheckpointDetail,
+    Kind.WRITES: WritesDetail,
+}
 
 
 class Node(NamedTuple):
@@ -74,9 +122,10 @@ def data_entries(key: str, data: tuple[str, bytes], copy_of: str | None = None) 
     """The entries that store a serialised value under this key."""
     type, whole = data
     if len(whole) <= PIECE_BYTES:
-        return [Entry(key, Node(Kind.DATA, (type, bytes(whole))), copy_of)]
+        return [Entry(key, Node(Kind.DATA, Serialised(type, bytes(whole))), copy_of)]
     starts = range(0, len(whole), PIECE_BYTES)
-    pieces = [Entry(new_key(), Node(Kind.DATA, ("", bytes(whole[at : at + PIECE_BYTES]))), copy_of) for at in starts]
+    slices = [Serialised("", bytes(whole[at : at + PIECE_BYTES])) for at in starts]
+    pieces = [Entry(new_key(), Node(Kind.DATA, data), copy_of) for data in slices]
     whole_node = Node(Kind.PIECES, type, tuple(Node(Kind.STORED, piece.key) for piece in pieces))
     return [*pieces, Entry(key, whole_node, copy_of)]
 
@@ -131,7 +180,7 @@ class Entries:
 
     def drop_data(self, key: str) -> None:
         """Empties an entry that nothing refers to any more. Removing it would void the mirrors of all clients."""
-        self.put([Entry(key, Node(Kind.DATA, ("", b"")))])
+        self.put([Entry(key, Node(Kind.DATA, Serialised("", b"")))])
 
     async def send(self, remove: Sequence[str] = ()) -> None:
         """Sends checkpoints and writes last, so that a failure leaves none that lacks a value."""
@@ -192,16 +241,16 @@ class Entries:
         """Whole chains to replace those among these keys whose base is not among them."""
         nodes = {key: self.nodes[key] for key in keys}
         return {
-            key: Entry(key, Node(Kind.CHAIN, (None, 0), self.items(node)))
+            key: Entry(key, Node(Kind.CHAIN, Base(None, 0), self.items(node)))
             for key, node in nodes.items()
-            if node and node.kind == Kind.CHAIN and node.detail[1] and node.detail[0] not in nodes
+            if node and node.kind == Kind.CHAIN and node.detail.length and node.detail.key not in nodes
         }
 
 
 def key_of(node: Node) -> str | None:
     """The entry that a node refers to."""
     if node.kind == Kind.MESSAGE:
-        return str(node.detail[0])
+        return str(node.detail.key)
     return str(node.detail) if node.kind in (Kind.STORED, Kind.INPUT) else None
 
 
@@ -214,6 +263,7 @@ def unpack(text: str) -> Node:
         return tuple(map(frozen, detail)) if type(detail) is list else detail
 
     def node(kind: int, detail: Any, children: list[Any]) -> Node:
-        return Node(kind, frozen(detail), tuple(node(*child) for child in children))
+        detail = DETAILS[kind](*frozen(detail)) if kind in DETAILS else frozen(detail)
+        return Node(kind, detail, tuple(node(*child) for child in children))
 
     return node(*ormsgpack.unpackb(base64.b64decode(text)))

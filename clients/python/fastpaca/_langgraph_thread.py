@@ -22,7 +22,7 @@ from langgraph.checkpoint.serde.types import INTERRUPT, _Transcript, _Transcript
 
 from ._conversation import AsyncConversation
 from ._http import ATTEMPTS_MAX, Refused
-from ._langgraph_entries import Entries, Entry, Kind, Node, Stale, new_key
+from ._langgraph_entries import CheckpointDetail, Entries, Entry, Kind, Node, Stale, WritesDetail, new_key
 from ._langgraph_values import Known, Values
 
 T = TypeVar("T")
@@ -43,11 +43,11 @@ class Saved:
 
     @property
     def parent(self) -> str | None:
-        return self.node.detail[2] if self.node else None
+        return self.node.detail.parent_id if self.node else None
 
     @property
     def channels(self) -> dict[str, Node]:
-        return dict(zip(self.node.detail[3], self.node.children[2:], strict=True)) if self.node else {}
+        return dict(zip(self.node.detail.channels, self.node.children[2:], strict=True)) if self.node else {}
 
     def checkpoint(self, values: Values) -> Checkpoint:
         """Without the values of its channels."""
@@ -60,10 +60,10 @@ class Saved:
         """The task, channel and value of each write. A task's first write stays, but its last error or interrupt."""
         writes: dict[tuple[str, int], tuple[tuple[str, str, int], str, Node]] = {}
         for node in self.writes.values():
-            _, _, task, path, targets = node.detail
-            for (index, channel), value in zip(targets, node.children, strict=True):
+            task = node.detail.task_id
+            for (index, channel), value in zip(node.detail.targets, node.children, strict=True):
                 if index < 0 or (task, index) not in writes:
-                    writes[task, index] = writes_sort_key(path, task, index), channel, value
+                    writes[task, index] = writes_sort_key(node.detail.task_path, task, index), channel, value
         return [(order[1], channel, value) for order, channel, value in sorted(writes.values(), key=lambda w: w[0])]
 
 
@@ -119,7 +119,8 @@ class Thread:
     def _index(self, key: str, node: Node) -> None:
         if node.kind not in (Kind.CHECKPOINT, Kind.WRITES):
             return
-        namespace, id = node.detail[:2]
+        namespace = node.detail.namespace
+        id = node.detail.checkpoint_id
         saved = self._saved.setdefault((namespace, id), Saved())
         if node.kind == Kind.WRITES:
             saved.writes.pop(key, None)
@@ -238,7 +239,7 @@ class Thread:
                     channels[name] = values.encode(value, name)
             rest = {name: value for name, value in checkpoint.items() if name != "channel_values"}
             children = (values.inline(rest), values.inline(metadata), *channels.values())
-            detail = (namespace, checkpoint["id"], parent_id, tuple(channels))
+            detail = CheckpointDetail(namespace, checkpoint["id"], parent_id, tuple(channels))
             await self._send(values, Node(Kind.CHECKPOINT, detail, children))
             self._saved[namespace, checkpoint["id"]].is_loaded = True
             return self._is_paused((namespace, checkpoint["id"]))
@@ -254,7 +255,7 @@ class Thread:
             self._check_not_erased()
             targets = tuple((WRITES_IDX_MAP.get(channel, at), channel) for at, (channel, _) in enumerate(writes))
             children = tuple(values.encode(value, channel) for channel, value in writes)
-            await self._send(values, Node(Kind.WRITES, (*place, task, path, targets), children))
+            await self._send(values, Node(Kind.WRITES, WritesDetail(*place, task, path, targets), children))
             return any(channel == INTERRUPT for channel, _ in writes) and self._is_paused(place)
 
         return await self._run(serde, work)

@@ -20,7 +20,18 @@ from langgraph.types import Overwrite, Send
 
 from ._http import Refused
 from ._langchain_messages import MARK, original
-from ._langgraph_entries import Entries, Entry, Kind, Node, data_entries, key_of, new_key
+from ._langgraph_entries import (
+    Base,
+    Entries,
+    Entry,
+    Kind,
+    MessageDetail,
+    Node,
+    Serialised,
+    data_entries,
+    key_of,
+    new_key,
+)
 
 # A smaller value, or a shorter list, is stored in the entry that has it.
 INLINE_BYTES = 256
@@ -83,7 +94,7 @@ class Values:
 
     def inline(self, value: Any) -> Node:
         type, data = self.serde.dumps_typed(value)
-        return Node(Kind.DATA, (type, bytes(data)))
+        return Node(Kind.DATA, Serialised(type, bytes(data)))
 
     def _split(self, value: Any, depth: int, is_input: bool) -> Node | None:
         """`None` if nothing in the value belongs to a message. `is_input`: LangGraph turns it into messages."""
@@ -138,9 +149,9 @@ class Values:
 
     def _blob(self, value: Any) -> Node:
         node = self.inline(value)
-        if len(node.detail[1]) <= INLINE_BYTES:
+        if len(node.detail.data) <= INLINE_BYTES:
             return node
-        digest = node.detail[0].encode() + hashlib.sha256(node.detail[1]).digest()
+        digest = node.detail.type.encode() + hashlib.sha256(node.detail.data).digest()
         if digest not in self._known.blobs:
             self._entries.put(data_entries(key := new_key(), node.detail))
             self._known.blobs[digest] = Node(Kind.STORED, key)
@@ -152,7 +163,7 @@ class Values:
         shared = next((at for at, (a, b) in enumerate(zip(old, items, strict=False)) if a != b), None)
         shared = min(len(old), len(items)) if shared is None else shared
         if not shared == len(old) == len(items) or base is None:
-            chain = Node(Kind.CHAIN, (base, shared), items[shared:])
+            chain = Node(Kind.CHAIN, Base(base, shared), items[shared:])
             self._entries.put([Entry(base := new_key(), chain)])
         self._note_chain(base, items)
         return Node(Kind.STORED, base)
@@ -187,17 +198,17 @@ class Values:
             return same.node
         key = new_key()
         self._entries.put(data_entries(key, data, message.id))
-        node = Node(Kind.MESSAGE, (key, message.type, message.id, getattr(message, "tool_call_id", None)))
+        node = Node(Kind.MESSAGE, MessageDetail(key, message.type, message.id, getattr(message, "tool_call_id", None)))
         self._known.copies[key] = self._remember(node, data)
         self._has_news = True
         return node
 
     def _remember(self, node: Node, data: tuple[str, bytes]) -> Message:
-        message = self._known.by_key[node.detail[0]] = Message(node, self.serde.loads_typed(data), data)
+        message = self._known.by_key[node.detail.key] = Message(node, self.serde.loads_typed(data), data)
         self._entries.bytes += 1_000 + 2 * len(data[1])
         # A strict serialiser returns a dictionary for a class that it does not allow.
         if isinstance(message.value, BaseMessage):
-            self._known.by_id.setdefault(node.detail[2], []).append(message)
+            self._known.by_id.setdefault(node.detail.id, []).append(message)
             self._known.by_content[hash(repr(message.value.content))] = message.value
         if isinstance(message.value, AIMessage):
             self._known.by_call.update((call["id"], message.value) for call in message.value.tool_calls)
@@ -234,7 +245,7 @@ class Values:
                 del known.copies[key]
 
     def _event_of(self, message: Message) -> Node | None:
-        id = message.node.detail[2]
+        id = message.node.detail.id
         value = message.value
         for seq in self._known.seqs.get(id, ()) if isinstance(value, BaseMessage) else ():
             mark = value.response_metadata.get(MARK)
@@ -290,7 +301,7 @@ class Values:
             await self._read_events(min(seqs))
         for node in reversed(found):
             if node.kind == Kind.MESSAGE:
-                self._load_message(node.detail[0], node)
+                self._load_message(node.detail.key, node)
             elif node.kind == Kind.INPUT and self._is_copy(node.detail):
                 known.inputs[node.detail] = self.decode(node)
 
@@ -335,15 +346,15 @@ class Values:
 
     def _data(self, node: Node) -> tuple[str, bytes]:
         if node.kind == Kind.PIECES:
-            return node.detail, b"".join(self._stored(piece).detail[1] for piece in node.children)
-        return node.detail[0], node.detail[1]
+            return node.detail, b"".join(self._stored(piece).detail.data for piece in node.children)
+        return node.detail.type, node.detail.data
 
     def decode(self, node: Node) -> Any:
         """A new value each time."""
         kind, detail, children = node
         match kind:
             case Kind.MESSAGE:
-                return self.serde.loads_typed(self._known.by_key[detail[0]].data)
+                return self.serde.loads_typed(self._known.by_key[detail.key].data)
             case Kind.DATA | Kind.PIECES:
                 return self.serde.loads_typed(self._data(node))
             case Kind.STORED | Kind.INPUT:
@@ -374,8 +385,7 @@ class Values:
         """The loaded entry that a node refers to, for a conversation that lacks the events."""
         if node.kind != Kind.MESSAGE:
             return [Entry(node.detail, self._stored(node))]
-        key, _, id, _ = node.detail
-        return data_entries(key, self._known.by_key[key].data, id)
+        return data_entries(node.detail.key, self._known.by_key[node.detail.key].data, node.detail.id)
 
 
 def equal(a: Any, b: Any) -> bool:
@@ -406,8 +416,8 @@ def with_mark(message: BaseMessage, mark: Any) -> BaseMessage:
 
 
 def placeholder(node: Node) -> BaseMessage:
-    _, kind, id, call = node.detail
-    if call is not None:
-        return ToolMessage(ERASED, id=id, tool_call_id=call)
+    detail = node.detail
+    if detail.tool_call_id is not None:
+        return ToolMessage(ERASED, id=detail.id, tool_call_id=detail.tool_call_id)
     kinds: dict[str, type[BaseMessage]] = {"human": HumanMessage, "system": SystemMessage}
-    return kinds.get(kind, AIMessage)(ERASED, id=id)
+    return kinds.get(detail.type, AIMessage)(ERASED, id=detail.id)
