@@ -12,8 +12,8 @@ from typing import Annotated
 
 import pytest
 from fastpaca import Refused
-from fastpaca._langchain_step import Step
 from fastpaca.langchain import FastpacaMiddleware
+from fastpaca.langchain._step import Step
 from langchain.agents import create_agent
 from langchain.agents.middleware import (
     AgentState,
@@ -147,7 +147,7 @@ def test_a_repeated_approval_runs_the_tool_once(fastpaca, monkeypatch, process):
 
     def approve_concurrently():
         if process == "other":
-            monkeypatch.setattr("fastpaca._locks.INSTANCE", "other")
+            monkeypatch.setattr("fastpaca._adapters.locks.INSTANCE", "other")
         try:
             shop.agent.invoke(APPROVE, paused)
         except Refused as rejection:

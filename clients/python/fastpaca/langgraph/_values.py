@@ -18,9 +18,9 @@ from langgraph.checkpoint.serde.base import SerializerProtocol
 from langgraph.checkpoint.serde.types import _DeltaSnapshot, _Transcript, _TranscriptEntry, _TranscriptRef
 from langgraph.types import Overwrite, Send
 
-from ._http import Refused
-from ._langchain_messages import MARK, original
-from ._langgraph_entries import (
+from .._adapters.langchain_messages import MARK, original
+from .._http import Refused
+from ._entries import (
     Base,
     Entries,
     Entry,

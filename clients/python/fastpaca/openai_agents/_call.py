@@ -23,8 +23,8 @@ from agents.models import get_default_model
 from agents.run import CallModelData
 from agents.run_internal.turn_preparation import get_handoffs, get_output_schema
 
-from ._http import present
-from ._types import CacheTtl, Json, ModelCall
+from .._http import present
+from .._types import CacheTtl, Json, ModelCall
 
 # Reports an error, and returns whether the request in progress has been replaced by a shorter one.
 Shorten = Callable[[Exception], Awaitable[bool]]

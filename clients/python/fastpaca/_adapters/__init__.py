@@ -19,17 +19,17 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing
 from typing import Any, TypeVar
 
-from . import _recall
-from ._blocking import Fastpaca, Reply
-from ._budget import policy_of, split
-from ._cache import Entry, ReadFor, derived
-from ._client import AsyncFastpaca
-from ._conversation import AsyncConversation, Summarise
-from ._http import Refused
-from ._reply import IDLE_SECONDS, AsyncReply
-from ._runtime import Tasks, Work, finish
-from ._tool_parts import parts_of, steps
-from ._types import ConversationOptions, Json, ModelCall, ReplyOptions
+from .. import _recall
+from .._blocking import Fastpaca, Reply
+from .._budget import policy_of, split
+from .._cache import Entry, ReadFor, derived
+from .._client import AsyncFastpaca
+from .._conversation import AsyncConversation, Summarise
+from .._http import Refused
+from .._reply import IDLE_SECONDS, AsyncReply
+from .._runtime import Tasks, Work, finish
+from .._types import ConversationOptions, Json, ModelCall, ReplyOptions
+from .tool_parts import parts_of, steps
 
 T = TypeVar("T")
 JsonPath = list[str | int]

@@ -9,8 +9,8 @@ from pydantic_ai import ModelSettings
 from pydantic_ai import messages as m
 from pydantic_ai.models import ModelRequestContext
 
-from ._pydantic_messages import FROM_LOG
-from ._types import CacheTtl, Json, ModelCall
+from .._types import CacheTtl, Json, ModelCall
+from ._messages import FROM_LOG
 
 
 def describe(request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -> ModelCall:

@@ -9,14 +9,14 @@ from contextlib import aclosing, suppress
 from itertools import pairwise
 from typing import cast
 
-from ._adapters import text_of
-from ._budget import is_models, is_note
-from ._cache import derived
-from ._conversation import AsyncConversation
-from ._http import Refused, path
-from ._run import EVENTS_MAX
-from ._tool_parts import has_calls, has_results
-from ._types import Json
+from .._adapters import text_of
+from .._adapters.run import EVENTS_MAX
+from .._adapters.tool_parts import has_calls, has_results
+from .._budget import is_models, is_note
+from .._cache import derived
+from .._conversation import AsyncConversation
+from .._http import Refused, path
+from .._types import Json
 
 # What the server adds to a message.
 STORED_FIELDS = {"seq", "to_seq", "parts", "metadata", "token_count", "inserted_at", "created_at", "taken_back"}

@@ -11,11 +11,14 @@ from typing import Any, Literal
 
 from pydantic_ai import messages as m
 
-from . import _adapters as shared
-from ._cache import clone
-from ._http import ATTEMPTS_MAX, Refused, present
-from ._pydantic_loads import earlier_loads, preamble_id
-from ._pydantic_messages import (
+from .. import _adapters as shared
+from .._adapters.run import Run, overtaken, overtakes
+from .._cache import clone
+from .._http import ATTEMPTS_MAX, Refused, present
+from .._receipts import CHANGED, Receipt, receipt_of
+from .._types import Json, ModelCall
+from ._loads import earlier_loads, preamble_id
+from ._messages import (
     FRAMEWORK,
     FROM_LOG,
     arranged,
@@ -28,7 +31,7 @@ from ._pydantic_messages import (
     timestamps,
     with_unstored,
 )
-from ._pydantic_turn import (
+from ._turn import (
     ENDS_RUN,
     FINAL_RESULT,
     Turn,
@@ -39,9 +42,6 @@ from ._pydantic_turn import (
     is_user,
     moved_on,
 )
-from ._receipts import CHANGED, Receipt, receipt_of
-from ._run import Run, overtaken, overtakes
-from ._types import Json, ModelCall
 
 # In the conversation's metadata while approved tools run. If their process dies, nothing else shows that they began.
 STARTED = "pydantic_ai_started"

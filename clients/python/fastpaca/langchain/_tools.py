@@ -15,13 +15,13 @@ from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.prebuilt.tool_node import ToolCallRequest
 from langgraph.types import Command
 
-from . import _adapters as shared
-from ._http import Refused, log, present
-from ._langchain_messages import FRAMEWORK, call_ids, jsonable, original, to_event, to_parts
-from ._langchain_step import Step
-from ._locks import Claim, unlock_with
-from ._tool_parts import parts_of
-from ._types import Json
+from .. import _adapters as shared
+from .._adapters.langchain_messages import FRAMEWORK, call_ids, jsonable, original, to_event, to_parts
+from .._adapters.locks import Claim, unlock_with
+from .._adapters.tool_parts import parts_of
+from .._http import Refused, log, present
+from .._types import Json
+from ._step import Step
 
 T = TypeVar("T")
 ToolResult = ToolMessage | Command[Any]

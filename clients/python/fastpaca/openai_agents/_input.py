@@ -22,19 +22,19 @@ from agents import SessionSettings
 from agents.run import CallModelData, ModelInputData
 from agents.run_internal.items import apply_reasoning_item_id_policy, normalize_input_items_for_api
 
-from . import _agents_items as convert
-from ._adapters import check_budget, check_shown, is_marker, read_changes, read_window
-from ._agents_call import describe
-from ._agents_items import fingerprint, identity, is_result
-from ._cache import clone
-from ._http import Probe
-from ._links import inline_files
-from ._receipts import CHANGED, Receipt, receipt_of
-from ._run import Run
-from ._types import Json, ModelCall
+from .._adapters import check_budget, check_shown, is_marker, read_changes, read_window
+from .._adapters.run import Run
+from .._cache import clone
+from .._http import Probe
+from .._links import inline_files
+from .._receipts import CHANGED, Receipt, receipt_of
+from .._types import Json, ModelCall
+from . import _items as convert
+from ._call import describe
+from ._items import fingerprint, identity, is_result
 
 if TYPE_CHECKING:
-    from .openai_agents import FastpacaSession
+    from . import FastpacaSession
 
 T = TypeVar("T")
 

@@ -17,16 +17,25 @@ from typing import Any, TypedDict, cast
 
 from langchain_core.messages import BaseMessage, ToolMessage
 
-from . import _adapters as shared
-from ._budget import is_note
-from ._conversation import AsyncConversation
-from ._http import ATTEMPTS_MAX, Refused
-from ._langchain_messages import FRAMEWORK, MARK, call_ids, is_instruction, jsonable, role_of, to_event, to_parts
-from ._links import inline_files
-from ._receipts import Receipt
-from ._run import Run, overtaken, overtakes
-from ._tool_parts import has_calls, has_results
-from ._types import Json
+from .. import _adapters as shared
+from .._adapters.langchain_messages import (
+    FRAMEWORK,
+    MARK,
+    call_ids,
+    is_instruction,
+    jsonable,
+    role_of,
+    to_event,
+    to_parts,
+)
+from .._adapters.run import Run, overtaken, overtakes
+from .._adapters.tool_parts import has_calls, has_results
+from .._budget import is_note
+from .._conversation import AsyncConversation
+from .._http import ATTEMPTS_MAX, Refused
+from .._links import inline_files
+from .._receipts import Receipt
+from .._types import Json
 
 # LangGraph writes the ID that it assigns into the caller's message. Passing that object again says it again.
 given: weakref.WeakValueDictionary[str | None, BaseMessage] = weakref.WeakValueDictionary()

@@ -29,20 +29,20 @@ from agents import (
 from agents.memory import SessionABC
 from agents.tool_context import ToolContext
 
-from . import _adapters as shared
-from . import _agents_items as convert
-from . import _recall
-from ._agents_input import Input, View
-from ._agents_run import AgentRun, OnResult, RunInput, is_final, is_inside_a_tool, saving
-from ._blocking import Fastpaca, Reply
-from ._budget import is_models, is_note, split
-from ._cache import clone
-from ._client import AsyncFastpaca
-from ._conversation import Summarise
-from ._http import Refused, log
-from ._reply import AsyncReply
-from ._run import Run
-from ._types import ConversationOptions, Json, ReplyOptions
+from .. import _adapters as shared
+from .. import _recall
+from .._adapters.run import Run
+from .._blocking import Fastpaca, Reply
+from .._budget import is_models, is_note, split
+from .._cache import clone
+from .._client import AsyncFastpaca
+from .._conversation import Summarise
+from .._http import Refused, log
+from .._reply import AsyncReply
+from .._types import ConversationOptions, Json, ReplyOptions
+from . import _items as convert
+from ._input import Input, View
+from ._run import AgentRun, OnResult, RunInput, is_final, is_inside_a_tool, saving
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack

@@ -34,18 +34,18 @@ from agents import (
 from agents.memory.session import await_session_mutation
 from agents.tool_context import ToolContext
 
-from ._adapters import digest
-from ._agents_call import model_name, run_settings
-from ._agents_input import AWAITS_MODEL, Input, resolved
-from ._agents_items import call_id, identity, is_hosted, is_item, is_result, to_item
-from ._budget import is_models
-from ._http import Refused, Unreachable
-from ._receipts import Receipt, with_receipt
-from ._run import Run
-from ._types import Json
+from .._adapters import digest
+from .._adapters.run import Run
+from .._budget import is_models
+from .._http import Refused, Unreachable
+from .._receipts import Receipt, with_receipt
+from .._types import Json
+from ._call import model_name, run_settings
+from ._input import AWAITS_MODEL, Input, resolved
+from ._items import call_id, identity, is_hosted, is_item, is_result, to_item
 
 if TYPE_CHECKING:
-    from .openai_agents import FastpacaSession
+    from . import FastpacaSession
 
 RunInput = str | list[TResponseInputItem] | RunState[Any]
 OnResult = Callable[[RunResultStreaming], object]

@@ -10,12 +10,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from . import _locks, _reply
-from ._budget import is_models, is_note
-from ._conversation import AsyncConversation
-from ._history import History
-from ._http import ATTEMPTS_MAX, Probe, Refused, path, present, probe
-from ._types import Appended, AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
+from .. import _reply
+from .._budget import is_models, is_note
+from .._conversation import AsyncConversation
+from .._history import History
+from .._http import ATTEMPTS_MAX, Probe, Refused, path, present, probe
+from .._types import Appended, AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
+from . import locks
 
 EVENTS_MAX = 1_000
 
@@ -134,7 +135,7 @@ class Run:
         """Begins the run's reply, or else an empty one until `unlock`. Raises `replying` if another run has one."""
         if self.reply is not None:
             return await self._begin(if_version)
-        self.reply = await _locks.lock(self.chat, {"if_version": if_version})
+        self.reply = await locks.lock(self.chat, {"if_version": if_version})
         self._is_lock = True
         self._last_version = if_version
 
@@ -145,7 +146,7 @@ class Run:
         reply = self.reply
         self.reply = None
         self._is_lock = False
-        await _locks.unlock(reply)
+        await locks.unlock(reply)
         return "due_version" in reply._outcome
 
     async def unlock_with(self, events: Sequence[Json]) -> int | None:
@@ -153,7 +154,7 @@ class Run:
         # The end of a reply takes no metadata for the conversation.
         if not (self._is_lock and self.reply and events) or (self._metadata and not self._has_saved):
             return None
-        if (version := await _locks.unlock_with(self.reply, list(events), self._format)) is not None:
+        if (version := await locks.unlock_with(self.reply, list(events), self._format)) is not None:
             await self.unlock()
         return version
 

@@ -20,10 +20,10 @@ from langgraph.checkpoint.base import (
 from langgraph.checkpoint.serde.base import SerializerProtocol
 from langgraph.checkpoint.serde.types import INTERRUPT, _Transcript, _TranscriptRef, _TranscriptWrite
 
-from ._conversation import AsyncConversation
-from ._http import ATTEMPTS_MAX, Refused
-from ._langgraph_entries import CheckpointDetail, Entries, Entry, Kind, Node, Stale, WritesDetail, new_key
-from ._langgraph_values import Known, Values
+from .._conversation import AsyncConversation
+from .._http import ATTEMPTS_MAX, Refused
+from ._entries import CheckpointDetail, Entries, Entry, Kind, Node, Stale, WritesDetail, new_key
+from ._values import Known, Values
 
 T = TypeVar("T")
 Serde = SerializerProtocol

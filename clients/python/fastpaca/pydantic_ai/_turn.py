@@ -14,12 +14,12 @@ from typing import Any
 
 from pydantic_ai import messages as m
 
-from ._budget import is_note
-from ._conversation import AsyncConversation
-from ._http import Refused, log
-from ._pydantic_messages import FRAMEWORK, prompt_parts, time_of, to_messages
-from ._tool_parts import has_calls, has_results, parts_of
-from ._types import Json
+from .._adapters.tool_parts import has_calls, has_results, parts_of
+from .._budget import is_note
+from .._conversation import AsyncConversation
+from .._http import Refused, log
+from .._types import Json
+from ._messages import FRAMEWORK, prompt_parts, time_of, to_messages
 
 # In an event's metadata, next to the original: a run has returned after this event.
 ENDS_RUN = "ends_run"

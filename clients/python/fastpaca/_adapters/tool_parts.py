@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-from ._types import Json
+from .._types import Json
 
 CALLS = ("tool-call", "tool_use", "toolUse", "function", "function_call", "functionCall", "custom", "custom_tool_call")
 RESULTS = (

@@ -11,10 +11,10 @@ from typing import Any
 
 from pydantic_ai import messages as m
 
-from . import _adapters as shared
-from ._cache import clone
-from ._receipts import Receipt, with_receipt
-from ._types import Json
+from .. import _adapters as shared
+from .._cache import clone
+from .._receipts import Receipt, with_receipt
+from .._types import Json
 
 FRAMEWORK = "pydantic_ai"
 # The other parts of a request, such as system prompts and changes of tools, describe only the current run.

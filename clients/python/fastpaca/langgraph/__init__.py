@@ -28,14 +28,14 @@ from langgraph.checkpoint.serde.base import SerializerProtocol
 from langgraph.checkpoint.serde.types import _Transcript, _TranscriptRef
 from typing_extensions import Unpack
 
-from . import AsyncFastpaca, Fastpaca
-from ._adapters import Store
-from ._langgraph_thread import Place, Thread, config_of
-from ._runtime import Work
-from ._types import ConversationOptions
+from .. import AsyncFastpaca, Fastpaca
+from .._adapters import Store
+from .._runtime import Work
+from .._types import ConversationOptions
+from ._thread import Place, Thread, config_of
 
 if TYPE_CHECKING:
-    from .langchain import FastpacaMiddleware
+    from ..langchain import FastpacaMiddleware
 
 __all__ = ["FastpacaSaver"]
 

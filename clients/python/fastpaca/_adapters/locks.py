@@ -10,10 +10,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from ._conversation import AsyncConversation
-from ._http import Refused, path, present
-from ._reply import AsyncReply
-from ._types import Format, Json, ReplyOptions
+from .._conversation import AsyncConversation
+from .._http import Refused, path, present
+from .._reply import AsyncReply
+from .._types import Format, Json, ReplyOptions
 
 INSTANCE = uuid.uuid4().hex[:12]
 

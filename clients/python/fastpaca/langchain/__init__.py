@@ -25,24 +25,24 @@ from langgraph.runtime import Runtime
 from langgraph.types import Command
 from typing_extensions import NotRequired, Unpack
 
-from . import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise, _recall
-from . import _adapters as shared
-from ._budget import is_note
-from ._http import path
-from ._langchain_call import as_requested, describe, repaired_state, shape_of, with_cache
-from ._langchain_messages import (
+from .. import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise, _recall
+from .. import _adapters as shared
+from .._adapters.langchain_messages import (
     MARK,
     from_events,
     is_instruction,
     joined,
     paired,
 )
-from ._langchain_step import Mark, Step
-from ._langchain_tools import ToolCall, ToolResult, calling
-from ._receipts import CHANGED, receipt_of
-from ._run import Run
-from ._runtime import Work
-from ._types import ConversationOptions, ReplyOptions
+from .._adapters.run import Run
+from .._budget import is_note
+from .._http import path
+from .._receipts import CHANGED, receipt_of
+from .._runtime import Work
+from .._types import ConversationOptions, ReplyOptions
+from ._call import as_requested, describe, repaired_state, shape_of, with_cache
+from ._step import Mark, Step
+from ._tools import ToolCall, ToolResult, calling
 
 __all__ = ["FastpacaMiddleware"]
 

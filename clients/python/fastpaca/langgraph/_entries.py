@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 
 import ormsgpack
 
-from ._conversation import AsyncConversation
-from ._http import Refused, path, present
-from ._types import Json
+from .._conversation import AsyncConversation
+from .._http import Refused, path, present
+from .._types import Json
 
 # Larger values are split, so that a request stays far below the server's limit.
 PIECE_BYTES = 512 << 10

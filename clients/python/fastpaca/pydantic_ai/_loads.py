@@ -11,11 +11,11 @@ from typing import Any
 from pydantic_ai import RunContext
 from pydantic_ai import messages as m
 
-from ._adapters import digest
-from ._conversation import AsyncConversation
-from ._pydantic_messages import FRAMEWORK
-from ._pydantic_turn import ENDS_RUN, since
-from ._types import Json
+from .._adapters import digest
+from .._conversation import AsyncConversation
+from .._types import Json
+from ._messages import FRAMEWORK
+from ._turn import ENDS_RUN, since
 
 # In an event's metadata, next to the original.
 LOADED = "loaded"

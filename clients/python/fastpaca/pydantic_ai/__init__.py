@@ -48,18 +48,18 @@ from pydantic_ai.output import OutputSpec
 from pydantic_ai.toolsets import AbstractToolset
 from typing_extensions import Unpack
 
-from . import AsyncFastpaca, AsyncReply, Fastpaca, Reply, Summarise, _recall
-from . import _adapters as shared
-from ._http import log
-from ._links import linked_file
-from ._pydantic_call import describe, enable_cache
-from ._pydantic_loads import loaded
-from ._pydantic_messages import copies, storable, to_messages
-from ._pydantic_run import Recorder
-from ._pydantic_turn import since, ui_id
-from ._run import Run
-from ._runtime import Work
-from ._types import ConversationOptions, ReplyOptions
+from .. import AsyncFastpaca, AsyncReply, Fastpaca, Reply, Summarise, _recall
+from .. import _adapters as shared
+from .._adapters.run import Run
+from .._http import log
+from .._links import linked_file
+from .._runtime import Work
+from .._types import ConversationOptions, ReplyOptions
+from ._call import describe, enable_cache
+from ._loads import loaded
+from ._messages import copies, storable, to_messages
+from ._run import Recorder
+from ._turn import since, ui_id
 
 __all__ = ["FastpacaHistory", "RunOptions"]
 
