@@ -400,7 +400,7 @@ async def test_encrypted_items_come_back_whatever_the_budget(async_fastpaca):
 async def test_a_run_does_not_bring_an_erased_conversation_back(session, chat):
     shop = Shop("Yes.")
     await session.run(shop.agent, "Hi.")
-    await session._chat.erase()
+    await session._log.chat.erase()
     with pytest.raises(Refused, match="erased"):
         await session.reply(shop.agent, "Hi.")
 

@@ -16,10 +16,10 @@ from langchain_core.messages import (
 )
 from pydantic_core import to_jsonable_python
 
-from .. import _adapters as shared
 from .._cache import clone
 from .._receipts import with_receipt
 from .._types import Json
+from . import events as shared
 
 FRAMEWORK = "langchain"
 # The key in a reply's `response_metadata` that has its `Mark`.

@@ -8,17 +8,16 @@ import uuid
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any
 
-from .._conversation import AsyncConversation
 from .._http import Refused, path, present
 from .._reply import AsyncReply
 from .._types import Format, Json, ReplyOptions
+from .chat import Chat
 
 INSTANCE = uuid.uuid4().hex[:12]
 
 
-async def lock(chat: AsyncConversation[Any], options: ReplyOptions, prefix: str = "") -> AsyncReply:
+async def lock(chat: Chat, options: ReplyOptions, prefix: str = "") -> AsyncReply:
     reply = AsyncReply(chat, f"{prefix}{uuid.uuid4()}", "text", options)
     await reply._begin()
     chat._http.runtime.spawn(reply._write(lambda: None))
@@ -59,7 +58,7 @@ mutex = threading.Lock()
 class Claim:
     """The right to run one call of a round. `release` it even if `take` has raised."""
 
-    def __init__(self, chat: AsyncConversation[Any], round: str, call: str) -> None:
+    def __init__(self, chat: Chat, round: str, call: str) -> None:
         self._chat = chat
         self._name = round
         self._call = call

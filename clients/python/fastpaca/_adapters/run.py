@@ -12,11 +12,11 @@ from typing import Any
 
 from .. import _reply
 from .._budget import is_models, is_note
-from .._conversation import AsyncConversation
 from .._history import History
 from .._http import ATTEMPTS_MAX, Probe, Refused, path, present, probe
 from .._types import Appended, AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
 from . import locks
+from .chat import Chat
 
 EVENTS_MAX = 1_000
 
@@ -29,7 +29,7 @@ class Run:
 
     def __init__(
         self,
-        chat: AsyncConversation[Any],
+        chat: Chat,
         base: Base | None = None,
         metadata: Mapping[str, Any] | None = None,
         format: Format | None = "ai-sdk",
@@ -44,6 +44,25 @@ class Run:
         # After this run's last append, or when it has locked.
         self._last_version: int | None = None
 
+    @property
+    def has_begun(self) -> bool:
+        """Whether the run has a reply that the server knows of. It begins once the input is saved."""
+        return self.reply is not None and self.reply._writer is not None
+
+    @property
+    def is_conditional(self) -> bool:
+        """Whether the run has a reply that may begin only at a given version."""
+        return self.reply is not None and bool(self.reply._options.get("if_version"))
+
+    @property
+    def has_unsaved_text(self) -> bool:
+        return self.reply is not None and bool(self.reply._text) and not self.reply._final
+
+    @property
+    def last_events(self) -> list[Json]:
+        """What waits for the end of the reply, after `end_with`."""
+        return self.reply._final if self.reply is not None and not self.reply._has_ended else []
+
     async def sync(self, events: Sequence[Json], *, rewind: bool = False, alone_since: int | None = None) -> Synced:
         """Saves all the messages that the framework holds. Only those that are new since `base` are sent.
 
@@ -56,7 +75,7 @@ class Run:
             if alone_since is not None:
                 options["if_version"] = await self._version_if_alone(alone_since) if attempt > 1 else alone_since
             try:
-                synced = await self.chat._sync(history, self.base, options | {"if_replying": self._if_replying()})
+                synced = await self.chat._sync(history, self.base, options | {"if_replying": self.if_replying()})
                 break
             except Refused as rejection:
                 # A summary or a note also changes the version.
@@ -70,7 +89,7 @@ class Run:
 
     async def append(self, events: Sequence[Json], **options: Any) -> Appended | None:
         """Saves new messages. Tool results are saved even after a stop, since those tools have run."""
-        if self._if_replying() == "proceed" and self._is_lock and probe.get() and self._last_version and not options:
+        if self.if_replying() == "proceed" and self._is_lock and probe.get() and self._last_version and not options:
             # `_settle` keeps a stopped run out of the next turn. Here the version does, and the probe tells of a stop.
             try:
                 return await self._append(events, {"if_version": self._last_version})
@@ -81,7 +100,7 @@ class Run:
         return await self._append(events, options)
 
     async def _append(self, events: Sequence[Json], options: Json) -> Appended | None:
-        given: AppendOptions = {"format": self._format, "metadata": self._metadata, "if_replying": self._if_replying()}
+        given: AppendOptions = {"format": self._format, "metadata": self._metadata, "if_replying": self.if_replying()}
         given.update(options)  # type: ignore[typeddict-item]
         for start in range(0, len(events), EVENTS_MAX):
             appended = await self.chat.append(list(events[start : start + EVENTS_MAX]), **given)
@@ -158,7 +177,7 @@ class Run:
             await self.unlock()
         return version
 
-    def _if_replying(self) -> IfReplying | None:
+    def if_replying(self) -> IfReplying | None:
         # A run whose reply was stopped must not write into the next turn.
         if self.reply is None or self.reply._has_ended:
             return None
@@ -208,7 +227,7 @@ def overtakes(framework: str, event: Json) -> bool:
     return event["role"] == "user" and not (is_input or is_note(event) or event.get("taken_back"))
 
 
-def overtaken(chat: AsyncConversation[Any]) -> Refused:
+def overtaken(chat: Chat) -> Refused:
     message = (
         f"a user message was appended to {chat.id!r} after the model was called, so its response was not stored. "
         "Run the agent again without input. To have queued messages wait, run it with the adapter's `reply`"

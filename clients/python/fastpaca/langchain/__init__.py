@@ -26,7 +26,7 @@ from langgraph.types import Command
 from typing_extensions import NotRequired, Unpack
 
 from .. import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise, _recall
-from .. import _adapters as shared
+from .._adapters import Run, Store
 from .._adapters.langchain_messages import (
     MARK,
     from_events,
@@ -34,9 +34,8 @@ from .._adapters.langchain_messages import (
     joined,
     paired,
 )
-from .._adapters.run import Run
+from .._adapters.store import store_of
 from .._budget import is_note
-from .._http import path
 from .._receipts import CHANGED, receipt_of
 from .._runtime import Work
 from .._types import ConversationOptions, ReplyOptions
@@ -75,8 +74,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         prefix: str = "",
         **settings: Unpack[ConversationOptions],
     ) -> None:
-        self._store = shared.Store(client, summarise, settings)
-        self._prefix = prefix
+        self._store = Store(client, summarise, settings, prefix)
 
     def reply(
         self,
@@ -243,7 +241,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     def _id(self, thread: object) -> str:
         if thread is None:
             raise ValueError("name the conversation, as in invoke(..., {'configurable': {'thread_id': 'chat-1'}})")
-        return f"{self._prefix}{thread}"
+        return f"{self._store.prefix}{thread}"
 
     def _step(self, state: Mapping[str, Any], runtime: Any) -> Step | None:
         """`None` in a subagent."""
@@ -252,23 +250,18 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             return None
         given = ensure_config().get("configurable", {})
         has_checkpointer = bool(given.get(CONFIG_KEY_CHECKPOINTER))
-        if check := getattr(given.get(CONFIG_KEY_CHECKPOINTER), "_check_middleware", None):
-            check(self._prefix)
+        saver = store_of(given.get(CONFIG_KEY_CHECKPOINTER))
+        if saver and saver.prefix == self._store.prefix and not saver.keeps_messages:
+            # The saver writes first. It would create the conversation without the middleware's settings.
+            raise ValueError("pass the middleware to the checkpointer instead of the client: FastpacaSaver(middleware)")
         return Step(self._store.conversation(id), state, given.get("conversation_metadata"), has_checkpointer)
-
-    async def _save_pause(self, thread: object, state: Mapping[str, Any]) -> None:
-        """For `FastpacaSaver`. No hook of a middleware runs when another one pauses the graph."""
-        if calling.get() != (id := self._id(thread)):
-            await Step(self._store.conversation(id), {**state, "fastpaca_running": True}, None, True).save_pause()
 
     async def _check_turn(self, id: str, options: ReplyOptions) -> None:
         """Rejects a run before the graph starts. A checkpointer would keep its input, and pass it to a later run."""
         if options.get("if_replying") not in (None, "reject"):
             return
         try:
-            replies = [
-                reply["id"] for reply in (await self._store.client._http.json("GET", path(id, "replies")))["replies"]
-            ]
+            replies = [reply["id"] for reply in (await self._store.conversation(id).read("replies"))["replies"]]
         except Refused as rejection:
             if rejection.code != "not_found":
                 raise
@@ -280,7 +273,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         """`None` only resumes a graph, which would leave a due message without a reply."""
         if input is None:
             try:
-                if (await self._store.client._http.json("GET", path(id, "queue"))).get("queue") == "due":
+                if (await self._store.conversation(id).read("queue")).get("queue") == "due":
                     return {"messages": []}
             except Refused as rejection:
                 # Older servers lack the route.
@@ -296,7 +289,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 class Call:
     """One call of the model."""
 
-    def __init__(self, step: Step, request: ModelRequest[Any], store: shared.Store) -> None:
+    def __init__(self, step: Step, request: ModelRequest[Any], store: Store) -> None:
         self._step = step
         self._request = request
         self._store = store
@@ -311,7 +304,7 @@ class Call:
     async def begin(self) -> ModelRequest[Any]:
         step = self._step
         step.calls_model = True
-        step.chat._count_for(self._described["model"])
+        step.chat.count_for(self._described["model"])
         if step.reply is None and step.may_be_saved():
             # `save` tells why a conversation is gone.
             with suppress(Refused):
@@ -322,7 +315,7 @@ class Call:
 
     async def retry(self, error: Exception) -> ModelRequest[Any] | None:
         """A shorter request, if the provider has found this one too long."""
-        is_too_long = await self._step.chat._report_overflow(self._receipt, error)
+        is_too_long = await self._step.chat.report_overflow_of(self._receipt, error)
         return await self._with(await self._read()) if is_too_long else None
 
     async def end(self, response: ModelResponse[Any]) -> MarkedResponse:
@@ -341,11 +334,11 @@ class Call:
         return MarkedResponse(dataclasses.replace(response, result=result), Command(update=update))
 
     async def _read(self) -> Json:
-        return await shared.read_window(self._step.chat, self._described, shape_of(self._system))
+        return await self._step.chat.read_window(self._described, shape_of(self._system))
 
     async def _with(self, window: Json) -> ModelRequest[Any]:
         step = self._step
-        shared.check_budget(step.chat, window.get("over_budget"))
+        step.chat.check_budget(window.get("over_budget"))
         await step.check_turn(window["messages"])
         stored = [step.edits.get(message.id, message) for message in from_events(window["messages"])]
         messages = [message for message in stored if not isinstance(message, SystemMessage)]
@@ -402,8 +395,7 @@ class ReplyText:
         return previous not in (None, message.id)
 
     async def discard(self) -> None:
-        reply = self._run.reply
-        if reply is not None and reply._text and not reply._final:
+        if self._run.has_unsaved_text:
             # After a stop, the server has stored the text.
             with suppress(Refused):
                 await self._run.discard_text()

@@ -12,7 +12,7 @@ from langchain_core.language_models import BaseChatModel
 from langchain_core.messages import BaseMessage, ToolMessage
 from langchain_core.utils.function_calling import convert_to_openai_tool
 
-from .._adapters import digest
+from .._adapters.events import digest
 from .._adapters.langchain_messages import is_instruction, jsonable
 from .._http import present
 from .._types import CacheTtl, Json, ModelCall

@@ -17,7 +17,8 @@ from typing import Any, TypedDict, cast
 
 from langchain_core.messages import BaseMessage, ToolMessage
 
-from .. import _adapters as shared
+from .._adapters import Chat, Run
+from .._adapters import events as shared
 from .._adapters.langchain_messages import (
     FRAMEWORK,
     MARK,
@@ -28,12 +29,10 @@ from .._adapters.langchain_messages import (
     to_event,
     to_parts,
 )
-from .._adapters.run import Run, overtaken, overtakes
+from .._adapters.run import overtaken, overtakes
 from .._adapters.tool_parts import has_calls, has_results
 from .._budget import is_note
-from .._conversation import AsyncConversation
 from .._http import ATTEMPTS_MAX, Refused
-from .._links import inline_files
 from .._receipts import Receipt
 from .._types import Json
 
@@ -67,7 +66,7 @@ class Mark(TypedDict, total=False):
 class Step(Run):
     def __init__(
         self,
-        chat: AsyncConversation[Any],
+        chat: Chat,
         state: Mapping[str, Any],
         metadata: Mapping[str, Any] | None,
         has_checkpointer: bool,
@@ -88,7 +87,7 @@ class Step(Run):
         self._has_checkpointer = has_checkpointer
         self._is_first = not state.get("fastpaca_running")
         self._start, self._mark = self._find_mark(state.get("fastpaca_stored"))
-        chat._count_for(self._mark.get("model"))
+        chat.count_for(self._mark.get("model"))
         # Of two simultaneous replies, the one that is rejected must not leave its user message in the log.
         self._alone_since: int | None = None
         self._digests: dict[int, str] = {}
@@ -103,7 +102,7 @@ class Step(Run):
     async def save(self, *, is_end: bool = False) -> None:
         """Makes the log end like the graph's messages. Repeating it does nothing."""
         await self.check()
-        await inline_files(self.chat._http, self.chat.id, [m.content for m in self.messages if role_of(m) == "user"])
+        await self.chat.inline_files([m.content for m in self.messages if role_of(m) == "user"])
         replied = max((at + 1 for at, message in enumerate(self.messages) if role_of(message) != "user"), default=0)
         has_history = any(role_of(message) == "assistant" for message in self.messages)
         if self._needs_turn():
@@ -180,7 +179,7 @@ class Step(Run):
         return appended["version"] if appended and not appended.get("deduped") else None
 
     def _needs_turn(self) -> bool:
-        return self.reply is not None and self.reply._writer is None and self._if_replying() in (None, "reject")
+        return self.reply is not None and not self.has_begun and self.if_replying() in (None, "reject")
 
     async def _has_lost_mark(self) -> bool:
         """Whether this turn is stored already, but a subclass has replaced the response that had its mark."""
@@ -210,7 +209,7 @@ class Step(Run):
         asked = next((m for m in reversed(self.messages) if role_of(m) == "user" and m.id not in self.edits), None)
         results = itertools.takewhile(lambda message: isinstance(message, ToolMessage), reversed(self.messages))
         calls = [cast(ToolMessage, result).tool_call_id for result in results if result.id not in self._outdated]
-        await shared.check_turn(self.chat, FRAMEWORK, window, to_parts(asked) if asked else None, calls)
+        await self.chat.check_turn(FRAMEWORK, window, to_parts(asked) if asked else None, calls)
 
     async def read(self) -> list[Json]:
         """The events from the mark on."""
@@ -332,7 +331,7 @@ class Step(Run):
         if is_end and events:
             events[-1]["metadata"][FRAMEWORK]["ends_turn"] = True
         self.base = {"version": version, "digests": ""}
-        if is_end and self.reply is not None and self.reply._writer is None:
+        if is_end and self.reply is not None and not self.has_begun:
             await self.sync([])
         if is_end and (not events or self.end_with(events)):
             return
@@ -395,7 +394,7 @@ class Step(Run):
                 return attempt > 1
             newest = {event.get("id"): event for event in log}
             self._alone_since = None
-            if self.reply is not None and self.reply._writer is not None:
+            if self.has_begun:
                 if dropped and not is_reply_text(dropped):
                     message = "an open reply keeps the run from going back: start it with FastpacaMiddleware.reply"
                     raise Refused(409, {"error": "replying", "message": message})
@@ -417,7 +416,7 @@ class Step(Run):
                     events = [stored_again(message, saves[message.id]) for message in again]
                     await self.append(events, format=None, rewind_to=to_seq, if_version=version)
                 else:
-                    await self.chat.rewind(to_seq, if_version=version, if_replying=self._if_replying())
+                    await self.chat.rewind(to_seq, if_version=version, if_replying=self.if_replying())
                 return True
             except Refused as rejection:
                 # Parallel tool calls go back at the same time.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import contextvars
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, TypeVar, cast
@@ -15,7 +15,8 @@ from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.prebuilt.tool_node import ToolCallRequest
 from langgraph.types import Command
 
-from .. import _adapters as shared
+from .._adapters import Chat
+from .._adapters import events as shared
 from .._adapters.langchain_messages import FRAMEWORK, call_ids, jsonable, original, to_event, to_parts
 from .._adapters.locks import Claim, unlock_with
 from .._adapters.tool_parts import parts_of
@@ -33,6 +34,12 @@ TOO_LARGE = "The tool has run, but its result was too large to store."
 
 # The conversation whose tool is running. A subagent inherits its thread, but is no part of that conversation.
 calling: contextvars.ContextVar[str | None] = contextvars.ContextVar("fastpaca_calling", default=None)
+
+
+async def save_pause(chat: Chat, state: Mapping[str, Any]) -> None:
+    """For `FastpacaSaver`. No hook of a middleware runs when another one pauses the graph."""
+    if calling.get() != chat.id:
+        await Step(chat, {**state, "fastpaca_running": True}, None, True).save_pause()
 
 
 class ToolCall:

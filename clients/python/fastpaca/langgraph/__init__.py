@@ -30,6 +30,7 @@ from typing_extensions import Unpack
 
 from .. import AsyncFastpaca, Fastpaca
 from .._adapters import Store
+from .._adapters.store import store_of
 from .._runtime import Work
 from .._types import ConversationOptions
 from ._thread import Place, Thread, config_of
@@ -60,17 +61,14 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         **settings: Unpack[ConversationOptions],
     ) -> None:
         super().__init__(serde=serde)
-        self._middleware: FastpacaMiddleware | None = None
         if isinstance(client, Fastpaca | AsyncFastpaca):
-            self._store = Store(client, None, settings)
-            self._prefix = prefix
+            self._store = Store(client, None, settings, prefix, keeps_messages=False)
         elif prefix or settings:
             raise ValueError("give `prefix` and the settings to the middleware: the saver has the same ones")
+        elif store := store_of(client):
+            self._store = store
         else:
-            self._store = client._store
-            self._prefix = client._prefix
-            self._middleware = client
-        self._refers = self._middleware is not None
+            raise TypeError("pass a Fastpaca or AsyncFastpaca client, or a FastpacaMiddleware")
         self._threads: dict[str, Thread] = {}
         self._lock = threading.Lock()
 
@@ -183,16 +181,13 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
             return f"{int(current.partition('.')[0]) + 1:032}.0"
         return (current or 0) + 1
 
-    def _check_middleware(self, prefix: str) -> None:
-        """The saver writes first. It would create the conversation without the middleware's settings."""
-        if prefix == self._prefix and not self._refers:
-            raise ValueError("pass the middleware to the checkpointer instead of the client: FastpacaSaver(middleware)")
-
     def _thread(self, thread_id: object) -> Thread:
-        id = f"{self._prefix}{thread_id}"
+        id = f"{self._store.prefix}{thread_id}"
         with self._lock:
             threads = self._threads
-            thread = threads.pop(id) if id in threads else Thread(self._store.conversation(id), self._refers)
+            thread = (
+                threads.pop(id) if id in threads else Thread(self._store.conversation(id), self._store.keeps_messages)
+            )
             threads[id] = thread
             size = sum(each.bytes for each in threads.values())
             while len(threads) > 1 and (size > CACHED_BYTES or len(threads) > CACHED_THREADS):
@@ -200,8 +195,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
             return thread
 
     async def _thread_ids(self) -> builtins.list[str]:
-        conversations = self._store.client.conversations(prefix=self._prefix)
-        return [conversation["id"].removeprefix(self._prefix) async for conversation in conversations]
+        conversations = self._store.client.conversations(prefix=self._store.prefix)
+        return [conversation["id"].removeprefix(self._store.prefix) async for conversation in conversations]
 
     def _get(self, config: RunnableConfig, refresh: bool = True) -> Work[CheckpointTuple | None]:
         thread_id, namespace, id = place_of(config)
@@ -248,12 +243,15 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
             await self._report_pause(config)
 
     async def _report_pause(self, config: RunnableConfig) -> None:
-        if self._middleware is not None and (paused := await self._get(config, refresh=False)):
+        if self._store.keeps_messages and (paused := await self._get(config, refresh=False)):
             state = paused.checkpoint["channel_values"]
             # Only the graph can rebuild a channel that is stored as deltas.
             messages = state.get("messages")
             if isinstance(messages, builtins.list) and all(isinstance(each, BaseMessage) for each in messages):
-                await self._middleware._save_pause(place_of(config)[0], state)
+                # LangChain is installed only with the middleware.
+                from ..langchain._tools import save_pause
+
+                await save_pause(self._store.conversation(f"{self._store.prefix}{place_of(config)[0]}"), state)
 
     def _delta_history(self, config: RunnableConfig, channels: Sequence[str]) -> Work[dict[str, DeltaChannelHistory]]:
         thread_id, namespace, id = place_of(config)

@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 
 import ormsgpack
 
-from .._conversation import AsyncConversation
-from .._http import Refused, path, present
+from .._adapters import Chat
+from .._http import Refused, present
 from .._types import Json
 
 # Larger values are split, so that a request stays far below the server's limit.
@@ -133,7 +133,7 @@ def data_entries(key: str, data: tuple[str, bytes], copy_of: str | None = None) 
 class Entries:
     """Discard it after any exception: it may then have entries that the server lacks."""
 
-    def __init__(self, chat: AsyncConversation) -> None:
+    def __init__(self, chat: Chat) -> None:
         self.chat = chat
         # `None` stands for a lazy entry.
         self.nodes: dict[str, Node | None] = {}
@@ -164,7 +164,7 @@ class Entries:
 
     async def _page(self, keys: str | None = None) -> Json:
         try:
-            page = await self.chat._http.json("GET", path(self.chat.id, "checkpoints"), cursor=self._cursor, keys=keys)
+            page = await self.chat.read("checkpoints", cursor=self._cursor, keys=keys)
         except Refused as rejection:
             if rejection.code != "not_found":
                 raise
@@ -201,9 +201,9 @@ class Entries:
         await self._write(batch, remove, may_create)
 
     async def _write(self, add: list[Json], remove: Sequence[str], may_create: bool) -> None:
-        body = present(cursor=self._cursor, add=add, remove=remove, create=self.chat._settings if may_create else None)
+        body = present(cursor=self._cursor, add=add, remove=remove, create=self.chat.settings if may_create else None)
         try:
-            self._cursor = (await self.chat._client._write(self.chat.id, "checkpoints", body))["cursor"]
+            self._cursor = (await self.chat.write("checkpoints", body))["cursor"]
         except Refused as rejection:
             if rejection.code == "stale_checkpoints" or (rejection.code == "not_found" and not may_create):
                 raise Stale from rejection

@@ -20,7 +20,7 @@ from langgraph.checkpoint.base import (
 from langgraph.checkpoint.serde.base import SerializerProtocol
 from langgraph.checkpoint.serde.types import INTERRUPT, _Transcript, _TranscriptRef, _TranscriptWrite
 
-from .._conversation import AsyncConversation
+from .._adapters import Chat
 from .._http import ATTEMPTS_MAX, Refused
 from ._entries import CheckpointDetail, Entries, Entry, Kind, Node, Stale, WritesDetail, new_key
 from ._values import Known, Values
@@ -70,11 +70,11 @@ class Saved:
 class Thread:
     """Runs one operation at a time, because each relies on what the earlier ones have stored."""
 
-    def __init__(self, chat: AsyncConversation, refers: bool) -> None:
+    def __init__(self, chat: Chat, refers: bool) -> None:
         self._chat = chat
         self._refers = refers
         self._lock = threading.Lock()
-        self._unlocked = chat._http.runtime.signal()
+        self._unlocked = chat.signal()
         # Whether the current run has seen checkpoints.
         self._had_entries = False
         self._forget()

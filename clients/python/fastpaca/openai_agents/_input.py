@@ -15,26 +15,23 @@ import itertools
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
-from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from dataclasses import replace
+from typing import Any, TypeVar, cast
 
 from agents import SessionSettings
 from agents.run import CallModelData, ModelInputData
 from agents.run_internal.items import apply_reasoning_item_id_policy, normalize_input_items_for_api
 
-from .._adapters import check_budget, check_shown, is_marker, read_changes, read_window
-from .._adapters.run import Run
+from .._adapters import Run
+from .._adapters.events import is_marker
 from .._cache import clone
 from .._http import Probe
-from .._links import inline_files
 from .._receipts import CHANGED, Receipt, receipt_of
 from .._types import Json, ModelCall
 from . import _items as convert
 from ._call import describe
 from ._items import fingerprint, identity, is_result
-
-if TYPE_CHECKING:
-    from . import FastpacaSession
+from ._log import SessionLog, View
 
 T = TypeVar("T")
 
@@ -46,41 +43,31 @@ async def resolved(value: T | Awaitable[T]) -> T:
     return cast(T, await value if inspect.isawaitable(value) else value)
 
 
-@dataclass
-class View:
-    """One read of a session."""
-
-    items: list[Json] = field(default_factory=list)
-    fingerprints: list[str] = field(default_factory=list)
-    # How many items the session had saved by then.
-    saved_count: int = 0
-    # What each event was when a window first had it, since later ones may shorten it or replace its files.
-    identities: dict[int, str] = field(default_factory=dict)
-    # The items that look like user messages, but only show where messages are missing.
-    markers: list[Json] = field(default_factory=list)
-
-
 class Input:
     """Wraps the two callbacks among `config`, the fields of a `RunConfig`. `save` stores the run's input early."""
 
     def __init__(
-        self, session: FastpacaSession, config: Json, save: Callable[[list[Json]], Awaitable[None]] | None = None
+        self,
+        log: SessionLog,
+        settings: SessionSettings | None,
+        config: Json,
+        save: Callable[[list[Json]], Awaitable[None]] | None = None,
     ) -> None:
-        self._session = session
-        self._chat = session._chat
+        self.log = log
+        self._chat = log.chat
         self._config = config
         self._save = save
         self.wrapped = {name: unwrapped(config, name) for name in self.callbacks()}
         self._combine = self.wrapped["session_input_callback"]
         self._filter = self.wrapped["call_model_input_filter"]
-        self._limit = (session.session_settings or SessionSettings()).resolve(config.get("session_settings")).limit
+        self._limit = (settings or SessionSettings()).resolve(config.get("session_settings")).limit
         self._has_history = False
         # Whether the SDK has an input to save.
         self.is_new = False
         # The run's history and input.
         self._view = View()
         self._new = list[Json]()
-        session._has_filter = True
+        log.has_filter = True
         # Whether the next model call is the first of one of the run's own agents.
         self.agent_starts = False
         # The last call that was fitted to a window, and that window's items.
@@ -97,12 +84,12 @@ class Input:
     async def combine(self, history: list[Json], new: list[Json]) -> list[Json]:
         """The input of a run. The SDK stores those of its items that are not from `history`."""
         # An agent that is a tool inherits this callback, but has read another session.
-        view = self._session._view
-        self._session._view = None
+        view = self.log.view
+        self.log.view = None
         is_own = not (self._save and self._has_history)
         self._has_history = True
         stored = list(history)
-        await self._session._store.run(inline_files(self._chat._http, self._chat.id, new))
+        await self.log.store.run(self._chat.inline_files(new))
         if self._combine is not None:
             combined: list[Json] = await resolved(self._combine(history, new))
         else:
@@ -117,9 +104,9 @@ class Input:
         end = max(users, default=0)
         asked = stored[max(0, end - len(added)) : end]
         seqs = {name: seq for seq, name in view.identities.items()} if view else {}
-        said = [await self._session._store.run(self._whole(seqs.get(identity(item)), item)) for item in asked]
+        said = [await self.log.store.run(self._whole(seqs.get(identity(item)), item)) for item in asked]
         is_repeated = added and said == added and set(map(id, asked)) <= set(map(id, kept))
-        if is_repeated and (end == len(stored) or await self._session._store.run(self._awaits_model(stored[-1]))):
+        if is_repeated and (end == len(stored) or await self.log.store.run(self._awaits_model(stored[-1]))):
             combined = kept
             added = []
         self.is_new = bool(added)
@@ -136,8 +123,8 @@ class Input:
 
     def begin(self, new: list[Json]) -> None:
         """Takes the place of `combine` for a plain input."""
-        view = self._session._view or View()
-        self._session._view = None
+        view = self.log.view or View()
+        self.log.view = None
         self._view = view
         self._new = new
         self.is_new = bool(new)
@@ -154,10 +141,10 @@ class Input:
         """The input of one model call."""
         items = cast(list[Json], call.model_data.input)
         # Only a tool round makes the input grow. One that is not in the log is that of an agent that is a tool.
-        is_due = bool(items) and is_result(items[-1]) and fingerprint(items[-1]) in self._session._stored
+        is_due = bool(items) and is_result(items[-1]) and fingerprint(items[-1]) in self.log.stored
         described: ModelCall = {}
         self.probed = None
-        if self._session._store.context_tokens and (is_due or self.agent_starts):
+        if self.log.store.context_tokens and (is_due or self.agent_starts):
             described = await describe(call, self._config)
             is_due = True
             self.agent_starts = False
@@ -179,7 +166,7 @@ class Input:
         """The input for another attempt, if the provider has found the last one too long."""
         if (fitted := self._fitted) is None:
             return None
-        is_recorded = await self._session._store.run(self._chat._report_overflow(self._window.get("receipt"), error))
+        is_recorded = await self.log.store.run(self._chat.report_overflow_of(self._window.get("receipt"), error))
         if not is_recorded:
             return None
         self._fitted = None
@@ -189,22 +176,22 @@ class Input:
         if described is not None:
             items = cast(list[Json], call.model_data.input)
             with self.run.probing() as probed:
-                fitted = await self._session._store.run(self._fit(items, described))
+                fitted = await self.log.store.run(self._fit(items, described))
             # The application's filter may take any time.
             self.probed = None if self._filter else probed
             call = replace(call, model_data=replace(call.model_data, input=cast(Any, fitted)))
         return call.model_data if self._filter is None else await resolved(self._filter(call))
 
     def _unsaved(self) -> list[Json]:
-        return self._new if len(self._session._saved) == self._view.saved_count else []
+        return self._new if len(self.log.saved) == self._view.saved_count else []
 
     async def _fit(self, items: list[Json], call: ModelCall) -> list[Json]:
         unsaved = self._unsaved() if call else []
         if unsaved and not self._view.fingerprints:
             return items  # The conversation may not exist yet.
-        window = await (read_window(self._chat, call) if call else read_changes(self._chat, {}, {}))
+        window = await (self._chat.read_window(call) if call else self._chat.read_changes({}, {}))
         # Until the input is saved, this is about the previous run.
-        check_budget(self._chat, None if unsaved else window.get("over_budget"))
+        self._chat.check_budget(None if unsaved else window.get("over_budget"))
         shown = await convert.window_items(self._chat, window)
         self._window = window
         self._shown = [item for _, item in shown]
@@ -224,7 +211,7 @@ class Input:
     def _is_unfiltered(self, items: list[Json], unsaved: list[str]) -> bool:
         """Whether the SDK's input has the history and the run's own items, and nothing else."""
         history = self._view.items
-        known = self._session._saved[self._view.saved_count :] + unsaved
+        known = self.log.saved[self._view.saved_count :] + unsaved
         if (start := items[: len(history)]) == history or start == self._replayed(history):
             return Counter(map(fingerprint, items[len(history) :])) == Counter(known)
         return Counter(map(fingerprint, items)) == Counter(self._view.fingerprints + known)
@@ -240,7 +227,7 @@ class Input:
                     if is_result(item)
                     else "the newest user message"
                 )
-                await check_shown(self._chat, [], what, functools.partial(has_identity, name))
+                await self._chat.check_shown([], what, functools.partial(has_identity, name))
 
     def _replayed(self, items: list[Json]) -> list[Json]:
         """What the SDK does to stored items before a model gets them."""
@@ -266,7 +253,7 @@ class Input:
             if fingerprint(item) in unsaved:
                 unsaved.remove(fingerprint(item))
                 kept.append(item)
-            elif fingerprint(item) not in self._session._stored:
+            elif fingerprint(item) not in self.log.stored:
                 kept.append(item)  # A callback or a handoff has written it.
             elif versions := current[identity(item)]:
                 version = versions.pop()
@@ -310,7 +297,7 @@ class Input:
         stored = await convert.to_items(self._chat, list(filter(convert.is_item, reversed(events))))
         stored += [item for item in items if is_redacted or item.get("role") == "system"]
         stored += [item for item in items if convert.call_id(item) and convert.is_shortened(item)]
-        self._session._stored.update(map(fingerprint, stored))
+        self.log.stored.update(map(fingerprint, stored))
         self._has_history = True
 
 

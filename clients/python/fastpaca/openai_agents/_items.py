@@ -9,13 +9,13 @@ from contextlib import aclosing, suppress
 from itertools import pairwise
 from typing import cast
 
-from .._adapters import text_of
+from .._adapters import Chat
+from .._adapters.events import text_of
 from .._adapters.run import EVENTS_MAX
 from .._adapters.tool_parts import has_calls, has_results
 from .._budget import is_models, is_note
 from .._cache import derived
-from .._conversation import AsyncConversation
-from .._http import Refused, path
+from .._http import Refused
 from .._types import Json
 
 # What the server adds to a message.
@@ -76,7 +76,7 @@ def is_item(event: Json) -> bool:
     return is_opaque(event) or not is_note(event)
 
 
-async def newest(chat: AsyncConversation, limit: int) -> list[Json]:
+async def newest(chat: Chat, limit: int) -> list[Json]:
     """The newest events that are items, oldest first."""
     found: list[Json] = []
     async with aclosing(chat.events(order="desc", include_taken_back=False, limit=min(limit + 1, EVENTS_MAX))) as log:
@@ -88,11 +88,11 @@ async def newest(chat: AsyncConversation, limit: int) -> list[Json]:
     return found[::-1]
 
 
-async def to_items(chat: AsyncConversation, events: list[Json]) -> list[Json]:
+async def to_items(chat: Chat, events: list[Json]) -> list[Json]:
     return [item for _, item in await with_events(chat, events)]
 
 
-async def with_events(chat: AsyncConversation, events: list[Json]) -> list[tuple[Json | None, Json]]:
+async def with_events(chat: Chat, events: list[Json]) -> list[tuple[Json | None, Json]]:
     """The items, each with its event unless the server has translated it from another format.
 
     Those of a window are shared with later reads, so they must not be changed.
@@ -102,7 +102,7 @@ async def with_events(chat: AsyncConversation, events: list[Json]) -> list[tuple
     for group in groups(events):
         if any(derived(event, is_foreign) for event in group):
             query = {"format": "openai-responses", "from_seq": group[0]["seq"], "to_seq": group[-1]["seq"]}
-            translated = await chat._http.json("GET", path(chat.id, "transcript"), **query)
+            translated = await chat.read("transcript", **query)
             found += [(None, item) for item in translated["request"]["input"]]
             continue
         for event in group:
@@ -134,7 +134,7 @@ def fingerprints(found: list[tuple[Json | None, Json]]) -> list[str]:
     return [derived(e, own_fingerprint) if e and not e.get("erased") else fingerprint(item) for e, item in found]
 
 
-async def rejoined(chat: AsyncConversation, messages: list[Json]) -> list[Json]:
+async def rejoined(chat: Chat, messages: list[Json]) -> list[Json]:
     """Restores the calls of a response that also has items of the provider's own, such as a tool search.
 
     A window ends a round at those. It then leaves out the calls before them, and turns their results into text.
@@ -154,7 +154,7 @@ async def rejoined(chat: AsyncConversation, messages: list[Json]) -> list[Json]:
     return joined
 
 
-async def exchange_of(chat: AsyncConversation, seq: int) -> list[Json]:
+async def exchange_of(chat: Chat, seq: int) -> list[Json]:
     """The result at `seq`, its call, and the reasoning that leads to the call. Empty if the user spoke in between."""
     found: list[Json] = []
     async with aclosing(chat.events(to_seq=seq, order="desc", include_taken_back=False, limit=20)) as log:
@@ -169,7 +169,7 @@ async def exchange_of(chat: AsyncConversation, seq: int) -> list[Json]:
     return found if len(found) == 2 else []
 
 
-async def window_items(chat: AsyncConversation, window: Json) -> list[tuple[Json | None, Json]]:
+async def window_items(chat: Chat, window: Json) -> list[tuple[Json | None, Json]]:
     items = [derived(event, ordinary_item) for event in window["messages"]]
     if all(items) and all(is_models(b) for a, b in pairwise(items) if a and b and a.get("type") == "reasoning"):
         return list(zip(window["messages"], cast(list[Json], items), strict=True))
@@ -180,9 +180,7 @@ async def window_items(chat: AsyncConversation, window: Json) -> list[tuple[Json
     ):
         # The transcript has whole calls and results where the window has shortened them.
         with suppress(Refused):
-            read = chat._client.window
-            translated = await read(chat.id, format="openai-responses", at_version=window["version"], **chat._call)
-            shown = {identity(item): item for item in translated["request"]["input"] if call_id(item)}
+            shown = {identity(item): item for item in await chat.translated(window) if call_id(item)}
             return [(event, item if event else shown.get(identity(item), item)) for event, item in found]
     return found
 

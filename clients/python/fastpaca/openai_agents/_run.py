@@ -34,8 +34,8 @@ from agents import (
 from agents.memory.session import await_session_mutation
 from agents.tool_context import ToolContext
 
-from .._adapters import digest
-from .._adapters.run import Run
+from .._adapters import Run
+from .._adapters.events import digest
 from .._budget import is_models
 from .._http import Refused, Unreachable
 from .._receipts import Receipt, with_receipt
@@ -43,6 +43,7 @@ from .._types import Json
 from ._call import model_name, run_settings
 from ._input import AWAITS_MODEL, Input, resolved
 from ._items import call_id, identity, is_hosted, is_item, is_result, to_item
+from ._log import SessionLog, is_final, saving
 
 if TYPE_CHECKING:
     from . import FastpacaSession
@@ -54,10 +55,6 @@ INTERRUPTED = "Interrupted: the run ended before this call had a result."
 # The note that says that an approved tool may have started.
 RESUMED = "data-agents-resumed"
 
-# Tells `FastpacaSession.add_items`, which a subclass may override, for which run it saves.
-saving: contextvars.ContextVar[Run | None] = contextvars.ContextVar("fastpaca_agents_run", default=None)
-# Whether it saves a response that may end the run.
-is_final: contextvars.ContextVar[bool] = contextvars.ContextVar("fastpaca_agents_final", default=False)
 # The newest run that the current code has started, or is part of.
 current: contextvars.ContextVar[AgentRun | None] = contextvars.ContextVar("fastpaca_agents_current", default=None)
 
@@ -83,23 +80,26 @@ class Round:
 class AgentRun(RunHooks[Any]):
     """The hooks and the session that the SDK gets for one run. `options` are the application's, for `Runner`."""
 
-    def __init__(self, session: FastpacaSession, agent: Agent[Any], options: Mapping[str, Any]) -> None:
+    def __init__(
+        self, session: FastpacaSession, log: SessionLog, agent: Agent[Any], options: Mapping[str, Any]
+    ) -> None:
         options = dict(options)
         metadata = options.pop("conversation_metadata", options.pop("metadata", None))
         self.session_id = session.session_id
         self.session_settings = session.session_settings
         self._session = session
-        self._chat = session._chat
-        self._call = session._store.run
+        self._log = log
+        self._chat = log.chat
+        self._call = log.store.run
         self._metadata = metadata
         self._hooks: RunHooks[Any] = options.get("hooks") or RunHooks()
         config = options.get("run_config") or {}
         self._config: Json = vars(config) if isinstance(config, RunConfig) else config
-        self._input = Input(session, self._config, self._save)
+        self._input = Input(log, session.session_settings, self._config, self._save)
         changes = self._input.callbacks()
-        if session._store.context_tokens:
-            changes["model_settings"] = run_settings(agent, self._config, session._store.cache_ttl, self._shorten)
-            self._chat._count_for(model_name(agent, self._config))
+        if log.store.context_tokens:
+            changes["model_settings"] = run_settings(agent, self._config, log.store.cache_ttl, self._shorten)
+            self._chat.count_for(model_name(agent, self._config))
         config = replace(config, **changes) if isinstance(config, RunConfig) else config | changes
         self.options: Json = {**options, "session": self, "hooks": self, "run_config": config}
         # True once the run's input is in the log, and false if the run ends before that.
@@ -188,7 +188,7 @@ class AgentRun(RunHooks[Any]):
 
     async def _lock_finished_turn(self) -> bool:
         """Takes the turn, if nothing has happened since this process has finished the last one."""
-        version = self._chat._client._cache.get(self.session_id).finished_at
+        version = self._chat.finished_at
         if version is not None and self._run.reply is None:
             with suppress(Refused):
                 await self._run.lock(version)
@@ -313,7 +313,7 @@ class AgentRun(RunHooks[Any]):
             except Exception:
                 # The SDK stores nothing of a failed model call, so that the run can be retried.
                 with suppress(Refused):
-                    await self._call(self._session._flush())
+                    await self._call(self._log.flush())
                     await self._call(self._run.discard_text())
                 raise
         for piece in held:
@@ -351,7 +351,7 @@ class AgentRun(RunHooks[Any]):
     ) -> None:
         if not self._input.is_new:
             self._mark_started(True)
-        await self._call(self._session._flush())
+        await self._call(self._log.flush())
         if self._run.reply is None:
             # The last response has given up the turn, but has not ended the run after all.
             await self._call(self._run.lock())

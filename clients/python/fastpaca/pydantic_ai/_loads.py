@@ -11,8 +11,8 @@ from typing import Any
 from pydantic_ai import RunContext
 from pydantic_ai import messages as m
 
-from .._adapters import digest
-from .._conversation import AsyncConversation
+from .._adapters import Chat
+from .._adapters.events import digest
 from .._types import Json
 from ._messages import FRAMEWORK
 from ._turn import ENDS_RUN, since
@@ -28,7 +28,7 @@ def loaded(ctx: RunContext[Any]) -> Json:
     return {LOADED: names} if any(names.values()) else {}
 
 
-async def earlier_loads(chat: AsyncConversation[Any], window: list[Json]) -> list[m.ModelRequestPart]:
+async def earlier_loads(chat: Chat, window: list[Json]) -> list[m.ModelRequestPart]:
     """The parts that load the same again. `window` may be empty."""
     events = window[-1:]
     if not (events and events[0]["metadata"].get(FRAMEWORK, {}).get(ENDS_RUN)):

@@ -11,7 +11,7 @@ from typing import Any
 
 from pydantic_ai import messages as m
 
-from .. import _adapters as shared
+from .._adapters import events as shared
 from .._cache import clone
 from .._receipts import Receipt, with_receipt
 from .._types import Json

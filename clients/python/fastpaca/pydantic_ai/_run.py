@@ -11,8 +11,9 @@ from typing import Any, Literal
 
 from pydantic_ai import messages as m
 
-from .. import _adapters as shared
-from .._adapters.run import Run, overtaken, overtakes
+from .._adapters import Run
+from .._adapters import events as shared
+from .._adapters.run import overtaken, overtakes
 from .._cache import clone
 from .._http import ATTEMPTS_MAX, Refused, present
 from .._receipts import CHANGED, Receipt, receipt_of
@@ -100,7 +101,7 @@ class Recorder:
             except Refused as rejection:
                 if rejection.code != "not_found":
                     raise
-        elif not has_prompt and self._run.reply is not None and self._run.reply._options.get("if_version"):
+        elif not has_prompt and self._run.is_conditional:
             # With no input to store, the reply's own condition decides who has the turn.
             await self._run.lock()
         self.turn = await find_turn(self._chat, self._id, history, has_prompt, has_answers)
@@ -109,7 +110,7 @@ class Recorder:
 
     async def earlier_loads(self) -> list[m.ModelRequestPart]:
         """Reads the first request's window already, if its call can be guessed. That has the loads too."""
-        if not self.turn.history and (guess := shared.last_call(self._chat)):
+        if not self.turn.history and (guess := self._chat.last_call()):
             self._call, self._preamble_id = guess
             await self._read_window()
             self._is_read_ahead = True
@@ -227,21 +228,21 @@ class Recorder:
 
     async def _check_window(self, request: m.ModelMessage) -> None:
         """Raises if the window has lost the request's prompt or results. Earlier requests have checked the others."""
-        shared.check_budget(self._chat, self._over_budget)
+        self._chat.check_budget(self._over_budget)
         if isinstance(request, m.ModelRequest):
             content = self._tool_content(request)
             prompts = [p for p in request.parts if isinstance(p, m.UserPromptPart) and p not in content]
             asked = next((prompt_parts(p) for p in reversed(prompts) if p.timestamp != FROM_LOG), None)
             # Results before a prompt are the end of a history, which the log overrides.
             calls = [p.tool_call_id for p in request.parts if isinstance(p, m.ToolReturnPart) and not prompts]
-            await shared.check_turn(self._chat, FRAMEWORK, self._window, asked, calls)
+            await self._chat.check_turn(FRAMEWORK, self._window, asked, calls)
 
     async def after_error(self, error: Exception) -> bool:
         """Reads a shorter window, if the provider has found the request too long."""
-        if not await self._chat._report_overflow(self._receipt.get("receipt"), error):
+        if not await self._chat.report_overflow_of(self._receipt.get("receipt"), error):
             return False
         await self._read_window()
-        shared.check_budget(self._chat, self._over_budget)
+        self._chat.check_budget(self._over_budget)
         return True
 
     def request(self, messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
@@ -437,9 +438,9 @@ class Recorder:
             return False
         if self.turn.message_id not in (None, question.get("id")):
             return False
-        if self._run._if_replying() == "stop" and await self._chat.stop():
+        if self._run.if_replying() == "stop" and await self._chat.stop():
             raise moved_on(self._chat)
-        if has_failed(last := self._window[-1]) and self._run._if_replying() != "proceed":
+        if has_failed(last := self._window[-1]) and self._run.if_replying() != "proceed":
             self._version = (await self._chat.rewind(last["seq"] - 1, if_version=self._version))["version"]
         # Rejects the run if that turn's tools are still running, or its reply is open.
         await self._run.lock(self._version)
@@ -455,7 +456,7 @@ class Recorder:
             elif events:
                 await self._run.append(events, rewind_to=replaces["seq"] - 1)
             else:
-                await self._chat.rewind(replaces["seq"] - 1, if_replying=self._run._if_replying())
+                await self._chat.rewind(replaces["seq"] - 1, if_replying=self._run.if_replying())
         elif self._version is None and not self._window:
             await self._run.sync(events)
         else:
@@ -497,7 +498,7 @@ class Recorder:
 
     async def _read_window(self) -> None:
         try:
-            window = await shared.read_window(self._chat, self._call, self._preamble_id)
+            window = await self._chat.read_window(self._call, self._preamble_id)
         except Refused as rejection:
             if rejection.code != "not_found" or self._has_written:
                 raise

@@ -10,13 +10,12 @@ from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
-from typing import Any
 
 from pydantic_ai import messages as m
 
+from .._adapters import Chat
 from .._adapters.tool_parts import has_calls, has_results, parts_of
 from .._budget import is_note
-from .._conversation import AsyncConversation
 from .._http import Refused, log
 from .._types import Json
 from ._messages import FRAMEWORK, prompt_parts, time_of, to_messages
@@ -45,7 +44,7 @@ class Turn:
 
 
 async def find_turn(
-    chat: AsyncConversation[Any], id: str | None, history: list[m.ModelMessage], has_prompt: bool, has_answers: bool
+    chat: Chat, id: str | None, history: list[m.ModelMessage], has_prompt: bool, has_answers: bool
 ) -> Turn:
     """`has_answers` says whether the run was given results or approvals for deferred calls."""
     if any(message.run_id is None and ui_id(message) for message in history):
@@ -114,7 +113,7 @@ async def find_turn(
     return turn
 
 
-async def browser_turn(chat: AsyncConversation[Any], id: str | None, history: list[m.ModelMessage]) -> Turn:
+async def browser_turn(chat: Chat, id: str | None, history: list[m.ModelMessage]) -> Turn:
     """Takes only the new user messages, and results of open calls."""
     end = after_last_response(history)
     new = [part for request in history[end:] for part in request.parts]
@@ -170,7 +169,7 @@ def resumed(events: list[Json], id: str | None) -> Turn:
     return Turn(history, open_calls=open_calls, answered=set(call_ids(last)) - open_calls, is_repeated=True)
 
 
-async def since(chat: AsyncConversation[Any], is_first: Callable[[Json], bool], page: int = 32) -> list[Json]:
+async def since(chat: Chat, is_first: Callable[[Json], bool], page: int = 32) -> list[Json]:
     """The transcript from the newest event that `is_first` accepts, or all of it."""
     found: list[Json] = []
     async with aclosing(chat.events(order="desc", include_taken_back=False, limit=page)) as events:
@@ -242,5 +241,5 @@ def ui_id(message: m.ModelMessage) -> str | None:
     return id
 
 
-def moved_on(chat: AsyncConversation[Any]) -> Refused:
+def moved_on(chat: Chat) -> Refused:
     return Refused(409, {"error": "moved_on", "message": f"{chat.id!r} has moved on since this run's history"})

@@ -1,0 +1,153 @@
+"""A conversation as adapters use it."""
+
+from __future__ import annotations
+
+import copy
+import functools
+from collections.abc import Callable, Iterable
+from contextlib import aclosing
+from typing import Any
+
+from .. import _links, _recall
+from .._budget import split
+from .._cache import Entry, ReadFor, derived
+from .._conversation import AsyncConversation
+from .._http import Refused, path
+from .._runtime import Signal
+from .._types import Json, ModelCall, Settings
+from .events import answers, digest, has_reasoning, says, text
+
+
+class Chat(AsyncConversation[Any]):
+    """Adds what only adapters need, so that they use no private attribute of the client."""
+
+    @property
+    def settings(self) -> Settings:
+        """What a write creates the conversation with."""
+        return self._settings
+
+    @property
+    def finished_at(self) -> int | None:
+        """The version at which a run of this process has left the conversation with a finished turn."""
+        return self._client._cache.get(self.id).finished_at
+
+    @finished_at.setter
+    def finished_at(self, version: int) -> None:
+        self._client._cache.get(self.id).finished_at = version
+
+    def count_for(self, model: str | None) -> None:
+        self._count_for(model)
+
+    def signal(self) -> Signal:
+        return self._http.runtime.signal()
+
+    def warn_once(self, topic: str, message: str) -> None:
+        self._http.warn_once(topic, message)
+
+    async def read(self, resource: str, **query: Any) -> Json:
+        return await self._http.json("GET", path(self.id, resource), **query)
+
+    async def write(self, resource: str, body: Json) -> Json:
+        """A write that may create the conversation."""
+        return await self._client._write(self.id, resource, body)
+
+    async def inline_files(self, value: Any) -> None:
+        await _links.inline_files(self._http, self.id, value)
+
+    async def linked_file(self, url: str) -> tuple[bytes, str] | None:
+        return await _links.linked_file(self._http, self.id, url)
+
+    async def report_overflow_of(self, receipt: str | None, error: object) -> bool:
+        return await self._report_overflow(receipt, error)
+
+    async def translated(self, window: Json) -> list[Json]:
+        """The last window that was read, as items of OpenAI Responses."""
+        read = self._client.window(self.id, format="openai-responses", at_version=window["version"], **self._call)
+        return list((await read)["request"]["input"])
+
+    async def guess_window(self) -> Json:
+        """The window for the last call of this process. It starts no summary, since the next call may differ."""
+        call = split((self.last_call() or [{}])[0] | self._limits)[0]
+        return await self.read_changes(call, {}, may_summarise=False)
+
+    def check_budget(self, over: Json | None) -> None:
+        """Raises if a window is `over` its budget. A model that lacks the newest messages repeats itself."""
+        if over:
+            message = f"event {over['seq']} of {self.id!r} does not fit the token budget"
+            raise Refused(409, {"error": "over_budget", "message": message, **over})
+
+    async def check_shown(self, window: list[Json], what: str, is_it: Callable[[Json], bool]) -> None:
+        """Raises if a message that the model must get was never stored. The server may have cut or redacted it."""
+        if any(map(is_it, reversed(window))):
+            return
+        async with aclosing(self.events(order="desc", limit=32)) as log:
+            async for event in log:
+                if event.get("erased") or is_it(event):
+                    return
+        raise RuntimeError(f"the model would not get {what}: it is neither in the window nor in the log of {self.id!r}")
+
+    async def check_turn(
+        self, framework: str, window: list[Json], asked: list[Json] | None, calls: Iterable[str]
+    ) -> None:
+        """Checks that the window has the user message with the parts `asked`, and the results of these calls."""
+        if asked is not None:
+            is_asked = functools.partial(says, framework, asked or [text("")])
+            await self.check_shown(window, "the newest user message", is_asked)
+        for call in calls:
+            await self.check_shown(window, f"the result of the call {call!r}", functools.partial(answers, call))
+
+    async def read_window(self, call: ModelCall, preamble_id: str | None = None) -> Json:
+        """The window for a framework's call. What the application has stated about its model takes precedence."""
+        read_for = (self._limits, call, preamble_id)
+        if self._limits:
+            described = split(call | self._limits)[0]
+            return without_unchecked(await self.read_changes(described, {"preamble_id": preamble_id}, read_for))
+        # The budget covers only the messages, but reasoning is still bound to what precedes them.
+        tools = call.get("tools") or []
+        query = {
+            "model": call.get("model"),
+            "preamble_id": digest([call.get("instructions"), tools, preamble_id]),
+            "recall": any(tool.get("function", tool).get("name") == _recall.NAME for tool in tools) or None,
+        }
+        return await self.read_changes({}, query, read_for)
+
+    async def read_changes(
+        self, call: ModelCall, query: Json, read_for: ReadFor | None = None, may_summarise: bool = True
+    ) -> Json:
+        """Reads a window, of which only the messages that this process lacks are sent. They must not be changed."""
+        cache = self._client._cache
+        last = cache.get(self.id)
+        try:
+            window = await self._window(call, query | {"delta": last.delta}, may_summarise=may_summarise)
+        except Refused as rejection:
+            if rejection.code == "not_found":
+                cache.forget(self.id)
+            raise
+        entry = Entry(read_for=read_for or last.read_for)
+        # An older node sends whole windows, so keeping them would gain nothing.
+        if "next_delta" in window:
+            entry.delta = window["next_delta"]
+            entry.messages = last.completed(window)
+            window["messages"] = list(entry.messages)
+        cache.put(self.id, entry)
+        return window
+
+    def last_call(self) -> tuple[ModelCall, str | None] | None:
+        """What this process has last passed to `read_window`. The next turn probably has the same."""
+        read_for = self._client._cache.get(self.id).read_for
+        return read_for[1:] if read_for and read_for[0] == self._limits else None
+
+
+def without_unchecked(window: Json) -> Json:
+    """An earlier release stored receipts that the server cannot check. Such reasoning goes, and all before it."""
+    messages = window["messages"] if window.get("binds_reasoning") else []
+    end = max((at for at, message in enumerate(messages, 1) if derived(message, has_old_receipt)), default=0)
+    for at, message in enumerate(messages[:end]):
+        if has_reasoning(message):
+            parts = [part for part in message["parts"] if part["type"] != "reasoning"]
+            messages[at] = copy.deepcopy({**message, "parts": parts})
+    return window
+
+
+def has_old_receipt(message: Json) -> bool:
+    return any("receipt" in message["metadata"].get(name, ()) for name in ("langchain", "pydantic_ai"))

@@ -1,0 +1,198 @@
+"""Keeps a framework's own messages in events.
+
+An event is a `ModelMessage` of the AI SDK, which the server can count, shorten, summarise and translate. Its metadata
+has the framework's original, which the model gets back as long as the window has not changed the event's parts.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Callable, Iterator
+from typing import Any, TypeVar
+
+from .._cache import derived
+from .._types import Json
+from .tool_parts import parts_of, steps
+
+T = TypeVar("T")
+JsonPath = list[str | int]
+
+# Strings of this length are stored only in the parts, and not again in the original.
+SHARED_LENGTH_MIN = 100
+URL_SAFE = str.maketrans("+/", "-_")
+
+
+def says(framework: str, parts: list[Json], message: Json) -> bool:
+    """Whether this is a user message with these parts, which a window may have shortened."""
+    whole = message["metadata"].get(framework, {}).get("digest")
+    return bool(message["role"] == "user" and (message["parts"] == parts or whole == digest(parts)))
+
+
+def answers(call: str, message: Json) -> bool:
+    return any(part["type"] == "tool-result" and part["toolCallId"] == call for part in parts_of(message))
+
+
+def is_marker(message: Json) -> bool:
+    """Whether the window has made this message up, to show where others are missing."""
+    return "to_seq" in message and bool(message["metadata"].get("window", {}).get("omitted"))
+
+
+def has_reasoning(message: Json) -> bool:
+    return any(part["type"] == "reasoning" for part in message["parts"])
+
+
+def digest(value: Any) -> str:
+    return hashlib.sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()[:24]
+
+
+def event(framework: str, id: str, role: str, parts: list[Json], original: Any) -> Json:
+    """An event with readable `parts`. It takes over `original`, which must be plain JSON."""
+    parts = parts or [text("")]
+    known: dict[str, JsonPath] = {}
+    for path, string in long_strings(parts, []):
+        known[string] = path
+        # Pydantic writes bytes in the alphabet for URLs, and reads both.
+        if path[-1] == "data":
+            known.setdefault(string.translate(URL_SAFE), path)
+    shared = [[path, known[string]] for path, string in long_strings(original, []) if string in known]
+    for path, _ in shared:
+        at(original, path[:-1])[path[-1]] = None
+    kept = {"original": original, "shared": shared, "digest": digest(parts)}
+    return {"id": id, "role": role, "content": parts, "metadata": {framework: kept}}
+
+
+def original(framework: str, message: Json) -> Any:
+    """The framework's own message, or `None` if there is none or the window has changed it."""
+    return filled(message["metadata"][framework], message["parts"])[0] if is_whole(framework, message) else None
+
+
+def is_whole(framework: str, message: Json) -> bool:
+    kept = message["metadata"].get(framework)
+    return bool(kept and kept["digest"] == digest(message["parts"]))
+
+
+def shortened(framework: str, message: Json) -> Any:
+    """The original of a message that the window has changed, with the window's long strings, or `None`.
+
+    For a user message, that is all of it, including its files. Of a reply, use only the signatures, and the reasoning
+    if the window `has_reasoning`: it may have tool arguments a second time, in a form that was not shortened.
+    """
+    kept = message["metadata"].get(framework)
+    if not kept or message.get("erased") or message["role"] not in ("user", "assistant"):
+        return None
+    value, is_complete = filled(kept, message["parts"])
+    return value if message["role"] == "assistant" or (is_complete and kept["shared"]) else None
+
+
+def filled(kept: Json, parts: list[Json]) -> tuple[Any, bool]:
+    """The original with the strings that it shares with the parts, and whether they still have them all."""
+    is_complete = True
+    for path, source in kept["shared"]:
+        try:
+            string = at(parts, source)
+        except (LookupError, TypeError):
+            string = ""
+            is_complete = False
+        at(kept["original"], path[:-1])[path[-1]] = string
+    return kept["original"], is_complete
+
+
+def long_strings(value: Any, path: JsonPath) -> Iterator[tuple[JsonPath, str]]:
+    if isinstance(value, str) and len(value) >= SHARED_LENGTH_MIN:
+        yield path, value
+    elif isinstance(value, dict | list):
+        for key, item in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from long_strings(item, [*path, key])
+
+
+def at(value: Any, path: JsonPath) -> Any:
+    for key in path:
+        value = value[key]
+    return value
+
+
+def text(words: str, type: str = "text") -> Json:
+    return {"type": type, "text": words}
+
+
+def file(data: str, media_type: str) -> Json:
+    """`data` is base64 or a URL."""
+    return {"type": "file", "data": data, "mediaType": media_type}
+
+
+def tool_call(id: str, name: str, input: Any) -> Json:
+    return {"type": "tool-call", "toolCallId": id, "toolName": name, "input": input}
+
+
+def tool_result(id: str, name: str, parts: list[Json], failed: bool) -> Json:
+    def item(part: Json) -> Json:
+        if part["type"] != "file":
+            return part
+        kind = "image" if part["mediaType"].startswith("image/") else "file"
+        if "://" in part["data"]:
+            return {"type": f"{kind}-url", "url": part["data"]}
+        return part | {"type": f"{kind}-data"}
+
+    output: Json = {"type": "content", "value": [item(part) for part in parts]}
+    if all(part["type"] == "text" for part in parts):
+        output = {"type": "error-text" if failed else "text", "value": text_of(parts)}
+    return {"type": "tool-result", "toolCallId": id, "toolName": name, "output": output}
+
+
+def text_of(parts: list[Json]) -> str:
+    return "\n".join(part["text"] for part in parts if part["type"] in ("text", "input_text", "output_text"))
+
+
+def converted(window: list[Json], convert: Callable[[Json, str, list[Json]], T]) -> Iterator[T]:
+    """What `convert` makes of the `steps` of each message. Later reads share the results, so they must not change.
+
+    It also gets the role and the parts to rebuild the message from: text, tool calls, and their results as text. That
+    serves summaries, shortened and redacted results, and messages that others have appended.
+    """
+    tools: dict[str, str] = {}
+    # The newest calls that lack a result. Formats without IDs answer them in order.
+    waiting: list[str] = []
+    has_begun = False
+    for message in window:
+        for at, (role, calls, result) in enumerate(derived(message, outline)):
+            has_begun = has_begun or role != "system"
+            call = None
+            if result:
+                named = (id for id in waiting if result["toolName"] in (None, tools[id]))
+                call = result["toolCallId"] or next(named, None)
+                waiting = [id for id in waiting if id != call]
+            elif calls:
+                tools.update(calls)
+                waiting = list(calls)
+            # Most providers accept system messages only at the start.
+            role = role if role == "assistant" or not has_begun else "user"
+            yield derived(message, convert_one, convert, at, role, call, tools.get(call or ""))
+
+
+def outline(message: Json) -> list[tuple[str, dict[str, str], Json | None]]:
+    """For each of its steps: the role, the tool of each call, and the result."""
+    found = []
+    for step in derived(message, steps):
+        role: str = {"developer": "system", "model": "assistant"}.get(step["role"]) or step["role"]
+        calls = [part for part in step["parts"] if part["type"] == "tool-call" and role == "assistant"]
+        result = next((part for part in step["parts"] if part["type"] == "tool-result"), None)
+        found.append((role, {call["toolCallId"]: call["toolName"] for call in calls}, result))
+    return found
+
+
+def convert_one(
+    message: Json, convert: Callable[[Json, str, list[Json]], T], at: int, role: str, call: str | None, tool: str | None
+) -> T:
+    """Converts the step `at`. If that is a result, `tool` is `None` unless its `call` is in the window."""
+    step = (found := derived(message, steps))[at]
+    parts = [text(words)] if (words := text_of(step["parts"])) else []
+    for part in step["parts"]:
+        if part["type"] == "tool-call" and role == "assistant":
+            parts.append(part)
+        elif part["type"] == "tool-result" and tool is not None:
+            parts.append(part | {"toolCallId": call, "toolName": tool})
+        elif part["type"] == "tool-result" and call is None:
+            parts.append(text(part["text"]))
+    # Only a whole event can have the framework's original.
+    return convert(message if len(found) == 1 else step, role, parts)

@@ -1,0 +1,126 @@
+"""The conversations of one adapter, and how its coroutines run with either client."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import copy
+import functools
+import os
+import uuid
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, TypeVar
+
+from .._blocking import Fastpaca, Reply
+from .._budget import policy_of, split
+from .._client import AsyncFastpaca
+from .._conversation import Summarise
+from .._http import Refused
+from .._reply import IDLE_SECONDS, AsyncReply
+from .._runtime import Tasks, Work, finish
+from .._types import ConversationOptions, ReplyOptions
+from .chat import Chat
+
+T = TypeVar("T")
+
+# Further requests of a blocking client wait for one of these.
+THREADS_MAX = 64
+
+
+class Store:
+    """`prefix` goes before the framework's own IDs. A checkpointer on its own keeps no messages."""
+
+    def __init__(
+        self,
+        client: Fastpaca | AsyncFastpaca,
+        summarise: Summarise | None,
+        options: ConversationOptions,
+        prefix: str = "",
+        *,
+        keeps_messages: bool = True,
+    ) -> None:
+        strategy = policy_of(options).get("strategy")
+        if strategy in ("skip_parts", "strip_tool_results"):
+            raise ValueError(f"adapters keep the framework's messages whole, so they cannot use the policy {strategy}")
+        self.client = client._inner if isinstance(client, Fastpaca) else client
+        self.prefix = prefix
+        self.keeps_messages = keeps_messages
+        self._options = options
+        self._summarise = summarise
+        self._blocks = isinstance(client, Fastpaca)
+        # Without it, the budget covers only the messages, and no call is described or billed.
+        self.context_tokens = options.get("context_tokens")
+        self.cache_ttl = options.get("cache_ttl")
+        if (split(options)[0] or self.cache_ttl) and not self.context_tokens:
+            raise ValueError("`model`, `output_tokens` and `cache_ttl` need `context_tokens`")
+
+    def conversation(self, id: str) -> Chat:
+        return Chat(self.client, id, None, self._summarise, self._options)
+
+    async def run(self, work: Work[T]) -> T:
+        return await (on_own_thread(with_advice(work)) if self._blocks else with_advice(work))
+
+    def run_blocking(self, work: Work[T]) -> T:
+        if not self._blocks:
+            work.close()
+            raise TypeError("blocking calls need a Fastpaca client instead of an AsyncFastpaca")
+        return finish(with_advice(work))
+
+    async def reply(self, id: str, run: Callable[[], Any], options: ReplyOptions) -> AsyncReply:
+        """Starts an agent's `run`, which returns a stream of its text, as a task of the current event loop.
+
+        Returns once its `Run` has saved the input and begun the reply, or raises what it has raised until then.
+        """
+        return await start_reply(self._asynchronous, id, run, options)
+
+    def reply_blocking(self, id: str, run: Callable[[], Any], options: ReplyOptions) -> Reply:
+        """The same on a thread. An asynchronous stream gets its own event loop there."""
+        return Reply(self.run_blocking(start_reply(self.client, id, run, options)))
+
+    @functools.cached_property
+    def _asynchronous(self) -> AsyncFastpaca:
+        if not self._blocks:
+            return self.client
+        client = object.__new__(AsyncFastpaca)
+        vars(client).update(vars(self.client), _http=copy.copy(self.client._http))
+        client._http.runtime = Tasks(client._trust_env)
+        return client
+
+
+def store_of(adapter: object) -> Store | None:
+    """Lets LangChain's middleware and LangGraph's checkpointer find each other's conversations."""
+    store = getattr(adapter, "_store", None)
+    return store if isinstance(store, Store) else None
+
+
+async def with_advice(work: Work[T]) -> T:
+    """The server's advice on `replying` names an option that a framework's own methods lack."""
+    try:
+        return await work
+    except Refused as rejection:
+        if rejection.code != "replying" or "replies" not in rejection.body:
+            raise
+        message = (
+            "another run has the turn: retry when it has ended, or end it with chat.stop(). "
+            f"If its process has died, the turn is free within {IDLE_SECONDS} seconds"
+        )
+        raise Refused(rejection.status, rejection.body | {"message": message}, IDLE_SECONDS) from None
+
+
+async def on_own_thread(work: Work[T]) -> T:
+    """The work may wait for a reply on the event loop, which needs the loop's own threads to resolve a host name."""
+    run = contextvars.copy_context().run
+    return await asyncio.get_running_loop().run_in_executor(threads(os.getpid()), lambda: run(finish, work))
+
+
+@functools.cache
+def threads(process: int) -> ThreadPoolExecutor:
+    """A forked process has none of its parent's threads."""
+    return ThreadPoolExecutor(THREADS_MAX, "fastpaca")
+
+
+async def start_reply(client: AsyncFastpaca, id: str, run: Callable[[], Any], options: ReplyOptions) -> AsyncReply:
+    reply = AsyncReply(client.conversation(id), str(uuid.uuid4()), "text", options)
+    await reply._start(run, begins_later=True)
+    return reply

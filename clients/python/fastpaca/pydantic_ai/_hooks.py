@@ -1,0 +1,285 @@
+"""The hooks through which Pydantic AI drives one run's `Recorder`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from contextvars import ContextVar
+from dataclasses import dataclass, field, replace
+from typing import Any, TypeVar
+
+import anyio
+from pydantic_ai import (
+    AgentRunResult,
+    CallToolsNode,
+    DeferredToolResults,
+    RetryModelRequest,
+    RunContext,
+    ToolDefinition,
+    ToolDenied,
+    ToolFailed,
+    UserPromptNode,
+)
+from pydantic_ai import messages as m
+from pydantic_ai.capabilities import (
+    AbstractCapability,
+    AgentNode,
+    CapabilityOrdering,
+    NodeResult,
+    WrapModelRequestHandler,
+    WrapRunHandler,
+    WrapToolExecuteHandler,
+)
+from pydantic_ai.models import ModelRequestContext
+
+from .._adapters import Run, Store
+from .._http import log
+from .._runtime import Work
+from ._call import describe, enable_cache
+from ._loads import loaded
+from ._messages import copies, storable
+from ._run import Recorder
+from ._turn import ui_id
+
+T = TypeVar("T")
+
+# The runs whose tools the current code is part of.
+callers: ContextVar[tuple[RunHistory, ...]] = ContextVar("fastpaca_pydantic_ai_callers", default=())
+
+
+@dataclass
+class Setup:
+    """What the runs of one `FastpacaHistory` share."""
+
+    store: Store
+    metadata: Callable[[RunContext[Any]], Mapping[str, Any] | None] | None
+    runs: dict[object, RunHistory] = field(default_factory=dict)
+
+
+class RunHistory(AbstractCapability[Any]):
+    """The hooks of one run."""
+
+    _recorder: Recorder
+
+    def __init__(self, setup: Setup, ordering: Callable[[], CapabilityOrdering], id: str = "") -> None:
+        self._setup = setup
+        self._ordering = ordering
+        self.chat_id = id
+        self._busy = asyncio.Lock()
+        self.is_running = self._is_nested = self._has_overflowed = False
+        self._messages: list[m.ModelMessage] = []
+        # Of the request in progress: its last message and all its parts before the hooks, and its messages after.
+        self._outgoing: tuple[m.ModelMessage, list[object]] | None = None
+        self._expected: list[object] = []
+        self._prepared: list[m.ModelMessage] | None = None
+
+    def get_ordering(self) -> CapabilityOrdering:
+        return self._ordering()
+
+    async def for_run(self, ctx: RunContext[Any]) -> RunHistory:
+        return RunHistory(self._setup, self._ordering, f"{self._setup.store.prefix}{ctx.conversation_id}")
+
+    async def wrap_run(self, ctx: RunContext[Any], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
+        # A sub-agent's messages are the inside of a tool call, even if it has its caller's conversation.
+        is_inside_tool = any(caller.is_running and caller.chat_id == self.chat_id for caller in callers.get())
+        # An agent that is built from another's `root_capability` has these hooks twice.
+        if is_inside_tool or run_key(ctx) in self._setup.runs:
+            self._is_nested = True
+            return await handler()
+        metadata = self._setup.metadata and self._setup.metadata(ctx)
+        run = Run(self._setup.store.conversation(self.chat_id), metadata=metadata or None)
+        self._recorder = Recorder(run, ctx.run_id, ctx.conversation_id)
+        self.is_running = True
+        self._setup.runs[run_key(ctx)] = self
+        try:
+            result = await handler()
+        except BaseException as error:
+            try:
+                await self.close(error)
+            except Exception:
+                log.exception("Could not store the end of a failed run in %r.", self.chat_id)
+            raise
+        finally:
+            del self._setup.runs[run_key(ctx)]
+        await self.close()
+        return result
+
+    async def close(self, error: BaseException | None = None) -> None:
+        if self.is_running:
+            self.is_running = False
+            await self._do(self._recorder.close(self._messages, error))
+
+    async def before_node_run(self, ctx: RunContext[Any], *, node: AgentNode[Any]) -> AgentNode[Any]:
+        if not (self.is_running and isinstance(node, UserPromptNode)):
+            # The first node replaces the list.
+            self._messages = ctx.messages
+            if self.is_running and (final := getattr(node, "final_result", None)):
+                self._recorder.output_call = final.tool_call_id
+            return node
+        answers = node.deferred_tool_results
+        given = list(ctx.messages)
+        has_history = bool(ctx.messages)
+        await self._do(self._recorder.open(given, node.user_prompt is not None, answers is not None))
+        turn = self._recorder.turn
+        ctx.messages[:] = turn.history
+        for part in (part for message in turn.history for part in message.parts if isinstance(part, m.UserPromptPart)):
+            part.content = await self._with_files(part.content)
+        if node.user_prompt is not None:
+            node.user_prompt = await self._with_files(node.user_prompt)
+        # A browser's history has no loads, and is replaced by the turn's.
+        is_from_log = not has_history or any(map(ui_id, given))
+        if is_from_log and (turn.history or node.user_prompt is not None):
+            loads = await self._do(self._recorder.earlier_loads())
+            ctx.messages[:0] = [m.ModelRequest(loads)] if loads else []
+        if ctx.messages and not has_history and ctx.agent is not None:
+            # Pydantic AI adds system prompts only to an empty history.
+            ctx.messages.insert(0, m.ModelRequest(await ctx.agent.system_prompt_parts(deps=ctx.deps, usage=ctx.usage)))
+        return replace(node, deferred_tool_results=without(answers, turn.answered)) if answers is not None else node
+
+    async def after_node_run(
+        self, ctx: RunContext[Any], *, node: AgentNode[Any], result: NodeResult[Any]
+    ) -> NodeResult[Any]:
+        is_first = self.is_running and isinstance(node, UserPromptNode)
+        if is_first and isinstance(result, CallToolsNode) and result.model_response.tool_calls:
+            await self._do(self._recorder.resume(result.model_response))
+        return result
+
+    async def wrap_model_request(
+        self, ctx: RunContext[Any], *, request_context: ModelRequestContext, handler: WrapModelRequestHandler
+    ) -> m.ModelResponse:
+        if not self.is_running:
+            return await handler(request_context)
+        self._messages = ctx.messages
+        self._prepared = None
+        self._has_overflowed = False
+        call = describe(request_context, ctx.messages)
+        self._recorder.loaded = loaded(ctx)
+        await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
+        request_context.messages = request = self._recorder.request(ctx.messages)
+        self._outgoing = request[-1], storable(request[-1:])
+        self._expected = copies(storable(request))
+        try:
+            return await handler(request_context)
+        finally:
+            self._outgoing = None
+            # History processors and compactions replace the run's messages.
+            requests = (at for at, message in enumerate(ctx.messages, 1) if isinstance(message, m.ModelRequest))
+            self._recorder.taken = max(requests, default=0)
+
+    async def prepare_model_request(
+        self, ctx: RunContext[Any], request_context: ModelRequestContext
+    ) -> ModelRequestContext:
+        """Runs after all history processors and guards, and again for each fallback model."""
+        if self._outgoing is None:
+            return request_context
+        if self._prepared is None:
+            is_as_seen = not self._has_overflowed and await self._after_hooks(ctx, request_context, *self._outgoing)
+            self._recorder.is_rewritten = storable(request_context.messages) != self._expected
+            if not self._recorder.is_rewritten:
+                if not (is_as_seen and self._recorder.is_request_current):
+                    request_context.messages = self._recorder.request(request_context.messages)
+            else:
+                window = self._recorder.request(ctx.messages)
+                expected = copies(storable(window))
+                if not is_as_seen and ctx.root_capability is not None:
+                    # What the hooks have made of the earlier window would ignore the budget, or a retried turn.
+                    request_context.messages = window
+                    processed = list(ctx.messages)
+                    request_context = await ctx.root_capability.before_model_request(ctx, request_context)
+                    # The framework has already noted where the new messages begin in this list.
+                    ctx.messages[:] = processed
+                # Hooks that have changed only the new input have changed the log too.
+                self._recorder.is_rewritten = storable(request_context.messages) != expected
+            self._prepared = request_context.messages
+        request_context.messages = list(self._prepared)
+        if self._setup.store.context_tokens:
+            enable_cache(request_context, self._setup.store.cache_ttl)
+        return request_context
+
+    async def _after_hooks(
+        self, ctx: RunContext[Any], request: ModelRequestContext, outgoing: m.ModelMessage, parts: list[object]
+    ) -> bool:
+        messages = ctx.messages
+        if storable([outgoing]) != parts and not has_processors(ctx):
+            # A hook has changed our copy of the request in place, and means the run's history.
+            messages = [*messages[:-1], outgoing]
+        return await self._do(self._recorder.after_hooks(messages, describe(request, request.messages)))
+
+    async def on_model_request_error(
+        self, ctx: RunContext[Any], *, request_context: ModelRequestContext, error: Exception
+    ) -> m.ModelResponse:
+        if self._outgoing is None or self._has_overflowed or not await self._do(self._recorder.after_error(error)):
+            raise error
+        self._prepared = None
+        self._has_overflowed = True
+        raise RetryModelRequest
+
+    async def wrap_tool_execute(
+        self,
+        ctx: RunContext[Any],
+        *,
+        call: m.ToolCallPart,
+        tool_def: ToolDefinition,
+        args: dict[str, Any],
+        handler: WrapToolExecuteHandler,
+    ) -> Any:
+        # A tool may call other tools, whose calls are not the model's.
+        if self._is_nested or any(caller is self for caller in callers.get()):
+            return await handler(args)
+        self._messages = ctx.messages
+        if not await self._do(self._recorder.before_tool(ctx.messages, call, self._outgoing is not None)):
+            raise ToolFailed(m.INTERRUPTED_TOOL_RETURN_CONTENT)
+        token = callers.set((*callers.get(), self))
+        try:
+            result = await handler(args)
+        finally:
+            callers.reset(token)
+        if not isinstance(result, ToolDenied):
+            await self._do(self._recorder.after_tool(call, result, has_processors(ctx)))
+        return result
+
+    async def _with_files(self, prompt: str | Sequence[m.UserContent]) -> str | Sequence[m.UserContent]:
+        """Replaces Fastpaca's links by their files, which a model can read and a retry can compare with the log."""
+        store = self._setup.store
+        content = [] if isinstance(prompt, str) else list(prompt)
+        chat = store.conversation(self.chat_id)
+        for at, item in enumerate(content):
+            if isinstance(item, m.FileUrl) and (file := await store.run(chat.linked_file(item.url))):
+                content[at] = m.BinaryContent(file[0], media_type=item._media_type or file[1])
+                prompt = content
+        return prompt
+
+    async def _do(self, work: Work[T]) -> T:
+        """Runs one step of the recorder at a time, and to its end even if the run is cancelled."""
+
+        async def step() -> T:
+            async with self._busy:
+                return await self._setup.store.run(work)
+
+        task = asyncio.ensure_future(step())
+        try:
+            return await asyncio.shield(task)
+        except asyncio.CancelledError:
+            with anyio.CancelScope(shield=True):
+                await asyncio.wait([task])
+            raise
+
+
+def run_key(ctx: RunContext[Any]) -> object:
+    """Tells concurrent runs apart in `wrap_run` and `after_run`, even if their caller has given them one ID."""
+    return asyncio.current_task(), ctx.run_id
+
+
+def has_processors(ctx: RunContext[Any]) -> bool:
+    """Whether a history processor may redact results, which then must not be stored before it has."""
+    return ctx.root_capability is not None and ctx.root_capability._has_process_history
+
+
+def without(answers: DeferredToolResults, calls: set[str]) -> DeferredToolResults | None:
+    """Drops the answers to calls that have their result, from an earlier attempt."""
+    rest = replace(
+        answers,
+        calls={id: answer for id, answer in answers.calls.items() if id not in calls},
+        approvals={id: answer for id, answer in answers.approvals.items() if id not in calls},
+    )
+    return rest if rest.calls or rest.approvals or not calls else None
