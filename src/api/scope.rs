@@ -51,13 +51,10 @@ impl Scope {
     }
 
     /// How the caller sees the events of a conversation. `links`: it has asked for links instead of files.
-    pub(crate) fn viewer(&self, id: &ConversationId, links: bool) -> Result<Viewer, ApiError> {
-        if links {
-            self.app.shards.check_knows_trees()?;
-        }
+    pub(crate) fn viewer(&self, id: &ConversationId, links: bool) -> Viewer {
         let links =
             links.then(|| FileLinks { id: id.clone(), signer: self.app.access.signer(&self.principal) });
-        Ok(Viewer::new(self.principal.view(), self.principal.visible_metadata(), links))
+        Viewer::new(self.principal.view(), self.principal.visible_metadata(), links)
     }
 
     /// Limits a read of events to what a share token sees.

@@ -1,7 +1,7 @@
 //! The HTTP client of the commands that ask a node.
 
 use std::convert::Infallible;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -164,10 +164,6 @@ impl Client {
             was_reached,
             has_reported_retries: AtomicBool::new(false),
         })
-    }
-
-    pub(super) fn is_to_this_machine(&self) -> bool {
-        self.host == "localhost" || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 
     /// Limits the wait for a response.

@@ -17,10 +17,9 @@ pub(super) const STATUS_PATH: &str = "/v1/cluster";
 /// A node that has just started needs a moment to connect to the others.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// The fields of the cluster status that say which groups are available. Older nodes omit the lists.
+/// The fields of the cluster status that say which groups are available.
 #[derive(Debug, Deserialize)]
 pub(super) struct Availability {
-    #[serde(default)]
     pub(super) groups_without_quorum: Vec<u16>,
     nodes: Vec<Node>,
 }

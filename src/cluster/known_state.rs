@@ -16,7 +16,7 @@ use super::last_seen::LastSeen;
 use super::own::markers;
 use super::settings::NodeParts;
 use super::state::{ClusterState, META_GROUP, NodeId, NodeState};
-use crate::peer::{KNOWS_COPIES, KNOWS_SEALING};
+use crate::cluster::requirement::SEALING_PROTOCOL;
 use crate::shards::Placement;
 
 /// Time between two checks for a newer state, if no replica here reports one.
@@ -171,10 +171,7 @@ impl KnownState {
             self.parts.shards.reject_writes(false);
         }
         self.parts.shards.protocol_is_required(document.state.needs);
-        if document.state.needs >= KNOWS_COPIES {
-            self.parts.node.send_bodies_once();
-        }
-        if document.state.needs >= KNOWS_SEALING {
+        if document.state.needs >= SEALING_PROTOCOL {
             self.parts.node.allow_sealing();
         }
         self.parts.peers.set_markers(markers::of(&document.state));

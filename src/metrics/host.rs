@@ -60,7 +60,7 @@ pub(super) fn register(registry: &Registry, data_dir: &Path) {
 }
 
 /// Registers the metrics that are the same for all processes of the machine.
-pub(super) fn register_host(registry: &Registry) {
+fn register_host(registry: &Registry) {
     let host = Host {
         cores: gauge("fastpaca_host_cores", "Cores of the machine."),
         cpu_seconds: counter(

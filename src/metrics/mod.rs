@@ -374,13 +374,6 @@ impl std::ops::Deref for Metrics {
     }
 }
 
-/// The metrics of this machine, for a command that checks a node here whose older version does not have them.
-pub fn of_this_machine() -> String {
-    let registry = Registry::new();
-    host::register_host(&registry);
-    exposition(&registry)
-}
-
 fn exposition(registry: &Registry) -> String {
     let mut out = Vec::with_capacity(16 * 1024);
     let encoded = TextEncoder::new().encode(&registry.gather(), &mut out);

@@ -25,32 +25,6 @@ pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 /// The lowest and the highest protocol version that this build speaks. A build that raises the highest still
 /// speaks the one before, so that nodes can be upgraded one after the other.
 pub const PROTOCOLS: (u16, u16) = (OLDEST_PROTOCOL, PROTOCOL_15);
-/// From this version on, a node applies the corrected rules for writes and replies, and understands the
-/// reports and signals of replies.
-pub const KNOWS_REPORTS: u16 = 8;
-/// From this version on, a node serves the read with which a sync begins.
-pub const KNOWS_SYNC: u16 = 9;
-/// From this version on, a node understands versions and switches, patched metadata, search, negated filters,
-/// share tokens and links to files.
-pub const KNOWS_TREES: u16 = 10;
-/// From this version on, a node understands the policy `auto`, pinned messages, the bills of replies, and
-/// budgets for whole requests.
-pub const KNOWS_AUTO: u16 = 11;
-/// From this version on, a node understands the receipts of replies, and reports of overflows.
-pub const KNOWS_RECEIPTS: u16 = 12;
-/// From this version on, a node understands writes with copies, removed versions, and forks and snapshots
-/// that bring each body once.
-pub const KNOWS_COPIES: u16 = 12;
-/// From this version on, a node stores and serves the checkpoints of graphs.
-pub const KNOWS_CHECKPOINTS: u16 = 13;
-/// From this version on, a node lists conversations by their creation, and applies edits in place.
-pub const KNOWS_CREATION_ORDER: u16 = 13;
-/// From this version on, a node understands queued messages.
-pub const KNOWS_QUEUES: u16 = 13;
-/// From this version on, a node serves the inventories that incremental backups compare.
-pub const KNOWS_INVENTORY: u16 = 14;
-/// From this version on, a node reads sealed files.
-pub const KNOWS_SEALING: u16 = 14;
 
 const MAGIC: &[u8; 4] = b"FPCP";
 const FORMAT: u8 = 1;

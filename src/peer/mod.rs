@@ -45,11 +45,7 @@ use crate::metrics::LANES;
 use crate::tls::{Dialler, TlsError};
 
 pub(crate) use beats::Beats;
-pub use hello::{
-    KNOWS_AUTO, KNOWS_CHECKPOINTS, KNOWS_COPIES, KNOWS_CREATION_ORDER, KNOWS_INVENTORY, KNOWS_QUEUES,
-    KNOWS_RECEIPTS, KNOWS_REPORTS, KNOWS_SEALING, KNOWS_SYNC, KNOWS_TREES, PROTOCOLS,
-};
-pub use hello::{Reason, Rejection};
+pub use hello::{PROTOCOLS, Reason, Rejection};
 pub use links::{LinkInfo, LinkState};
 pub use peers::Peers;
 pub use secrets::Secrets;

@@ -127,8 +127,6 @@ impl Shards {
             }
             None => return Ok(Outcome::Rejected(Rejection::NotFound)),
         };
-        // The host has done the same, but may have heard of an upgrade before this node.
-        self.fit_to_cluster(&mut fork).await.map_err(WriteError::from)?;
         fork.source.reference = reference;
         match self.propose_if(id, guard, Action::Fork(fork)).await? {
             // It may be this fork all the same, from a time when forks knew their source by its id.

@@ -1,8 +1,8 @@
-//! Commands that older nodes cannot read.
+//! Commands, reads and calls that the nodes of the last release do not know.
 //!
-//! Before the first of them, the cluster is made to require a version of the peer protocol. That fails while
-//! any member speaks less, and no such node can join afterwards. So no node ever gets a command that it
-//! cannot read.
+//! A read or a call only checks what the members speak now. Before the first such command, the cluster is
+//! made to require a version of the peer protocol. That fails while any member speaks less, and no such node
+//! can join afterwards. So no node ever gets a command that it cannot read.
 
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -13,9 +13,8 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::handle::Shards;
-use super::types::errors::{ReadError, Unavailable, WriteError};
-use crate::conversation::{Action, Rules};
-use crate::peer::{KNOWS_AUTO, KNOWS_COPIES, KNOWS_RECEIPTS, KNOWS_REPORTS, KNOWS_TREES, PROTOCOLS};
+use super::types::errors::{ReadError, Unavailable};
+use crate::peer::PROTOCOLS;
 
 /// Longest wait until the cluster requires a version.
 const ASK_MAX: Duration = Duration::from_secs(5);
@@ -50,35 +49,6 @@ impl Shards {
         self.0.protocol.known.fetch_max(protocol, Ordering::Relaxed);
     }
 
-    /// The newest rules that every node can apply. So writes go on during a rolling upgrade.
-    pub(super) async fn rules(&self) -> Result<Rules, Unavailable> {
-        // Boxed, since it is needed only until the cluster requires the version.
-        let has_older_nodes = !self.requires_protocol(KNOWS_REPORTS)
-            && is_older(Box::pin(self.require_protocol(KNOWS_REPORTS)).await)?;
-        Ok(if has_older_nodes { Rules::Protocol7 } else { Rules::Current })
-    }
-
-    /// Fails while some node would pass the signals of a reply on to its readers.
-    pub async fn require_signals(&self) -> Result<(), WriteError> {
-        Ok(self.require_protocol(KNOWS_REPORTS).await?)
-    }
-
-    /// Fails, with the name of an older node, unless all nodes can serve versions, search, shared versions
-    /// and files.
-    pub fn check_knows_trees(&self) -> Result<(), ReadError> {
-        self.check_known(KNOWS_TREES)
-    }
-
-    /// Fails, with the name of an older node, unless all nodes know the budget of a whole request.
-    pub fn check_knows_auto(&self) -> Result<(), ReadError> {
-        self.check_known(KNOWS_AUTO)
-    }
-
-    /// Whether all nodes can apply a write with copies.
-    pub fn knows_copies(&self) -> Result<bool, ReadError> {
-        Ok(self.requires_protocol(KNOWS_COPIES) || !is_older(self.check_protocol(KNOWS_COPIES))?)
-    }
-
     /// Whether all members speak a version now. For a read or a call that has a fallback for older nodes.
     /// It does not make an upgrade final, so the result must not decide what is stored.
     pub fn all_speak(&self, protocol: u16) -> bool {
@@ -88,39 +58,16 @@ impl Shards {
     /// Fails, with the name of an older node, unless all members speak a version now. For a read that has no
     /// fallback. It does not make an upgrade final.
     pub fn check_known(&self, protocol: u16) -> Result<(), ReadError> {
-        if self.requires_protocol(protocol) { Ok(()) } else { Ok(self.check_protocol(protocol)?) }
-    }
-
-    /// Whether every node understands receipts. If so, the cluster requires that from now on.
-    pub async fn takes_receipts(&self) -> bool {
-        self.requires_protocol(KNOWS_RECEIPTS)
-            || Box::pin(self.require_protocol(KNOWS_RECEIPTS)).await.is_ok()
-    }
-
-    /// Drops the hints of an action's messages that some node could not read. A message can do without its
-    /// receipt. Its billed input is dropped until something else makes the cluster require a version that
-    /// knows billed inputs: most replies have one, and they must not make an upgrade final.
-    pub(super) async fn fit_hints(&self, action: &mut Action) {
-        if self.requires_protocol(KNOWS_AUTO) {
-            action.mark_missing_receipts();
+        if self.requires_protocol(protocol) {
+            return Ok(());
         }
-        if action.has_receipts() && !self.takes_receipts().await {
-            action.drop_receipts();
-        }
-        if !self.requires_protocol(KNOWS_AUTO) && !action.asks_for_protocol_11() {
-            action.drop_hints();
-        }
+        Ok(self.0.protocol.cluster.get().ok_or(Unavailable::Starting)?.check(protocol)?)
     }
 
     /// Whether the cluster already requires a version. For what is stored although no request asked for it,
     /// which must not make an upgrade final.
     pub fn requires_protocol(&self, protocol: u16) -> bool {
         self.0.protocol.known.load(Ordering::Relaxed).max(PROTOCOLS.0) >= protocol
-    }
-
-    /// Fails if a member speaks less than `protocol`. For reads, which must not make an upgrade final.
-    pub(super) fn check_protocol(&self, protocol: u16) -> Result<(), Unavailable> {
-        self.0.protocol.cluster.get().ok_or(Unavailable::Starting)?.check(protocol)
     }
 
     /// Makes the cluster require a version, and so makes an upgrade final. Fails while a member speaks less.
@@ -140,13 +87,5 @@ impl Shards {
             Ok::<(), Unavailable>(())
         };
         timeout(ASK_MAX, asking).await.unwrap_or(Err(Unavailable::ProtocolUnsettled))
-    }
-}
-
-/// Whether a check of the protocol has found an older node. Any other failure of it stays one.
-pub(super) fn is_older(checked: Result<(), Unavailable>) -> Result<bool, Unavailable> {
-    match checked {
-        Err(Unavailable::OlderNode { .. }) => Ok(true),
-        checked => checked.map(|()| false),
     }
 }

@@ -18,8 +18,7 @@ impl Shards {
     pub async fn plan_switch(&self, id: &ConversationId, to_seq: u64) -> Result<Option<Switch>, ReadError> {
         let branch = EventsQuery { selection: Some(Selection::Branch(to_seq)), ..EventsQuery::default() };
         let Some(page) = self.newest_copied(id, branch).await? else { return Ok(None) };
-        let knows_revisions = self.knows_copies()?;
-        Ok(Some(Switch { to_seq, from_bodies: from_bodies(page, knows_revisions), knows_revisions }))
+        Ok(Some(Switch { to_seq, from_bodies: from_bodies(page), knows_revisions: true }))
     }
 
     /// The copies that a relation is about, and the last seq and the version of the log that they follow.
@@ -40,7 +39,7 @@ impl Shards {
         let last_seq = page.last_seq;
         let version = page.version;
         let ranges = vec![CopiedRange { after_messages: 0, from_seq, to_seq }];
-        let copies = Copies { ranges, from_bodies: from_bodies(page, true), declared: Some(relation.kind) };
+        let copies = Copies { ranges, from_bodies: from_bodies(page), declared: Some(relation.kind) };
         Ok(Some((copies, last_seq, version)))
     }
 
@@ -84,7 +83,7 @@ impl Shards {
     }
 }
 
-fn from_bodies(page: EventPage, with_trimmed: bool) -> FromBodies {
+fn from_bodies(page: EventPage) -> FromBodies {
     let mut from_bodies = FromBodies::default();
     for event in page.events {
         let original = event.copy_of.unwrap_or(event.seq);
@@ -94,7 +93,7 @@ fn from_bodies(page: EventPage, with_trimmed: bool) -> FromBodies {
             original,
             parts.map(|part| inspect_part(part).map_or(ToolRef::None, |facts| facts.tool)),
         );
-        if with_trimmed && event.is_trimmed && event.rewound {
+        if event.is_trimmed && event.rewound {
             from_bodies.add_trimmed(original, event.body, page.version);
         }
     }

@@ -33,19 +33,13 @@ impl Shards {
         &self,
         id: &ConversationId,
         guard: Guard,
-        mut action: Action,
+        action: Action,
     ) -> Result<Outcome, WriteError> {
         if self.rejects_writes() {
             return Err(WriteError::Draining);
         }
-        self.fit_hints(&mut action).await;
-        let command = {
-            let mut command = Command { guard, ..Command::new(id.clone(), now_ms(), action) };
-            if command.depends_on_rules() {
-                command.rules = self.rules().await?;
-            }
-            command.encode()
-        };
+        // Only the encoding is kept while the command is pending, so that its bodies are in memory once.
+        let command = Command::proposed(id.clone(), now_ms(), guard, action).encode();
         match self.replicate(group_of(id), command.clone()).await? {
             rejected @ Outcome::Rejected(
                 Rejection::Replying { .. } | Rejection::StopFirst { .. } | Rejection::Queue(_),

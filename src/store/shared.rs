@@ -2,7 +2,6 @@
 //! has to be wiped.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use tokio::sync::watch;
 
@@ -40,8 +39,6 @@ pub(crate) struct SharedStore {
     /// Notified when a conversation may end before all others of its group. See
     /// [`GroupStore::next_end_ms`](super::GroupStore::next_end_ms).
     pub(crate) earlier_ends: watch::Sender<()>,
-    /// Whether every node can install a snapshot in which copies share their bodies.
-    pub(crate) sends_bodies_once: AtomicBool,
     pub(super) bodies: Bodies,
     pub(super) record_memory: RecordMemory,
     pub(super) runs: RunCaches,
@@ -56,7 +53,6 @@ impl SharedStore {
             wipes: Wipes::default(),
             new_pins: watch::Sender::new(()),
             earlier_ends: watch::Sender::new(()),
-            sends_bodies_once: AtomicBool::new(false),
             bodies: Bodies::new(sizes.messages / 4 * 3, metrics.clone()),
             record_memory: RecordMemory::new(sizes.records, metrics.clone()),
             metrics,

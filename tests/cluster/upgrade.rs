@@ -2,7 +2,7 @@
 
 use crate::ONE_AT_A_TIME;
 use crate::fault::{NEXT_PROTOCOLS, protocol_of, speak};
-use fastpaca::peer::{KNOWS_AUTO, KNOWS_REPORTS, KNOWS_TREES, PROTOCOLS};
+use fastpaca::peer::PROTOCOLS;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::fs;
@@ -19,7 +19,7 @@ use tokio::task::block_in_place;
 
 const NODES: usize = 3;
 /// The commit of the last release.
-const LAST_RELEASE: &str = "bca511c8";
+const LAST_RELEASE: &str = "7e4addac";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn links_speak_the_newest_version_that_both_ends_know() {
@@ -43,10 +43,7 @@ async fn links_speak_the_newest_version_that_both_ends_know() {
     for (name, versions) in ["node-1", "node-2", "node-3"].into_iter().zip(spoken) {
         cluster.wait_view("known", |view| protocol_of(view, name) == Some(versions)).await;
     }
-    // The oldest one would stop at a log entry with a policy that it does not know.
     for node in 0..NODES {
-        let rejected = cluster.client(node).put("/v1/conversations/7", &json!({"policy": "auto"})).await;
-        assert_eq!((rejected.status, rejected.error()), (503, "unavailable"), "{rejected:?}");
         cluster.client(node).create("users%2F7").await;
     }
 }
@@ -91,168 +88,26 @@ async fn a_version_that_is_too_new_is_rejected_until_others_are_upgraded() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_older_nodes_cannot_read_waits_until_they_are_upgraded() {
+async fn a_new_cluster_keeps_out_the_last_release() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = prepared();
-    let older = (PROTOCOLS.0, KNOWS_TREES - 1);
-    speak(&mut cluster, 2, older);
     cluster.start_all();
     cluster.wait_ready();
-    cluster.wait_view("known", |view| protocol_of(view, "node-3") == Some(older)).await;
-    let client = cluster.client(0);
-    let path = "/v1/conversations/kept";
-    let events = format!("{path}/events");
-    client.create("kept").await;
-    client.append("kept", "Hello.").await.expect(201);
-    let rated =
-        client.request(Method::PATCH, &format!("{events}/1/metadata"), Some(&json!({"a": 1}))).await.unwrap();
-    let mut of_trees = vec![rated, client.post(&format!("{path}/switch"), &json!({"to_seq": 1})).await];
-    for read in [
-        "?q=a",
-        "?not.metadata.a=1",
-        "/kept/events?versions=true",
-        "/kept/events?branch=1",
-        "/kept/tail?media=link",
-    ] {
-        of_trees.push(client.get(&format!("/v1/conversations{read}")).await);
-    }
-    for rejected in of_trees {
-        assert!(rejected.expect(503).json["message"].as_str().unwrap().contains("node-3 speaks protocol"));
-    }
-
-    cluster.terminate(2);
-    speak(&mut cluster, 2, PROTOCOLS);
-    cluster.spawn(2);
-    cluster.wait_ready();
-    cluster.wait_view("upgraded", |view| protocol_of(view, "node-3") == Some(PROTOCOLS)).await;
-    client.post(&format!("{path}/switch"), &json!({"to_seq": 1})).await.expect(200);
-
-    // From then on, no older node can join.
     cluster.terminate(2);
     cluster.wipe(2);
-    speak(&mut cluster, 2, older);
+    speak(&mut cluster, 2, (PROTOCOLS.0, PROTOCOLS.0));
     cluster.spawn(2);
-    let speaks = format!("speaks protocol {}", older.1);
-    cluster.wait_logged(2, &["join_refused", "node-3", &speaks]).await;
+    cluster.wait_logged(2, &["join_refused", "node-3", &format!("speaks protocol {}", PROTOCOLS.0)]).await;
 }
 
+/// The cluster state still names the old protocol for every node when they start again.
 #[tokio::test(flavor = "multi_thread")]
-async fn replies_go_on_without_reports_until_all_nodes_know_them() {
-    let _alone = ONE_AT_A_TIME.lock().await;
-    let mut cluster = prepared();
-    let older = (PROTOCOLS.0, KNOWS_REPORTS - 1);
-    speak(&mut cluster, 2, older);
-    cluster.start_all();
-    cluster.wait_ready();
-    cluster.wait_view("known", |view| protocol_of(view, "node-3") == Some(older)).await;
-    let client = cluster.client(0);
-    client.create("chat").await;
-    let fail = async |name: &str| {
-        let path = format!("/v1/conversations/chat/replies/{name}");
-        let begun = client.put(&path, &json!({"format": "text"})).await.expect(201).json;
-        let end = format!("{path}/end?writer={}", begun["writer"].as_str().unwrap());
-        assert_eq!(
-            client.post(&end, &json!({"error": "overloaded"})).await.expect(200).json["status"],
-            "failed"
-        );
-        client.get("/v1/conversations/chat/replies").await.expect(200).json["last"]["error"]["message"]
-            .clone()
-    };
-    assert_eq!(fail("mixed").await, Value::Null);
-    let restart = json!({"format": "text", "restart": true});
-    let rejected = client.put("/v1/conversations/chat/replies/again", &restart).await;
-    assert!(rejected.status == 503 && rejected.json.to_string().contains("node-3"), "{rejected:?}");
-
-    cluster.terminate(2);
-    speak(&mut cluster, 2, PROTOCOLS);
-    cluster.spawn(2);
-    cluster.wait_ready();
-    cluster.wait_view("upgraded", |view| protocol_of(view, "node-3") == Some(PROTOCOLS)).await;
-    assert_eq!(fail("upgraded").await, "overloaded");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_queued_while_an_older_node_is_a_member() {
-    let _alone = ONE_AT_A_TIME.lock().await;
-    let mut cluster = prepared();
-    let older = (PROTOCOLS.0, fastpaca::peer::KNOWS_QUEUES - 1);
-    speak(&mut cluster, 2, older);
-    cluster.start_all();
-    cluster.wait_ready();
-    cluster.wait_view("known", |view| protocol_of(view, "node-3") == Some(older)).await;
-    let client = cluster.client(0);
-    let path = "/v1/conversations/chat";
-    client.create("chat").await;
-    let body = json!({"event": {"role": "user", "content": "Hi."}, "if_replying": "queue"});
-    let rejected = client.post(&format!("{path}/events"), &body).await;
-    assert!(rejected.status == 503 && rejected.json.to_string().contains("node-3"), "{rejected:?}");
-    assert_eq!(client.get(&format!("{path}/queue")).await.expect(200).json["messages"], json!([]));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn usage_is_accepted_while_pins_and_auto_wait_for_all_nodes() {
-    let _alone = ONE_AT_A_TIME.lock().await;
-    let mut cluster = prepared();
-    let older = (PROTOCOLS.0, KNOWS_AUTO - 1);
-    speak(&mut cluster, 2, older);
-    cluster.start_all();
-    cluster.wait_ready();
-    cluster.wait_view("known", |view| protocol_of(view, "node-3") == Some(older)).await;
-    let client = cluster.client(0);
-    let path = "/v1/conversations/chat";
-    let reply =
-        |metadata: Value| json!({"event": {"role": "assistant", "content": "Hi.", "metadata": metadata}});
-    client.create("chat").await;
-    client.post(&format!("{path}/events"), &reply(json!({"usage": {"prompt_tokens": 9}}))).await.expect(201);
-    let new_requests = async || {
-        [
-            client.put(path, &json!({"policy": "auto"})).await,
-            client.post(&format!("{path}/events"), &reply(json!({"window": {"pinned": true}}))).await,
-            client.post(&format!("{path}/window"), &json!({"context_tokens": 9_000})).await,
-        ]
-    };
-    for rejected in new_requests().await {
-        assert!(rejected.status == 503 && rejected.json.to_string().contains("node-3"), "{rejected:?}");
-    }
-
-    cluster.terminate(2);
-    speak(&mut cluster, 2, PROTOCOLS);
-    cluster.spawn(2);
-    cluster.wait_ready();
-    cluster.wait_view("upgraded", |view| protocol_of(view, "node-3") == Some(PROTOCOLS)).await;
-    assert_eq!(new_requests().await.map(|response| response.status), [200, 201, 200]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn edits_and_the_order_by_creation_wait_for_all_nodes() {
-    let _alone = ONE_AT_A_TIME.lock().await;
-    let mut cluster = prepared();
-    let older = (PROTOCOLS.0, fastpaca::peer::KNOWS_CREATION_ORDER - 1);
-    speak(&mut cluster, 2, older);
-    cluster.start_all();
-    cluster.wait_ready();
-    cluster.wait_view("known", |view| protocol_of(view, "node-3") == Some(older)).await;
-    let client = cluster.client(0);
-    let path = "/v1/conversations/chat";
-    client.create("chat").await;
-    client.append("chat", "Helo.").await.expect(201);
-    let removal = json!({"from_seq": 1, "to_seq": 1, "replacement": [], "whole_rounds": true});
-    for rejected in [
-        client.put(&format!("{path}/events/1"), &json!({"event": message("Hello.")})).await,
-        client.post(&format!("{path}/compact"), &removal).await,
-        client.get("/v1/conversations?order=created").await,
-    ] {
-        assert!(rejected.status == 503 && rejected.json.to_string().contains("node-3"), "{rejected:?}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_sealed_until_the_upgrade_is_final() {
+async fn an_earlier_release_is_upgraded_by_restarting_all_nodes_and_then_seals() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let shape = Shape { seals: true, ..Shape::of(NODES) };
     let mut cluster = Cluster::prepare(shape, 0).expect("loopback needs nothing special");
-    let older = (PROTOCOLS.0, fastpaca::peer::KNOWS_SEALING - 1);
-    speak(&mut cluster, 2, older);
+    let earlier = (1, 11);
+    (0..NODES).for_each(|node| speak(&mut cluster, node, earlier));
     cluster.start_all();
     cluster.wait_ready();
     let client = cluster.client(0);
@@ -261,16 +116,24 @@ async fn nothing_is_sealed_until_the_upgrade_is_final() {
     client.wipe().await;
     assert_eq!(client.metric("fastpaca_sealed_message_bytes_total").await, 0.0);
 
+    for node in 0..NODES {
+        cluster.terminate(node);
+        speak(&mut cluster, node, PROTOCOLS);
+    }
+    cluster.start_all();
+    cluster.wait_ready();
+    client.put("/v1/conversations/kept", &json!({"policy": "auto"})).await.expect(200);
+    client.wipe_until_sealed().await;
+
+    // The way back to the last release is still open, but not to the earlier one.
     cluster.terminate(2);
-    speak(&mut cluster, 2, PROTOCOLS);
+    speak(&mut cluster, 2, (PROTOCOLS.0, PROTOCOLS.0));
     cluster.spawn(2);
     cluster.wait_ready();
-    client.wipe_until_sealed().await;
     cluster.terminate(2);
-    cluster.wipe(2);
-    speak(&mut cluster, 2, older);
+    speak(&mut cluster, 2, earlier);
     cluster.spawn(2);
-    cluster.wait_logged(2, &["join_refused", "node-3", &format!("speaks protocol {}", older.1)]).await;
+    cluster.wait_logged(2, &["no_common_protocol", "versions 1 to 11"]).await;
 }
 
 /// Clients of the other nodes do not notice it. The way back stays open, since they ask for nothing that the

@@ -115,7 +115,7 @@ pub const THRESHOLD: Rule = Rule {
     id: "check.thresholds",
     title: "when to act, and how soon",
     words: Some("a value beyond `soon` or `now` for as long as the table says"),
-    inputs: "/metrics, /v1/cluster, Prometheus; of an older node on this machine, /proc",
+    inputs: "/metrics, /v1/cluster, Prometheus",
     source: "the table of thresholds in docs/advise-reference.md, each with its reason",
     departs: "",
 };

@@ -51,7 +51,6 @@ pub(crate) async fn plan_to_fit(
     BatchBody(call): BatchBody,
 ) -> Result<Response, ApiError> {
     let described = scope.app.shards.describe(&id, request.options).await?.ok_or(ApiError::NotFound)?;
-    scope.app.shards.check_knows_auto()?;
     let (whole, model) = WholeRequest::read(
         &scope.app.body_parser,
         &call,

@@ -47,7 +47,7 @@ pub(crate) async fn read(
         return Ok(unchanged);
     }
     let (event, version) = named(&scope, &id, name, options, with_versions).await?;
-    let event = scope.viewer(&id, links)?.event(&event).ok_or(ApiError::NoSuchEvent)?;
+    let event = scope.viewer(&id, links).event(&event).ok_or(ApiError::NoSuchEvent)?;
     Ok(with_etag(&cached, response::event(format, &event), revision(&scope, &id, version).await))
 }
 
@@ -206,7 +206,7 @@ pub(super) async fn find(
     }
     let Some(seq) = seq else { return Ok((None, as_fresh)) };
     let page = scope.events(id, EventsQuery::only(seq), as_fresh).await?;
-    let viewer = scope.viewer(id, false)?;
+    let viewer = scope.viewer(id, false);
     Ok((page.events.iter().find_map(|event| Some(viewer.event(event)?.seq)), as_fresh))
 }
 

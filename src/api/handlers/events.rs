@@ -111,7 +111,7 @@ async fn page(
     event::check_generation(&page, found_at)?;
     let response = response::event_page(
         scope.dialect,
-        &scope.viewer(id, links)?,
+        &scope.viewer(id, links),
         format,
         &page,
         next_cursor(&query, &page),
@@ -190,7 +190,7 @@ async fn poll(
     }
     let response = response::event_page(
         scope.dialect,
-        &scope.viewer(id, links)?,
+        &scope.viewer(id, links),
         format,
         &page,
         next_cursor(&query, &page),
@@ -254,8 +254,7 @@ pub(crate) async fn tail(
         page.events.first().is_some_and(|event| event.seq > 1)
     };
     let next_offset = is_older_left.then_some(offset.saturating_add(page.events.len() as u64));
-    let response =
-        response::event_tail(scope.dialect, &scope.viewer(&id, links)?, format, &page, next_offset);
+    let response = response::event_tail(scope.dialect, &scope.viewer(&id, links), format, &page, next_offset);
     Ok(with_etag(&cached, response, revision(&scope, &id, page.version).await))
 }
 

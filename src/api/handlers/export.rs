@@ -68,7 +68,7 @@ pub(super) async fn lines(
     let first_version = first.first_version;
     let mut export = Export {
         shards,
-        viewer: scope.viewer(&id, links)?,
+        viewer: scope.viewer(&id, links),
         id,
         query,
         format,

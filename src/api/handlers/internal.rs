@@ -17,9 +17,7 @@ use crate::api::wire::query::{FromQuery, Query, whole_number};
 use crate::api::wire::response;
 use crate::conversation::{Action, CheckpointCursor, Command, ConversationId, FrameLocation, Outcome};
 use crate::shards::placement::GROUPS;
-use crate::shards::{
-    Consistency, Cursor, DigestPage, Erased, ErasurePage, ErasuresQuery, ReadError, ReadOptions, Unavailable,
-};
+use crate::shards::{Consistency, Cursor, DigestPage, Erased, ErasurePage, ErasuresQuery, ReadOptions};
 
 /// Digests of the replicas on this node.
 pub(crate) async fn replica_digests(
@@ -79,14 +77,7 @@ pub(crate) async fn inventory(
     State(scope): State<Scope>,
     Params(InventoryFrom { group, after }): Params<InventoryFrom>,
 ) -> Result<Response, ApiError> {
-    match scope.app.shards.inventory(group, after).await {
-        // Not a 503, which a backup would retry for half a minute. A full backup goes on without an
-        // inventory.
-        Err(ReadError::Unavailable(why @ Unavailable::OlderNode { .. })) => {
-            Err(ApiError::InvalidRequest(why.to_string()))
-        }
-        page => Ok(response::json(StatusCode::OK, &page?)),
-    }
+    Ok(response::json(StatusCode::OK, &scope.app.shards.inventory(group, after).await?))
 }
 
 /// What was erased in a group, for restores of what was saved before that.

@@ -72,7 +72,7 @@ pub(crate) async fn read(
     uri: Uri,
 ) -> Result<Response, ApiError> {
     let format = Query::new(uri.query()).format()?;
-    let viewer = scope.viewer(&id, false)?;
+    let viewer = scope.viewer(&id, false);
     let QueuePage { version, state, messages } =
         scope.app.shards.queue(&id, options).await?.ok_or(ApiError::NotFound)?;
     let as_event = |Queued { number, queued_at_ms, message, .. }| StoredEvent {

@@ -26,7 +26,7 @@ use crate::api::wire::request::{self, Batch, SyncRequest};
 use crate::api::wire::response;
 use crate::conversation::{Action, ConversationId, IfReplying, Outcome, ReplyId, Write, Written};
 use crate::formats::sync;
-use crate::shards::{COMPARED_MAX, ComparedLog, ComparedQuery, ReadError, ReplyError, Unavailable};
+use crate::shards::{COMPARED_MAX, ComparedLog, ComparedQuery, ReadError, ReplyError};
 
 /// How often to compare again because another write came first.
 const ATTEMPTS_MAX: usize = 8;
@@ -172,11 +172,7 @@ impl Syncing<'_> {
         let (Some(base), Some(log)) = (self.query.base_version, log) else { return Ok(()) };
         let is_known = match self.request.base_fingerprint {
             sent @ Some(_) if log.has_base => {
-                match self.scope.app.shards.fingerprint(self.id, base, at_least(log.version)).await {
-                    // Syncs go on while a node is rolled back.
-                    Err(ReadError::Unavailable(Unavailable::OlderNode { .. })) => true,
-                    actual => actual? == sent,
-                }
+                self.scope.app.shards.fingerprint(self.id, base, at_least(log.version)).await? == sent
             }
             _ => base <= log.version,
         };
@@ -194,9 +190,8 @@ impl Syncing<'_> {
         if is_base_erased && !self.query.is_partial && request.base_count.is_none() {
             return Err(ApiError::MovedOn { why: MovedOn::Erased, version });
         }
-        let may_copy = self.scope.app.shards.knows_copies()?;
         let plan = move |bytes: &[u8], counter: &Counter<'_>| {
-            plan(&request, bytes, log.as_ref(), counter, may_copy, bytes_max)
+            plan(&request, bytes, log.as_ref(), counter, bytes_max)
         };
         let planned = self.scope.app.body_parser.parse(self.body, plan).await?;
         let changes = planned.writes.iter().any(Write::changes_transcript);
@@ -294,7 +289,6 @@ fn plan(
     bytes: &[u8],
     log: Option<&ComparedLog>,
     counter: &Counter<'_>,
-    may_copy: bool,
     one_bytes_max: usize,
 ) -> Result<Planned, NotParsed> {
     let version = log.map(|log| log.version);
@@ -320,9 +314,7 @@ fn plan(
     }
 
     let mut writes = Vec::new();
-    for Batch { messages: batch, copies } in
-        request::batches(&plan.new, version.filter(|_| may_copy), one_bytes_max)?
-    {
+    for Batch { messages: batch, copies } in request::batches(&plan.new, version, one_bytes_max)? {
         let mut event_ids: Vec<_> = batch.iter().map(|message| message.event_id).collect();
         if event_ids.iter().all(Option::is_none) {
             event_ids.clear();

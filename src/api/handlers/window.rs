@@ -68,7 +68,6 @@ async fn respond(
     if let Some(call) = call {
         let format = window.target.map(|target| target.format);
         let asked = window.query.budget_tokens;
-        scope.app.shards.check_knows_auto()?;
         let (whole, posted_model) =
             WholeRequest::read(&scope.app.body_parser, call, format, described.token_budget, asked).await?;
         window.query.budget_tokens = Some(whole.budget_tokens);

@@ -77,9 +77,6 @@ pub(crate) async fn begin(
         if_replying,
     } = Begin::parse(&body.bytes)?;
     let guard = conditions.with_if_replying(if_replying)?.guard(if_version)?;
-    if restart {
-        scope.app.shards.require_signals().await?;
-    }
     let chunks = match continues {
         Some(seq) => rebuilt(&scope, &id, seq).await?,
         None => Vec::new(),
@@ -189,7 +186,7 @@ pub(super) async fn commit(
     let metrics = &scope.app.metrics;
     let sampled = sampled(scope, id, reply, writer, from, chunks).await?;
     let stored = sampled.as_deref().unwrap_or(chunks);
-    let with_receipts = with_receipts(scope, stored).await;
+    let with_receipts = with_receipts(stored);
     let stored = with_receipts.as_deref().unwrap_or(stored);
     let (next, queued) = scope.app.shards.write_chunks(id, reply, writer.number, from, stored).await?;
     metrics.reply_write_latency_ms.observe(started.elapsed().as_secs_f64() * 1_000.0);
@@ -197,17 +194,11 @@ pub(super) async fn commit(
     Ok(ChunksWritten { next, waiting: (queued > 0).then_some(queued.into()) })
 }
 
-/// The batch with its receipts as signals, if it has any. They become empty chunks while some node would pass
-/// such a signal on to readers.
-async fn with_receipts(scope: &Scope, chunks: &[Bytes]) -> Option<Vec<Bytes>> {
+/// The batch with its receipts as signals, if it has any.
+fn with_receipts(chunks: &[Bytes]) -> Option<Vec<Bytes>> {
     let receipt = |chunk: &Bytes| in_chunk(chunk).map(|json| Signal::Receipt(json).to_chunk());
     chunks.iter().find_map(receipt)?;
-    let is_known = scope.app.shards.takes_receipts().await;
-    let stored = |chunk: &Bytes| match receipt(chunk) {
-        Some(signal) if is_known => signal.into(),
-        Some(_) => Bytes::new(),
-        None => chunk.clone(),
-    };
+    let stored = |chunk: &Bytes| receipt(chunk).map_or_else(|| chunk.clone(), Bytes::from);
     Some(chunks.iter().map(stored).collect())
 }
 

@@ -50,7 +50,7 @@ pub(super) async fn open(
     let ping_every = scope.app.config.ping_interval.min(asked);
     let permit = StreamPermit::take(&scope)?;
     let replies = lens.map(|lens| Replies::new(&scope, id.clone(), lens)).transpose()?;
-    let viewer = scope.viewer(&id, params.wants_links()?)?;
+    let viewer = scope.viewer(&id, params.wants_links()?);
     let source = Source::open(&scope, id, cursor, viewer, include_events, replies).await?;
     match transport {
         // This response makes an `EventSource` stop reconnecting.

@@ -15,7 +15,6 @@ use crate::advise::check::{
 };
 use crate::cli::client::{Client, ClientError};
 use crate::config::Config;
-use crate::metrics;
 
 /// Most nodes. All of them are asked at the same time.
 const NODES_MAX: usize = 64;
@@ -89,12 +88,8 @@ async fn sample_twice(node: &Client, interval: Duration) -> Result<NodeSamples, 
     })
 }
 
-/// The values of a node. A node of an older version does not report those of its machine. If that is this
-/// machine, they are measured here.
 pub(super) async fn read_metrics(node: &Client) -> Result<Sample, ClientError> {
-    let reported = Sample::parse(&node.ask_text("/metrics").await?);
-    let is_here = node.is_to_this_machine();
-    Ok(if is_here { reported.or(Sample::parse(&metrics::of_this_machine())) } else { reported })
+    Ok(Sample::parse(&node.ask_text("/metrics").await?))
 }
 
 pub(super) fn unix_seconds() -> f64 {

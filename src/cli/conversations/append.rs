@@ -92,7 +92,7 @@ async fn one(args: &AppendArgs, client: &Client) -> Result<String, String> {
     let role = args.role.as_deref().unwrap_or("user");
     let metadata = args.metadata.object();
     // With --close, one request does it all. So it may be repeated, although nothing can be created or
-    // appended afterwards. Without it, nodes of older versions can serve the command too.
+    // appended afterwards.
     let extras = match (args.close, args.create) {
         (true, true) => r#","close":true,"create":{}"#,
         (true, false) => r#","close":true"#,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::cli::client::{ClientError, path_of};
-use crate::cli::responses::{LeftOut, parse};
+use crate::cli::responses::parse;
 use crate::conversation::RewoundSet;
 
 /// The response to `GET .../edits`.
@@ -79,27 +79,14 @@ impl Edit {
 }
 
 impl Edits {
-    /// The edits of a conversation as of a version. An older server only names the rewound ranges that no
-    /// summary covers.
+    /// The edits of a conversation as of a version.
     pub(super) async fn of(
         get: impl AsyncFn(&str) -> Result<Bytes, ClientError>,
         id: &str,
         version: u64,
     ) -> Result<Edits, ClientError> {
-        #[derive(Deserialize)]
-        struct Explained {
-            left_out: Vec<LeftOut>,
-        }
         let path = format!("{}/edits?copy=true&at_version={version}", path_of(id));
-        match get(&path).await {
-            Err(ClientError::Rejected { status: 404, .. }) => {}
-            response => return parse(&response?, &path),
-        }
-        let path = format!("{}/window?explain=true&budget_tokens=1&at_version={version}", path_of(id));
-        let Explained { left_out } = parse(&get(&path).await?, &path)?;
-        let ranges = left_out.into_iter().filter(|out| out.reason == "taken_back");
-        let edits = ranges.map(|LeftOut { from_seq, to_seq, .. }| Range { from_seq, to_seq }.into());
-        Ok(Edits { has_ids: false, edits: edits.collect() })
+        parse(&get(&path).await?, &path)
     }
 
     pub(super) fn rewound(&self) -> RewoundSet {

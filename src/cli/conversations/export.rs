@@ -30,7 +30,7 @@ use crate::formats::json::get_field;
 
 /// A longer conversation waits in a temporary file until it is whole.
 const MEMORY_BYTES_MAX: usize = 64 << 20;
-/// The header that says at which version the exported conversation began. Older nodes do not send it.
+/// The header that says at which version the exported conversation began.
 const FIRST_VERSION: &str = "fastpaca-first-version";
 
 #[derive(Debug, Args)]

@@ -42,7 +42,7 @@ impl Exported {
         let of_queue = format!("{path}/queue");
         for _ in 0..ATTEMPTS {
             let Page { version, messages } = match rescue.get(&of_queue).await {
-                // Older servers lack the route.
+                // The export finds out by itself that its conversation was erased.
                 Err(ClientError::Rejected { status: 404, .. }) => break,
                 response => parse(&response?, &of_queue)?,
             };

@@ -13,9 +13,10 @@ use crate::clock::now_ms;
 use crate::cluster::document::{self, SaveError};
 use crate::cluster::own::record::OwnRecord;
 use crate::cluster::placement::initial_placement;
+use crate::cluster::requirement::SEALING_PROTOCOL;
 use crate::cluster::settings::NodeParts;
 use crate::cluster::state::{ClusterId, ClusterState, META_GROUP, NodeId, NodeRecord, NodeState};
-use crate::peer::{KNOWS_SEALING, PROTOCOLS, Peers};
+use crate::peer::{PROTOCOLS, Peers};
 use crate::raft::Node;
 use crate::shards::Shards;
 
@@ -69,7 +70,7 @@ impl NewCluster {
         let mut state = ClusterState::initial(cluster, records);
         // A new cluster has no release to roll back to, and must seal while a backup is restored into it.
         // A version is rejected if an older node takes part.
-        let _ = state.require(PROTOCOLS.1).or_else(|_| state.require(KNOWS_SEALING));
+        let _ = state.require(PROTOCOLS.1).or_else(|_| state.require(SEALING_PROTOCOL));
         match document::save(&self.shards, None, &state).await {
             Ok(_) => info!(event = "cluster_founded", %cluster, nodes = members.len()),
             Err(SaveError::Conflict) => {}

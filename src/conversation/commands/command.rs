@@ -22,8 +22,8 @@ use crate::record::runs::CompactRange;
 use crate::record::times::NewExpiry;
 use crate::restore::Restore;
 
-/// Every node speaks this version of the peer protocol or a newer one.
-pub const OLDEST_PROTOCOL: u16 = 7;
+/// Every node speaks this version of the peer protocol or a newer one. It is that of release 0.3.0.
+pub const OLDEST_PROTOCOL: u16 = 14;
 /// The peer protocol of all commands, reads and calls that nodes of release 0.3.0 do not know.
 pub const PROTOCOL_15: u16 = 15;
 
@@ -50,13 +50,29 @@ pub enum Rules {
 }
 
 impl Command {
-    /// A command that requires nothing of the conversation, under the rules that all nodes know.
+    /// A command that requires nothing of the conversation, under [`Rules::Protocol7`].
     pub fn new(id: ConversationId, now_ms: u64, action: Action) -> Command {
         Command { id, now_ms, guard: Guard::default(), action, rules: Rules::Protocol7 }
     }
 
+    /// The command for a client's request. It names [`Rules::Current`] only if they can matter, since the
+    /// older formats are shorter.
+    pub fn proposed(id: ConversationId, now_ms: u64, guard: Guard, mut action: Action) -> Command {
+        action.mark_missing_receipts();
+        let mut command = Command { id, now_ms, guard, action, rules: Rules::Protocol7 };
+        if command.depends_on_rules() {
+            command.rules = Rules::Current;
+        }
+        command
+    }
+
+    /// The oldest version of the peer protocol whose nodes read it and apply it alike.
+    pub fn required_protocol(&self) -> u16 {
+        self.action.required_protocol()
+    }
+
     /// Whether the command may have another effect under [`Rules::Current`].
-    pub fn depends_on_rules(&self) -> bool {
+    pub(crate) fn depends_on_rules(&self) -> bool {
         let is_conditional_stop = !self.guard.is_empty() && self.stops_replies();
         match &self.action {
             Action::Write(write) => {

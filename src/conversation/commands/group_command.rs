@@ -32,8 +32,11 @@ impl GroupCommand {
     pub fn required_protocol(&self) -> u16 {
         match self {
             GroupCommand::Command(command, _) => command.required_protocol(),
-            GroupCommand::Trims(trims) if trims.names_system_messages() => 13,
-            _ => OLDEST_PROTOCOL,
+            GroupCommand::Watermarks(_)
+            | GroupCommand::Trims(_)
+            | GroupCommand::Overdue(_)
+            | GroupCommand::ErasuresDone(_)
+            | GroupCommand::Chunks(_) => OLDEST_PROTOCOL,
         }
     }
 

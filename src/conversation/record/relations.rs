@@ -64,10 +64,6 @@ impl RelationKind {
     pub fn named(name: &str) -> Option<RelationKind> {
         RelationKind::ALL.into_iter().find(|kind| kind.name() == name)
     }
-
-    pub(crate) fn needs_protocol_12(self) -> bool {
-        matches!(self, RelationKind::Moved | RelationKind::Removed)
-    }
 }
 
 impl Relation {

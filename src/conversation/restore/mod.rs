@@ -105,24 +105,25 @@ impl Restore {
         })
     }
 
-    /// Whether the piece has queued messages or changes of a queue, which came with protocol 13.
-    pub(crate) fn has_queue(&self) -> bool {
-        let is_new =
-            |version: &RestoredVersion| matches!(version, RestoredVersion::Change(ChangeKind::Queue(_)));
-        !self.queued.is_empty() || self.versions.iter().any(is_new)
-    }
-
-    /// Whether the piece has keys of requests that appended nothing, which came with protocol 7.
-    pub(crate) fn has_keys_of_rewinds(&self) -> bool {
-        self.keys.iter().flat_map(|keys| &keys.keys).any(|(_, record)| record.count == 0)
-    }
-
-    /// Whether the piece has relations or patched metadata, which came with protocol 10.
-    pub(crate) fn has_annotations(&self) -> bool {
-        let is_new = |version: &RestoredVersion| {
-            matches!(version, RestoredVersion::Change(ChangeKind::Related(_) | ChangeKind::Patched { .. }))
+    /// Whether it lacks all that was added to the first release's pieces without a new ordinal.
+    pub(crate) fn fits_format_1(&self) -> bool {
+        let is_added = |version: &RestoredVersion| match version {
+            RestoredVersion::Change(ChangeKind::Created(then) | ChangeKind::Settings(then)) => {
+                then.policy.auto().is_some()
+            }
+            RestoredVersion::Change(
+                ChangeKind::Related(_)
+                | ChangeKind::Patched { .. }
+                | ChangeKind::Overflow { .. }
+                | ChangeKind::Queue(_),
+            ) => true,
+            _ => false,
         };
-        !self.patches.is_empty() || self.versions.iter().any(is_new)
+        let has_keys_of_rewinds = self.keys.iter().flat_map(|keys| &keys.keys).any(|(_, key)| key.count == 0);
+        self.patches.is_empty()
+            && self.checkpoints.is_none()
+            && !has_keys_of_rewinds
+            && !self.versions.iter().any(is_added)
     }
 
     /// Whether the piece has anything that the first release did not know.

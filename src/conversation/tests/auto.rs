@@ -479,18 +479,3 @@ fn pinned_messages_outlast_cuts_summaries_and_trims_until_they_are_rewound_or_re
         assert_eq!(of_pinned(&chat), [], "{policy}");
     }
 }
-
-#[test]
-fn hints_and_the_policy_need_protocol_11() {
-    let billed = NewMessage { hints: Hints { billed_tokens: 9, ..Hints::NONE }, ..text(1) };
-    let policy = Some(Policy::parse_new(AUTO.into()).unwrap());
-    let actions =
-        [append(vec![billed]), append(vec![pinned(text(1))]), Action::Put(Put { policy, ..Put::default() })];
-    for (mut action, (asks, without_hints)) in actions.into_iter().zip([(false, 7), (true, 7), (true, 11)]) {
-        let required =
-            |action: &Action| Harness::new().command(Guard::default(), action.clone()).required_protocol();
-        assert_eq!((required(&action), action.asks_for_protocol_11()), (11, asks));
-        action.drop_hints();
-        assert_eq!(required(&action), without_hints);
-    }
-}

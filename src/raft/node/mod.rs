@@ -98,11 +98,6 @@ pub struct Node {
 }
 
 impl Node {
-    /// Lets copies share their bodies in snapshots, once every node can install those.
-    pub fn send_bodies_once(&self) {
-        self.shared.sends_bodies_once.store(true, std::sync::atomic::Ordering::Relaxed);
-    }
-
     /// Lets this node seal idle conversations, once it can no longer be rolled back to a release without
     /// that.
     pub fn allow_sealing(&self) {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use crate::clock::now_ms;
 use crate::conversation::Conversation;
-use crate::peer::KNOWS_INVENTORY;
 use crate::shards::blocking::run_blocking;
 use crate::shards::reads::read::none;
 use crate::shards::routing::placement::any_id_in;
@@ -19,7 +18,6 @@ const PAGE: usize = 512;
 impl Shards {
     /// A page of a group's conversations, with every change that was acknowledged before.
     pub async fn inventory(&self, group: u16, after: Option<String>) -> Result<InventoryPage, ReadError> {
-        self.check_known(KNOWS_INVENTORY)?;
         let Some(any) = any_id_in(group) else { return Ok(InventoryPage::default()) };
         match self.ask(&any, ReadOptions::default(), ReadRequest::Inventory { after }).await? {
             Some(ReadResponse::Inventory(page)) => Ok(page),

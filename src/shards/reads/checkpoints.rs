@@ -2,7 +2,6 @@
 
 use super::read::none;
 use crate::conversation::{CheckpointsPage, CheckpointsQuery, ConversationId};
-use crate::peer::KNOWS_CHECKPOINTS;
 use crate::shards::bodies::BodyReader;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{ReadError, ReadOptions, Shards};
@@ -17,7 +16,6 @@ impl Shards {
         id: &ConversationId,
         query: CheckpointsQuery,
     ) -> Result<Option<CheckpointsPage>, ReadError> {
-        self.check_known(KNOWS_CHECKPOINTS)?;
         match self.ask(id, ReadOptions::default(), ReadRequest::Checkpoints(query)).await? {
             Some(ReadResponse::Checkpoints(page)) => Ok(Some(page)),
             other => none(other),

@@ -4,11 +4,9 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use crate::conversation::{Due, Fork, ForkSource, HistoryError, SourceRef};
-use crate::peer::KNOWS_TREES;
 use crate::shards::bodies::BodyReader;
 use crate::shards::bodies::source::Sources;
 use crate::shards::history::restore_pieces::new_message;
-use crate::shards::protocol::is_older;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{ReadError, ReadOptions, Shards, StoredMessage, Unavailable};
 
@@ -60,17 +58,6 @@ pub(super) async fn bodies_from_source(
     })?;
     let Some(locations) = planned.transpose()? else { return Ok(None) };
     bodies.read(seqs.iter().copied().zip(locations)).await.map(Some)
-}
-
-impl Shards {
-    /// Drops the versions of a fork while the cluster has a node that cannot read them. So forks keep
-    /// working during an upgrade.
-    pub(in crate::shards) async fn fit_to_cluster(&self, fork: &mut Fork) -> Result<(), Unavailable> {
-        if fork.has_lineage() && is_older(self.require_protocol(KNOWS_TREES).await)? {
-            fork.drop_versions();
-        }
-        Ok(())
-    }
 }
 
 impl Sources for Shards {

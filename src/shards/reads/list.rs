@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 
 use super::newest;
 use crate::conversation::{ConversationId, Description, field_texts};
-use crate::peer::{KNOWS_CREATION_ORDER, KNOWS_QUEUES};
 use crate::shards::blocking::run_blocking;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::Deadline;
@@ -44,15 +43,6 @@ struct Parts {
 impl Shards {
     /// Returns the conversations after the cursor that match the query, in the order that it names.
     pub async fn list(&self, query: ListQuery) -> Result<ListPage, ReadError> {
-        if !query.not_metadata.is_empty() {
-            self.check_knows_trees()?;
-        }
-        if query.order == ListOrder::Created {
-            self.check_known(KNOWS_CREATION_ORDER)?;
-        }
-        if query.queue.is_some() {
-            self.check_known(KNOWS_QUEUES)?;
-        }
         Ok(merge(self.shares((0..GROUPS).collect(), &query).await?, &query))
     }
 

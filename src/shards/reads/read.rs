@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use crate::conversation::{ConversationId, Description, Due, EventId, Fingerprint};
-use crate::peer::{KNOWS_RECEIPTS, KNOWS_SYNC};
 use crate::shards::WindowRead;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
@@ -21,7 +20,7 @@ use crate::shards::types::reads::MIN_VERSION_WAIT;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{
     ChangePage, Consistency, Cursor, DigestPage, EventPage, EventsQuery, Excerpt, FoundEvent, ReadError,
-    ReadOptions, Selection, Shards, Unavailable, Usage, Window,
+    ReadOptions, Shards, Unavailable, Usage, Window,
 };
 use crate::store::GroupStore;
 
@@ -69,7 +68,6 @@ impl Shards {
         at_version: u64,
         options: ReadOptions,
     ) -> Result<Option<Fingerprint>, ReadError> {
-        self.check_known(KNOWS_RECEIPTS)?;
         match self.ask(id, options, ReadRequest::Fingerprint { at_version }).await? {
             Some(ReadResponse::Fingerprint(fingerprint)) => Ok(Some(fingerprint)),
             other => none(other),
@@ -125,12 +123,6 @@ impl Shards {
         query: EventsQuery,
         options: ReadOptions,
     ) -> Result<Option<EventPage>, ReadError> {
-        if query.needs_protocol_10() {
-            self.check_knows_trees()?;
-        }
-        if query.selection == Some(Selection::AllVersions) {
-            self.check_known(KNOWS_RECEIPTS)?;
-        }
         let searcher = query.search.as_ref().map(|search| search.searcher);
         let request = ReadRequest::Events(query);
         let response = match searcher {
@@ -285,9 +277,6 @@ impl Shards {
                     }
                 }
                 None => {
-                    if matches!(request, ReadRequest::Compared(_)) {
-                        self.check_protocol(KNOWS_SYNC)?;
-                    }
                     // A host gets a part of the time, so that others can be asked. The leader gets all of it:
                     // no replica can be ahead of it.
                     let others_may_be_ahead = options.min_version.is_some() && !linearizable;

@@ -94,11 +94,7 @@ impl Shards {
                 found.transpose()?.flatten().map(ReadResponse::Fingerprint)
             }
             ReadRequest::Fork { at_seq } => {
-                let mut fork = fork(bodies().within(memory), at_seq, self.fork_bytes_max()).await?;
-                if let Some(fork) = &mut fork {
-                    self.fit_to_cluster(fork).await?;
-                }
-                fork.map(ReadResponse::Fork)
+                fork(bodies().within(memory), at_seq, self.fork_bytes_max()).await?.map(ReadResponse::Fork)
             }
             ReadRequest::Bodies(ref seqs) => {
                 bodies_from_source(bodies().within(memory), seqs).await?.map(ReadResponse::Bodies)

@@ -16,7 +16,6 @@ use super::wire::{
 };
 use crate::conversation::{ConversationId, GroupCommand};
 use crate::guarded_bytes::hold;
-use crate::peer::PROTOCOLS;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
 use crate::shards::routing::freshness::await_version;
@@ -120,14 +119,7 @@ impl Shards {
         command: Bytes,
     ) -> Result<WriteOutcome, String> {
         let entry = self.admit(&command).map_err(|error| error.to_string())?;
-        let protocol = entry.required_protocol();
         check(group, entry)?;
-        // An older node forwards forks that it cannot read itself.
-        if protocol > PROTOCOLS.0
-            && let Err(why) = Box::pin(self.require_protocol(protocol)).await
-        {
-            return Ok(WriteOutcome::NotApplied(why));
-        }
         let deadline = Deadline::after(self.0.request_timeout);
         let _permit = match self.0.served.acquire_write(command.len(), self.0.request_timeout).await {
             Ok(permit) => permit,

@@ -3,9 +3,7 @@
 use super::ReplyError;
 use crate::conversation::{ConversationId, QueuePage, QueueRejection, Rejection, ReplyId};
 use crate::formats::json::get_field;
-use crate::peer::KNOWS_QUEUES;
 use crate::shards::bodies::BodyReader;
-use crate::shards::protocol::is_older;
 use crate::shards::reads::read::none;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{Consistency, EventsQuery, ReadError, ReadOptions, Shards};
@@ -20,11 +18,6 @@ impl Shards {
         id: &ConversationId,
         options: ReadOptions,
     ) -> Result<Option<QueuePage>, ReadError> {
-        // Nothing can be queued while an older node is a member, and pages must go on loading.
-        if is_older(self.check_protocol(KNOWS_QUEUES))? {
-            let described = self.describe(id, options).await?;
-            return Ok(described.map(|it| QueuePage { version: it.version, ..QueuePage::default() }));
-        }
         match self.ask(id, options, ReadRequest::Queue).await? {
             Some(ReadResponse::Queue(page)) => Ok(Some(page)),
             other => none(other),

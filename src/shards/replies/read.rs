@@ -5,9 +5,7 @@
 use bytes::Bytes;
 
 use crate::conversation::{ConversationId, RepliesPage, RepliesQuery, ReplyId, ReplyInfo};
-use crate::peer::KNOWS_REPORTS;
 use crate::shards::bodies::BodyReader;
-use crate::shards::protocol::is_older;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{Consistency, ReadError, ReadOptions, Shards, Watcher};
 use crate::store::Topic;
@@ -63,9 +61,6 @@ impl Shards {
         id: &ConversationId,
         options: ReadOptions,
     ) -> Result<Option<(ReplyInfo, Bytes)>, ReadError> {
-        if is_older(self.check_protocol(KNOWS_REPORTS))? {
-            return Ok(None);
-        }
         let page = self.ask_replies(id, RepliesQuery::Last, options).await?;
         Ok(page.and_then(|mut page| page.replies.pop().zip(page.chunks.pop())))
     }

@@ -6,9 +6,8 @@ use super::ReplyError;
 use crate::clock::now_ms;
 use crate::conversation::{
     Action, BeginReply, CHUNK_PAGE_BYTES, ChangeReply, ChunkWrite, Chunks, Command, ConversationId, EndReply,
-    Guard, IfReplying, Outcome, ReplyId, ReplyInfo, ReplyStep, Rules,
+    Guard, IfReplying, Outcome, ReplyId, ReplyInfo, ReplyStep,
 };
-use crate::peer::{KNOWS_AUTO, KNOWS_TREES};
 use crate::shards::routing::placement::group_of;
 use crate::shards::{ReadError, Shards, WriteError};
 
@@ -29,7 +28,7 @@ impl Shards {
         mut guard: Guard,
         begin: BeginReply,
     ) -> Result<Begun, ReplyError> {
-        if guard.if_replying == IfReplying::Proceed && self.require_protocol(KNOWS_TREES).await.is_ok() {
+        if guard.if_replying == IfReplying::Proceed {
             guard.if_replying = IfReplying::Beside;
         }
         Ok(match replied(self.propose_if(id, guard, Action::BeginReply(Box::new(begin))).await?)? {
@@ -102,23 +101,10 @@ impl Shards {
     async fn change_reply(
         &self,
         id: &ConversationId,
-        mut change: ChangeReply,
+        change: ChangeReply,
     ) -> Result<(ReplyInfo, bool), ReplyError> {
-        if let ReplyStep::End(EndReply { note, .. }) | ReplyStep::Finish { report: note, .. } =
-            &mut change.step
-            && note.is_some()
-            && !matches!(self.rules().await, Ok(Rules::Current))
-        {
-            // The reply must end, even if some node could not read why.
-            *note = None;
-        }
-        let mut action = Action::ChangeReply(Box::new(change));
-        self.fit_hints(&mut action).await;
-        if action.asks_for_protocol_11() && self.require_protocol(KNOWS_AUTO).await.is_err() {
-            // It must also end if some node could not pin its messages.
-            action.drop_hints();
-        }
-        let command = Command::new(id.clone(), now_ms(), action).encode();
+        let action = Action::ChangeReply(Box::new(change));
+        let command = Command::proposed(id.clone(), now_ms(), Guard::default(), action).encode();
         replied(self.replicate(group_of(id), command).await?)
     }
 

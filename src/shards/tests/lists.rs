@@ -7,7 +7,6 @@ use tokio::time::sleep;
 use super::fake::{CallFault, Cluster, FRESH, id};
 use crate::conversation::{Action, Put, field_texts};
 use crate::formats::view::View;
-use crate::peer::KNOWS_TREES;
 use crate::shards::remote::transport::Method;
 use crate::shards::{Consistency, ListOrder, ListQuery, ReadError, Search, SearchQuery, Shards, Unavailable};
 
@@ -188,7 +187,6 @@ async fn a_search_ends_its_page_when_the_time_is_up_but_always_makes_progress() 
         cluster.create(&id(name)).await;
     }
     let shards = cluster.node(1);
-    shards.protocol_is_required(KNOWS_TREES);
     let search = Search { text: "word".into(), view: View::All, in_all: false, found: None, searcher: 7 };
     let list = ListQuery { limit: 10, ..ListQuery::default() };
     let query = SearchQuery { list, search, selection: None, metadata_keys: None, resume: None };

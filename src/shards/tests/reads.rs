@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::fake::{CallFault, Cluster, FRESH, LOCAL, id, say};
 use crate::conversation::{Action, EventId, MAX_METADATA_BYTES, Put, Status, WindowQuery, Write};
-use crate::peer::KNOWS_REPORTS;
 use crate::shards::remote::transport::Method;
 use crate::shards::remote::wire::ReadCall;
 use crate::shards::routing::placement::{Placement, group_of};
@@ -39,7 +38,6 @@ async fn every_node_finds_an_event_by_its_id() {
     let id = id("chat");
     cluster.create(&id).await;
     cluster.ready(2).await;
-    cluster.node(1).protocol_is_required(KNOWS_REPORTS);
     let Action::Append { messages, .. } = say("hello") else { unreachable!("a message is appended") };
     let write = Write { messages, event_ids: vec![Some(EventId::new("m1", 7))], ..Write::default() };
     cluster.node(1).propose(&id, Action::Write(Box::new(write))).await.unwrap();

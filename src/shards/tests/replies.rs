@@ -12,7 +12,6 @@ use crate::conversation::{
     Action, BeginReply, ConversationId, Guard, IfReplying, NewMessage, Outcome, Rejection, ReplyId,
     ReplyInfo, ReplyStatus, ReplyStep, RoleKind, Write,
 };
-use crate::peer::KNOWS_REPORTS;
 use crate::shards::{Assembler, Begun, ClosedReply, Finished, ReplyNews, Shards};
 
 /// Makes one message that has a token for each chunk.
@@ -43,7 +42,6 @@ async fn start() -> (Cluster, ConversationId) {
     let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
     let id = id("chat");
     for node in 1..=4 {
-        cluster.node(node).protocol_is_required(KNOWS_REPORTS);
         cluster.node(node).set_assembler(Arc::new(Counting));
     }
     let followers = [2, 3].map(|node| cluster.replica(node, &id));

@@ -261,11 +261,6 @@ impl EventsQuery {
         let from_seq = Some(i64::try_from(seq).unwrap_or(i64::MAX));
         EventsQuery { from_seq, to_seq: Some(seq), limit: 1, limit_bytes: u64::MAX, ..EventsQuery::default() }
     }
-
-    /// Whether a host up to protocol 9 would ignore a part of it.
-    pub(in crate::shards) fn needs_protocol_10(&self) -> bool {
-        self.selection.is_some() || self.with_versions || self.search.is_some()
-    }
 }
 
 /// A part of the log.

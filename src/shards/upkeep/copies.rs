@@ -253,9 +253,6 @@ impl Shards {
             limit_bytes: BODIES_BYTES,
         };
         let bodies = BodyReader::new(&store, id, &self.0.archive, self);
-        // Without copies, the cluster need not be asked.
-        let has_copies = store.read_also_hidden(id, |c, _| c.has_relations())? == Some(true);
-        let shares_bodies = has_copies && self.knows_copies()?;
         // Looked up at the same moment. So each of these bodies is the one that the fork expects.
         let planned = store.read_also_hidden(id, |c, history| {
             let erased = c.next_erased(id, history, erased_after, source.at_seq)?;
@@ -265,7 +262,7 @@ impl Shards {
             };
             let events = plan_events(c, id, history, &range)?;
             let mut shared = HashSet::new();
-            if shares_bodies && erased.is_none() {
+            if c.has_relations() && erased.is_none() {
                 for event in &events {
                     shared.extend(c.has_newer_copy(id, history, event, source.at_seq)?.then_some(event.seq));
                 }

@@ -8,7 +8,6 @@
 //! is no longer there. [`super::install`] imports the blocks.
 
 use std::collections::HashSet;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -106,8 +105,7 @@ impl GroupStore {
         // before this state: those of earlier generations, and of conversations that would have come before.
         told.follow(self, emit)?;
         let generation = state.first_version();
-        let sent = &mut (state.has_relations() && self.shared.sends_bodies_once.load(Ordering::Relaxed))
-            .then(HashSet::new);
+        let sent = &mut state.has_relations().then(HashSet::new);
         for first_seq in state.event_runs() {
             let run = self.run_in_generation::<EventRun>(id, generation, first_seq)?;
             let Some(run) = run else { return Ok(()) };

@@ -1,7 +1,6 @@
 //! Incremental backups, and the chains that they form.
 
 use fastpaca::conversation::ConversationId;
-use fastpaca::peer::{KNOWS_INVENTORY, PROTOCOLS};
 use fastpaca::shards::placement::group_of;
 use futures_util::{StreamExt, stream};
 use support::process::Node;
@@ -238,44 +237,4 @@ async fn what_is_erased_during_the_last_link_is_not_restored_from_an_earlier_one
     assert!(succeeds(restore(&new, &a).arg(&b)).ends_with("left out as erased: 1\n"));
     assert_eq!(Client::of(&new).get("/v1/conversations/anna").await.status, 404);
     assert_eq!(Client::of(&new).log("bert").await[0]["erased"], true);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn incremental_backups_wait_until_all_nodes_are_upgraded() {
-    let Some(mut cluster) = Cluster::prepare(Shape::of(3), 0) else { return };
-    let dir = test_dir();
-    let [a, b, c] = ["a", "b", "c"].map(|name| dir.path().join(name));
-    let speak = |cluster: &mut Cluster, newest: u16| {
-        cluster.set(2, "TEST_FASTPACA_PROTOCOLS", &format!("{}-{newest}", PROTOCOLS.0));
-    };
-    let restart = async |cluster: &mut Cluster, newest: u16, status: u16| {
-        cluster.terminate(2);
-        speak(cluster, newest);
-        cluster.spawn(2);
-        cluster.wait_ready();
-        let client = cluster.client(0);
-        let asked =
-            client.ask_until(Method::GET, "/internal/inventory?group=0", None, |it| it.status == status);
-        asked.await.expect(status);
-    };
-    // A cluster that begins without an older node is final from its start.
-    speak(&mut cluster, KNOWS_INVENTORY - 1);
-    cluster.start_all();
-    cluster.wait_ready();
-    restart(&mut cluster, PROTOCOLS.1, 200).await;
-    let url = format!("http://{}", cluster.addresses().all()[0]);
-    let take = |path: &Path| {
-        let mut command = command(&["backup", "--url", &url]);
-        command.arg(path);
-        command
-    };
-    succeeds(&mut take(&a));
-    succeeds(take(&b).arg("--since").arg(&a));
-
-    // Neither of them has made the upgrade final.
-    restart(&mut cluster, KNOWS_INVENTORY - 1, 400).await;
-    assert!(fails(take(&c).arg("--since").arg(&b), 1).contains("node-3 speaks protocol 13"));
-    succeeds(&mut take(&c));
-    let said = fails(take(&dir.path().join("d")).arg("--since").arg(&c), 1);
-    assert!(said.contains("c: no backup can follow it, because an older version"), "{said}");
 }

@@ -310,9 +310,7 @@ impl<'a> Begun<'a> {
         };
         let response = response.map_err(|error| error.about(&id))?;
         let Conversation { version, last_seq, token_budget, created_at, .. } = parse(&response, &path)?;
-        // Nodes of version 0.1.0 ignore dates. So does a cluster that still has some.
-        let keeps_dates = written(settings.created_at).is_none_or(|asked| format!("{created_at:?}") <= asked);
-        let updated_at = written(settings.updated_at).filter(|_| keeps_dates && !is_deleted);
+        let updated_at = written(settings.updated_at).filter(|_| !is_deleted);
         let updated_at = updated_at.map(|at| format!(r#""updated_at":{at}"#));
         let times = updated_at.into_iter().chain(settings.expiry()).filter(|_| !is_newer_here).collect();
         if is_newer_here && settings.expiry().is_some() {

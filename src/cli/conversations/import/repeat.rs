@@ -12,9 +12,6 @@ use crate::cli::conversations::edits::{Edit, Edits, Kind};
 use crate::cli::responses::parse;
 use crate::conversation::RewoundSet;
 
-/// In the message of the error that a command gets while older nodes are members.
-const OLDER_NODE: &str = " speaks protocol ";
-
 /// The conversation in which edits are repeated.
 pub(super) struct Target<'a> {
     client: &'a Client,
@@ -113,19 +110,12 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    /// Has the server append the copies that an edit is about. `false` if it cannot, as older nodes cannot.
+    /// Has the server append the copies that an edit is about. `false` if it rejects them.
     pub(super) async fn append_copies(&mut self, edit: &Edit) -> Result<bool, ClientError> {
         let body =
             Bytes::from(format!(r#"{{{},"append":true,"if_version":{}}}"#, relation(edit), self.version));
         let path = format!("{}/edits", self.path);
-        let response = match self.client.exchange(Method::POST, &path, body.clone()).await {
-            Err(ClientError::Rejected { said, .. }) if said.contains(OLDER_NODE) => return Ok(false),
-            Err(error) if self.client.may_pass(&error) => {
-                self.client.patiently(Method::POST, &path, body).await
-            }
-            response => response,
-        };
-        match response {
+        match self.client.patiently(Method::POST, &path, body).await {
             Err(ClientError::Rejected { status: 400, .. }) => return Ok(false),
             response => self.version = parse::<Changed>(&response?, &path)?.version,
         }

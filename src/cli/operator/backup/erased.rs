@@ -168,7 +168,7 @@ fn read(path: &Path) -> Result<Vec<Erasure>, String> {
 
 async fn queued_numbers(client: &Client, path: &str) -> Result<Vec<u64>, ClientError> {
     let queue: Value = match client.read(&format!("{path}/queue")).await {
-        // An older server has no queues.
+        // It was erased meanwhile.
         Err(ClientError::Rejected { status: 404, .. }) => return Ok(Vec::new()),
         queue => queue?,
     };

@@ -22,7 +22,7 @@ use crate::cli::listing::{Amount, Listing};
 use crate::cli::missing::Missing;
 use crate::cli::quorum::STATUS_PATH;
 use crate::cli::rescue::Rescue;
-use crate::cli::{Failed, progress, remark, show};
+use crate::cli::{Failed, progress, show};
 use crate::files;
 use crate::shards::{Cursor, Excerpt};
 
@@ -46,22 +46,8 @@ pub(super) async fn run(
         return Err(format!("{} would be overwritten: rename it first", partial.display()).into());
     }
     let previous = since.map(|previous| follow(previous, &mut header)).transpose()?;
-    let (inventory, changed) = match Inventory::take(&rescue, previous).await {
-        Ok((inventory, changed)) => {
-            header.inventory = Some(inventory.0.len());
-            (inventory, changed)
-        }
-        // The node or another one is of an older version.
-        Err(ClientError::Rejected { status: status @ (400 | 404), said, .. }) => {
-            let why = if status == 404 { "the node is of an older version: upgrade it" } else { &said };
-            if since.is_some() {
-                return Err(format!("no incremental backup can be taken: {why}").into());
-            }
-            remark(&format!("note: no incremental backup can follow this one: {why}"));
-            Default::default()
-        }
-        Err(error) => return Err(error.into()),
-    };
+    let (inventory, changed) = Inventory::take(&rescue, previous).await?;
+    header.inventory = Some(inventory.0.len());
     let unchanged = inventory.0.len() - changed.len();
     let backup = Backup::open(&rescue, partial, &header, inventory, None)?;
     let resumed = backup.walk.sum().versions > 0;

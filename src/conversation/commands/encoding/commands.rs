@@ -13,18 +13,18 @@ use bytes::Bytes;
 use crate::ConversationId;
 use crate::codec::{CodecError, Reader, Writer, read_list, read_some, write_list, write_some};
 use crate::commands::checkpoints::{WriteCheckpoints, read_entries, write_entries};
-use crate::commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, Put, Rules};
+use crate::commands::command::{Action, Command, Idempotency, Put, Rules};
 use crate::commands::edit::EditEvent;
 use crate::commands::guard::Guard;
 use crate::commands::patch_event::PatchEvent;
 use crate::commands::queue::TakeQueued;
-use crate::commands::replies::turns::IfReplying;
 use crate::commands::replies::{BeginReply, ChangeReply};
 use crate::commands::switch::Switch;
 use crate::commands::write::Write;
 use crate::commands::{rewind, times};
 use crate::fork::{Fill, FillPart, Fork};
 use crate::messages::codec::{FrameLocation, read_messages, read_one_message, write_messages};
+use crate::messages::hints::Hints;
 use crate::messages::message::{Location, NewMessage};
 use crate::policy::{read_policy, read_ratio, write_policy};
 use crate::record::annotations::Patches;
@@ -137,26 +137,19 @@ impl Action {
         }
     }
 
-    /// The oldest version of the peer protocol whose nodes read it and carry it out alike.
-    fn required_protocol(&self) -> u16 {
-        match self {
-            action if action.needs_protocol_13() => 13,
-            action if action.needs_protocol_12() => 12,
-            action if action.needs_protocol_11() => 11,
-            Action::Fork(fork) if fork.has_lineage() => 10,
-            Action::Restore(restore) if restore.has_annotations() => 10,
-            Action::Switch(_) | Action::Relate(_) | Action::PatchEvent(_) => 10,
-            Action::ChangeReply(change) if change.note().is_some() => 8,
-            _ => OLDEST_PROTOCOL,
-        }
-    }
-
+    /// Whether the first release could read it.
     fn fits_format_1(&self) -> bool {
-        match self {
-            Action::Compact { replacement, .. } if replacement.is_empty() => false,
-            Action::Restore(restore) if restore.has_keys_of_rewinds() => false,
-            _ => self.ordinal() <= LAST_OF_FORMAT_1 && self.required_protocol() == OLDEST_PROTOCOL,
-        }
+        let lacks_hints = |message: &NewMessage| message.hints == Hints::NONE;
+        let is_known = match self {
+            Action::Put(put) => put.policy.as_ref().is_none_or(|policy| policy.auto().is_none()),
+            Action::Append { messages, .. } => messages.iter().all(lacks_hints),
+            Action::Compact { replacement, .. } => {
+                !replacement.is_empty() && replacement.iter().all(lacks_hints)
+            }
+            Action::Restore(piece) => piece.fits_format_1() && piece.messages().all(lacks_hints),
+            _ => true,
+        };
+        is_known && self.ordinal() <= LAST_OF_FORMAT_1
     }
 
     /// Writes everything but the ordinal.
@@ -335,16 +328,6 @@ impl Action {
 }
 
 impl Command {
-    /// See [`GroupCommand::required_protocol`](crate::GroupCommand::required_protocol).
-    pub fn required_protocol(&self) -> u16 {
-        let of_conditions = match self.rules {
-            _ if self.guard.if_replying == IfReplying::Beside => 10,
-            Rules::Current => 8,
-            Rules::Protocol7 => OLDEST_PROTOCOL,
-        };
-        self.action.required_protocol().max(of_conditions)
-    }
-
     /// Encodes the command for the log. Copies each body once and computes its checksum.
     pub fn encode(&self) -> Bytes {
         let is_plain = self.guard.is_empty() && self.id.is_plain() && self.action.fits_format_1();

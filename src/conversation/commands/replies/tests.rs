@@ -615,10 +615,7 @@ fn encodings_have_not_changed() {
         std::fs::write(path, &found).unwrap();
     }
     assert_eq!(found, std::fs::read_to_string(path).unwrap());
-    for (encodings, protocols) in both.iter().zip([[7, 7, 7, 7], [8, 7, 8, 8]]) {
-        let decode =
-            |at: usize| GroupCommand::decode(encodings[at].clone(), FrameLocation::default()).unwrap();
-        assert_eq!([0, 1, 2, 3].map(|at| decode(at).required_protocol()), protocols);
+    for encodings in &both {
         assert_eq!([0, 1, 2, 3].map(|at| Command::begins_reply(&encodings[at])), [true, false, false, false]);
     }
 }

@@ -20,8 +20,8 @@ pub enum IfReplying {
     Stop = 1,
     /// Counts as `Reject` for rewinds.
     Proceed = 2,
-    /// As `Proceed`, for a reply that becomes a version of the others. Proposers choose it once all nodes
-    /// know it.
+    /// As `Proceed`, for a reply that becomes a version of the others. Proposers choose it for
+    /// every reply that proceeds.
     Beside = 3,
 }
 

@@ -144,13 +144,6 @@ fn commands_that_rewind() -> Vec<(&'static str, Command)> {
     ]
 }
 
-#[test]
-fn commands_that_rewind_need_protocol_7() {
-    for (name, command) in commands_that_rewind() {
-        assert_eq!(command.required_protocol(), 7, "{name}");
-    }
-}
-
 fn commands_of_trees() -> Vec<(&'static str, Command)> {
     let patch = Bytes::from_static(br#"{"a":null}"#);
     let patches: Patches = [(2, patch.clone())].into_iter().collect();
@@ -184,14 +177,6 @@ fn commands_of_trees() -> Vec<(&'static str, Command)> {
     ]
 }
 
-#[test]
-fn commands_of_trees_need_protocol_10() {
-    for (name, command) in commands_of_trees() {
-        assert_eq!(command.required_protocol(), 10, "{name}");
-        assert_eq!(Command { rules: Rules::Current, ..command }.required_protocol(), 10, "{name}");
-    }
-}
-
 fn commands_of_requests() -> Vec<(&'static str, Command)> {
     let receipt = Some(Receipt { prefix: 0x0c1e_09aa, tokens: 840, messages: Receipt::count(300) });
     let reply = NewMessage { hints: Hints { billed_tokens: 900, receipt, ..Hints::NONE }, ..text(1) };
@@ -201,13 +186,6 @@ fn commands_of_requests() -> Vec<(&'static str, Command)> {
         ("overflow", command(Action::Overflow { max_tokens: 300 })),
         ("restore_with_overflow", command(Action::Restore(Restore { versions, ..restored() }))),
     ]
-}
-
-#[test]
-fn receipts_and_overflows_need_protocol_12() {
-    for (name, command) in commands_of_requests() {
-        assert_eq!(command.required_protocol(), 12, "{name}");
-    }
 }
 
 fn checkpoint_entries() -> Vec<CheckpointEntry> {
@@ -227,10 +205,7 @@ fn commands_of_checkpoints() -> Vec<(&'static str, Command)> {
 }
 
 #[test]
-fn checkpoints_need_protocol_13() {
-    for (name, command) in commands_of_checkpoints() {
-        assert_eq!(command.required_protocol(), 13, "{name}");
-    }
+fn outcomes_of_checkpoints_keep_their_encoding() {
     let rejected = [Rejection::StaleCheckpoints, Rejection::TooManyCheckpoints].map(Outcome::Rejected);
     let written = Outcome::Checkpointed(CheckpointCursor { epoch: 5, number: 300 });
     for (outcome, bytes) in
@@ -272,13 +247,6 @@ fn commands_of_queues() -> Vec<(&'static str, Command)> {
     ]
 }
 
-#[test]
-fn commands_of_queues_need_protocol_13() {
-    for (name, command) in commands_of_queues() {
-        assert_eq!(command.required_protocol(), 13, "{name}");
-    }
-}
-
 fn commands_with_copies() -> Vec<(&'static str, Command)> {
     let trimmed = [(2, tool_message().body)].into();
     let from_bodies = FromBodies { call_ids: [((2, 1), 7)].into(), trimmed, read_version: 305 };
@@ -300,22 +268,10 @@ fn commands_with_copies() -> Vec<(&'static str, Command)> {
     ]
 }
 
-#[test]
-fn commands_with_copies_need_protocol_12() {
-    for (name, command) in commands_with_copies() {
-        assert_eq!(command.required_protocol(), 12, "{name}");
-    }
-}
-
 fn write_with_declared_copies() -> (&'static str, Command) {
     let mut copies = Copies { declared: Some(RelationKind::Moved), ..Copies::default() };
     copies.push(0, 300);
     ("write_with_declared_copies", command(Action::Write(Box::new(Write { copies, ..Write::default() }))))
-}
-
-#[test]
-fn declared_copies_need_protocol_13() {
-    assert_eq!(write_with_declared_copies().1.required_protocol(), 13);
 }
 
 fn commands_that_edit() -> Vec<(&'static str, Command)> {
@@ -332,13 +288,6 @@ fn commands_that_edit() -> Vec<(&'static str, Command)> {
         ("relate_edited", command(Action::Relate(edited))),
         ("restore_edited", command(Action::Restore(Restore { versions, ..restored() }))),
     ]
-}
-
-#[test]
-fn commands_that_edit_need_protocol_13() {
-    for (name, command) in commands_that_edit() {
-        assert_eq!(command.required_protocol(), 13, "{name}");
-    }
 }
 
 pub(super) fn all_commands() -> Vec<(&'static str, Command)> {

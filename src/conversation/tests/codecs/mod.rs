@@ -203,15 +203,10 @@ fn changes_of_generation() -> ChangeRun {
 #[test]
 fn only_what_needs_it_is_written_in_a_new_format() {
     for (name, command) in commands() {
-        let encoded = command.encode();
-        assert_eq!((encoded[0], command.required_protocol()), (1, 7), "{name}");
+        assert_eq!(command.encode()[0], 1, "{name}");
     }
     for (name, command) in commands_of_generations() {
-        let encoded = command.encode();
-        assert_eq!((encoded[0], command.required_protocol()), (2, 7), "{name}");
-    }
-    for (name, command) in commands_of_protocol_6().into_iter().chain(commands_that_summarise()) {
-        assert_eq!(command.required_protocol(), 7, "{name}");
+        assert_eq!(command.encode()[0], 2, "{name}");
     }
     let any_id = Command { id: ConversationId::parse("users/7").unwrap(), ..command(Action::Tombstone) };
     assert_eq!(any_id.encode()[0], 2);

@@ -271,7 +271,6 @@ async fn copies_share_their_bodies_after_a_wipe_and_on_another_node() {
     source.wipe().await.unwrap();
     assert_eq!(events_and_bodies(&source), (1801, 601));
 
-    source.send_bodies_once();
     source.checkpoint().await;
     let snapshot = group_of(&source, 0).raft.get_snapshot().await.unwrap().unwrap();
     let group = group_of(&target, 0);
