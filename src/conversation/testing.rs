@@ -128,7 +128,9 @@ impl Harness {
         let encoded = command.encode();
         let (decoded, locations) = Command::decode(encoded.clone(), base).unwrap();
         assert_eq!(decoded, command);
-        for (expected, location) in bodies_of(&decoded).into_iter().zip(&locations) {
+        let bodies = bodies_of(&decoded);
+        assert_eq!(bodies.len(), locations.len(), "a body for every location");
+        for (expected, location) in bodies.iter().zip(&locations) {
             let start = (location.offset - base.offset) as usize;
             let body = &encoded[start..start + location.len as usize];
             assert_eq!((body, location.crc), (&**expected, crc32c::crc32c(body)));
@@ -227,36 +229,21 @@ impl Harness {
     }
 }
 
-/// The message bodies in a command, in order.
-pub(super) fn bodies_of(command: &Command) -> Vec<&Bytes> {
-    fn body(message: &NewMessage) -> &Bytes {
-        &message.body
-    }
-    match &command.action {
-        Action::Append { messages, .. } => messages.iter().map(body).collect(),
-        Action::Compact { replacement, .. } | Action::Summarise { replacement, .. } => {
-            replacement.iter().map(body).collect()
-        }
-        Action::Restore(restore) => {
-            let checkpoints = restore.checkpoints.iter().flat_map(|page| &page.entries);
-            restore.messages().map(body).chain(checkpoints.map(|entry| &entry.data)).collect()
-        }
-        Action::WriteCheckpoints(change) => change.add.iter().map(|entry| &entry.data).collect(),
-        Action::Write(write) => {
-            write.messages.iter().map(body).chain(write.copies.from_bodies.trimmed.values()).collect()
-        }
-        Action::Switch(switch) => switch.from_bodies.trimmed.values().collect(),
-        Action::Edit(edit) => {
-            [&edit.message.body].into_iter().chain(edit.from_bodies.trimmed.values()).collect()
-        }
-        Action::Redact { stand_in, .. } => vec![&stand_in.body],
-        Action::Fork(fork) => fork.bodies.iter().collect(),
-        Action::Fill(Fill { part: FillPart::Bodies { bodies, .. }, .. }) => bodies.iter().collect(),
-        Action::Fill(Fill { part: FillPart::Erased { stand_in, .. }, .. }) => vec![&stand_in.body],
-        Action::ChangeReply(change) => {
-            change.events().iter().flat_map(|write| &write.messages).map(body).collect()
-        }
-        _ => Vec::new(),
+/// The bodies in a command, in order.
+pub(super) fn bodies_of(command: &Command) -> Vec<Bytes> {
+    let mut bodies = Vec::new();
+    command.action.visit_bodies(|body| bodies.push(body.clone()));
+    bodies
+}
+
+impl Action {
+    /// A summary or a rewind as the logs of peer protocol 6 have it.
+    pub(super) fn of_protocol_6(mut self) -> Action {
+        let (Action::Summarise { counted, .. } | Action::Rewind { counted, .. }) = &mut self else {
+            panic!("{self:?} has no such rule")
+        };
+        *counted = Counted::AlsoRewinds;
+        self
     }
 }
 

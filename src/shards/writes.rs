@@ -12,7 +12,7 @@ use super::types::errors::{Unavailable, WriteError};
 use crate::clock::now_ms;
 use crate::conversation::{
     Action, Command, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Guard, Outcome,
-    OverdueConversations, Rejection, Trims, Watermarks,
+    OverdueConversations, Rejection, Trims, Watermarks, Write,
 };
 use crate::metrics::Metrics;
 use crate::peer::PROTOCOLS;
@@ -46,6 +46,24 @@ impl Shards {
             ) => Box::pin(self.take_turn(command, rejected)).await,
             outcome => Ok(outcome),
         }
+    }
+
+    /// Proposes a write in the shortest command that can hold it. Unless the write is a retry, the
+    /// conversation must be at `if_version`.
+    pub fn write(
+        &self,
+        id: &ConversationId,
+        write: Write,
+        if_version: Option<u64>,
+    ) -> impl Future<Output = Result<Outcome, WriteError>> {
+        let mut guard = Guard::default();
+        let action = if write.is_plain() {
+            Action::Append { messages: write.messages, idempotency: write.idempotency, if_version }
+        } else {
+            guard.version = if_version;
+            Action::Write(Box::new(write))
+        };
+        self.propose_if(id, guard, action)
     }
 
     /// As [`Shards::propose`], but to a given group and also while draining. For the cluster's own state, and

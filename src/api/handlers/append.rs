@@ -23,8 +23,7 @@ use crate::api::transport::body::Received;
 use crate::api::wire::request::{self, AppendOptions, Extras};
 use crate::api::wire::response;
 use crate::conversation::{
-    Action, ConversationId, Copies, Guard, Idempotency, IfReplying, NewMessage, Outcome, Rejection, Write,
-    Written,
+    Action, ConversationId, Copies, IfReplying, NewMessage, Outcome, Rejection, Write, Written,
 };
 
 /// Where the appended messages are in the log.
@@ -163,75 +162,60 @@ async fn apply(
 ) -> Result<Outcome, ApiError> {
     let AppendOptions { event_ids, idempotency, older_idempotency, if_version, queues, extras, .. } = options;
     let if_version = conditions.if_version(if_version)?;
-    // Only the general command has room for this condition.
-    let extras =
-        extras.or_else(|| (queues || conditions.if_replying() != IfReplying::Reject).then(Box::default));
-    if let Some(extras) = extras {
-        let Extras { create, metadata, close, rewind_to, replace, keep_ids } = *extras;
-        let creates = create.is_some();
-        let mut write = Write {
-            messages,
-            event_ids,
-            idempotency,
-            create,
-            metadata,
-            close,
-            rewind_to,
-            replace,
-            keep_ids,
-            queue: None,
-            copies: Copies::default(),
-        };
-        if queues {
-            Box::pin(queue::prepare(scope, id, &mut write)).await?;
-        }
-        let action = Action::Write(Box::new(write));
+    let only_appends = extras.is_none() && !queues && conditions.if_replying() == IfReplying::Reject;
+    let Extras { create, metadata, close, rewind_to, replace, keep_ids } =
+        extras.map(|extras| *extras).unwrap_or_default();
+    let write = Write {
+        messages,
+        event_ids,
+        idempotency,
+        create,
+        metadata,
+        close,
+        rewind_to,
+        replace,
+        keep_ids,
+        queue: None,
+        copies: Copies::default(),
+    };
+    if !only_appends {
         // Boxed, since most appends do without it and should not take memory for it.
-        let reply = if creates {
-            Box::pin(conditions.propose_or_create(scope, id, if_version, action)).await?
-        } else {
-            Box::pin(conditions.propose(scope, id, if_version, action)).await?
-        };
-        return Ok(reply);
+        return Box::pin(write_guarded(scope, id, conditions, if_version, Box::new(write), queues)).await;
     }
+    // Here `If-Match` stands for a version, see `precondition`.
     let expected = conditions.expected_version(scope, id).await?;
     let if_version = precondition::agreed(if_version, expected)?;
-    let action = |messages: Vec<NewMessage>, idempotency: Option<Idempotency>| {
-        if event_ids.is_empty() {
-            return Action::Append { messages, idempotency, if_version };
-        }
-        let event_ids = event_ids.clone();
-        Action::Write(Box::new(Write { messages, event_ids, idempotency, ..Write::default() }))
-    };
-    // Boxed for the same reason.
-    let older_action = older_idempotency.map(|older| Box::new(action(messages.clone(), Some(older))));
-    let action = action(messages, idempotency);
-    match propose(scope, id, action, older_action, if_version).await? {
+    let older = older_idempotency.map(|older| Box::new(Write { idempotency: Some(older), ..write.clone() }));
+    let mut outcome = scope.app.shards.write(id, write, if_version).await?;
+    // A node of version 0.1.0 may have applied the first attempt. It knew fewer fields of a message, so it
+    // remembers the same messages by another digest, and this attempt conflicts. The conflict has changed
+    // nothing, and the key is still taken. So the request is repeated with the digest that such a node
+    // remembers: the response is that of the first attempt, or the same conflict. If the key is forgotten in
+    // between, the messages are appended, which is right then.
+    if let (Outcome::Rejected(Rejection::IdempotencyConflict), Some(older)) = (&outcome, older) {
+        outcome = Box::pin(scope.app.shards.write(id, *older, if_version)).await?;
+    }
+    match outcome {
         rejected @ Outcome::Rejected(_) => Err(precondition::rejection(expected, rejected)),
         outcome => Ok(outcome),
     }
 }
 
-/// Proposes an append.
-///
-/// A node of version 0.1.0 may have applied the first attempt. It knew fewer fields of a message, so it
-/// remembers the same messages by another digest, and this attempt conflicts. The conflict has changed
-/// nothing, and the key is still taken. So the request is repeated with the digest that such a node
-/// remembers: the response is that of the first attempt, or the same conflict. If the key is forgotten in
-/// between, the messages are appended, which is right then.
-async fn propose(
+/// Proposes a write that does more than append. Apply judges all of its conditions.
+async fn write_guarded(
     scope: &Scope,
     id: &ConversationId,
-    action: Action,
-    older_action: Option<Box<Action>>,
+    conditions: Preconditions,
     if_version: Option<u64>,
+    mut write: Box<Write>,
+    queues: bool,
 ) -> Result<Outcome, ApiError> {
-    // `Append` carries its condition itself.
-    let version = if matches!(action, Action::Write(_)) { if_version } else { None };
-    let guard = || Guard { version, ..Guard::default() };
-    let reply = scope.app.shards.propose_if(id, guard(), action).await?;
-    if let (Outcome::Rejected(Rejection::IdempotencyConflict), Some(older)) = (&reply, older_action) {
-        return Ok(scope.app.shards.propose_if(id, guard(), *older).await?);
+    if queues {
+        queue::prepare(scope, id, &mut write).await?;
     }
-    Ok(reply)
+    if write.create.is_some() {
+        conditions.propose_or_create(scope, id, if_version, Action::Write(write)).await
+    } else {
+        conditions.propose(scope, id, if_version, Action::Write(write)).await
+    }
 }

@@ -206,7 +206,7 @@ impl Compaction {
         Ok(scope
             .app
             .shards
-            .propose(id, Action::Summarise { range, replacement, if_version, read_version })
+            .propose(id, Action::summarise(range, replacement, if_version, read_version))
             .await?)
     }
 }

@@ -28,8 +28,7 @@ pub(crate) async fn rewind(
     if conditions.if_replying() == IfReplying::Proceed {
         return Err(ApiError::InvalidRequest("if_replying of a rewind must be reject or stop".into()));
     }
-    let outcome =
-        conditions.propose(&scope, &id, if_version, Action::RewindOnce { to_seq, idempotency }).await?;
+    let outcome = conditions.propose(&scope, &id, if_version, Action::rewind(to_seq, idempotency)).await?;
     let Outcome::Rewound { version, from_seq, to_seq, earlier } = outcome else {
         return Err(ApiError::unexpected(outcome));
     };

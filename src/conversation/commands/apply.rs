@@ -26,7 +26,6 @@ use crate::record::rejection::{Rejection, Stopped};
 use crate::record::runs::{
     CHANGE_RUN_BYTES, Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, HistoryError, MAX_CHANGES_PER_RUN,
 };
-use crate::record::state::Counted;
 use crate::retention::erasure::{Erasure, ErasureRecord, Erasures};
 
 /// What apply reads other than the record: sealed runs, idempotency keys, ids of events, and what erasures
@@ -138,16 +137,7 @@ impl Applying<'_> {
             return Ok(effects);
         }
         let Command { guard, action, .. } = self.command;
-        // A write that was applied before gets its first outcome, whatever its guard requires. So a write
-        // looks up its key first, and checks the guard itself.
-        if !matches!(
-            action,
-            Action::Write(_)
-                | Action::RewindOnce { .. }
-                | Action::BeginReply(_)
-                | Action::Switch(_)
-                | Action::Edit(_)
-        ) {
+        if !action.contents().checks_guard {
             guard.check(conversation.as_deref())?;
         }
         match action {
@@ -167,18 +157,16 @@ impl Applying<'_> {
             Action::Append { messages, idempotency, if_version } => {
                 self.change_existing(conversation)?.append(messages, *idempotency, *if_version)
             }
-            Action::Compact { range, replacement, if_version } => self
-                .change_existing(conversation)?
-                .compact(*range, replacement, *if_version, Counted::AlsoRewinds),
-            Action::Summarise { range, replacement, if_version, read_version } => {
+            Action::Summarise { range, replacement, if_version, read_version, counted } => {
                 if conversation.is_none() && read_version.is_some() {
                     return Err(Rejection::StaleSummary.into());
                 }
-                self.change_existing(conversation)?.compact_as_read(
+                self.change_existing(conversation)?.compact(
                     *range,
                     replacement,
                     *if_version,
                     *read_version,
+                    *counted,
                 )
             }
             Action::Tombstone => {
@@ -198,14 +186,11 @@ impl Applying<'_> {
                 }
                 change.redact(*seq, &instances, stand_in)
             }
-            Action::Rewind { to_seq } => {
-                self.change_existing(conversation)?.rewind(*to_seq, None, Counted::AlsoRewinds)
-            }
-            Action::RewindOnce { to_seq, idempotency } => {
+            Action::Rewind { to_seq, idempotency, counted } => {
                 if conversation.is_none() {
                     guard.check(None)?;
                 }
-                self.change_existing(conversation)?.rewind(*to_seq, *idempotency, Counted::Summaries)
+                self.change_existing(conversation)?.rewind(*to_seq, *idempotency, *counted)
             }
             Action::Pin { fork, at_seq } => self.change_existing(conversation)?.pin(fork, *at_seq),
             Action::Unpin(pin) => Ok(self.change_existing(conversation)?.unpin(pin)),

@@ -19,6 +19,7 @@ pub use crate::record::idempotency::Idempotency;
 use crate::record::pins::{ForkPin, ForkRef};
 use crate::record::relations::Relation;
 use crate::record::runs::CompactRange;
+use crate::record::state::Counted;
 use crate::record::times::NewExpiry;
 use crate::restore::Restore;
 
@@ -73,22 +74,11 @@ impl Command {
 
     /// Whether the command may have another effect under [`Rules::Current`].
     pub(crate) fn depends_on_rules(&self) -> bool {
-        let is_conditional_stop = !self.guard.is_empty() && self.stops_replies();
-        match &self.action {
-            Action::Write(write) => {
-                !write.event_ids.is_empty()
-                    || write.queue.is_some()
-                    || write.may_rewind()
-                    || !write.copies.is_empty()
-                    || is_conditional_stop
-            }
-            Action::BeginReply(_) | Action::Edit(_) => true,
-            _ => is_conditional_stop,
-        }
+        self.action.contents().depends_on_rules || !self.guard.is_empty() && self.stops_replies()
     }
 }
 
-/// What to do with the conversation.
+/// What to do with the conversation. `contents` describes each action, and `apply` carries it out.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Action {
     /// Creates the conversation, or updates the given settings.
@@ -106,18 +96,15 @@ pub enum Action {
         idempotency: Option<Idempotency>,
         if_version: Option<u64>,
     },
-    Compact {
-        range: CompactRange,
-        replacement: Vec<NewMessage>,
-        if_version: Option<u64>,
-    },
-    /// As `Compact`, but rewound ranges do not count as summaries. With `read_version`, rejected if the range
-    /// has changed since that version.
+    /// Replaces a range with a summary. With `read_version`, rejected if the range has changed since that
+    /// version.
     Summarise {
         range: CompactRange,
         replacement: Vec<NewMessage>,
         if_version: Option<u64>,
         read_version: Option<u64>,
+        /// Only old logs have [`Counted::AlsoRewinds`], and then no `read_version`.
+        counted: Counted,
     },
     Tombstone,
     /// Writes versions back from an archive or a backup.
@@ -141,12 +128,9 @@ pub enum Action {
     /// rewinds one event.
     Rewind {
         to_seq: i64,
-    },
-    /// Like [`Self::Rewind`], but it can be retried under a key, and rewound ranges do not count as
-    /// summaries.
-    RewindOnce {
-        to_seq: i64,
         idempotency: Option<Idempotency>,
+        /// Only old logs have [`Counted::AlsoRewinds`], and then no key.
+        counted: Counted,
     },
     /// Keeps the events up to `at_seq` for a fork, until the fork unpins them.
     Pin {
@@ -182,6 +166,23 @@ pub enum Action {
     Overflow {
         max_tokens: u64,
     },
+}
+
+impl Action {
+    /// A summary under the current rule.
+    pub fn summarise(
+        range: CompactRange,
+        replacement: Vec<NewMessage>,
+        if_version: Option<u64>,
+        read_version: Option<u64>,
+    ) -> Action {
+        Action::Summarise { range, replacement, if_version, read_version, counted: Counted::Summaries }
+    }
+
+    /// A rewind under the current rule.
+    pub fn rewind(to_seq: i64, idempotency: Option<Idempotency>) -> Action {
+        Action::Rewind { to_seq, idempotency, counted: Counted::Summaries }
+    }
 }
 
 /// The given settings and times; `None` leaves one as it is. The edge has validated `trigger_ratio` and

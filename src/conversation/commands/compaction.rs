@@ -16,34 +16,24 @@ use crate::record::runs::{ChangeKind, ChangeRun, CompactRange, Summary};
 use crate::record::state::{Counted, MAX_RANGES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS};
 
 impl ChangeTo<'_> {
+    /// `read_version` is that of the log which was summarised. Messages that were appended since do not
+    /// matter, and are not in the default range.
     pub(crate) fn compact(
-        &mut self,
-        range: CompactRange,
-        replacement: &[NewMessage],
-        if_version: Option<u64>,
-        counted: Counted,
-    ) -> Result<Effects, Stopped> {
-        self.may_write(if_version)?;
-        let range = self.compactable(range, replacement, counted)?;
-        let sealed_changes = self.summarise(range, replacement, self.entry.locations);
-        let version = self.conversation.version();
-        Ok(Effects { changed: true, sealed_changes, ..Effects::of(Outcome::Compacted { version }) })
-    }
-
-    /// As [`ChangeTo::compact`], for a summary of the log as it was at `read_version`. Messages that were
-    /// appended since do not matter, and are not in the default range.
-    pub(crate) fn compact_as_read(
         &mut self,
         mut range: CompactRange,
         replacement: &[NewMessage],
         if_version: Option<u64>,
         read_version: Option<u64>,
+        counted: Counted,
     ) -> Result<Effects, Stopped> {
         self.may_write(if_version)?;
         if let Some(read_version) = read_version {
             range.to = Some(self.unchanged_end(range, read_version)?);
         }
-        self.compact(range, replacement, None, Counted::Summaries)
+        let range = self.compactable(range, replacement, counted)?;
+        let sealed_changes = self.summarise(range, replacement, self.entry.locations);
+        let version = self.conversation.version();
+        Ok(Effects { changed: true, sealed_changes, ..Effects::of(Outcome::Compacted { version }) })
     }
 
     /// The last seq of the range. Rejects if anything in it was rewound, redacted or summarised after
@@ -212,7 +202,7 @@ mod tests {
 
     fn compact(from: u64, to: u64, replacement: Vec<NewMessage>) -> Action {
         let range = CompactRange { from: Some(from), to: Some(to) };
-        Action::Compact { range, replacement, if_version: None }
+        Action::summarise(range, replacement, None, None)
     }
 
     #[test]

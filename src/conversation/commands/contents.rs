@@ -1,35 +1,250 @@
-//! What an action carries.
+//! What each action carries, for the code that treats all commands alike: the proposer, the encoder, the
+//! checks before apply, and the store.
+//!
+//! No match here has a wildcard for actions, so a new one does not compile until it is described.
+
+use bytes::Bytes;
 
 use super::command::{Action, OLDEST_PROTOCOL};
 use super::replies::{EndReply, ReplyStep};
+use crate::fork::FillPart;
 use crate::messages::hints::Receipt;
 use crate::messages::kinds::is_reasoning;
+use crate::messages::message::NewMessage;
+use crate::replies::chunks::Chunks;
+
+/// What an action has and does. By default, none of this holds.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Contents {
+    /// Applying it looks up idempotency keys, so the store reads all of the conversation's keys first.
+    pub has_key: bool,
+    /// The same for the IDs of messages.
+    pub has_message_ids: bool,
+    /// It creates the conversation if there is none.
+    pub(crate) creates: bool,
+    /// It adds messages to the record, and nothing else.
+    pub only_appends: bool,
+    /// It deletes the conversation, and so always stops the open replies.
+    pub(crate) closes: bool,
+    /// It can be a step of an erasure, a redaction or an expiry.
+    pub(crate) erases: bool,
+    /// It checks the guard itself, after it has looked for an earlier attempt. A retry gets its first
+    /// outcome, whatever its guard requires.
+    pub(crate) checks_guard: bool,
+    /// Its effect under [`Rules::Protocol7`](crate::Rules) can differ from the current one.
+    pub(crate) depends_on_rules: bool,
+    /// Its bodies are unlikely to be read next, so they are not cached.
+    pub skips_cache: bool,
+}
 
 impl Action {
-    /// The oldest version of the peer protocol whose nodes read it and apply it alike.
-    pub(crate) fn required_protocol(&self) -> u16 {
-        OLDEST_PROTOCOL
+    #[inline]
+    pub fn contents(&self) -> Contents {
+        let none = Contents::default();
+        match self {
+            Action::Put(_) | Action::Fork(_) => Contents { creates: true, ..none },
+            Action::Append { idempotency, .. } => {
+                Contents { has_key: idempotency.is_some(), only_appends: true, ..none }
+            }
+            Action::Write(write) => {
+                let has_message_ids = !write.event_ids.is_empty();
+                let rearranges = write.may_rewind() || write.queue.is_some() || !write.copies.is_empty();
+                Contents {
+                    has_key: write.idempotency.is_some(),
+                    has_message_ids,
+                    creates: write.create.is_some(),
+                    only_appends: !rearranges && write.metadata.is_none() && !write.close,
+                    closes: write.close,
+                    checks_guard: true,
+                    depends_on_rules: has_message_ids || rearranges,
+                    ..none
+                }
+            }
+            Action::Restore(piece) => {
+                Contents { has_key: piece.keys.is_some(), creates: true, skips_cache: true, ..none }
+            }
+            Action::WriteCheckpoints(change) => {
+                Contents { creates: change.create.is_some(), skips_cache: true, ..none }
+            }
+            Action::Tombstone => Contents { closes: true, ..none },
+            // An erased conversation is removed when its last fork unpins it.
+            Action::Erase | Action::Expire | Action::Redact { .. } | Action::Unpin(_) => {
+                Contents { erases: true, ..none }
+            }
+            Action::Rewind { idempotency, .. } => {
+                Contents { has_key: idempotency.is_some(), checks_guard: true, ..none }
+            }
+            Action::BeginReply(_) => Contents { checks_guard: true, depends_on_rules: true, ..none },
+            Action::ChangeReply(change) => Contents {
+                has_message_ids: change.events().is_some_and(|write| !write.event_ids.is_empty()),
+                skips_cache: matches!(change.step, ReplyStep::Pack { .. }),
+                ..none
+            },
+            Action::Switch(_) => Contents { checks_guard: true, ..none },
+            Action::Edit(edit) => Contents {
+                has_key: edit.idempotency.is_some(),
+                checks_guard: true,
+                depends_on_rules: true,
+                ..none
+            },
+            Action::PatchMetadata { .. }
+            | Action::PatchUntouched { .. }
+            | Action::Summarise { .. }
+            | Action::Pin { .. }
+            | Action::Fill(_)
+            | Action::RemoveRounds { .. }
+            | Action::Relate(_)
+            | Action::PatchEvent(_)
+            | Action::TakeQueued(_)
+            | Action::Withdraw { .. }
+            | Action::Overflow { .. } => none,
+        }
     }
 
-    /// Records that its replies with reasoning but no receipt were written from a window of this release.
-    pub fn mark_missing_receipts(&mut self) {
-        let messages = match self {
-            Action::Append { messages, .. } => messages.as_mut_slice(),
-            Action::Compact { replacement, .. } | Action::Summarise { replacement, .. } => replacement,
+    /// Calls `visit` with everything that stays in the journal, in the order of the locations that decoding
+    /// returns.
+    pub fn visit_bodies(&self, mut visit: impl FnMut(&Bytes)) {
+        fn body(message: &NewMessage) -> &Bytes {
+            &message.body
+        }
+        match self {
+            Action::Append { messages, .. } | Action::Summarise { replacement: messages, .. } => {
+                messages.iter().map(body).for_each(visit);
+            }
+            Action::Write(write) => {
+                write
+                    .messages
+                    .iter()
+                    .map(body)
+                    .chain(write.copies.from_bodies.trimmed.values())
+                    .for_each(visit);
+            }
+            Action::Restore(piece) => {
+                let queued = piece.queued.iter().map(|queued| &queued.message);
+                let checkpoints = piece.checkpoints.iter().flat_map(|page| &page.entries);
+                piece.messages().chain(queued).map(body).for_each(&mut visit);
+                checkpoints.for_each(|entry| visit(&entry.data));
+            }
+            Action::WriteCheckpoints(change) => change.add.iter().for_each(|entry| visit(&entry.data)),
+            Action::Redact { stand_in, .. } => visit(&stand_in.body),
+            Action::Fork(fork) => fork.bodies.iter().for_each(visit),
+            Action::Fill(fill) => match &fill.part {
+                FillPart::Bodies { bodies, .. } => bodies.iter().for_each(visit),
+                FillPart::Erased { stand_in, .. } => visit(&stand_in.body),
+                FillPart::Nothing | FillPart::Records(_) => {}
+            },
+            Action::BeginReply(begin) => begin.bodies().iter().map(Chunks::stored).for_each(visit),
+            Action::ChangeReply(change) => {
+                change.events().iter().flat_map(|write| &write.messages).map(body).for_each(&mut visit);
+                if let ReplyStep::Pack { chunks, .. } = &change.step {
+                    visit(chunks.stored());
+                }
+                if let Some(note) = change.note() {
+                    visit(Chunks::new(&[note]).stored());
+                }
+            }
+            Action::Switch(switch) => switch.from_bodies.trimmed.values().for_each(visit),
+            Action::Edit(edit) => {
+                visit(&edit.message.body);
+                edit.from_bodies.trimmed.values().for_each(visit);
+            }
+            Action::Put(_)
+            | Action::PatchMetadata { .. }
+            | Action::PatchUntouched { .. }
+            | Action::Tombstone
+            | Action::Erase
+            | Action::Expire
+            | Action::Rewind { .. }
+            | Action::Pin { .. }
+            | Action::Unpin(_)
+            | Action::RemoveRounds { .. }
+            | Action::Relate(_)
+            | Action::PatchEvent(_)
+            | Action::TakeQueued(_)
+            | Action::Withdraw { .. }
+            | Action::Overflow { .. } => {}
+        }
+    }
+
+    /// The messages that a client has sent with it. Those that are restored or copied do not count.
+    fn sent_messages(&mut self) -> &mut [NewMessage] {
+        match self {
+            Action::Append { messages, .. } | Action::Summarise { replacement: messages, .. } => messages,
             Action::Write(write) => &mut write.messages,
             Action::Edit(edit) => std::slice::from_mut(&mut edit.message),
             Action::ChangeReply(change) => match &mut change.step {
                 ReplyStep::End(EndReply { events: Some(events), .. }) | ReplyStep::Finish { events, .. } => {
                     &mut events.messages
                 }
-                _ => return,
+                _ => &mut [],
             },
-            _ => return,
-        };
-        for message in messages {
+            Action::Put(_)
+            | Action::PatchMetadata { .. }
+            | Action::PatchUntouched { .. }
+            | Action::Tombstone
+            | Action::Restore(_)
+            | Action::WriteCheckpoints(_)
+            | Action::Erase
+            | Action::Expire
+            | Action::Redact { .. }
+            | Action::Rewind { .. }
+            | Action::Pin { .. }
+            | Action::Unpin(_)
+            | Action::Fork(_)
+            | Action::Fill(_)
+            | Action::BeginReply(_)
+            | Action::Switch(_)
+            | Action::RemoveRounds { .. }
+            | Action::Relate(_)
+            | Action::PatchEvent(_)
+            | Action::TakeQueued(_)
+            | Action::Withdraw { .. }
+            | Action::Overflow { .. } => &mut [],
+        }
+    }
+
+    /// Gives a placeholder to each sent message that has reasoning but no receipt. That tells it from a reply
+    /// of a release without receipts.
+    pub(crate) fn mark_missing_receipts(&mut self) {
+        for message in self.sent_messages() {
             if message.parts.iter().any(|part| is_reasoning(&part.kind)) {
                 message.hints.receipt.get_or_insert(Receipt::UNKNOWN);
             }
+        }
+    }
+
+    /// The oldest version of the peer protocol whose nodes read it and apply it alike.
+    pub(crate) fn required_protocol(&self) -> u16 {
+        match self {
+            // The last release knows these. A new action, or a new field of one of them, gets an arm of its
+            // own above.
+            Action::Put(_)
+            | Action::PatchMetadata { .. }
+            | Action::PatchUntouched { .. }
+            | Action::Append { .. }
+            | Action::Summarise { .. }
+            | Action::Tombstone
+            | Action::Restore(_)
+            | Action::Write(_)
+            | Action::WriteCheckpoints(_)
+            | Action::Erase
+            | Action::Expire
+            | Action::Redact { .. }
+            | Action::Rewind { .. }
+            | Action::Pin { .. }
+            | Action::Unpin(_)
+            | Action::Fork(_)
+            | Action::Fill(_)
+            | Action::BeginReply(_)
+            | Action::ChangeReply(_)
+            | Action::Switch(_)
+            | Action::Edit(_)
+            | Action::RemoveRounds { .. }
+            | Action::Relate(_)
+            | Action::PatchEvent(_)
+            | Action::TakeQueued(_)
+            | Action::Withdraw { .. }
+            | Action::Overflow { .. } => OLDEST_PROTOCOL,
         }
     }
 }

@@ -44,11 +44,7 @@ impl GroupCommand {
     pub fn erases(encoded: &Bytes) -> bool {
         match GroupCommand::decode(encoded.clone(), FrameLocation::default()) {
             Ok(GroupCommand::Overdue(_) | GroupCommand::ErasuresDone(_)) => true,
-            // An erased conversation is removed when its last fork unpins it.
-            Ok(GroupCommand::Command(command, _)) => matches!(
-                command.action,
-                Action::Erase | Action::Expire | Action::Redact { .. } | Action::Unpin(_)
-            ),
+            Ok(GroupCommand::Command(command, _)) => command.action.contents().erases,
             _ => false,
         }
     }

@@ -111,9 +111,7 @@ pub(crate) fn stay_while_copied(
         // Its own forks need all of it. Once it is complete, a `Fill` is meant for a new fork by the same id.
         Action::Fill(_) if is_fork => return Ok(None),
         Action::Erase => return Ok(Some(Effects::of(Outcome::Erased { index: hidden.index }))),
-        Action::Put(_) | Action::Restore(_) | Action::Fork(_) => Rejection::BeingCopied,
-        Action::Write(write) if write.create.is_some() => Rejection::BeingCopied,
-        Action::WriteCheckpoints(change) if change.create.is_some() => Rejection::BeingCopied,
+        _ if action.contents().creates => Rejection::BeingCopied,
         _ => Rejection::NotFound,
     };
     guard.check(None)?;

@@ -67,6 +67,6 @@ impl ChangeTo<'_> {
             return Err(Rejection::InvalidRange { message, covering: Some((from_seq, to_seq)) }.into());
         }
         let range = CompactRange { from: Some(from), to: Some(to) };
-        self.compact(range, &[], None, Counted::Summaries)
+        self.compact(range, &[], None, None, Counted::Summaries)
     }
 }

@@ -288,7 +288,7 @@ mod tests {
         real.apply(put());
         real.apply(append((0..140).map(text).collect()));
         let range = CompactRange { from: Some(3), to: Some(9) };
-        real.apply(Action::Compact { range, replacement: vec![text(7)], if_version: None });
+        real.apply(Action::summarise(range, vec![text(7)], None, None));
         real.apply(Action::PatchMetadata { patch: Bytes::from_static(br#"{"n":1.50}"#) });
         real.apply(Action::Tombstone);
         real
@@ -362,14 +362,14 @@ mod tests {
         real.apply(append((0..140).map(text).collect()));
         let compact = |from, to, replacement| {
             let range = CompactRange { from: Some(from), to: Some(to) };
-            Action::Compact { range, replacement, if_version: None }
+            Action::summarise(range, replacement, None, None)
         };
         real.apply(compact(3, 9, vec![text(7)]));
         real.apply(compact(1, 20, vec![text(7)]));
         for n in 0..130 {
             real.apply(Action::PatchMetadata { patch: format!(r#"{{"n":{n}}}"#).into() });
         }
-        real.apply(Action::Rewind { to_seq: 15 });
+        real.apply(Action::rewind(15, None));
         real.apply(append(vec![text(1)]));
         real.apply(compact(12, 13, Vec::new()));
 
@@ -542,11 +542,12 @@ mod tests {
                 to_seq,
                 replacement,
                 ..
-            })) => Action::Compact {
-                range: CompactRange { from: Some(*from_seq), to: Some(*to_seq) },
-                replacement: replacement.clone(),
-                if_version: None,
-            },
+            })) => Action::summarise(
+                CompactRange { from: Some(*from_seq), to: Some(*to_seq) },
+                replacement.clone(),
+                None,
+                None,
+            ),
             other => unreachable!("{other:?} is not generated"),
         }
     }

@@ -178,7 +178,7 @@ mod tests {
         real.apply(append((0..20).map(text).collect()));
         let compact = |from, to| {
             let range = CompactRange { from: Some(from), to: Some(to) };
-            Action::Compact { range, replacement: vec![text(1)], if_version: None }
+            Action::summarise(range, vec![text(1)], None, None)
         };
         real.apply(compact(2, 4));
         for n in 0..300 {
@@ -186,7 +186,7 @@ mod tests {
         }
         assert!(real.current().sealed_change_runs() > 1);
         real.apply(compact(1, 9));
-        let rewound = real.apply(Action::Rewind { to_seq: 5 });
+        let rewound = real.apply(Action::rewind(5, None));
         assert!(matches!(rewound, Outcome::Rewound { from_seq: 6, to_seq: 20, .. }), "{rewound:?}");
         let summaries = real.current().summaries().iter();
         let ranges = summaries.map(|summary| (summary.from_seq, summary.to_seq, summary.is_rewound()));
@@ -212,8 +212,8 @@ mod tests {
         let mut real = Harness::new();
         real.apply(Action::Restore(Restore { versions, ..Restore::default() }));
         let rejected = Outcome::Rejected(Rejection::TooManySummaries);
-        assert_eq!(real.apply(Action::Rewind { to_seq: -1 }), rejected);
-        let rewound = real.apply(Action::Rewind { to_seq: -2 });
+        assert_eq!(real.apply(Action::rewind(-1, None).of_protocol_6()), rejected);
+        let rewound = real.apply(Action::rewind(-2, None).of_protocol_6());
         assert!(matches!(rewound, Outcome::Rewound { .. }), "{rewound:?}");
         assert_eq!(real.current().summaries().len(), MAX_SUMMARIES);
     }

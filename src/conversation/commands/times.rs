@@ -111,11 +111,7 @@ mod tests {
                 append(vec![text(1)]),
                 Action::Put(Put { token_budget: Some(7), ..Put::default() }),
                 Action::PatchMetadata { patch: r#"{"a":1}"#.into() },
-                Action::Compact {
-                    range: CompactRange::default(),
-                    replacement: vec![text(1)],
-                    if_version: None,
-                },
+                Action::summarise(CompactRange::default(), vec![text(1)], None, None),
             ];
             for (write, passed) in writes.into_iter().zip([10, 20, 30, 40]) {
                 real.now_ms = now + passed;

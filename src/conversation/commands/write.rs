@@ -218,6 +218,11 @@ impl Write {
         !self.messages.is_empty() || !self.copies.is_empty() || self.may_rewind()
     }
 
+    /// Whether [`Action::Append`](crate::Action::Append), which is shorter and quicker, can say all of it.
+    pub fn is_plain(&self) -> bool {
+        self.flags() & !HAS_KEY == 0
+    }
+
     pub(crate) fn event_id(&self, position: usize) -> Option<EventId> {
         self.event_ids.get(position).copied().flatten()
     }

@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn histories_that_reach_the_same_version_differ() {
         let say = || append(vec![text(1)]);
-        let rewind = |to_seq| Action::Rewind { to_seq };
+        let rewind = |to_seq| Action::rewind(to_seq, None);
         let same_versions = [
             vec![
                 continued(1, vec![say()]),
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_fingerprint_never_changes() {
-        let mut chat = continued(1, vec![Action::Rewind { to_seq: 1 }, append(vec![text(1)]), switch(2)]);
+        let mut chat = continued(1, vec![Action::rewind(1, None), append(vec![text(1)]), switch(2)]);
         let last = chat.current().version();
         let all = |chat: &Harness| Vec::from_iter((0..=last).map(|version| at(chat, version).unwrap()));
         let before = all(&chat);
@@ -129,7 +129,7 @@ mod tests {
         chat.apply(Action::Redact { seq: 4, stand_in: text(1), at_version: None });
         for _ in 0..200 {
             chat.apply(append(vec![text(1); 2]));
-            chat.apply(Action::Rewind { to_seq: -1 });
+            chat.apply(Action::rewind(-1, None));
         }
         assert_eq!(all(&chat), before);
     }

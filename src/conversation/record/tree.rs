@@ -368,9 +368,9 @@ mod tests {
                 let range = CompactRange { from: Some(seq), to: Some(seq) };
                 chat.apply(match kind {
                     0..2 => append(vec![text(1); 1 + n as usize % 3]),
-                    2..4 => Action::Rewind { to_seq: seq as i64 },
+                    2..4 => Action::rewind(seq as i64, None),
                     4..6 => Action::Switch(Switch { to_seq: seq, ..Switch::default() }),
-                    _ => Action::Compact { range, replacement: Vec::new(), if_version: None },
+                    _ => Action::summarise(range, Vec::new(), None, None),
                 });
             }
             let tree = chat.current().tree(&chat.id, &chat.store).unwrap();

@@ -299,7 +299,7 @@ mod tests {
 
         let mut real = long(600, WIDE);
         let range = CompactRange { from: None, to: Some(400) };
-        real.apply(Action::Compact { range, replacement: vec![text(1)], if_version: None });
+        real.apply(Action::summarise(range, vec![text(1)], None, None));
         assert_eq!(real.trim(0, u64::MAX), 384, "what was compacted is not shown");
 
         let mut real = Harness::new();
@@ -330,7 +330,7 @@ mod tests {
     #[test]
     fn a_system_message_that_begins_the_transcript_after_a_rewind_stays() {
         let mut real = long(200, NARROW);
-        real.apply(Action::RewindOnce { to_seq: 0, idempotency: None });
+        real.apply(Action::rewind(0, None));
         let system = NewMessage { role: RoleKind::System, ..text(1) };
         real.apply(append(std::iter::once(system).chain((1..400).map(|_| text(1))).collect()));
         archive(&mut real, u64::MAX);

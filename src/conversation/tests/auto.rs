@@ -206,7 +206,7 @@ fn a_task_that_fills_the_budget_is_read_whole_and_then_keeps_half_of_it() {
     assert!(agent.cuts() * 4 < agent.requests.len());
 
     let range = CompactRange { from: Some(2), to: Some(3) };
-    agent.chat.apply(Action::Compact { range, replacement: vec![text(100)], if_version: None });
+    agent.chat.apply(Action::summarise(range, vec![text(100)], None, None));
     let plan = request(&agent.chat);
     let parts =
         |at: usize| (plan.messages[at].seq, Shortened::of_message(&plan.shortened, &plan.messages[at]).len());
@@ -293,7 +293,7 @@ fn a_receipt_keeps_a_summary_during_the_call_from_counting_as_surplus() {
     }
     agent.add(said(20), 900);
     let range = CompactRange { from: Some(3), to: Some(11) };
-    let summary = Action::Compact { range, replacement: vec![text(100)], if_version: None };
+    let summary = Action::summarise(range, vec![text(100)], None, None);
     let plan = request(&agent.chat);
     agent.chat.apply(summary);
     let billed_tokens = agent.size_of(&plan) as u32;
@@ -321,7 +321,7 @@ fn after_an_overflow_the_request_fits_and_the_next_billed_inputs_restore_the_roo
         if regenerates {
             let to_seq = agent.chat.current().last_seq() as i64;
             agent.add(text(10), 0);
-            agent.chat.apply(Action::Rewind { to_seq });
+            agent.chat.apply(Action::rewind(to_seq, None));
         }
         // Tools that no read has named.
         agent.base = hidden;
@@ -354,7 +354,7 @@ fn tools_that_no_read_names_keep_their_room_through_cuts_and_summaries() {
         if turn % 7 == 6 {
             let to = Some(agent.chat.current().last_seq() - 2);
             let range = CompactRange { from: Some(3), to };
-            agent.chat.apply(Action::Compact { range, replacement: vec![text(100)], if_version: None });
+            agent.chat.apply(Action::summarise(range, vec![text(100)], None, None));
         }
         agent.add(result(10_000 + turn, 6_000), 0);
         agent.reply(text(10));
@@ -403,7 +403,7 @@ fn billed_inputs_from_before_a_summary_cause_no_cut_after_it() {
         agent.reply(text(500));
     }
     let range = CompactRange { from: Some(2), to: Some(9) };
-    agent.chat.apply(Action::Compact { range, replacement: vec![text(100)], if_version: None });
+    agent.chat.apply(Action::summarise(range, vec![text(100)], None, None));
     let plan = request(&agent.chat);
     // The summary, and then the task that it covers.
     assert_eq!(seqs(&plan), [1, 2, 2, 10, 11, 12, 13, 14, 15]);
@@ -432,7 +432,7 @@ fn nothing_but_pinned_messages_can_be_too_large() {
     }
     chat.apply(append(vec![pinned(said(7_901))]));
     assert_eq!(request(&chat).over_budget.map(|over| over.seq), Some(11));
-    chat.apply(Action::Rewind { to_seq: -1 });
+    chat.apply(Action::rewind(-1, None));
     assert_eq!(request(&chat).over_budget, None);
 }
 
@@ -460,7 +460,7 @@ fn pinned_messages_outlast_cuts_summaries_and_trims_until_they_are_rewound_or_re
         let both = [(4, 300 + MADE_UP_TOKENS), (6, 200)];
         assert_eq!(of_pinned(&chat), both, "{policy}");
         let range = CompactRange { from: Some(2), to: Some(301) };
-        chat.apply(Action::Compact { range, replacement: vec![text(100)], if_version: None });
+        chat.apply(Action::summarise(range, vec![text(100)], None, None));
         let version = chat.current().version();
         chat.conversation.as_mut().unwrap().mark_archived(chat.index, version);
         assert_eq!(chat.trim(0, 256), 256, "{policy}");
@@ -469,13 +469,14 @@ fn pinned_messages_outlast_cuts_summaries_and_trims_until_they_are_rewound_or_re
         let stand_in = spoken(RoleKind::User, REDACTED_PART, ToolRef::None, 0);
         chat.apply(Action::Redact { seq: 6, stand_in, at_version: None });
         assert_eq!(of_pinned(&chat), both[..1], "{policy}");
-        chat.apply(Action::Rewind { to_seq: 1 });
+        chat.apply(Action::rewind(1, None));
         chat.apply(append(vec![said(10), text(10)]));
-        chat.apply(Action::Compact {
-            range: CompactRange { from: Some(2), to: Some(408) },
-            replacement: vec![text(9)],
-            if_version: None,
-        });
+        chat.apply(Action::summarise(
+            CompactRange { from: Some(2), to: Some(408) },
+            vec![text(9)],
+            None,
+            None,
+        ));
         assert_eq!(of_pinned(&chat), [], "{policy}");
     }
 }

@@ -66,12 +66,7 @@ impl Chat {
 
     fn remove(&mut self, from_seq: u64, to_seq: u64) {
         let range = CompactRange { from: Some(from_seq), to: Some(to_seq) };
-        self.real.apply(Action::Summarise {
-            range,
-            replacement: Vec::new(),
-            if_version: None,
-            read_version: None,
-        });
+        self.real.apply(Action::summarise(range, Vec::new(), None, None));
     }
 
     fn meta(&self, seq: u64) -> MessageMeta {

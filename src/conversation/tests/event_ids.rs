@@ -176,9 +176,9 @@ fn run(real: &mut Harness, model: &mut Model, op: Op) {
             let [from, to] = [from, to].map(|bound| last_seq * bound / 1_000 + 1);
             let range = CompactRange { from: Some(from), to: Some(to) };
             let replacement = if rewinds { Vec::new() } else { vec![text(1)] };
-            real.apply(Action::Compact { range, replacement, if_version: None });
+            real.apply(Action::summarise(range, replacement, None, None));
         }
-        Op::Rewind(count) => drop(real.apply(Action::Rewind { to_seq: -count })),
+        Op::Rewind(count) => drop(real.apply(Action::rewind(-count, None))),
         Op::Tombstone => {
             real.apply(Action::Tombstone);
             model.is_closed = true;

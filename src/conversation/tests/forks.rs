@@ -93,7 +93,7 @@ fn repeat(
                     if to_seq <= at_seq && !is_rewound(chat, from_seq, to_seq) =>
                 {
                     let range = CompactRange { from: Some(from_seq), to: Some(to_seq) };
-                    Action::Compact { range, replacement: vec![summary(from_seq)], if_version: None }
+                    Action::summarise(range, vec![summary(from_seq)], None, None)
                 }
                 // A fork at a rewound event gets the conversation as it was before that rewind.
                 Amendment::Rewound { upto_seq } if upto_seq < at_seq && last_seq == at_seq => {
@@ -102,7 +102,7 @@ fn repeat(
                 Amendment::Rewound { upto_seq }
                     if upto_seq < at_seq && last_seq <= upto_seq + REWOUND_MAX =>
                 {
-                    Action::Rewind { to_seq: upto_seq as i64 }
+                    Action::rewind(upto_seq as i64, None)
                 }
                 _ => continue,
             };
@@ -310,12 +310,12 @@ fn what_was_rewound_does_not_return_in_a_fork() {
     let mut source = created(0);
     repeat(&mut source, &messages, &[(2, Amendment::Rewound { upto_seq: 15 })], u64::MAX);
     let range = CompactRange { from: Some(1), to: Some(25) };
-    let compacted = source.apply(Action::Compact { range, replacement: vec![summary(1)], if_version: None });
+    let compacted = source.apply(Action::summarise(range, vec![summary(1)], None, None));
     assert!(matches!(compacted, Outcome::Compacted { .. }), "{compacted:?}");
     let mut fork = Harness { id: id("fork"), now_ms: source.now_ms, ..Harness::new() };
     fork.apply(Action::Fork(Box::new(fork_of(&source, &messages, 30))));
     for chat in [&mut source, &mut fork] {
-        let rewound = chat.apply(Action::Rewind { to_seq: 22 });
+        let rewound = chat.apply(Action::rewind(22, None));
         assert!(matches!(rewound, Outcome::Rewound { from_seq: 23, to_seq: 30, .. }), "{rewound:?}");
     }
     check_same(&fork, &source, true);
@@ -332,9 +332,9 @@ fn amended(changes: &[(u8, u64, u64)]) -> (Harness, Vec<NewMessage>) {
         let from_seq = to_seq.saturating_sub(length).max(1);
         let range = CompactRange { from: Some(from_seq), to: Some(to_seq) };
         chat.apply(match which {
-            0..3 => Action::Compact { range, replacement: vec![text(last_seq as u32)], if_version: None },
-            3 => Action::Compact { range, replacement: Vec::new(), if_version: None },
-            4..6 => Action::Rewind { to_seq: to_seq as i64 - 1 },
+            0..3 => Action::summarise(range, vec![text(last_seq as u32)], None, None),
+            3 => Action::summarise(range, Vec::new(), None, None),
+            4..6 => Action::rewind(to_seq as i64 - 1, None),
             _ => continue,
         });
     }
@@ -381,7 +381,7 @@ fn a_fork_inherits_only_the_newest_superseded_summaries() {
     for to in 1..=6 {
         let replacement = vec![NewMessage { body: vec![b'x'; 300 << 10].into(), ..text(1) }];
         let range = CompactRange { from: Some(1), to: Some(to) };
-        source.apply(Action::Compact { range, replacement, if_version: None });
+        source.apply(Action::summarise(range, replacement, None, None));
     }
     let inherited = |source: &Harness, messages: &[NewMessage]| -> Vec<u64> {
         fork_of(source, messages, 9).superseded.iter().map(|summary| summary.to_seq).collect()
@@ -395,7 +395,7 @@ fn a_fork_inherits_only_the_newest_superseded_summaries() {
 fn a_fork_of_a_fork_takes_no_superseded_summary_of_a_redacted_message() {
     let summarise = |chat: &mut Harness, from, to| {
         let range = CompactRange { from: Some(from), to: Some(to) };
-        chat.apply(Action::Compact { range, replacement: vec![summary(from)], if_version: None });
+        chat.apply(Action::summarise(range, vec![summary(from)], None, None));
     };
     let (mut source, mut messages) = long(9);
     summarise(&mut source, 1, 2);

@@ -62,7 +62,7 @@ fn execute(real: &mut Harness, bodies: &mut Vec<Bytes>, command: &str) -> String
                 Action::Append { messages, idempotency: options.idempotency(), if_version }
             } else {
                 let range = CompactRange { from: options.number("from"), to: options.number("to") };
-                Action::Compact { range, replacement: messages, if_version }
+                Action::summarise(range, messages, if_version, None)
             }))
         }
         "fill" => {
@@ -93,7 +93,7 @@ fn execute(real: &mut Harness, bodies: &mut Vec<Bytes>, command: &str) -> String
         }
         "rewind" => {
             let to_seq = options.text("to").unwrap().parse().unwrap();
-            printed(real.apply(Action::Rewind { to_seq }))
+            printed(real.apply(Action::rewind(to_seq, None)))
         }
         "archive" => {
             real.index += 1;

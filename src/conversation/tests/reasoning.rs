@@ -117,7 +117,7 @@ impl Chat {
         {
             let range = CompactRange { from: Some(plan.from_seq), to: Some(plan.to_seq) };
             let replacement = vec![self.unique(text(80))];
-            self.real.apply(Action::Summarise { range, replacement, if_version: None, read_version: None });
+            self.real.apply(Action::summarise(range, replacement, None, None));
         }
     }
 
@@ -126,7 +126,7 @@ impl Chat {
         let last_seq = self.real.current().last_seq();
         let seq = last_seq - self.rng.below(last_seq.min(30));
         match self.rng.below(12) {
-            0 => drop(self.real.apply(Action::Rewind { to_seq: -1 })),
+            0 => drop(self.real.apply(Action::rewind(-1, None))),
             1 => drop(self.real.apply(Action::Switch(Switch { to_seq: seq, ..Switch::default() }))),
             2 => {
                 let stand_in = self.unique(spoken(RoleKind::User, REDACTED_PART, ToolRef::None, 0));
@@ -183,7 +183,7 @@ fn a_chat_without_a_cut_keeps_all_its_reasoning_through_rewinds_and_switches() {
             let before = chat.real.current().last_seq();
             chat.turn(|_| ());
             let to_seq = chat.real.current().last_seq();
-            chat.real.apply(Action::Rewind { to_seq: before as i64 });
+            chat.real.apply(Action::rewind(before as i64, None));
             chat.turn(|_| ());
             if turn % 2 == 0 {
                 chat.real.apply(Action::Switch(Switch { to_seq, ..Switch::default() }));

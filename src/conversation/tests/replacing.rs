@@ -115,7 +115,7 @@ proptest! {
                 Op::Summarise => {
                     let range = CompactRange::default();
                     let replacement = vec![text(1)];
-                    real.apply(Action::Compact { range, replacement, if_version: None });
+                    real.apply(Action::summarise(range, replacement, None, None));
                     continue;
                 }
                 Op::Redact(which) if !chat.log.is_empty() => {
@@ -213,11 +213,11 @@ fn only_older_commands_count_rewinds_as_summaries() {
         real.apply(append(vec![text(1); 2]));
         if turn > MAX_SUMMARIES as u64 {
             assert_eq!(
-                real.apply(Action::Rewind { to_seq: -1 }),
+                real.apply(Action::rewind(-1, None).of_protocol_6()),
                 Outcome::Rejected(Rejection::TooManySummaries)
             );
         }
-        let rewound = real.apply(Action::RewindOnce { to_seq: -1, idempotency: None });
+        let rewound = real.apply(Action::rewind(-1, None));
         assert!(matches!(rewound, Outcome::Rewound { .. }), "{rewound:?}");
         piece.versions.push(RestoredVersion::Events { inserted_at_ms: 1, messages: vec![text(1); 2] });
         piece

@@ -258,7 +258,7 @@ fn what_was_rewound_leaves_no_trace() {
                     let user_message = spoken(RoleKind::User, "text", ToolRef::None, 700);
                     let wrong = std::iter::once(user_message).chain(called(1_000 + turn, &mut rng));
                     corrected.apply(append(wrong.take(1 + rng.below(3) as usize).collect()));
-                    corrected.apply(Action::Rewind { to_seq });
+                    corrected.apply(Action::rewind(to_seq, None));
                 }
                 plain.apply(append(vec![message.clone()]));
                 corrected.apply(append(vec![message]));
@@ -271,7 +271,7 @@ fn what_was_rewound_leaves_no_trace() {
                     [(&mut plain, 2, last as u64), (&mut corrected, seqs[1], seqs[last - 1])]
                 {
                     let range = CompactRange { from: Some(from), to: Some(to) };
-                    chat.apply(Action::Compact { range, replacement: vec![text(90)], if_version: None });
+                    chat.apply(Action::summarise(range, vec![text(90)], None, None));
                 }
             }
         }

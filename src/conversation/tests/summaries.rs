@@ -56,12 +56,12 @@ fn tool(kind: &str, tool: ToolRef, tokens: u32) -> NewMessage {
 
 /// A summary as long as the plan allows, with the tokens of its role and delimiters.
 fn summary(plan: &CompactionPlan) -> Action {
-    Action::Summarise {
-        range: CompactRange { from: Some(plan.from_seq), to: Some(plan.to_seq) },
-        replacement: vec![said(RoleKind::System, plan.max_tokens as u32 + 4)],
-        if_version: None,
-        read_version: Some(plan.read_version),
-    }
+    Action::summarise(
+        CompactRange { from: Some(plan.from_seq), to: Some(plan.to_seq) },
+        vec![said(RoleKind::System, plan.max_tokens as u32 + 4)],
+        None,
+        Some(plan.read_version),
+    )
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -133,7 +133,7 @@ impl Chat {
                     self.transcript_seqs().rev().filter(|seq| self.kind(*seq) == Kind::User).nth(turns - 1);
                 let Some(from_seq) = asked else { return };
                 let to_seq = self.transcript_seqs().rev().find(|seq| *seq < from_seq).unwrap_or(0);
-                let rewound = self.real.apply(Action::Rewind { to_seq: to_seq as i64 });
+                let rewound = self.real.apply(Action::rewind(to_seq as i64, None));
                 let Outcome::Rewound { from_seq, to_seq, .. } = rewound else { panic!("{rewound:?}") };
                 self.rewound.extend(from_seq..=to_seq);
                 self.changed(from_seq, to_seq);

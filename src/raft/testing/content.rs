@@ -65,11 +65,7 @@ fn idempotency(key: u8) -> Idempotency {
 }
 
 pub(crate) fn compact(text: &str) -> Action {
-    Action::Compact {
-        range: CompactRange { from: Some(1), to: Some(2) },
-        replacement: vec![message(text)],
-        if_version: None,
-    }
+    Action::summarise(CompactRange { from: Some(1), to: Some(2) }, vec![message(text)], None, None)
 }
 
 /// The command that marks conversations as archived up to a version.

@@ -156,7 +156,7 @@ async fn forks_inherit_superseded_summaries() {
     for to in [2, 4] {
         let Action::Append { messages, .. } = say("summary") else { unreachable!("it appends") };
         let range = CompactRange { from: None, to: Some(to) };
-        let compact = Action::Compact { range, replacement: messages, if_version: None };
+        let compact = Action::summarise(range, messages, None, None);
         family.cluster.node(1).propose(&family.source, compact).await.unwrap();
     }
     let Outcome::Settled { description, .. } = family.fork(4, EVENTS).await else { panic!("no fork") };

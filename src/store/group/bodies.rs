@@ -1,12 +1,11 @@
 //! Message bodies of a group: reading them, and caching new ones where they are read.
 
-use std::iter;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
 use super::GroupStore;
-use crate::conversation::{Action, Chunks, Command, Fill, FillPart, Location};
+use crate::conversation::{Command, Location};
 use crate::store::{Reading, StoreError};
 
 impl GroupStore {
@@ -58,7 +57,7 @@ impl GroupStore {
         self.bodies_uncached(at)
     }
 
-    /// Caches new chunks, if anything is read here.
+    /// Caches a new message or new chunks, if anything is read here.
     pub(super) fn cache_new_body(&self, at: Location, body: &[u8]) {
         if !body.is_empty() && self.is_read.load(Ordering::Relaxed) {
             self.shared.bodies.cache(at, body);
@@ -67,37 +66,14 @@ impl GroupStore {
 
     /// Caches the bodies of new messages, if messages are read here: the newest are most likely read next.
     pub(super) fn cache_new_bodies(&self, command: &Command, locations: &[Location]) {
-        if !self.is_read.load(Ordering::Relaxed) {
+        if !self.is_read.load(Ordering::Relaxed) || command.action.contents().skips_cache {
             return;
         }
-        let of_reply;
-        let bodies: &mut dyn Iterator<Item = &Bytes> = match &command.action {
-            Action::Append { messages, .. }
-            | Action::Compact { replacement: messages, .. }
-            | Action::Summarise { replacement: messages, .. } => {
-                &mut messages.iter().map(|message| &message.body)
+        let mut locations = locations.iter();
+        command.action.visit_bodies(|body| {
+            if let Some(at) = locations.next() {
+                self.cache_new_body(*at, body);
             }
-            Action::Write(write) => &mut write.messages.iter().map(|message| &message.body),
-            Action::Edit(edit) => &mut iter::once(&edit.message.body),
-            Action::Redact { stand_in, .. }
-            | Action::Fill(Fill { part: FillPart::Erased { stand_in, .. }, .. }) => {
-                &mut iter::once(&stand_in.body)
-            }
-            Action::Fork(fork) => &mut fork.bodies.iter(),
-            Action::Fill(Fill { part: FillPart::Bodies { bodies, .. }, .. }) => &mut bodies.iter(),
-            Action::BeginReply(begin) => {
-                of_reply = begin.bodies();
-                &mut of_reply.iter().map(Chunks::stored).filter(|stored| !stored.is_empty())
-            }
-            Action::ChangeReply(change) => &mut change
-                .events()
-                .into_iter()
-                .flat_map(|write| &write.messages)
-                .map(|message| &message.body),
-            _ => return,
-        };
-        for (body, at) in bodies.zip(locations) {
-            self.shared.bodies.cache(*at, body);
-        }
+        });
     }
 }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::view::GroupView;
 use crate::conversation::{
-    self, Action, ChunkWrite, ChunksWritten, Command, Conversation, ConversationId, EVENT_RUN, Effects,
-    EventIds, EventRun, HistoryError, Location, Settings, Trim,
+    self, ChunkWrite, ChunksWritten, Command, Conversation, ConversationId, EVENT_RUN, Effects, EventIds,
+    EventRun, HistoryError, Location, Settings, Trim,
 };
 use crate::store::event_ids::known_ids::KnownIds;
 use crate::store::idempotency::known_keys::KnownKeys;
@@ -86,10 +86,11 @@ impl LiveRecord {
         locations: &[Location],
         view: GroupView<'_>,
     ) -> Result<Effects, HistoryError> {
-        if asks_for_keys(command) {
+        let contents = command.action.contents();
+        if contents.has_key {
             self.keys.learn(|| view.numbers_of_keys(&command.id, self.conversation.key_numbers()))?;
         }
-        if asks_for_event_ids(command) {
+        if contents.has_message_ids {
             self.event_ids.learn(|| view.ids_of_events(&command.id, &self.conversation))?;
         }
         let view = view.with_keys(&self.keys).with_event_ids(&self.event_ids);
@@ -202,7 +203,7 @@ impl LiveRecord {
         let last_seq = self.conversation.last_seq();
         let added = last_seq.saturating_sub(self.counted_seq);
         let open = last_seq % EVENT_RUN;
-        if added * 8 >= open || !only_appends(command) {
+        if added * 8 >= open || !command.action.contents().only_appends {
             self.count_bytes(memory, &command.id);
         } else {
             self.add_up_bytes(memory, &command.id);
@@ -224,37 +225,6 @@ impl LiveRecord {
         if unsaved != self.unsaved_bytes {
             memory.resized_unsaved(std::mem::replace(&mut self.unsaved_bytes, unsaved), unsaved);
         }
-    }
-}
-
-/// Whether a command adds no more than messages to its conversation.
-fn only_appends(command: &Command) -> bool {
-    match &command.action {
-        Action::Append { .. } => true,
-        Action::Write(write) if write.queue.is_none() => {
-            write.metadata.is_none() && !write.close && !write.may_rewind() && write.copies.is_empty()
-        }
-        _ => false,
-    }
-}
-
-/// Whether applying a command looks up idempotency keys.
-fn asks_for_keys(command: &Command) -> bool {
-    match &command.action {
-        Action::Append { idempotency, .. } | Action::RewindOnce { idempotency, .. } => idempotency.is_some(),
-        Action::Restore(restore) => restore.keys.is_some(),
-        Action::Write(write) => write.idempotency.is_some(),
-        Action::Edit(edit) => edit.idempotency.is_some(),
-        _ => false,
-    }
-}
-
-/// Whether applying a command looks up events by their ids.
-fn asks_for_event_ids(command: &Command) -> bool {
-    match &command.action {
-        Action::Write(write) => !write.event_ids.is_empty(),
-        Action::ChangeReply(change) => change.events().is_some_and(|write| !write.event_ids.is_empty()),
-        _ => false,
     }
 }
 

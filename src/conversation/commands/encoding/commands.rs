@@ -22,7 +22,7 @@ use crate::commands::replies::{BeginReply, ChangeReply};
 use crate::commands::switch::Switch;
 use crate::commands::write::Write;
 use crate::commands::{rewind, times};
-use crate::fork::{Fill, FillPart, Fork};
+use crate::fork::{Fill, Fork};
 use crate::messages::codec::{FrameLocation, read_messages, read_one_message, write_messages};
 use crate::messages::hints::Hints;
 use crate::messages::message::{Location, NewMessage};
@@ -97,7 +97,7 @@ impl Action {
             Action::PatchMetadata { .. } => PATCH_METADATA,
             Action::PatchUntouched { .. } => PATCH_UNTOUCHED,
             Action::Append { .. } => APPEND,
-            Action::Compact { .. } => COMPACT,
+            Action::Summarise { counted: Counted::AlsoRewinds, .. } => COMPACT,
             Action::Summarise { .. } => SUMMARISE,
             Action::Tombstone => TOMBSTONE,
             Action::Restore(restore) if !restore.queued.is_empty() => RESTORE_QUEUED,
@@ -114,8 +114,8 @@ impl Action {
             Action::Expire => EXPIRE,
             Action::Redact { at_version: None, .. } => REDACT,
             Action::Redact { .. } => REDACT_AS_READ,
-            Action::Rewind { .. } => REWIND,
-            Action::RewindOnce { .. } => REWIND_ONCE,
+            Action::Rewind { counted: Counted::AlsoRewinds, .. } => REWIND,
+            Action::Rewind { .. } => REWIND_ONCE,
             Action::Pin { .. } => PIN,
             Action::Unpin(_) => UNPIN,
             Action::Fork(fork) if fork.has_pinned => FORK_WITH_PINNED,
@@ -143,7 +143,7 @@ impl Action {
         let is_known = match self {
             Action::Put(put) => put.policy.as_ref().is_none_or(|policy| policy.auto().is_none()),
             Action::Append { messages, .. } => messages.iter().all(lacks_hints),
-            Action::Compact { replacement, .. } => {
+            Action::Summarise { replacement, .. } => {
                 !replacement.is_empty() && replacement.iter().all(lacks_hints)
             }
             Action::Restore(piece) => piece.fits_format_1() && piece.messages().all(lacks_hints),
@@ -167,9 +167,8 @@ impl Action {
                 write_some(out, idempotency, write_idempotency);
                 write_messages(out, messages);
             }
-            Action::Compact { range, replacement, if_version }
-            | Action::Summarise { range, replacement, if_version, .. } => {
-                if let Action::Summarise { read_version, .. } = self {
+            Action::Summarise { range, replacement, if_version, read_version, counted } => {
+                if *counted == Counted::Summaries {
                     write_some(out, read_version, |out, version| out.varint(*version));
                 }
                 out.optional(*if_version);
@@ -189,10 +188,11 @@ impl Action {
                 out.varint(*seq);
                 write_messages(out, std::slice::from_ref(stand_in));
             }
-            Action::Rewind { to_seq } => out.varint(rewind::encoded(*to_seq)),
-            Action::RewindOnce { to_seq, idempotency } => {
+            Action::Rewind { to_seq, idempotency, counted } => {
                 out.varint(rewind::encoded(*to_seq));
-                write_some(out, idempotency, write_idempotency);
+                if *counted == Counted::Summaries {
+                    write_some(out, idempotency, write_idempotency);
+                }
             }
             Action::Pin { fork, at_seq } => {
                 fork.write_to(out);
@@ -235,13 +235,9 @@ impl Action {
                 idempotency: read_some(input, read_idempotency)?,
                 messages: read_messages(input, base, locations)?,
             },
-            COMPACT => Action::Compact {
-                if_version: input.optional()?,
-                range: CompactRange { from: input.optional()?, to: input.optional()? },
-                replacement: read_messages(input, base, locations)?,
-            },
-            SUMMARISE => Action::Summarise {
-                read_version: read_some(input, Reader::varint)?,
+            COMPACT | SUMMARISE => Action::Summarise {
+                counted: if ordinal == COMPACT { Counted::AlsoRewinds } else { Counted::Summaries },
+                read_version: if ordinal == COMPACT { None } else { read_some(input, Reader::varint)? },
                 if_version: input.optional()?,
                 range: CompactRange { from: input.optional()?, to: input.optional()? },
                 replacement: read_messages(input, base, locations)?,
@@ -280,10 +276,10 @@ impl Action {
                 seq: input.varint()?,
                 stand_in: read_one_message(input, base, locations)?,
             },
-            REWIND => Action::Rewind { to_seq: rewind::decoded(input.varint()?) },
-            REWIND_ONCE => Action::RewindOnce {
+            REWIND | REWIND_ONCE => Action::Rewind {
+                counted: if ordinal == REWIND { Counted::AlsoRewinds } else { Counted::Summaries },
                 to_seq: rewind::decoded(input.varint()?),
-                idempotency: read_some(input, read_idempotency)?,
+                idempotency: if ordinal == REWIND { None } else { read_some(input, read_idempotency)? },
             },
             PIN => Action::Pin { fork: ForkRef::read_from(input)?, at_seq: input.varint()? },
             UNPIN => Action::Unpin(ForkPin::read_from(input)?),
@@ -404,24 +400,11 @@ impl Command {
         Ok((Command { id, now_ms, guard, action, rules }, locations))
     }
 
+    /// Enough for a command whose messages have a few parts each.
     fn encoded_capacity(&self) -> usize {
-        let of = |message: &NewMessage| message.body.len() + 16 + message.parts.len() * 8;
-        let bodies: usize = match &self.action {
-            Action::Append { messages, .. } => messages.iter().map(of).sum(),
-            Action::Compact { replacement, .. } | Action::Summarise { replacement, .. } => {
-                replacement.iter().map(of).sum()
-            }
-            Action::Restore(restore) => restore.messages().map(of).sum(),
-            Action::Write(write) => write.messages.iter().map(of).sum(),
-            Action::Edit(edit) => of(&edit.message),
-            Action::WriteCheckpoints(change) => change.add.iter().map(|entry| entry.data.len() + 32).sum(),
-            Action::Fork(fork) => fork.bodies.iter().map(|body| body.len() + 16).sum(),
-            Action::Fill(Fill { part: FillPart::Bodies { bodies, .. }, .. }) => {
-                bodies.iter().map(|body| body.len() + 16).sum()
-            }
-            _ => 64,
-        };
-        self.id.as_str().len() + 64 + bodies
+        let mut bytes = self.id.as_str().len() + 64;
+        self.action.visit_bodies(|body| bytes += body.len() + 48);
+        bytes.max(128)
     }
 }
 

@@ -107,11 +107,7 @@ pub(crate) fn begins_turn(message: &NewMessage) -> bool {
 impl Command {
     /// Whether the open replies are to be stopped if the command is rejected because of them.
     pub fn stops_replies(&self) -> bool {
-        match &self.action {
-            Action::Tombstone => true,
-            Action::Write(write) if write.close => true,
-            _ => self.guard.if_replying == IfReplying::Stop,
-        }
+        self.action.contents().closes || self.guard.if_replying == IfReplying::Stop
     }
 
     /// Prepares a command under [`Rules::Protocol7`] for another attempt. Its conditions held when it was

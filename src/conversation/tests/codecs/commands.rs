@@ -28,7 +28,7 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
                 if_version: Some(u64::MAX - 1),
             }),
         ),
-        ("compact", command(Action::Compact { range, replacement: vec![text(9)], if_version: Some(0) })),
+        ("compact", command(Action::summarise(range, vec![text(9)], Some(0), None).of_protocol_6())),
         ("tombstone", command(Action::Tombstone)),
         ("restore", command(Action::Restore(restored()))),
         (
@@ -74,7 +74,7 @@ pub(super) fn commands_of_generations() -> Vec<(&'static str, Command)> {
             "erase_event_as_read",
             command(Action::Redact { seq: 300, stand_in: text(5), at_version: Some(305) }),
         ),
-        ("rewind", command(Action::Rewind { to_seq: -1 })),
+        ("rewind", command(Action::rewind(-1, None).of_protocol_6())),
         ("lend", command(Action::Pin { fork: pin("b").fork, at_seq: 129 })),
         ("repay", command(Action::Unpin(pin("b")))),
         ("fork", command(Action::Fork(Box::new(fork())))),
@@ -90,11 +90,10 @@ pub(super) fn commands_of_generations() -> Vec<(&'static str, Command)> {
         ("restore_life", command(Action::Restore(restore))),
         (
             "take_out",
-            command(Action::Compact {
-                range: CompactRange { from: Some(300), to: None },
-                replacement: Vec::new(),
-                if_version: None,
-            }),
+            command(
+                Action::summarise(CompactRange { from: Some(300), to: None }, Vec::new(), None, None)
+                    .of_protocol_6(),
+            ),
         ),
     ]
 }
@@ -114,8 +113,7 @@ pub(super) fn commands_of_protocol_6() -> Vec<(&'static str, Command)> {
 /// Commands that nodes up to protocol 6 cannot read.
 pub(super) fn commands_that_summarise() -> Vec<(&'static str, Command)> {
     let range = CompactRange { from: Some(300), to: None };
-    let summarise =
-        Action::Summarise { range, replacement: vec![text(9)], if_version: None, read_version: Some(305) };
+    let summarise = Action::summarise(range, vec![text(9)], None, Some(305));
     vec![
         ("summarise", command(summarise)),
         ("patch_untouched", command(Action::PatchUntouched { patch: Bytes::from_static(br#"{"a":null}"#) })),
@@ -137,7 +135,7 @@ fn commands_that_rewind() -> Vec<(&'static str, Command)> {
     };
     let keys = Some(RestoredKeys { after: 0, keys: vec![([1; 16], record)] });
     vec![
-        ("rewind_once", command(Action::RewindOnce { to_seq: -1, idempotency })),
+        ("rewind_once", command(Action::rewind(-1, idempotency))),
         ("write_rewinding", command(Action::Write(Box::new(write)))),
         ("restore_many_ranges", command(Action::Restore(Restore { recorded, ..restored() }))),
         ("restore_key_of_rewind", command(Action::Restore(Restore { keys, ..restored() }))),
@@ -228,7 +226,7 @@ pub(super) fn annotated() -> Conversation {
     let mut real = Harness::new();
     real.apply(put());
     real.apply(append(vec![text(1), text(2)]));
-    real.apply(Action::Rewind { to_seq: 0 });
+    real.apply(Action::rewind(0, None).of_protocol_6());
     real.apply(Action::Switch(Switch { to_seq: 1, ..Switch::default() }));
     let patch = Bytes::from_static(br#"{"a":1}"#);
     real.apply(Action::PatchEvent(PatchEvent { seq: 4, at_version: 0, patch, keeps_nulls: false }));

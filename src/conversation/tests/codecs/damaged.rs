@@ -77,7 +77,7 @@ proptest! {
         let mut real = Harness::new();
         real.apply(put());
         real.apply(append(vec![text(1)]));
-        real.apply(Action::Compact { range: CompactRange::default(), replacement, if_version: None });
+        real.apply(Action::summarise(CompactRange::default(), replacement, None, None));
         let summary = real.current().summaries()[0].clone();
         let plain = summary.replacement.iter().map(|meta| meta.with_parts(Parts::TEXT));
         let plain = Summary { replacement: plain.collect(), ..summary.clone() };

@@ -67,7 +67,7 @@ fn rich() -> Harness {
         real.apply(Action::PatchMetadata { patch });
     }
     let range = |from, to| CompactRange { from: Some(from), to: Some(to) };
-    let compact = |range, replacement| Action::Compact { range, replacement, if_version: None };
+    let compact = |range, replacement| Action::summarise(range, replacement, None, None);
     real.apply(compact(range(3, 90), vec![text(2), tool_message()]));
     let (name, settings) = commands().remove(1);
     assert_eq!(name, "put");
@@ -86,7 +86,7 @@ fn archived() -> Conversation {
 fn trimmed() -> Harness {
     let mut real = rich();
     let range = CompactRange { from: Some(2), to: Some(142) };
-    real.apply(Action::Compact { range, replacement: vec![text(2)], if_version: None });
+    real.apply(Action::summarise(range, vec![text(2)], None, None));
     let version = real.current().version();
     assert!(real.conversation.as_mut().unwrap().mark_archived(1_000, version));
     assert_eq!(real.trim(0, u64::MAX), EVENT_RUN);
@@ -271,7 +271,7 @@ fn decoding_a_command_locates_its_bodies() {
         assert_eq!(locations.len(), bodies.len());
         for (body, location) in bodies.iter().zip(locations) {
             let start = (location.offset - base.offset) as usize;
-            assert_eq!(encoded[start..start + location.len as usize], **body);
+            assert_eq!(encoded[start..start + location.len as usize], body[..]);
             assert_eq!((location.segment, location.crc), (7, crc32c::crc32c(body)));
         }
         let beyond = FrameLocation { segment: 7, offset: u32::MAX - 3 };

@@ -342,8 +342,9 @@ impl Pair {
         let scaled = u64::try_from(to).map(|to| (to * (last_seq + 1)).div_ceil(1_000));
         let to_seq = scaled.map_or(to, |seq| seq as i64);
         let key = (u128::MAX - u128::from(self.real.index)).to_le_bytes();
-        let keyed = Action::RewindOnce { to_seq, idempotency: Some(Idempotency { key, body: key }) };
-        let outcome = self.real.apply(if once { keyed.clone() } else { Action::Rewind { to_seq } });
+        let keyed = Action::rewind(to_seq, Some(Idempotency { key, body: key }));
+        let outcome =
+            self.real.apply(if once { keyed.clone() } else { Action::rewind(to_seq, None).of_protocol_6() });
         if once {
             assert_eq!(self.real.apply(keyed), outcome, "a retry gets the first outcome");
         }
@@ -390,8 +391,8 @@ impl Pair {
         let said = replacement.clone();
         let if_version = None;
         let outcome = self.real.apply(match read.map(|read| self.outer(read)) {
-            None => Action::Compact { range, replacement: said, if_version },
-            read_version => Action::Summarise { range, replacement: said, if_version, read_version },
+            None => Action::summarise(range, said, if_version, None).of_protocol_6(),
+            read_version => Action::summarise(range, said, if_version, read_version),
         });
         let read = read.unwrap_or(self.model.version());
         let from = range.from.unwrap_or(1);

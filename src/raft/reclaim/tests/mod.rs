@@ -334,14 +334,14 @@ async fn a_summary_that_stands_again_during_a_turn_is_kept() {
         let patch = format!(r#"{{"n":{n}}}"#);
         write(&node, 2, Action::PatchMetadata { patch: patch.into() }).await;
     }
-    let Action::Compact { replacement, .. } = compact("newer") else { panic!("it compacts") };
+    let Action::Summarise { replacement, .. } = compact("newer") else { panic!("it compacts") };
     let range = CompactRange { from: None, to: None };
-    write(&node, 2, Action::Compact { range, replacement, if_version: None }).await;
+    write(&node, 2, Action::summarise(range, replacement, None, None)).await;
 
     let floor = node.journal.roll().await.unwrap();
     let group = group_of(&node, 2);
     let guard = LocalSnapshotGuard::begin(&group.log).unwrap();
-    let mut rewind = Some(Command::new(id(2), 1_000, Action::Rewind { to_seq: 100 }).encode());
+    let mut rewind = Some(Command::new(id(2), 1_000, Action::rewind(100, None)).encode());
     let snapshotted = tokio::task::spawn_blocking(move || {
         let handle = Handle::current();
         let written = group.store.write_local_snapshot(&before(floor), &mut |block: Bytes| {
@@ -375,7 +375,7 @@ async fn the_copies_of_a_switch_during_a_turn_are_kept() {
     let node = start(dir.path()).await;
     write(&node, 2, put()).await;
     write(&node, 2, append(&numbered("message", 400), None)).await;
-    write(&node, 2, Action::Rewind { to_seq: 1 }).await;
+    write(&node, 2, Action::rewind(1, None)).await;
 
     let floor = node.journal.roll().await.unwrap();
     let group = group_of(&node, 2);

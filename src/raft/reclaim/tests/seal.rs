@@ -100,7 +100,7 @@ async fn a_wipe_rewrites_only_the_files_that_have_something_erased() {
     }
     // Its copies share their bodies. If these counted twice, they would hide the erased ones in the same
     // file.
-    write(&node, 38, Action::Rewind { to_seq: 0 }).await;
+    write(&node, 38, Action::rewind(0, None)).await;
     write(&node, 38, Action::Switch(Switch { to_seq: 1, ..Switch::default() })).await;
     node.wipe().await.unwrap();
     let files = sealed_files(&node);

@@ -258,7 +258,7 @@ async fn copies_share_their_bodies_after_a_wipe_and_on_another_node() {
     let target = start(to.path()).await;
     write(&source, 0, put()).await;
     write(&source, 0, append(&numbered("first", 301), None)).await;
-    write(&source, 0, Action::Rewind { to_seq: 1 }).await;
+    write(&source, 0, Action::rewind(1, None)).await;
     write(&source, 0, append(&numbered("second", 300), None)).await;
     for to_seq in [2, 302, 2, 302] {
         write(&source, 0, Action::Switch(Switch { to_seq, ..Switch::default() })).await;
