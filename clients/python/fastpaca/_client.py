@@ -407,8 +407,6 @@ class AsyncFastpaca(Client):
                             return
             except EOFError:
                 return
-            except TimeoutError:
-                failures = 0
             except (Refused, httpx2.TransportError) as error:
                 if isinstance(error, Refused) and not error.may_pass():
                     raise

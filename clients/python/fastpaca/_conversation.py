@@ -97,6 +97,7 @@ class AsyncConversation(Generic[Request]):
         self._options = options
         self._limits, given = _budget.split(options)
         self._cache_ttl = given.pop("cache_ttl", None)
+        self._family = given.pop("family", None)
         self._settings = cast(Settings, {**_budget.default_settings(self._limits), **given})
         # The model call of the last window, for which summaries are planned.
         self._call = self._limits
@@ -270,6 +271,7 @@ class AsyncConversation(Generic[Request]):
     async def _window(self, call: ModelCall, query: Json, *, may_summarise: bool = True) -> Json:
         self._call = call = self._limits | call
         self._count_for(call.get("model") or query.get("model"))
+        query["family"] = query.get("family") or self._family
         if query.get("format"):
             query["cache_ttl"] = query.get("cache_ttl") or self._cache_ttl
         window = await self._client._read_for_call(self.id, "window", call, query)
@@ -504,13 +506,11 @@ class AsyncConversation(Generic[Request]):
         self._base = None
         self._requests.close()
         defaults = present(format=self.format, estimator=self._estimator, idempotency_key=str(uuid.uuid4()))
-        return await self._http.json(
-            "PUT", path(self.id, "events", event), defaults | present(event=message, **options)
-        )
+        return await self._event_request("PUT", event, body=defaults | present(event=message, **options))
 
     async def remove(self, /, event: int | str, *, if_version: int | None = None) -> Json:
         """Takes one message out of the transcript, given its seq or its ID. A call and its results go together."""
-        seq = event if isinstance(event, int) else (await self._http.json("GET", path(self.id, "events", event)))["seq"]
+        seq = event if isinstance(event, int) else (await self._event_request("GET", event))["seq"]
         self._base = None
         body = present(from_seq=seq, to_seq=seq, replacement=[], whole_rounds=True, if_version=if_version)
         return await self._http.json("POST", path(self.id, "compact"), body)
@@ -549,12 +549,18 @@ class AsyncConversation(Generic[Request]):
 
     async def patch_event(self, event: int | str, keys: Mapping[str, Any]) -> Json:
         """Merges keys into the metadata of one message, given its seq or its ID. `None` removes a key."""
-        return await self._http.json("PATCH", path(self.id, "events", event, "metadata"), {"metadata": keys})
+        return await self._event_request("PATCH", event, "metadata", body={"metadata": keys})
 
     async def redact(self, event: int | str) -> Json:
         """Redacts one message, given its seq or its ID."""
         self._client._cache.forget(self.id)
-        return await self._http.json("DELETE", path(self.id, "events", event))
+        return await self._event_request("DELETE", event)
+
+    async def _event_request(self, method: str, event: int | str, *rest: str, body: Json | None = None) -> Json:
+        """In a path, the server takes digits for a seq, so such an ID goes into the query."""
+        if isinstance(event, str) and (event.isdigit() or event in ("by-id", ".", "..")):
+            return await self._http.json(method, path(self.id, "events", "by-id", *rest), body, id=event)
+        return await self._http.json(method, path(self.id, "events", event, *rest), body)
 
     async def delete(self) -> None:
         """Makes the conversation read-only. To remove its data, `erase` it."""

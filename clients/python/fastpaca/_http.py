@@ -29,8 +29,6 @@ CONNECT_SECONDS = 3
 FAILOVER_SECONDS = 10
 PING_SECONDS = 5
 BYTES_PER_SECOND = 1_000_000
-# Parameters that only save time, so an older server may ignore them.
-OPTIONAL = {"delta", "ping_seconds"}
 # Bounds the memory that remembers which warnings were logged.
 WARNINGS_MAX = 100
 
@@ -178,8 +176,7 @@ class Http:
     async def server_sent_events(self, url: str, **query: Any) -> AsyncGenerator[dict[bytes, bytes], None]:
         """The fields of each complete event of one connection. Raises `EOFError` if no event will ever follow.
 
-        If there are other nodes, this one is asked for frequent pings, and a short silence is an error. An older node
-        ignores that. Its silence raises `TimeoutError`, and a new connection then shows whether it hangs.
+        If there are other nodes, this one is asked for frequent pings, and a short silence is an error.
         """
         silence = SILENCE_MAX
         if len(self.urls) > 1:
@@ -189,14 +186,9 @@ class Http:
         if response.status_code == 204:
             await self._read(response)
             raise EOFError
-        try:
-            async with aclosing(self._events(response)) as events:
-                async for fields in events:
-                    yield fields
-        except httpx2.ReadTimeout as error:
-            if "ping_seconds" in response.headers.get("fastpaca-ignored", ""):
-                raise TimeoutError from error
-            raise
+        async with aclosing(self._events(response)) as events:
+            async for fields in events:
+                yield fields
 
     async def _events(self, response: httpx2.Response) -> AsyncGenerator[dict[bytes, bytes], None]:
         fields: dict[bytes, bytes] = {}
@@ -234,7 +226,7 @@ class Http:
             extensions={"timeout": httpx2.Timeout(timeout, connect=connect).as_dict()},
         )
         response = await self.runtime.send(request)
-        if (ignored := response.headers.get("fastpaca-ignored")) and ignored not in OPTIONAL:
+        if ignored := response.headers.get("fastpaca-ignored"):
             self.warn_once(ignored, f"Fastpaca ignored unknown fields or parameters: {ignored}")
         if not response.is_success:
             wait = response.headers.get("retry-after", "")

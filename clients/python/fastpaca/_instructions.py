@@ -76,7 +76,11 @@ def instruct(window: Json, format: Format, given: Instructions, is_auto: bool) -
                 return f"{instructions}\n\n{prompt}"
         return as_blocks(instructions, format) + as_blocks(prompt, format)
 
-    if format == "openai-responses":
+    if format == "openai-responses" and not isinstance(instructions, str) and any(map(is_marked, instructions)):
+        # The field `instructions` takes only text, so it cannot have a breakpoint.
+        content = [block | {"type": "input_text"} for block in instructions]
+        request["input"].insert(0, {"role": "developer", "content": content})
+    elif format == "openai-responses":
         request["instructions"] = text_of(instructions)
     elif format == "gemini":
         request.setdefault("systemInstruction", {"parts": []})["parts"].insert(0, {"text": text_of(instructions)})

@@ -30,7 +30,7 @@ class Leaders:
         if node := headers.get("fastpaca-node"):
             self._node_at[url] = node
         elif url not in self._node_at:
-            # An older node sends no label. It is tried again later, since it may have been upgraded.
+            # A proxy may have removed the label, or responded in the node's place. It is tried again later.
             self.avoid(url)
         if leader := headers.get("fastpaca-leader"):
             if len(self._leader_of) >= CONVERSATIONS_MAX:

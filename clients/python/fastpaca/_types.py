@@ -52,6 +52,7 @@ class ModelCall(ModelTools, total=False):
 
 class ConversationOptions(Settings, ModelLimits, total=False):
     cache_ttl: CacheTtl | None
+    family: str | None
 
 
 class PutOptions(Settings, total=False):
@@ -135,6 +136,7 @@ class WindowQuery(Freshness, total=False):
     if_version: int | None
     explain: bool
     strict: bool
+    family: str | None
     names: bool
     cache_ttl: CacheTtl | None
     recall: bool

@@ -13,9 +13,9 @@ import pytest
 def nodes(fp):
     """Three servers with the labels a, b and c, which name `leader`.
 
-    Those that are `down` respond with 503, those that are `hung` never, and those that are `old` without labels.
+    Those that are `down` respond with 503, those that are `hung` never, and `unlabelled` ones without labels.
     """
-    state = SimpleNamespace(leader="c", down="", hung="", old="", asked="")
+    state = SimpleNamespace(leader="c", down="", hung="", unlabelled="", asked="")
     over = threading.Event()
 
     class Node(BaseHTTPRequestHandler):
@@ -25,7 +25,7 @@ def nodes(fp):
                 over.wait()
                 return
             self.send_response(503 if self.server.label in state.down else 200)
-            if self.server.label not in state.old:
+            if self.server.label not in state.unlabelled:
                 self.send_header("fastpaca-node", self.server.label)
                 self.send_header("fastpaca-leader", state.leader)
             self.end_headers()
@@ -63,10 +63,10 @@ def test_requests_find_the_leader_and_leave_it_when_it_fails(nodes):
     assert nodes.ask("chat", "chat") == "baa"
 
 
-def test_a_leader_is_found_after_its_upgrade(nodes, monkeypatch):
-    nodes.old = "c"
+def test_a_leader_is_found_once_its_responses_have_labels(nodes, monkeypatch):
+    nodes.unlabelled = "c"
     assert nodes.ask(*["chat"] * 4) == "abca"
-    nodes.old = ""
+    nodes.unlabelled = ""
     monkeypatch.setattr("fastpaca._leaders.time", SimpleNamespace(monotonic=lambda: time.monotonic() + 61))
     assert nodes.ask("chat", "chat") == "cc"
 

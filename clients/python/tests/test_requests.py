@@ -180,3 +180,11 @@ def test_recall_takes_whatever_a_model_sends(fp):
     assert len(chat.recall({"query": "stock"}, max_tokens=200)) < len(chat.recall({"query": "stock"}))
     for arguments in (None, "", "{", "[1]", json.dumps({"seq": "first"}), {"seq": -1}, {"query": "a " * 5_000}):
         assert "Crate 3:" not in (text := chat.recall(arguments)) and text
+
+
+def test_a_breakpoint_of_the_instructions_reaches_openai_responses(fastpaca):
+    marked = [{"type": "input_text", "text": "Be brief.", "prompt_cache_breakpoint": {"mode": "explicit"}}]
+    chat = fastpaca.conversation("chat", "openai-responses", context_tokens=20_000)
+    chat.sync([{"role": "system", "content": marked}, user("Hello.")])
+    request = chat.request()
+    assert request["input"][0] == {"role": "developer", "content": marked} and "instructions" not in request
