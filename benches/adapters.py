@@ -74,39 +74,49 @@ def look_up(order: int) -> str:
     return text(900)
 
 
+def langchain_calling(call: str) -> AIMessage:
+    return AIMessage("", tool_calls=[{"id": call, "name": "look_up", "args": {"order": 7}}])
+
+
+class LangChainModel(BaseChatModel):
+    # How many messages it got last.
+    seen: int = 0
+
+    @property
+    def _llm_type(self) -> str:
+        return "scripted"
+
+    def bind_tools(self, *tools: Any, **options: Any) -> Any:
+        return self
+
+    def _generate(self, messages: list[BaseMessage], *more: Any, **options: Any) -> ChatResult:
+        self.seen = len(messages)
+        reply = AIMessage(text(900)) if messages[-1].type == "tool" else langchain_calling(uuid.uuid4().hex)
+        return ChatResult(generations=[ChatGeneration(message=reply)])
+
+
+def langchain_turns(store: dict[str, Any], thread: str, history: list[Past]) -> Turn:
+    """`store` has the agent's middleware and checkpointer. The first turn also stores `history`."""
+    model = LangChainModel()
+    agent = create_agent(model, [look_up], system_prompt=INSTRUCTIONS, **store)
+    unsaved: list[Any] = []
+    for asked, call, result, reply in history:
+        unsaved += [HumanMessage(asked), langchain_calling(call)]
+        unsaved += [ToolMessage(result, tool_call_id=call), AIMessage(reply)]
+
+    def turn(asked: str) -> int:
+        agent.invoke({"messages": [*unsaved, HumanMessage(asked)]}, {"configurable": {"thread_id": thread}})
+        unsaved.clear()
+        return model.seen
+
+    return turn
+
+
 def langchain(url: str | None, file: str, history: list[Past]) -> Turn:
-    seen: list[int] = []
-
-    class Model(BaseChatModel):
-        @property
-        def _llm_type(self) -> str:
-            return "scripted"
-
-        def bind_tools(self, *tools: Any, **options: Any) -> Any:
-            return self
-
-        def _generate(self, messages: list[BaseMessage], *more: Any, **options: Any) -> ChatResult:
-            seen.append(len(messages))
-            reply = AIMessage(text(900)) if messages[-1].type == "tool" else calling(uuid.uuid4().hex)
-            return ChatResult(generations=[ChatGeneration(message=reply)])
-
-    def calling(call: str) -> AIMessage:
-        return AIMessage("", tool_calls=[{"id": call, "name": "look_up", "args": {"order": 7}}])
-
     store: dict[str, Any] = {"checkpointer": SqliteSaver(sqlite3.connect(file, check_same_thread=False))}
     if url:
         store = {"middleware": [FastpacaMiddleware(Fastpaca(url), context_tokens=CONTEXT_TOKENS)]}
-    agent = create_agent(Model(), [look_up], system_prompt=INSTRUCTIONS, **store)
-    unsaved: list[Any] = []
-    for asked, call, result, reply in history:
-        unsaved += [HumanMessage(asked), calling(call), ToolMessage(result, tool_call_id=call), AIMessage(reply)]
-
-    def turn(asked: str) -> int:
-        agent.invoke({"messages": [*unsaved, HumanMessage(asked)]}, {"configurable": {"thread_id": Path(file).name}})
-        unsaved.clear()
-        return seen[-1]
-
-    return turn
+    return langchain_turns(store, Path(file).name, history)
 
 
 def openai_agents(url: str | None, file: str, history: list[Past]) -> Turn:
@@ -209,7 +219,8 @@ def note_responses() -> None:
     httpx2.Response.__init__ = noting  # type: ignore[assignment]
 
 
-def measure(turn: Turn, pid: int) -> Cost:
+def measure(turn: Turn, pid: int, *, is_database: bool = False) -> Cost:
+    """`pid` is the server's process. Fastpaca counts only if the turn has sent it a request."""
     # What `clock_getcpuclockid` returns on Linux.
     server_clock = (~pid << 3) | 2
     responses.clear()
@@ -219,7 +230,7 @@ def measure(turn: Turn, pid: int) -> Cost:
     client = time.process_time() - client
     server = time.clock_gettime(server_clock) - server
     downloaded = sum(response.num_bytes_downloaded for response in responses)
-    server = server if responses else 0
+    server = server if responses or is_database else 0
     return Cost((client + server) * 1e3, server * 1e3, len(responses), downloaded / 1e3, messages)
 
 

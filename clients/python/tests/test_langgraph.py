@@ -14,15 +14,15 @@ from typing import Annotated, TypedDict
 import pytest
 from fastpaca import Fastpaca, Refused, _server
 from fastpaca.langchain import FastpacaMiddleware
-from fastpaca.langgraph import FastpacaSaver
+from fastpaca.langgraph import FastpacaSaver, _entries
 from langchain.agents import create_agent
 from langchain.agents.middleware import HumanInTheLoopMiddleware
 from langchain_core.messages import AIMessage, AIMessageChunk, HumanMessage, RemoveMessage, convert_to_messages
 from langchain_shop import OutageError, Scripted, Shop, brief, calls, fail
 from langgraph.channels.delta import DeltaChannel
-from langgraph.channels.transcript import TranscriptChannel
 from langgraph.checkpoint.conformance import checkpointer_test, validate
 from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.checkpoint.serde.encrypted import EncryptedSerializer
 from langgraph.graph import START, StateGraph, add_messages
 from langgraph.types import Command, Send, interrupt
 from support import until
@@ -74,7 +74,7 @@ def add_all(messages, writes):
 CHANNELS = {
     "list": lambda: add_messages,
     "delta": lambda: DeltaChannel(add_all, snapshot_frequency=5),
-    "transcript": lambda: TranscriptChannel(list),
+    "transcript": lambda: pytest.importorskip("langgraph.channels.transcript").TranscriptChannel(list),
 }
 
 
@@ -104,7 +104,9 @@ def summary(state):
 
 @pytest.mark.parametrize("channel", CHANNELS)
 @pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "1"))))
-def test_random_runs_on_several_workers_equal_those_with_langgraphs_saver(fastpaca, channel, seed):
+def test_random_runs_on_several_workers_equal_those_with_langgraphs_saver(fastpaca, monkeypatch, channel, seed):
+    # New workers then begin with a head, whose age varies.
+    monkeypatch.setattr(_entries, "TAIL_BYTES_MIN", 0)
     rng = random.Random(seed)
     builder = workflow(channel)
     oracle = builder.compile(InMemorySaver())
@@ -331,6 +333,113 @@ def test_storage_grows_with_the_steps_and_a_warm_worker_reads_only_what_is_new(f
     fastpaca.url = proxy.url
     agent.get_state(config)
     assert 0 < len(proxy.received) < 5_000
+
+
+class Counter(TypedDict):
+    count: int
+
+
+def test_a_new_worker_reads_the_latest_state_and_not_the_history(fastpaca, proxy):
+    builder = StateGraph(Counter).add_node("work", lambda state: {"count": state["count"] + 1}).add_edge(START, "work")
+    builder.add_conditional_edges("work", lambda state: "work" if state["count"] % 100 else "__end__")
+    config = {"configurable": {"thread_id": "chat"}}
+    builder.compile(FastpacaSaver(fastpaca)).invoke({"count": 0}, config)
+    assert len(stored(fastpaca)) > 40_000
+
+    fastpaca.url = proxy.url
+    graph = builder.compile(FastpacaSaver(fastpaca))
+    assert graph.get_state(config).values == {"count": 100}
+    assert len(proxy.received) < 22_000
+    assert len(list(graph.get_state_history(config))) == 102
+
+
+def test_a_head_returns_no_redacted_message_and_serves_a_new_subagent(fastpaca, proxy, monkeypatch):
+    monkeypatch.setattr(_entries, "TAIL_BYTES_MIN", 0)
+    shop = Agent(fastpaca)
+    for text in (f"I am {SECRET}", "Second.", "Third."):
+        shop.ask(text)
+    requests = []
+    proxy.fault = requests.append
+    fastpaca.url = proxy.url
+    assert len(Agent(fastpaca).will(calls("delegate")).ask("Ask them.")) == 10
+    assert not [request for request in requests if request.startswith("GET") and request.endswith("/checkpoints")]
+
+    fastpaca.conversation("chat").redact(1)
+    assert Agent(fastpaca).ask("Go on.")[0].text == "erased"
+
+
+@pytest.mark.parametrize("kind", [dict, list])
+def test_a_growing_collection_of_files_stores_each_once(fastpaca, kind):
+    State = TypedDict("State", {"files": Annotated[kind, operator.or_ if kind is dict else operator.add]})  # noqa: UP013
+    builder = StateGraph(State).add_node("look", lambda state: {}).add_edge(START, "look")
+    config = {"configurable": {"thread_id": "chat"}}
+    files = {f"{number}.png": random.randbytes(20_000) for number in range(8)}
+    for name, file in files.items():
+        added = {name: file} if kind is dict else [file]
+        state = builder.compile(FastpacaSaver(fastpaca)).invoke({"files": added}, config)
+    assert state["files"] == (files if kind is dict else list(files.values()))
+    assert len(stored(fastpaca)) < 8 * 20_000 * 1.2
+
+
+def test_deleting_a_thread_rewinds_its_messages_and_pruning_does_not(fastpaca):
+    shop = Agent(fastpaca)
+    shop.ask("First.")
+    shop.saver.prune(["chat"], strategy="delete")
+    assert shop.stored() == ["First.", "Done."]
+
+    shop.saver.delete_thread("chat")
+    shop.saver.delete_thread("unknown")
+    shop.ask("Second.")
+    assert shop.seen() == ["Second."] and len(list(fastpaca.events("chat"))) == 4
+
+
+@pytest.mark.parametrize("channel", ["list", "delta"])
+def test_after_pruning_and_redacting_no_checkpoint_has_the_text(fastpaca, channel):
+    """A subgraph and an approval have copies of it, which a redaction does not reach."""
+    State = TypedDict("State", {"messages": Annotated[list, CHANNELS[channel]()]})  # noqa: UP013
+    subgraph = StateGraph(Counter).add_node("check", lambda state: {}).add_edge(START, "check").compile()
+
+    def check(state):
+        text = state["messages"][-1].text
+        subgraph.invoke({"count": text})
+        interrupt(text)
+
+    history = FastpacaMiddleware(fastpaca)
+    agent = create_agent(Scripted(script=[], inputs=[]), middleware=[history])
+    builder = StateGraph(State).add_sequence([check, ("agent", agent)]).add_edge(START, "check")
+    graph = builder.compile(FastpacaSaver(history))
+    config = {"configurable": {"thread_id": "chat"}}
+    graph.invoke({"messages": [HumanMessage(f"I am {SECRET}", id="1")]}, config)
+    graph.invoke(Command(resume=SECRET), config)
+    graph.invoke({"messages": [HumanMessage("Thanks.", id="2")]}, config)
+
+    graph.checkpointer.prune(["chat"])
+    fastpaca.conversation("chat").redact(1)
+    assert SECRET.encode() not in stored(fastpaca)
+    assert len(list(graph.get_state_history(config))) == 1
+    messages = graph.invoke(Command(resume="yes"), config)["messages"]
+    assert [message.text for message in messages] == ["erased", "Done.", "Thanks.", "Done."]
+
+
+def test_the_saver_alone_merges_the_metadata_of_a_run(fastpaca):
+    builder = StateGraph(Counter).add_node("work", lambda state: {}).add_edge(START, "work")
+    graph = builder.compile(FastpacaSaver(fastpaca, metadata={"app": "shop"}))
+    for metadata in ({"user": "42"}, {"title": "Lamps"}):
+        graph.invoke({"count": 0}, {"configurable": {"thread_id": "chat", "conversation_metadata": metadata}})
+    assert fastpaca.get("chat")["metadata"] == {"app": "shop", "user": "42", "title": "Lamps"}
+
+
+def test_a_serialiser_that_would_leave_the_messages_in_clear_is_rejected(fastpaca):
+    with pytest.raises(ValueError, match="in clear"):
+        FastpacaSaver(FastpacaMiddleware(fastpaca), serde=EncryptedSerializer(cipher=None))
+
+
+def test_an_asynchronous_client_serves_the_subagent_of_a_blocking_tool(async_fastpaca):
+    shop = Agent(async_fastpaca).will(calls("delegate"))
+    asyncio.run(shop.agent.ainvoke({"messages": ["Ask them."]}, shop.config))
+    assert shop.seen()[-1] == "c0=Internal notes."
+    with pytest.raises(TypeError, match="blocking calls"):
+        shop.ask("Again.")
 
 
 def test_another_clients_edits_outlast_a_change_of_the_state(fastpaca):

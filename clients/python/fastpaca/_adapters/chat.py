@@ -41,9 +41,6 @@ class Chat(AsyncConversation[Any]):
     def signal(self) -> Signal:
         return self._http.runtime.signal()
 
-    def warn_once(self, topic: str, message: str) -> None:
-        self._http.warn_once(topic, message)
-
     async def read(self, resource: str, **query: Any) -> Json:
         return await self._http.json("GET", path(self.id, resource), **query)
 
@@ -123,12 +120,8 @@ class Chat(AsyncConversation[Any]):
             if rejection.code == "not_found":
                 cache.forget(self.id)
             raise
-        entry = Entry(read_for=read_for or last.read_for)
-        # An older node sends whole windows, so keeping them would gain nothing.
-        if "next_delta" in window:
-            entry.delta = window["next_delta"]
-            entry.messages = last.completed(window)
-            window["messages"] = list(entry.messages)
+        entry = Entry(window["next_delta"], last.completed(window), read_for or last.read_for)
+        window["messages"] = list(entry.messages)
         cache.put(self.id, entry)
         return window
 

@@ -26,6 +26,7 @@ T = TypeVar("T")
 
 # Further requests of a blocking client wait for one of these.
 THREADS_MAX = 64
+NEEDS_BLOCKING = "blocking calls need a Fastpaca client instead of an AsyncFastpaca"
 
 
 class Store:
@@ -49,6 +50,8 @@ class Store:
         self._options = options
         self._summarise = summarise
         self._blocks = isinstance(client, Fastpaca)
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self.cache_bytes = self.client._cache.bytes_max
         # Without it, the budget covers only the messages, and no call is described or billed.
         self.context_tokens = options.get("context_tokens")
         self.cache_ttl = options.get("cache_ttl")
@@ -59,13 +62,19 @@ class Store:
         return Chat(self.client, id, None, self._summarise, self._options)
 
     async def run(self, work: Work[T]) -> T:
-        return await (on_own_thread(with_advice(work)) if self._blocks else with_advice(work))
+        if self._blocks:
+            return await on_own_thread(with_advice(work))
+        self._loop = asyncio.get_running_loop()
+        return await with_advice(work)
 
     def run_blocking(self, work: Work[T]) -> T:
-        if not self._blocks:
+        """An asynchronous client serves other threads through its event loop, as when a blocking tool runs an agent."""
+        if self._blocks:
+            return finish(with_advice(work))
+        if self._loop is None or not self._loop.is_running() or is_in_event_loop():
             work.close()
-            raise TypeError("blocking calls need a Fastpaca client instead of an AsyncFastpaca")
-        return finish(with_advice(work))
+            raise TypeError(NEEDS_BLOCKING)
+        return asyncio.run_coroutine_threadsafe(with_advice(work), self._loop).result()
 
     async def reply(self, id: str, run: Callable[[], Any], options: ReplyOptions) -> AsyncReply:
         """Starts an agent's `run`, which returns a stream of its text, as a task of the current event loop.
@@ -76,6 +85,8 @@ class Store:
 
     def reply_blocking(self, id: str, run: Callable[[], Any], options: ReplyOptions) -> Reply:
         """The same on a thread. An asynchronous stream gets its own event loop there."""
+        if not self._blocks:
+            raise TypeError(NEEDS_BLOCKING)
         return Reply(self.run_blocking(start_reply(self.client, id, run, options)))
 
     @functools.cached_property
@@ -92,6 +103,14 @@ def store_of(adapter: object) -> Store | None:
     """Lets LangChain's middleware and LangGraph's checkpointer find each other's conversations."""
     store = getattr(adapter, "_store", None)
     return store if isinstance(store, Store) else None
+
+
+def is_in_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
 
 
 async def with_advice(work: Work[T]) -> T:

@@ -18,7 +18,6 @@ from langchain_core.messages import AIMessage, BaseMessage, SystemMessage
 from langchain_core.runnables import RunnableConfig, ensure_config
 from langchain_core.tools import BaseTool, StructuredTool
 from langgraph.channels.untracked_value import UntrackedValue
-from langgraph.constants import CONFIG_KEY_CHECKPOINTER
 from langgraph.prebuilt.tool_node import ToolCallRequest
 from langgraph.pregel import Pregel
 from langgraph.runtime import Runtime
@@ -34,12 +33,17 @@ from .._adapters.langchain_messages import (
     joined,
     paired,
 )
+from .._adapters.roles import Layout
 from .._adapters.store import store_of
 from .._budget import is_note
 from .._receipts import CHANGED, receipt_of
 from .._runtime import Work
 from .._types import ConversationOptions, ReplyOptions
+from . import _framework
 from ._call import as_requested, describe, repaired_state, shape_of, with_cache
+from ._framework import is_blocking, shown
+from ._parallel import alone
+from ._roles import Messages
 from ._step import Mark, Step
 from ._tools import ToolCall, ToolResult, calling
 
@@ -74,6 +78,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         prefix: str = "",
         **settings: Unpack[ConversationOptions],
     ) -> None:
+        _framework.check()
         self._store = Store(client, summarise, settings, prefix)
 
     def reply(
@@ -172,14 +177,15 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             return handler(request)
         call = Call(step, request, self._store)
         run = self._store.run_blocking
-        request = run(call.begin())
-        try:
-            response = handler(request)
-        except Exception as error:
-            if not (shorter := run(call.retry(error))):
-                raise
-            response = handler(shorter)
-        return run(call.end(response))
+        with alone(step.chat.id, step.messages):
+            request = run(call.begin())
+            try:
+                response = handler(request)
+            except Exception as error:
+                if not (shorter := run(call.retry(error))):
+                    raise
+                response = handler(shorter)
+            return run(call.end(response))
 
     async def awrap_model_call(
         self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Awaitable[ModelResponse[Any]]]
@@ -188,27 +194,29 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             return await handler(request)
         call = Call(step, request, self._store)
         run = self._store.run
-        request = await run(call.begin())
-        try:
-            response = await handler(request)
-        except Exception as error:
-            if not (shorter := await run(call.retry(error))):
-                raise
-            response = await handler(shorter)
-        return await run(call.end(response))
+        with alone(step.chat.id, step.messages):
+            request = await run(call.begin())
+            try:
+                response = await handler(request)
+            except Exception as error:
+                if not (shorter := await run(call.retry(error))):
+                    raise
+                response = await handler(shorter)
+            return await run(call.end(response))
 
     def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], ToolResult]) -> ToolResult:
         if not (step := self._step(request.state, request.runtime)):
             return handler(request)
         call = ToolCall(step, request)
         run = self._store.run_blocking
-        try:
-            if (stored := run(call.begin())) is not None:
-                return stored
-            with call.running():
-                return run(call.save(handler(request)))
-        finally:
-            run(call.end())
+        with alone(step.chat.id, step.messages):
+            try:
+                if (stored := run(call.begin())) is not None:
+                    return stored
+                with call.running():
+                    return run(call.save(handler(request)))
+            finally:
+                run(call.end())
 
     async def awrap_tool_call(
         self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Awaitable[ToolResult]]
@@ -222,21 +230,24 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             with call.running():
                 return await to_the_end(run(call.save(await handler(request))))
 
-        try:
-            if (stored := await to_the_end(run(call.begin()))) is not None:
-                return stored
-            # Cancelling does not stop a tool on a thread, so its result is still to come.
-            return await (to_the_end(call_tool()) if is_blocking(request.tool) else call_tool())
-        finally:
-            await to_the_end(run(call.end()))
+        with alone(step.chat.id, step.messages):
+            try:
+                if (stored := await to_the_end(run(call.begin()))) is not None:
+                    return stored
+                # Cancelling does not stop a tool on a thread, so its result is still to come.
+                return await (to_the_end(call_tool()) if is_blocking(request.tool) else call_tool())
+            finally:
+                await to_the_end(run(call.end()))
 
     def after_agent(self, state: State, runtime: Runtime[Any]) -> None:
         if step := self._step(state, runtime):
-            self._store.run_blocking(step.save_end())
+            with alone(step.chat.id, step.messages, is_end=True):
+                self._store.run_blocking(step.save_end())
 
     async def aafter_agent(self, state: State, runtime: Runtime[Any]) -> None:
         if step := self._step(state, runtime):
-            await self._store.run(step.save_end())
+            with alone(step.chat.id, step.messages, is_end=True):
+                await self._store.run(step.save_end())
 
     def _id(self, thread: object) -> str:
         if thread is None:
@@ -248,13 +259,13 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         id = self._id(runtime.execution_info and runtime.execution_info.thread_id)
         if calling.get() == id:
             return None
-        given = ensure_config().get("configurable", {})
-        has_checkpointer = bool(given.get(CONFIG_KEY_CHECKPOINTER))
-        saver = store_of(given.get(CONFIG_KEY_CHECKPOINTER))
+        checkpointer = _framework.checkpointer()
+        saver = store_of(checkpointer)
         if saver and saver.prefix == self._store.prefix and not saver.keeps_messages:
             # The saver writes first. It would create the conversation without the middleware's settings.
             raise ValueError("pass the middleware to the checkpointer instead of the client: FastpacaSaver(middleware)")
-        return Step(self._store.conversation(id), state, given.get("conversation_metadata"), has_checkpointer)
+        metadata = ensure_config().get("configurable", {}).get("conversation_metadata")
+        return Step(self._store.conversation(id), state, metadata, bool(checkpointer))
 
     async def _check_turn(self, id: str, options: ReplyOptions) -> None:
         """Rejects a run before the graph starts. A checkpointer would keep its input, and pass it to a later run."""
@@ -276,8 +287,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 if (await self._store.conversation(id).read("queue")).get("queue") == "due":
                     return {"messages": []}
             except Refused as rejection:
-                # Older servers lack the route.
-                if rejection.status != 404:
+                if rejection.code != "not_found":
                     raise
         return input
 
@@ -347,7 +357,7 @@ class Call:
         receipt = receipt_of(window) | (CHANGED if step.edits or requested is not messages else {})
         self._receipt = window.get("receipt")
         self._mark = step.mark(window["messages"]) | {"model": self._described["model"], "window": receipt}
-        sent: list[Any] = paired(requested, step.messages)
+        sent: list[Any] = Layout.of(window).arrange(paired(requested, step.messages), Messages())
         self._sent = sent
         self._sent_count = len(sent)
         request = self._request.override(system_message=system, messages=sent)
@@ -362,10 +372,6 @@ class MarkedResponse(ExtendedModelResponse[Any]):
 
     def __setattr__(self, name: str, value: Any) -> None:
         object.__setattr__(self.model_response if name in RESPONSE_FIELDS else self, name, value)
-
-
-def is_blocking(tool: BaseTool | None) -> bool:
-    return tool is not None and (getattr(tool, "coroutine", True) is None or type(tool)._arun is BaseTool._arun)
 
 
 async def to_the_end(work: Awaitable[T]) -> T:
@@ -399,11 +405,3 @@ class ReplyText:
             # After a stop, the server has stored the text.
             with suppress(Refused):
                 await self._run.discard_text()
-
-
-def shown(item: Any) -> AIMessage | None:
-    """The message of a stream's item, unless it comes from a tool, a subagent or a model that middleware has called."""
-    namespace, (message, source) = item
-    nodes = [part.partition(":")[0] for part in namespace] + [source["langgraph_node"]]
-    is_internal = "tools" in nodes or (nodes[-1] != "model" and "ls_model_type" in source)
-    return message if isinstance(message, AIMessage) and message.text and not is_internal else None

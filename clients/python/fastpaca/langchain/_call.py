@@ -8,7 +8,6 @@ from typing import Any
 
 from langchain.agents.middleware import ModelRequest
 from langchain.agents.structured_output import AutoStrategy, ProviderStrategy, ToolStrategy
-from langchain_core.language_models import BaseChatModel
 from langchain_core.messages import BaseMessage, ToolMessage
 from langchain_core.utils.function_calling import convert_to_openai_tool
 
@@ -16,6 +15,7 @@ from .._adapters.events import digest
 from .._adapters.langchain_messages import is_instruction, jsonable
 from .._http import present
 from .._types import CacheTtl, Json, ModelCall
+from . import _framework
 from ._step import Step, is_stored
 
 BREAKPOINTS_MAX = 4
@@ -36,8 +36,7 @@ def describe(request: ModelRequest[Any], system: Sequence[BaseMessage], context_
             {"name": s.name, "description": s.description, "parameters": s.json_schema} for s in output.schema_specs
         ]
         choice = "any"
-    # Every integration reports these under the same names for tracing, whatever its own fields are called.
-    traced = getattr(request.model, "_get_ls_params", dict)(**request.model_settings)
+    traced = _framework.traced(request.model, request.model_settings)
     output_tokens = request.model_settings.get("max_tokens") or traced.get("ls_max_tokens")
     maximum = (getattr(request.model, "profile", None) or {}).get("max_output_tokens")
     if context_tokens and output_tokens and output_tokens == maximum:
@@ -104,7 +103,7 @@ def as_requested(window: list[BaseMessage], messages: Sequence[BaseMessage], ste
 def with_cache(request: ModelRequest[Any], ttl: CacheTtl | None) -> ModelRequest[Any]:
     """Caches the conversation, unless the application has a breakpoint for that, or has used all four."""
     model: Any = request.model
-    if not isinstance(model, BaseChatModel) or model._llm_type != "anthropic-chat":
+    if not _framework.is_chat_anthropic(model):
         return request
     own = getattr(model, "model_kwargs", {})
     tools = [tool if isinstance(tool, dict) else tool.extras for tool in request.tools]

@@ -35,6 +35,7 @@ from .._budget import is_note
 from .._http import ATTEMPTS_MAX, Refused
 from .._receipts import Receipt
 from .._types import Json
+from ._framework import is_summary
 
 # LangGraph writes the ID that it assigns into the caller's message. Passing that object again says it again.
 given: weakref.WeakValueDictionary[str | None, BaseMessage] = weakref.WeakValueDictionary()
@@ -439,8 +440,7 @@ class Step(Run):
 
 
 def is_stored(message: BaseMessage) -> bool:
-    # `SummarizationMiddleware` presents its summary as a user message.
-    return not is_instruction(message) and message.additional_kwargs.get("lc_source") != "summarization"
+    return not is_instruction(message) and not is_summary(message)
 
 
 def with_ids(messages: list[BaseMessage], seed: str) -> list[BaseMessage]:

@@ -25,14 +25,15 @@ from langgraph.checkpoint.base import (
     get_serializable_checkpoint_metadata,
 )
 from langgraph.checkpoint.serde.base import SerializerProtocol
-from langgraph.checkpoint.serde.types import _Transcript, _TranscriptRef
 from typing_extensions import Unpack
 
-from .. import AsyncFastpaca, Fastpaca
+from .. import AsyncFastpaca, Fastpaca, Refused
 from .._adapters import Store
 from .._adapters.store import store_of
 from .._runtime import Work
 from .._types import ConversationOptions
+from . import _framework
+from ._framework import Transcript, TranscriptRef, encrypts, root_checkpoint
 from ._thread import Place, Thread, config_of
 
 if TYPE_CHECKING:
@@ -40,8 +41,7 @@ if TYPE_CHECKING:
 
 __all__ = ["FastpacaSaver"]
 
-# The least recently used threads are forgotten beyond either of these. The newest always stays.
-CACHED_BYTES = 64 << 20
+# The least recently used threads are forgotten beyond this, or beyond the client's `cache_bytes`. The newest stays.
 CACHED_THREADS = 1_024
 
 
@@ -60,6 +60,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         serde: SerializerProtocol | None = None,
         **settings: Unpack[ConversationOptions],
     ) -> None:
+        _framework.check()
         super().__init__(serde=serde)
         if isinstance(client, Fastpaca | AsyncFastpaca):
             self._store = Store(client, None, settings, prefix, keeps_messages=False)
@@ -69,6 +70,11 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
             self._store = store
         else:
             raise TypeError("pass a Fastpaca or AsyncFastpaca client, or a FastpacaMiddleware")
+        if self._store.keeps_messages and encrypts(self.serde):
+            raise ValueError(
+                "`serde` would encrypt only the checkpoints, while the middleware stores the messages in clear. "
+                "Encrypt the server's disk instead, or use the saver without the middleware"
+            )
         self._threads: dict[str, Thread] = {}
         self._lock = threading.Lock()
 
@@ -132,21 +138,21 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         await self._store.run(self._put_writes(config, writes, task_id, task_path))
 
     def delete_thread(self, thread_id: str) -> None:
-        """Deletes the checkpoints. The conversation and its messages stay: erase it to remove everything."""
-        self.prune([thread_id], strategy="delete")
+        """Deletes the checkpoints, and rewinds the middleware's messages. To remove those, erase the conversation."""
+        self._store.run_blocking(self._delete(thread_id))
 
     async def adelete_thread(self, thread_id: str) -> None:
-        await self.aprune([thread_id], strategy="delete")
+        await self._store.run(self._delete(thread_id))
 
     def prune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
-        """`keep_latest` also keeps the checkpoints from which a `DeltaChannel` is rebuilt."""
+        """`keep_latest` keeps the current state, without finished subgraphs. No strategy touches the transcript."""
         self._store.run_blocking(self._prune(thread_ids, strategy))
 
     async def aprune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
         await self._store.run(self._prune(thread_ids, strategy))
 
     def delete_for_runs(self, run_ids: Sequence[str]) -> None:
-        """Reads all conversations with the prefix. Checkpoints stay if a later `DeltaChannel` is rebuilt from them."""
+        """Reads all conversations with the prefix. The writes from which a later `DeltaChannel` is rebuilt stay."""
         self._store.run_blocking(self._delete_for_runs(run_ids))
 
     async def adelete_for_runs(self, run_ids: Sequence[str]) -> None:
@@ -169,10 +175,10 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     ) -> Mapping[str, DeltaChannelHistory]:
         return await self._store.run(self._delta_history(config, channels))
 
-    def get_transcript(self, *, config: RunnableConfig, ref: _TranscriptRef) -> _Transcript:
+    def get_transcript(self, *, config: RunnableConfig, ref: TranscriptRef) -> Transcript:
         return self._store.run_blocking(self._thread(place_of(config)[0]).transcript(self.serde, ref))
 
-    async def aget_transcript(self, *, config: RunnableConfig, ref: _TranscriptRef) -> _Transcript:
+    async def aget_transcript(self, *, config: RunnableConfig, ref: TranscriptRef) -> Transcript:
         return await self._store.run(self._thread(place_of(config)[0]).transcript(self.serde, ref))
 
     def get_next_version(self, current: Any, channel: None) -> Any:
@@ -190,7 +196,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
             )
             threads[id] = thread
             size = sum(each.bytes for each in threads.values())
-            while len(threads) > 1 and (size > CACHED_BYTES or len(threads) > CACHED_THREADS):
+            while len(threads) > 1 and (size > self._store.cache_bytes or len(threads) > CACHED_THREADS):
                 size -= threads.pop(next(iter(threads))).bytes
             return thread
 
@@ -200,7 +206,9 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
     def _get(self, config: RunnableConfig, refresh: bool = True) -> Work[CheckpointTuple | None]:
         thread_id, namespace, id = place_of(config)
-        return self._thread(thread_id).get(self.serde, thread_id, namespace, id, refresh=refresh)
+        return self._thread(thread_id).get(
+            self.serde, thread_id, namespace, id, root_checkpoint(config), refresh=refresh
+        )
 
     async def _select(
         self,
@@ -231,7 +239,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         thread_id, namespace, parent = place_of(config)
         metadata = get_serializable_checkpoint_metadata(config, metadata)
         saved = config_of(thread_id, namespace, checkpoint["id"])
-        if await self._thread(thread_id).put(self.serde, namespace, parent, checkpoint, metadata, versions):
+        merged = config["configurable"].get("conversation_metadata") or {}
+        if await self._thread(thread_id).put(self.serde, namespace, parent, checkpoint, metadata, versions, merged):
             await self._report_pause(saved)
         return saved
 
@@ -263,12 +272,23 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         if isinstance(thread_ids, str):
             raise TypeError("`thread_ids` is a list of IDs")
         for thread_id in thread_ids:
-            await self._thread(thread_id).prune(self.serde, lambda is_latest, _: is_latest and strategy != "delete")
+            thread = self._thread(thread_id)
+            await thread.prune(self.serde, thread.is_current if strategy == "keep_latest" else lambda *_: False)
+
+    async def _delete(self, thread_id: str) -> None:
+        # This comes first, since an open reply rejects it, and the checkpoints must then stay too.
+        if self._store.keeps_messages:
+            try:
+                await self._store.conversation(f"{self._store.prefix}{thread_id}").rewind(0)
+            except Refused as rejection:
+                if rejection.code not in ("not_found", "tombstoned"):
+                    raise
+        await self._prune([thread_id], "delete")
 
     async def _delete_for_runs(self, run_ids: Sequence[str]) -> None:
         runs = set(map(str, run_ids))
 
-        def keeps(_: bool, metadata: Mapping[str, Any]) -> bool:
+        def keeps(_: Place, metadata: Mapping[str, Any]) -> bool:
             return str(metadata.get("run_id")) not in runs
 
         for thread_id in await self._thread_ids() if runs else ():

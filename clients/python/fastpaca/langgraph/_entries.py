@@ -3,12 +3,18 @@
 A checkpoint with one new message refers to the list before it, and only names the message:
 
     CHECKPOINT -> STORED -> CHAIN(base, 41) -> MESSAGE -> EVENT(seq 42), or DATA until the middleware has stored it
+
+Now and then, a writer stores the *head*: a copy of the entries that the latest state needs, with the cursor at which
+that was so. A process that lacks the thread reads the head, and the entries after its cursor. Its mirror is then
+*partial*, and it reads the rest only if it needs older checkpoints. An outdated head is still correct, so writers need
+no coordination. Removing entries or redacting a message voids the cursor, and thereby the head.
 """
 
 from __future__ import annotations
 
 import base64
 import secrets
+import zlib
 from collections.abc import Iterable, Sequence
 from enum import IntEnum
 from typing import Any, NamedTuple
@@ -22,6 +28,11 @@ from .._types import Json
 # Larger values are split, so that a request stays far below the server's limit.
 PIECE_BYTES = 512 << 10
 ENTRIES_PER_REQUEST = 500
+HEAD_KEY = "0" * 16
+# A new head is due once the entries after it take half its size, and at least this. So it costs a constant factor.
+TAIL_BYTES_MIN = 16 << 10
+# What an entry takes in a response besides its data.
+ENTRY_BYTES = 40
 
 
 class Kind(IntEnum):
@@ -113,6 +124,10 @@ class Stale(Exception):
     """Entries were removed, or a message was redacted. Nothing that was read before may be used."""
 
 
+class Incomplete(Stale):
+    """The mirror is partial, and lacks something."""
+
+
 def new_key() -> str:
     # A digest of the content would reveal a short message after its redaction.
     return secrets.token_hex(8)
@@ -140,7 +155,40 @@ class Entries:
         self.unsent: dict[str, Entry] = {}
         # Approximate memory.
         self.bytes = 0
+        self.is_partial = False
+        # Merged into the metadata of a conversation that a write creates.
+        self.metadata: Json = {}
         self._cursor: str | None = None
+        self._head_bytes = self._tail_bytes = 0
+
+    async def read_head(self) -> list[tuple[str, Node]]:
+        """Begins a partial mirror, if there is a head. Returns its entries, except for lazy ones."""
+        found = (await self._page(HEAD_KEY))["entries"]
+        if not found:
+            return []
+        data = zlib.decompress(unpack(found[0]["data"]).detail.data)
+        self._cursor, entries = ormsgpack.unpackb(data)
+        self.nodes = {key: node and node_of(*node) for key, node in entries}
+        self.is_partial = True
+        self._head_bytes = len(data)
+        self.bytes += 300 * len(entries) + 4 * len(data)
+        return [(key, node) for key, node in self.nodes.items() if node]
+
+    @property
+    def is_head_due(self) -> bool:
+        return self._tail_bytes > max(TAIL_BYTES_MIN, self._head_bytes // 2)
+
+    def put_head(self, roots: dict[str, Node]) -> None:
+        """Call it while nothing is unsent, with the checkpoints and writes of the latest state."""
+        needed = self.reachable(roots.values())
+        chains = {key: entry.node for key, entry in self.detached(needed).items()}
+        entries = {key: self.nodes[key] for key in needed} | chains | roots
+        data = ormsgpack.packb([self._cursor, list(entries.items())], default=tuple)
+        self._head_bytes = len(data)
+        self._tail_bytes = 0
+        # Otherwise the last head stays, and readers get a longer tail.
+        if len(packed := zlib.compress(data, 1)) <= PIECE_BYTES:
+            self.put([Entry(HEAD_KEY, Node(Kind.DATA, Serialised("head", packed)))])
 
     async def read_new(self) -> list[tuple[str, Node]]:
         """Reads what was written since the last read, and returns it, except for lazy entries."""
@@ -153,7 +201,14 @@ class Entries:
                 self._count(entry, node is None)
             self._cursor = page["cursor"]
             if not page["has_more"]:
-                return new
+                break
+        if self.is_partial and not all(self._has_keys_of(node) for _, node in new):
+            raise Incomplete
+        return new
+
+    def _has_keys_of(self, node: Node) -> bool:
+        key = node.detail.key if node.kind == Kind.CHAIN and node.detail.length else key_of(node)
+        return (key is None or key in self.nodes) and all(map(self._has_keys_of, node.children))
 
     async def fetch(self, keys: Sequence[str]) -> dict[str, Node]:
         """Some of these entries, at least one."""
@@ -170,7 +225,7 @@ class Entries:
                 raise
             page = {"reset": True, "entries": [], "cursor": None, "has_more": False}
         if page["reset"] and self.nodes:
-            raise Stale
+            raise Incomplete if self.is_partial else Stale
         return page
 
     def put(self, entries: Iterable[Entry]) -> None:
@@ -201,7 +256,9 @@ class Entries:
         await self._write(batch, remove, may_create)
 
     async def _write(self, add: list[Json], remove: Sequence[str], may_create: bool) -> None:
-        body = present(cursor=self._cursor, add=add, remove=remove, create=self.chat.settings if may_create else None)
+        settings = self.chat.settings
+        create = {**settings, **present(metadata={**(settings.get("metadata") or {}), **self.metadata} or None)}
+        body = present(cursor=self._cursor, add=add, remove=remove, create=create if may_create else None)
         try:
             self._cursor = (await self.chat.write("checkpoints", body))["cursor"]
         except Refused as rejection:
@@ -211,6 +268,7 @@ class Entries:
 
     def _count(self, entry: Json, is_lazy: bool) -> None:
         self.bytes += 300 + (0 if is_lazy else 3 * len(entry["data"]))
+        self._tail_bytes += ENTRY_BYTES + (0 if is_lazy else len(entry["data"]))
 
     def items(self, chain: Node) -> tuple[Node, ...]:
         """All items of a chain."""
@@ -259,11 +317,13 @@ def pack(node: Node) -> str:
 
 
 def unpack(text: str) -> Node:
-    def frozen(detail: Any) -> Any:
-        return tuple(map(frozen, detail)) if type(detail) is list else detail
+    return node_of(*ormsgpack.unpackb(base64.b64decode(text)))
 
-    def node(kind: int, detail: Any, children: list[Any]) -> Node:
-        detail = DETAILS[kind](*frozen(detail)) if kind in DETAILS else frozen(detail)
-        return Node(kind, detail, tuple(node(*child) for child in children))
 
-    return node(*ormsgpack.unpackb(base64.b64decode(text)))
+def node_of(kind: int, detail: Any, children: list[Any]) -> Node:
+    detail = DETAILS[kind](*frozen(detail)) if kind in DETAILS else frozen(detail)
+    return Node(kind, detail, tuple([node_of(*child) for child in children]))
+
+
+def frozen(detail: Any) -> Any:
+    return tuple(map(frozen, detail)) if type(detail) is list else detail

@@ -18,17 +18,28 @@ from langgraph.checkpoint.base import (
     writes_sort_key,
 )
 from langgraph.checkpoint.serde.base import SerializerProtocol
-from langgraph.checkpoint.serde.types import INTERRUPT, _Transcript, _TranscriptRef, _TranscriptWrite
 
 from .._adapters import Chat
-from .._http import ATTEMPTS_MAX, Refused
-from ._entries import CheckpointDetail, Entries, Entry, Kind, Node, Stale, WritesDetail, new_key
+from .._http import ATTEMPTS_MAX, Refused, present
+from ._entries import HEAD_KEY, CheckpointDetail, Entries, Entry, Incomplete, Kind, Node, Stale, WritesDetail, new_key
+from ._framework import (
+    INTERRUPT,
+    Transcript,
+    TranscriptRef,
+    TranscriptWrite,
+    delta_channels,
+    parents_of,
+)
 from ._values import Known, Values
 
 T = TypeVar("T")
 Serde = SerializerProtocol
 # A checkpoint's namespace and ID.
 Place = tuple[str, str]
+# Gets a checkpoint's place and metadata.
+Keeps = Callable[[Place, Mapping[str, Any]], bool]
+# The metadata of a checkpoint that was pruned, except for what a later `DeltaChannel` is rebuilt from.
+PRUNED = Node(Kind.DICT, ())
 
 
 class Saved:
@@ -49,6 +60,10 @@ class Saved:
     def channels(self) -> dict[str, Node]:
         return dict(zip(self.node.detail.channels, self.node.children[2:], strict=True)) if self.node else {}
 
+    @property
+    def is_whole(self) -> bool:
+        return self.node is not None and self.node.children[1] != PRUNED
+
     def checkpoint(self, values: Values) -> Checkpoint:
         """Without the values of its channels."""
         return cast(Checkpoint, values.decode(self.node.children[0]) if self.node else {"channel_versions": {}})
@@ -57,7 +72,10 @@ class Saved:
         return cast(dict[str, Any], values.decode(self.node.children[1]) if self.node else {})
 
     def pending(self) -> list[tuple[str, str, Node]]:
-        """The task, channel and value of each write. A task's first write stays, but its last error or interrupt."""
+        """The task, channel and value of each write.
+
+        If a task repeats a write, the first wins. For errors and interrupts, the last wins.
+        """
         writes: dict[tuple[str, int], tuple[tuple[str, str, int], str, Node]] = {}
         for node in self.writes.values():
             task = node.detail.task_id
@@ -65,6 +83,18 @@ class Saved:
                 if index < 0 or (task, index) not in writes:
                     writes[task, index] = writes_sort_key(node.detail.task_path, task, index), channel, value
         return [(order[1], channel, value) for order, channel, value in sorted(writes.values(), key=lambda w: w[0])]
+
+    def pruned(self, channels: Collection[str]) -> dict[str, Node]:
+        """New entries that have only the values of these channels, and the writes to them."""
+        assert self.node is not None
+        seeds = {name: node for name, node in self.channels.items() if name in channels}
+        detail = self.node.detail._replace(channels=tuple(seeds))
+        nodes = [Node(Kind.CHECKPOINT, detail, (self.node.children[0], PRUNED, *seeds.values()))]
+        for node in self.writes.values():
+            writes = zip(node.detail.targets, node.children, strict=True)
+            if kept := {(index, channel): value for (index, channel), value in writes if channel in channels}:
+                nodes.append(Node(Kind.WRITES, node.detail._replace(targets=tuple(kept)), tuple(kept.values())))
+        return {new_key(): node for node in nodes}
 
 
 class Thread:
@@ -77,6 +107,8 @@ class Thread:
         self._unlocked = chat.signal()
         # Whether the current run has seen checkpoints.
         self._had_entries = False
+        # What this process has merged into the conversation's metadata.
+        self._metadata: Mapping[str, Any] = {}
         self._forget()
 
     def _forget(self) -> None:
@@ -85,36 +117,55 @@ class Thread:
         self._is_read = False
         self._saved: dict[Place, Saved] = {}
         self._latest: dict[str, str] = {}
+        # In a partial mirror: the latest checkpoint of each namespace when the head was written.
+        self._floor: dict[str, str] = {}
 
     @property
     def bytes(self) -> int:
         return self._entries.bytes
 
-    async def _run(self, serde: Serde, work: Callable[[Values], Awaitable[T]], *, refresh: bool = False) -> T:
+    async def _run(
+        self, serde: Serde, work: Callable[[Values], Awaitable[T]], *, refresh: bool = False, whole: bool = False
+    ) -> T:
+        """`refresh` reads what others have written. With `whole`, the work needs all checkpoints."""
         while not self._lock.acquire(blocking=False):
             await self._unlocked.until(lambda: not self._lock.locked())
         try:
             for _ in range(ATTEMPTS_MAX):
                 try:
-                    await self._read_new(refresh)
+                    await self._read_new(refresh, whole)
                     return await work(Values(self._entries, self._known, serde, self._refers))
                 except BaseException as error:
                     self._forget()
                     if not isinstance(error, Stale):
                         raise
+                    whole = True
             message = f"the checkpoints of {self._chat.id!r} keep changing: try again when its runs have ended"
             raise Refused(409, {"error": "stale_checkpoints", "message": message})
         finally:
             self._lock.release()
             self._unlocked.notify()
 
-    async def _read_new(self, refresh: bool) -> None:
+    async def _read_new(self, refresh: bool, whole: bool) -> None:
+        if whole and self._entries.is_partial:
+            self._forget()
+        if not (self._is_read or whole):
+            for key, node in await self._entries.read_head():
+                self._index(key, node)
+            self._floor = dict(self._latest)
         if refresh or not self._is_read:
             for key, node in await self._entries.read_new():
                 self._index(key, node)
+                if node.kind == Kind.CHECKPOINT and node.detail.parent_id:
+                    self._require(node.detail.namespace, node.detail.parent_id)
             self._is_read = True
         if refresh:
             self._had_entries = bool(self._entries.nodes)
+
+    def _require(self, namespace: str, id: str) -> None:
+        """Raises if the mirror is partial, and may lack something of this checkpoint or of its ancestors."""
+        if self._entries.is_partial and (id < self._floor.get(namespace, "") or not self._find(namespace, id)):
+            raise Incomplete
 
     def _index(self, key: str, node: Node) -> None:
         if node.kind not in (Kind.CHECKPOINT, Kind.WRITES):
@@ -140,11 +191,16 @@ class Thread:
         return saved is not None and any(channel == INTERRUPT for _, channel, _ in saved.pending())
 
     async def get(
-        self, serde: Serde, thread_id: Any, namespace: str, id: str | None, *, refresh: bool = True
+        self, serde: Serde, thread_id: Any, namespace: str, id: str | None, root: str | None, *, refresh: bool = True
     ) -> CheckpointTuple | None:
+        """`root` is the checkpoint of the outermost graph, if a running subgraph asks."""
+
         async def work(values: Values) -> CheckpointTuple | None:
             found = id or self._latest.get(namespace, "")
-            if (saved := self._find(namespace, found)) is None:
+            # The head has the subgraphs of its own step, so one that is missing has yet to begin.
+            if found or root is None or root < self._floor.get("", ""):
+                self._require(namespace, found)
+            if (saved := self._find(namespace, found)) is None or not saved.is_whole:
                 return None
             channels = saved.channels
             pending = saved.pending()
@@ -166,12 +222,12 @@ class Thread:
         """The checkpoints whose metadata has these values, newest first."""
 
         async def work(values: Values) -> list[Place]:
-            found = [place for place, saved in self._saved.items() if saved.node and wanted(place)]
+            found = [place for place, saved in self._saved.items() if saved.is_whole and wanted(place)]
             for name, value in filter.items():
                 found = [place for place in found if self._saved[place].metadata(values).get(name) == value]
             return sorted(found, key=lambda place: place[1], reverse=True)
 
-        return await self._run(serde, work, refresh=True)
+        return await self._run(serde, work, refresh=True, whole=True)
 
     async def delta_history(
         self, serde: Serde, namespace: str, id: str | None, channels: Sequence[str]
@@ -179,7 +235,9 @@ class Thread:
         async def work(values: Values) -> dict[str, DeltaChannelHistory]:
             seeds: dict[str, Node] = {}
             writes: list[tuple[str, str, Node]] = []
-            for _, saved, unseeded in self._ancestors((namespace, id or self._latest.get(namespace, "")), channels):
+            place = namespace, id or self._latest.get(namespace, "")
+            self._require(*place)
+            for _, saved, unseeded in self._ancestors(place, channels):
                 writes += reversed([write for write in saved.pending() if write[1] in unseeded])
                 seeds |= {name: node for name, node in saved.channels.items() if name in unseeded}
             await values.load([*seeds.values(), *(value for _, _, value in writes)])
@@ -192,7 +250,7 @@ class Thread:
         return await self._run(serde, work, refresh=True)
 
     def _ancestors(self, place: Place, channels: Collection[str]) -> list[tuple[Place, Saved, set[str]]]:
-        """Back to where each channel has a value, each with the channels that have none in a later one."""
+        """Returns ancestors until every channel has a value. Each comes with the channels still missing."""
         ancestors: list[tuple[Place, Saved, set[str]]] = []
         unseeded = set(channels)
         saved = self._find(*place)
@@ -204,7 +262,7 @@ class Thread:
             saved = parent
         return ancestors
 
-    async def transcript(self, serde: Serde, ref: _TranscriptRef) -> _Transcript:
+    async def transcript(self, serde: Serde, ref: TranscriptRef) -> Transcript:
         return await self._run(serde, lambda values: values.transcript(ref))
 
     async def put(
@@ -215,12 +273,17 @@ class Thread:
         checkpoint: Checkpoint,
         metadata: CheckpointMetadata,
         new_versions: ChannelVersions,
+        conversation_metadata: Mapping[str, Any],
     ) -> bool:
         """Returns whether it has completed a pause."""
 
         async def work(values: Values) -> bool:
             if parent_id:
                 self._check_not_erased()
+                self._require(namespace, parent_id)
+            if self._entries.is_head_due:
+                self._put_head(values)
+            self._entries.metadata = present(**conversation_metadata)
             parent = self._find(namespace, parent_id) or Saved()
             inherited = parent.channels
             versions = parent.checkpoint(values)["channel_versions"]
@@ -233,7 +296,7 @@ class Thread:
                 version = checkpoint["channel_versions"].get(name)
                 if name in inherited and name not in new_versions and version and version == versions.get(name):
                     channels[name] = inherited[name]
-                elif isinstance(value, _TranscriptWrite | _TranscriptRef):
+                elif isinstance(value, TranscriptWrite | TranscriptRef):
                     channels[name] = values.encode_transcript(value, inherited.get(name))
                 else:
                     channels[name] = values.encode(value, name)
@@ -242,6 +305,11 @@ class Thread:
             detail = CheckpointDetail(namespace, checkpoint["id"], parent_id, tuple(channels))
             await self._send(values, Node(Kind.CHECKPOINT, detail, children))
             self._saved[namespace, checkpoint["id"]].is_loaded = True
+            is_merged = self._metadata == conversation_metadata and metadata.get("source") != "input"
+            # The middleware merges it itself.
+            if not (is_merged or self._refers):
+                await self._chat.update(metadata=conversation_metadata)
+                self._metadata = dict(conversation_metadata)
             return self._is_paused((namespace, checkpoint["id"]))
 
         return await self._run(serde, work)
@@ -273,30 +341,49 @@ class Thread:
         self._index(key, node)
         self._had_entries = True
 
-    async def prune(self, serde: Serde, keeps: Callable[[bool, Mapping[str, Any]], bool]) -> None:
-        """`keeps` gets whether a checkpoint is the latest of its namespace, and its metadata."""
+    def _put_head(self, values: Values) -> None:
+        latest = [place for place in self._saved if place[1] >= self._latest.get(place[0], "")]
+        kept = [place for place in latest if self.is_current(place, self._saved[place].metadata(values))]
+        places = [*self._delta_sources(values, kept), *kept]
+        self._entries.put_head(roots_of([self._saved[place] for place in places]))
 
+    def is_current(self, place: Place, metadata: Mapping[str, Any]) -> bool:
+        """Whether a checkpoint is the latest of its namespace, and not of a subgraph whose step has finished."""
+        # A checkpoint may arrive after its writes, and after those of its subgraphs.
+        steps = [place, *parents_of(place[0], metadata).items()]
+        return all(id >= self._latest.get(namespace, "") for namespace, id in steps)
+
+    def _delta_sources(self, values: Values, places: Collection[Place]) -> dict[Place, set[str]]:
+        """The other checkpoints from which the `DeltaChannel`s of these are rebuilt, each with those channels."""
+        sources: dict[Place, set[str]] = {}
+        for place in places:
+            saved = self._saved[place]
+            channels = delta_channels(saved.checkpoint(values), saved.metadata(values)) - saved.channels.keys()
+            for ancestor, _, unseeded in self._ancestors(place, channels):
+                sources.setdefault(ancestor, set()).update(unseeded)
+        for place in places:
+            sources.pop(place, None)
+        return sources
+
+    async def prune(self, serde: Serde, keeps: Keeps) -> None:
         async def work(values: Values) -> None:
-            kept = {}
-            for place, saved in self._saved.items():
-                metadata = saved.metadata(values)
-                # Writes may be ahead of their checkpoint.
-                if keeps(place[1] >= self._latest.get(place[0], ""), metadata):
-                    kept[place] = saved
-            for place, saved in list(kept.items()):
-                # A `DeltaChannel` is rebuilt from the writes since its last snapshot.
-                deltas = set(saved.metadata(values).get("counters_since_delta_snapshot", ())) - saved.channels.keys()
-                written = deltas & saved.checkpoint(values)["channel_versions"].keys()
-                kept |= {ancestor: found for ancestor, found, _ in self._ancestors(place, written)}
-            roots = roots_of(kept.values())
+            candidates = {place: saved for place, saved in self._saved.items() if saved.is_whole or not saved.node}
+            kept = [place for place, saved in candidates.items() if keeps(place, saved.metadata(values))]
+            roots = roots_of([self._saved[place] for place in kept])
+            for place, channels in self._delta_sources(values, kept).items():
+                saved = self._saved[place]
+                roots |= saved.pruned(channels) if saved.is_whole else roots_of([saved])
             needed = self._entries.reachable(roots.values())
-            if remove := [key for key in self._entries.nodes if key not in needed and key not in roots]:
+            remove = [key for key in self._entries.nodes if key not in needed and key not in roots]
+            # The head has copies of what is removed. On its own, it is no reason to void every mirror.
+            if set(remove) - {HEAD_KEY}:
                 self._entries.put(self._entries.detached(needed).values())
+                self._entries.put([Entry(key, node) for key, node in roots.items() if key not in self._entries.nodes])
                 await self._entries.send(remove)
                 self._forget()
                 self._had_entries &= bool(roots)
 
-        await self._run(serde, work, refresh=True)
+        await self._run(serde, work, refresh=True, whole=True)
 
     async def export(self, serde: Serde) -> list[Entry]:
         """The entries for another conversation, which has none of the events."""
@@ -308,7 +395,7 @@ class Thread:
             entries = [entry for node in needed.values() for entry in values.as_copy(node)]
             return [*entries, *self._entries.detached(needed).values(), *map(Entry, roots, roots.values())]
 
-        return await self._run(serde, work, refresh=True)
+        return await self._run(serde, work, refresh=True, whole=True)
 
     async def add(self, serde: Serde, entries: Sequence[Entry]) -> None:
         async def work(_: Values) -> None:

@@ -15,7 +15,6 @@ from typing import Any
 
 from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, SystemMessage, ToolMessage
 from langgraph.checkpoint.serde.base import SerializerProtocol
-from langgraph.checkpoint.serde.types import _DeltaSnapshot, _Transcript, _TranscriptEntry, _TranscriptRef
 from langgraph.types import Overwrite, Send
 
 from .._adapters.langchain_messages import MARK, original
@@ -24,6 +23,7 @@ from ._entries import (
     Base,
     Entries,
     Entry,
+    Incomplete,
     Kind,
     MessageDetail,
     Node,
@@ -32,10 +32,19 @@ from ._entries import (
     key_of,
     new_key,
 )
+from ._framework import (
+    DeltaSnapshot,
+    Transcript,
+    TranscriptEntry,
+    TranscriptRef,
+    encrypts,
+)
 
 # A smaller value, or a shorter list, is stored in the entry that has it.
 INLINE_BYTES = 256
 INLINE_ITEMS = 4
+# A dictionary or list whose items have this size on average is stored item by item, so that a change adds only those.
+ITEM_BYTES_MIN = 1_024
 # Messages that are nested deeper are copied with the value around them.
 DEPTH_MAX = 8
 # How many lists of a thread may grow at the same time, as those of parallel subgraphs do, and still share their items.
@@ -44,7 +53,7 @@ ERASED = "erased"
 SCALARS = {str, int, float, bool, bytes, type(None)}
 ROLES = ("human", "user", "ai", "assistant", "system", "developer")
 # The attribute in which each of these may have messages.
-WRAPPERS: dict[type, str] = {Send: "arg", Overwrite: "value", _DeltaSnapshot: "value"}
+WRAPPERS: dict[type, str] = {Send: "arg", Overwrite: "value", DeltaSnapshot: "value"}
 
 
 @dataclass
@@ -147,11 +156,18 @@ class Values:
     def _filled(self, parts: list[Node | None], values: Iterable[Any]) -> tuple[Node, ...]:
         return tuple(part or self._blob(value) for part, value in zip(parts, values, strict=False))
 
-    def _blob(self, value: Any) -> Node:
+    def _blob(self, value: Any, depth: int = DEPTH_MAX) -> Node:
         node = self.inline(value)
-        if len(node.detail.data) <= INLINE_BYTES:
+        size = len(node.detail.data)
+        if size <= INLINE_BYTES:
             return node
-        digest = node.detail.type.encode() + hashlib.sha256(node.detail.data).digest()
+        has_items = type(value) is list or (type(value) is dict and all(type(name) is str for name in value))
+        # Encrypted items never equal stored ones, and the names of a dictionary would not be encrypted.
+        if has_items and depth and size >= ITEM_BYTES_MIN * len(value) and not encrypts(self.serde):
+            if type(value) is list:
+                return Node(Kind.LIST, None, tuple(self._blob(item, depth - 1) for item in value))
+            return Node(Kind.DICT, tuple(value), tuple(self._blob(item, depth - 1) for item in value.values()))
+        digest = digest_of(node.detail)
         if digest not in self._known.blobs:
             self._entries.put(data_entries(key := new_key(), node.detail))
             self._known.blobs[digest] = Node(Kind.STORED, key)
@@ -178,7 +194,7 @@ class Values:
 
     def encode_transcript(self, value: Any, parent: Node | None) -> Node:
         """Each state of a transcript is a chain of its own, so concurrent runs never conflict."""
-        if isinstance(value, _TranscriptRef) and value.transcript_id in self._entries.nodes:
+        if isinstance(value, TranscriptRef) and value.transcript_id in self._entries.nodes:
             return Node(Kind.TRANSCRIPT, value.head, (Node(Kind.STORED, value.transcript_id),))
         added = tuple(self.encode(entry.value, "") for entry in getattr(value, "entries", ()))
         kept = value.head - len(added)
@@ -357,6 +373,10 @@ class Values:
                 return self.serde.loads_typed(self._known.by_key[detail.key].data)
             case Kind.DATA | Kind.PIECES:
                 return self.serde.loads_typed(self._data(node))
+            case Kind.STORED if self._stored(node).kind in (Kind.DATA, Kind.PIECES):
+                data = self._data(self._stored(node))
+                self._known.blobs.setdefault(digest_of(data), node)
+                return self.serde.loads_typed(data)
             case Kind.STORED | Kind.INPUT:
                 return self.decode(self._stored(node))
             case Kind.LIST | Kind.CHAIN:
@@ -373,19 +393,26 @@ class Values:
                 calls = getattr(self.decode(children[0]), "tool_calls", ())
                 return next((call for call in calls if call["id"] == detail), erased)
             case Kind.TRANSCRIPT:
-                return _TranscriptRef(children[0].detail, detail)
+                return TranscriptRef(children[0].detail, detail)
         raise ValueError(f"a newer version of this package has written the checkpoint (node {kind})")
 
-    async def transcript(self, ref: _TranscriptRef) -> _Transcript:
+    async def transcript(self, ref: TranscriptRef) -> Transcript:
+        if self._entries.is_partial and ref.transcript_id not in self._entries.nodes:
+            raise Incomplete
         await self.load([chain := Node(Kind.STORED, ref.transcript_id)])
-        entries = [_TranscriptEntry(seq, message.id, message) for seq, message in enumerate(self.decode(chain), 1)]
-        return _Transcript(ref.transcript_id, entries, False)
+        entries = [TranscriptEntry(seq, message.id, message) for seq, message in enumerate(self.decode(chain), 1)]
+        return Transcript(ref.transcript_id, entries, False)
 
     def as_copy(self, node: Node) -> list[Entry]:
         """The loaded entry that a node refers to, for a conversation that lacks the events."""
         if node.kind != Kind.MESSAGE:
             return [Entry(node.detail, self._stored(node))]
         return data_entries(node.detail.key, self._known.by_key[node.detail.key].data, node.detail.id)
+
+
+def digest_of(data: tuple[str, bytes]) -> bytes:
+    type, content = data
+    return type.encode() + hashlib.sha256(content).digest()
 
 
 def equal(a: Any, b: Any) -> bool:
@@ -402,8 +429,8 @@ def is_same(a: BaseMessage, b: BaseMessage) -> bool:
 
 
 def replaced(value: Any, name: str, new: Any) -> Any:
-    if isinstance(value, _DeltaSnapshot):
-        return _DeltaSnapshot(new)
+    if isinstance(value, DeltaSnapshot):
+        return DeltaSnapshot(new)
     value = copy.copy(value)
     setattr(value, name, new)
     return value

@@ -37,6 +37,7 @@ from .._client import AsyncFastpaca
 from .._conversation import Summarise
 from .._reply import AsyncReply
 from .._types import ConversationOptions, Json, ReplyOptions
+from . import _framework
 from . import _items as convert
 from ._input import Input
 from ._log import SessionLog, View
@@ -96,6 +97,7 @@ class FastpacaSession(SessionABC):
         session_settings: SessionSettings | Json | None = None,
         **settings: Unpack[ConversationOptions],
     ) -> None:
+        _framework.check()
         self.session_id = session_id
         self.session_settings = SessionSettings().resolve(session_settings)
         self._store = Store(client, summarise, settings)

@@ -21,10 +21,10 @@ from agents import (
 )
 from agents.models import get_default_model
 from agents.run import CallModelData
-from agents.run_internal.turn_preparation import get_handoffs, get_output_schema
 
 from .._http import present
 from .._types import CacheTtl, Json, ModelCall
+from ._framework import agents_after, get_handoffs, get_output_schema
 
 # Reports an error, and returns whether the request in progress has been replaced by a shorter one.
 Shorten = Callable[[Exception], Awaitable[bool]]
@@ -65,9 +65,7 @@ def agents_of(first: Agent[Any]) -> list[Agent[Any]]:
     for agent in agents:
         if agent is None:
             return []
-        others = [each if isinstance(each, Agent) else each._agent_ref and each._agent_ref() for each in agent.handoffs]
-        others += [tool._agent_instance for tool in agent.tools if getattr(tool, "_is_agent_tool", False)]
-        agents += [other for other in others if not any(other is known for known in agents)]
+        agents += [other for other in agents_after(agent) if not any(other is known for known in agents)]
     return agents
 
 

@@ -20,18 +20,20 @@ from typing import Any, TypeVar, cast
 
 from agents import SessionSettings
 from agents.run import CallModelData, ModelInputData
-from agents.run_internal.items import apply_reasoning_item_id_policy, normalize_input_items_for_api
 
 from .._adapters import Run
 from .._adapters.events import is_marker
+from .._adapters.roles import Layout
 from .._cache import clone
 from .._http import Probe
 from .._receipts import CHANGED, Receipt, receipt_of
 from .._types import Json, ModelCall
 from . import _items as convert
 from ._call import describe
+from ._framework import replayed
 from ._items import fingerprint, identity, is_result
 from ._log import SessionLog, View
+from ._roles import laid_out, with_summaries
 
 T = TypeVar("T")
 
@@ -74,6 +76,10 @@ class Input:
         self._fitted: tuple[CallModelData[Any], ModelCall] | None = None
         self._window: Json = {}
         self._shown: list[Json] = []
+        # The input of that call before and after its roles were arranged, and its instructions.
+        self._unarranged: list[Json] = []
+        self._arranged: list[Json] = []
+        self._instructions: str | None = None
         # The run that holds the turn, and what the last `filter` has learnt about its lock.
         self.run = Run(self._chat)
         self.probed: Probe | None = None
@@ -153,12 +159,27 @@ class Input:
                 await self._save(self._new)
         self._fitted = (call, described) if is_due else None
         self._window = {}
-        return await self._filtered(call, described if is_due else None)
+        filtered = await self._filtered(call, described if is_due else None)
+        if not isinstance(filtered, ModelInputData):
+            return filtered  # The SDK explains the mistake.
+        items = cast(list[Json], filtered.input)
+        self._instructions = with_summaries(filtered.instructions, items, self._layout())
+        return replace(filtered, input=cast(Any, self._arrange(items)), instructions=self._instructions)
+
+    def _layout(self) -> Layout:
+        return Layout.of(self._window) if self._window else self._view.layout
+
+    def _arrange(self, items: list[Json]) -> list[Json]:
+        layout = self._layout()
+        self._unarranged = items
+        self._arranged = laid_out(items, self._instructions, layout) if layout.rule else items
+        return list(self._arranged)
 
     def receipt(self, sent: list[Json]) -> Receipt:
         """For the response to the items that the model got after the last `filter`."""
         if "reserved_tokens" not in self._window:
             return {}
+        sent = self._unarranged if sent == self._arranged else sent
         is_window = sent == self._shown or list(map(fingerprint, sent)) == list(map(fingerprint, self._shown))
         return receipt_of(self._window) | ({} if is_window else CHANGED)
 
@@ -170,7 +191,7 @@ class Input:
         if not is_recorded:
             return None
         self._fitted = None
-        return cast(list[Json], (await self._filtered(*fitted)).input)
+        return self._arrange(cast(list[Json], (await self._filtered(*fitted)).input))
 
     async def _filtered(self, call: CallModelData[Any], described: ModelCall | None) -> ModelInputData:
         if described is not None:
@@ -230,9 +251,7 @@ class Input:
                 await self._chat.check_shown([], what, functools.partial(has_identity, name))
 
     def _replayed(self, items: list[Json]) -> list[Json]:
-        """What the SDK does to stored items before a model gets them."""
-        policy = self._config.get("reasoning_item_id_policy")
-        return cast(list[Json], apply_reasoning_item_id_policy(normalize_input_items_for_api(cast(Any, items)), policy))
+        return replayed(items, self._config.get("reasoning_item_id_policy"))
 
     async def _still_shown(
         self, items: list[Json], shown: list[tuple[Json | None, Json]], unsaved: list[str]

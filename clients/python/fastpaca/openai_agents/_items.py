@@ -68,6 +68,10 @@ def to_event(item: Json) -> Json:
     return item if is_readable else {"role": "assistant", "parts": [{"type": OPAQUE, "data": item}]}
 
 
+def message_item(role: str, text: str) -> Json:
+    return {"role": role, "content": text}
+
+
 def is_opaque(event: Json) -> bool:
     return any(part["type"] == OPAQUE for part in event["parts"])
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 from .._adapters import Run, Store
 from .._adapters import events as shared
+from .._adapters.roles import Layout
 from .._budget import is_models, is_note
 from .._http import Refused, log
 from .._types import Json
@@ -31,6 +32,7 @@ class View:
     identities: dict[int, str] = field(default_factory=dict)
     # The items that look like user messages, but only show where messages are missing.
     markers: list[Json] = field(default_factory=list)
+    layout: Layout = field(default_factory=Layout)
 
 
 class SessionLog:
@@ -47,9 +49,6 @@ class SessionLog:
         self._last_seq: int | None = None
 
     async def add(self, items: list[Json]) -> None:
-        if any(item.get("async") for item in items):
-            message = "A window leaves out an asynchronous call that has no result, and shows a late result as text."
-            self.chat.warn_once("async", message)
         # A format would deduplicate by ID, but some model providers give all their items the same one.
         run = saving.get() or Run(self.chat, format=None)
         waiting = run.last_events
@@ -105,6 +104,7 @@ class SessionLog:
         if not is_current and any(map(convert.is_opaque, await convert.newest(self.chat, 1))):
             return await self.read(sys.maxsize, view)
         found = await convert.window_items(self.chat, window)
+        view.layout = Layout.of(window)
         view.fingerprints = convert.fingerprints(found)
         named = zip(found, view.fingerprints, strict=True)
         view.identities = {e["seq"]: convert.identity(item, n) for (e, item), n in named if e and "to_seq" not in e}

@@ -31,7 +31,6 @@ from agents import (
     TResponseInputItem,
     UserError,
 )
-from agents.memory.session import await_session_mutation
 from agents.tool_context import ToolContext
 
 from .._adapters import Run
@@ -41,6 +40,7 @@ from .._http import Refused, Unreachable
 from .._receipts import Receipt, with_receipt
 from .._types import Json
 from ._call import model_name, run_settings
+from ._framework import HOOKS, await_session_mutation, paused_agent, paused_reasoning_ids, paused_response, result_item
 from ._input import AWAITS_MODEL, Input, resolved
 from ._items import call_id, identity, is_hosted, is_item, is_result, to_item
 from ._log import SessionLog, is_final, saving
@@ -93,6 +93,9 @@ class AgentRun(RunHooks[Any]):
         self._call = log.store.run
         self._metadata = metadata
         self._hooks: RunHooks[Any] = options.get("hooks") or RunHooks()
+        for name in HOOKS:
+            if name not in vars(AgentRun):
+                setattr(self, name, getattr(self._hooks, name))
         config = options.get("run_config") or {}
         self._config: Json = vars(config) if isinstance(config, RunConfig) else config
         self._input = Input(log, session.session_settings, self._config, self._save)
@@ -159,8 +162,8 @@ class AgentRun(RunHooks[Any]):
         last = await self._call(self._last_round())
         if isinstance(input, RunState):
             self._saved = set(map(identity, last.items))
-            self._awaits_model = getattr(input._current_agent, "tool_use_behavior", None) == "run_llm_again"
-            self._reasoning_ids = self._reasoning_ids or input._reasoning_item_id_policy
+            self._awaits_model = getattr(paused_agent(input), "tool_use_behavior", None) == "run_llm_again"
+            self._reasoning_ids = self._reasoning_ids or paused_reasoning_ids(input)
             if self._check_pause(input, last):
                 await self._save(self._before_tools)
             self._mark_started(True)
@@ -230,7 +233,7 @@ class AgentRun(RunHooks[Any]):
         if not asked:
             return False
         pause = digest(sorted(asked))
-        response = set(map(same_call, cast(list[Json], state._model_responses[-1].to_input_items())))
+        response = set(map(same_call, paused_response(state)))
         waiting = response & set(map(same_call, last.open_calls([])))
         if not waiting or pause in last.resumed or not response & asked <= waiting:
             message = f"{self.session_id!r} no longer waits for this approval"
@@ -340,7 +343,7 @@ class AgentRun(RunHooks[Any]):
     async def clear_session(self) -> None:
         await self._session.clear_session()
 
-    # The SDK's `RunHooks`.
+    # The SDK's `RunHooks`. The others go straight to the application's.
 
     async def on_llm_start(
         self,
@@ -385,24 +388,12 @@ class AgentRun(RunHooks[Any]):
         if isinstance(tool, FunctionTool) and call is not None and not self._guards_results(agent):
             # An error message does not fit the tool's schema. The SDK saves it later.
             with suppress(UserError):
-                output = ItemHelpers.tool_call_output_item(
-                    call,
-                    result,
-                    output_json_schema=tool.output_json_schema,
-                    output_type_adapter=tool._output_type_adapter,
-                )
-                await self._save([dict(output)])
+                await self._save([result_item(tool, call, result)])
         await self._hooks.on_tool_end(context, agent, tool, result)
 
     async def on_agent_start(self, context: AgentHookContext[Any], agent: Agent[Any]) -> None:
         self._input.agent_starts = True
         await self._hooks.on_agent_start(context, agent)
-
-    async def on_agent_end(self, context: AgentHookContext[Any], agent: Agent[Any], output: Any) -> None:
-        await self._hooks.on_agent_end(context, agent, output)
-
-    async def on_handoff(self, context: RunContextWrapper[Any], from_agent: Agent[Any], to_agent: Agent[Any]) -> None:
-        await self._hooks.on_handoff(context, from_agent, to_agent)
 
 
 def same_call(call: Json) -> str:

@@ -36,6 +36,7 @@ from typing_extensions import Unpack
 from .. import AsyncFastpaca, AsyncReply, Fastpaca, Reply, Summarise, _recall
 from .._adapters import Run, Store
 from .._types import ConversationOptions, ReplyOptions
+from . import _framework
 from ._hooks import RunHistory, Setup, run_key
 from ._messages import to_messages
 from ._turn import since
@@ -81,6 +82,7 @@ class FastpacaHistory(AbstractCapability[Any]):
         conversation_metadata: Callable[[RunContext[Any]], Mapping[str, Any] | None] | None = None,
         **settings: Unpack[ConversationOptions],
     ) -> None:
+        _framework.check()
         self._store = Store(client, summarise, settings, prefix)
         self._setup = Setup(self._store, conversation_metadata)
         self._is_bound = False

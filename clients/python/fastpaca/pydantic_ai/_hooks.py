@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import anyio
 from pydantic_ai import (
@@ -36,10 +36,11 @@ from .._adapters import Run, Store
 from .._http import log
 from .._runtime import Work
 from ._call import describe, enable_cache
+from ._framework import has_processors, run_guards, stated_media_type, ui_id
 from ._loads import loaded
 from ._messages import copies, storable
+from ._roles import lay_out
 from ._run import Recorder
-from ._turn import ui_id
 
 T = TypeVar("T")
 
@@ -56,6 +57,16 @@ class Setup:
     runs: dict[object, RunHistory] = field(default_factory=dict)
 
 
+class Outgoing(NamedTuple):
+    """The last message of a request."""
+
+    # As the run has it.
+    own: m.ModelMessage
+    # As the hooks get it, with what precedes it in the window, and its parts before they have run.
+    sent: m.ModelMessage
+    parts: list[object]
+
+
 class RunHistory(AbstractCapability[Any]):
     """The hooks of one run."""
 
@@ -69,7 +80,7 @@ class RunHistory(AbstractCapability[Any]):
         self.is_running = self._is_nested = self._has_overflowed = False
         self._messages: list[m.ModelMessage] = []
         # Of the request in progress: its last message and all its parts before the hooks, and its messages after.
-        self._outgoing: tuple[m.ModelMessage, list[object]] | None = None
+        self._outgoing: Outgoing | None = None
         self._expected: list[object] = []
         self._prepared: list[m.ModelMessage] | None = None
 
@@ -129,8 +140,8 @@ class RunHistory(AbstractCapability[Any]):
         # A browser's history has no loads, and is replaced by the turn's.
         is_from_log = not has_history or any(map(ui_id, given))
         if is_from_log and (turn.history or node.user_prompt is not None):
-            loads = await self._do(self._recorder.earlier_loads())
-            ctx.messages[:0] = [m.ModelRequest(loads)] if loads else []
+            earlier = await self._do(self._recorder.earlier_parts())
+            ctx.messages[:0] = [m.ModelRequest(earlier)] if earlier else []
         if ctx.messages and not has_history and ctx.agent is not None:
             # Pydantic AI adds system prompts only to an empty history.
             ctx.messages.insert(0, m.ModelRequest(await ctx.agent.system_prompt_parts(deps=ctx.deps, usage=ctx.usage)))
@@ -156,7 +167,7 @@ class RunHistory(AbstractCapability[Any]):
         self._recorder.loaded = loaded(ctx)
         await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
         request_context.messages = request = self._recorder.request(ctx.messages)
-        self._outgoing = request[-1], storable(request[-1:])
+        self._outgoing = Outgoing(ctx.messages[-1], request[-1], storable(request[-1:]))
         self._expected = copies(storable(request))
         try:
             return await handler(request_context)
@@ -173,37 +184,40 @@ class RunHistory(AbstractCapability[Any]):
         if self._outgoing is None:
             return request_context
         if self._prepared is None:
-            is_as_seen = not self._has_overflowed and await self._after_hooks(ctx, request_context, *self._outgoing)
-            self._recorder.is_rewritten = storable(request_context.messages) != self._expected
-            if not self._recorder.is_rewritten:
-                if not (is_as_seen and self._recorder.is_request_current):
-                    request_context.messages = self._recorder.request(request_context.messages)
-            else:
-                window = self._recorder.request(ctx.messages)
-                expected = copies(storable(window))
-                if not is_as_seen and ctx.root_capability is not None:
-                    # What the hooks have made of the earlier window would ignore the budget, or a retried turn.
-                    request_context.messages = window
-                    processed = list(ctx.messages)
-                    request_context = await ctx.root_capability.before_model_request(ctx, request_context)
-                    # The framework has already noted where the new messages begin in this list.
-                    ctx.messages[:] = processed
-                # Hooks that have changed only the new input have changed the log too.
-                self._recorder.is_rewritten = storable(request_context.messages) != expected
+            is_as_seen = not self._has_overflowed and await self._after_hooks(ctx, request_context, self._outgoing)
+            request_context = await self._with_last_window(ctx, request_context, is_as_seen)
             self._prepared = request_context.messages
         request_context.messages = list(self._prepared)
+        lay_out(request_context, self._recorder.layout)
         if self._setup.store.context_tokens:
             enable_cache(request_context, self._setup.store.cache_ttl)
         return request_context
 
-    async def _after_hooks(
-        self, ctx: RunContext[Any], request: ModelRequestContext, outgoing: m.ModelMessage, parts: list[object]
-    ) -> bool:
+    async def _after_hooks(self, ctx: RunContext[Any], request: ModelRequestContext, outgoing: Outgoing) -> bool:
         messages = ctx.messages
-        if storable([outgoing]) != parts and not has_processors(ctx):
-            # A hook has changed our copy of the request in place, and means the run's history.
-            messages = [*messages[:-1], outgoing]
+        if storable([outgoing.sent]) != outgoing.parts:
+            # A hook has changed our copy in place, and means the run's history, unless a processor has replaced that.
+            messages = [outgoing.sent if message is outgoing.own else message for message in messages]
         return await self._do(self._recorder.after_hooks(messages, describe(request, request.messages)))
+
+    async def _with_last_window(
+        self, ctx: RunContext[Any], request: ModelRequestContext, is_as_seen: bool
+    ) -> ModelRequestContext:
+        """The window may have moved since the guards have seen it, because the input was stored or a call failed."""
+        recorder = self._recorder
+        recorder.is_rewritten = storable(request.messages) != self._expected
+        if not (recorder.is_rewritten or recorder.has_unseen):
+            if not (is_as_seen and recorder.is_request_current):
+                request.messages = recorder.request(request.messages)
+            return request
+        window = recorder.request(ctx.messages)
+        expected = copies(storable(window))
+        if not is_as_seen:
+            request.messages = window
+            request = await run_guards(ctx, request)
+        # Hooks that have changed only the new input have changed the log too.
+        recorder.is_rewritten = storable(request.messages) != expected
+        return request
 
     async def on_model_request_error(
         self, ctx: RunContext[Any], *, request_context: ModelRequestContext, error: Exception
@@ -245,7 +259,7 @@ class RunHistory(AbstractCapability[Any]):
         chat = store.conversation(self.chat_id)
         for at, item in enumerate(content):
             if isinstance(item, m.FileUrl) and (file := await store.run(chat.linked_file(item.url))):
-                content[at] = m.BinaryContent(file[0], media_type=item._media_type or file[1])
+                content[at] = m.BinaryContent(file[0], media_type=stated_media_type(item) or file[1])
                 prompt = content
         return prompt
 
@@ -268,11 +282,6 @@ class RunHistory(AbstractCapability[Any]):
 def run_key(ctx: RunContext[Any]) -> object:
     """Tells concurrent runs apart in `wrap_run` and `after_run`, even if their caller has given them one ID."""
     return asyncio.current_task(), ctx.run_id
-
-
-def has_processors(ctx: RunContext[Any]) -> bool:
-    """Whether a history processor may redact results, which then must not be stored before it has."""
-    return ctx.root_capability is not None and ctx.root_capability._has_process_history
 
 
 def without(answers: DeferredToolResults, calls: set[str]) -> DeferredToolResults | None:

@@ -14,7 +14,7 @@ from pydantic_ai import messages as m
 from .._adapters import Chat
 from .._adapters.events import digest
 from .._types import Json
-from ._messages import FRAMEWORK
+from ._messages import FRAMEWORK, is_data
 from ._turn import ENDS_RUN, since
 
 # In an event's metadata, next to the original.
@@ -24,16 +24,22 @@ CHANGES = (m.ToolAvailabilityDeltaPart, m.CapabilityLoadDeltaPart, m.Instruction
 
 def loaded(ctx: RunContext[Any]) -> Json:
     """The keys for the events that are stored from now on."""
-    names = {"capabilities": sorted(ctx.loaded_capability_ids), "tools": sorted(ctx.discovered_tool_names)}
+    names: Json = {"capabilities": sorted(ctx.loaded_capability_ids), "tools": sorted(ctx.discovered_tool_names)}
+    if any(is_data(part) for message in ctx.messages for part in message.parts):
+        names["has_data"] = True
     return {LOADED: names} if any(names.values()) else {}
 
 
-async def earlier_loads(chat: Chat, window: list[Json]) -> list[m.ModelRequestPart]:
-    """The parts that load the same again. `window` may be empty."""
+async def last_loaded(chat: Chat, window: list[Json]) -> Json:
+    """What the last run has recorded. `window` may be empty."""
     events = window[-1:]
     if not (events and events[0]["metadata"].get(FRAMEWORK, {}).get(ENDS_RUN)):
         events = await since(chat, lambda event: FRAMEWORK in event["metadata"], page=2)
-    names = events[0]["metadata"].get(FRAMEWORK, {}).get(LOADED, {}) if events else {}
+    return dict(events[0]["metadata"].get(FRAMEWORK, {}).get(LOADED, {})) if events else {}
+
+
+def load_parts(names: Json) -> list[m.ModelRequestPart]:
+    """The parts that load the same again."""
     parts: list[m.ModelRequestPart] = []
     if names.get("capabilities"):
         parts.append(m.CapabilityLoadDeltaPart(loaded=names["capabilities"]))

@@ -7,7 +7,7 @@ import uuid
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime, timezone
-from typing import Any
+from typing import Any, TypeGuard
 
 from pydantic_ai import messages as m
 
@@ -15,12 +15,26 @@ from .._adapters import events as shared
 from .._cache import clone
 from .._receipts import Receipt, with_receipt
 from .._types import Json
+from ._framework import STATE, check_parts
 
 FRAMEWORK = "pydantic_ai"
-# The other parts of a request, such as system prompts and changes of tools, describe only the current run.
-STORED_PARTS = (m.UserPromptPart, m.ToolReturnPart, m.RetryFeedbackPart)
 # Marks the prompts that a window adds, such as summaries. History processors copy them into the run's messages.
 FROM_LOG = datetime.fromtimestamp(0, timezone.utc)
+
+
+def is_data(part: object) -> TypeGuard[m.CapabilityPart]:
+    """Whether a capability has added this part to the conversation, as it does with the values of `@agent.state`."""
+    return isinstance(part, m.CapabilityPart) and not isinstance(part, m.InstructionCapabilityPart)
+
+
+def is_input(part: object) -> TypeGuard[m.UserPromptPart | m.RetryFeedbackPart | m.CapabilityPart]:
+    """Whether a request's part is stored once the guards have seen it. Its timestamp identifies it."""
+    return isinstance(part, (m.UserPromptPart, m.RetryFeedbackPart)) or is_data(part)
+
+
+def is_stored(part: object) -> TypeGuard[m.ToolReturnPart | m.UserPromptPart | m.RetryFeedbackPart | m.CapabilityPart]:
+    """The other parts of a request, such as system prompts and changes of tools, describe only the current run."""
+    return isinstance(part, m.ToolReturnPart) or is_input(part)
 
 
 def response_event(response: m.ModelResponse, receipt: Receipt | None = None) -> Json:
@@ -45,7 +59,9 @@ def request_events(
     """The events of a request, without the results of calls that are not open.
 
     `tool_content` is stored with the last result, since it must have neither the user's role nor a system prompt's.
+    The data of capabilities is stored with the last prompt, so that a turn still begins with one event.
     """
+    check_parts(request)
     results = [p for p in request.parts if isinstance(p, m.ToolReturnPart) and p.tool_call_id in open_calls]
     for result in results:
         extras = tool_content if result is results[-1] else []
@@ -53,13 +69,15 @@ def request_events(
         content += [item for extra in extras for item in prompt_parts(extra)]
         stored = shared.tool_result(result.tool_call_id, result.tool_name, content, result.outcome != "success")
         yield to_event("tool", [stored], replace(request, parts=[result, *extras], instructions=None))
+    prompts = [p for p in request.parts if isinstance(p, m.UserPromptPart) and p.timestamp != FROM_LOG]
+    prompts = [prompt for prompt in prompts if prompt not in tool_content]
     for part in request.parts:
-        if isinstance(part, m.UserPromptPart) and part not in tool_content and part.timestamp != FROM_LOG:
-            yield to_event("user", prompt_parts(part), replace(request, parts=[part], instructions=None))
-        elif isinstance(part, m.RetryFeedbackPart):
+        if isinstance(part, m.UserPromptPart) and part in prompts:
+            parts = [each for each in request.parts if each is part or (part is prompts[-1] and is_data(each))]
+            yield to_event("user", prompt_parts(part), replace(request, parts=parts, instructions=None))
+        elif isinstance(part, m.RetryFeedbackPart) or (is_data(part) and not prompts):
             # As a user message, it would begin a new turn, and the task could leave the window.
-            feedback = [shared.text(str(part.content))]
-            yield to_event("system", feedback, replace(request, parts=[part], instructions=None))
+            yield to_event("system", list(content_parts([part])), replace(request, parts=[part], instructions=None))
 
 
 def to_event(role: str, parts: list[Json], message: m.ModelMessage) -> Json:
@@ -204,9 +222,9 @@ def with_unstored(stored: list[m.ModelMessage], run: Sequence[m.ModelMessage]) -
             anchor = message.timestamp
             continue
         for part in message.parts:
-            if isinstance(part, m.UserPromptPart | m.RetryFeedbackPart):
+            if is_input(part):
                 anchor = part.timestamp if part.timestamp in present else anchor
-            elif not isinstance(part, STORED_PARTS) and getattr(part, "timestamp", None) != FROM_LOG:
+            elif not is_stored(part) and getattr(part, "timestamp", None) != FROM_LOG:
                 after.setdefault(anchor if anchor in present else None, []).append(part)
 
     result: list[m.ModelMessage] = []
@@ -220,23 +238,30 @@ def with_unstored(stored: list[m.ModelMessage], run: Sequence[m.ModelMessage]) -
         for part in message.parts:
             if isinstance(part, m.ToolReturnPart):
                 parts.append(part)
-            elif isinstance(part, STORED_PARTS) or getattr(part, "timestamp", None) == FROM_LOG:
+            elif is_stored(part) or getattr(part, "timestamp", None) == FROM_LOG:
                 parts += [*due, part]
-                due = after.pop(part.timestamp, []) if isinstance(part, STORED_PARTS) else []
+                due = after.pop(part.timestamp, []) if is_stored(part) else []
         result.append(replace(message, parts=[*parts, *due]))
         due = []
     return [*result, m.ModelRequest(due)] if due else result
 
 
+def lost_state(stored: Sequence[m.ModelMessage], run: Sequence[m.ModelMessage]) -> list[m.ModelRequestPart]:
+    """The current values of the run's state that the stored messages lack, since they have left the window."""
+    latest = {(part.kind, part.key): part for message in run for part in message.parts if isinstance(part, STATE)}
+    present = timestamps(stored) if latest else set()
+    return [part for part in latest.values() if part.timestamp not in present and not part.withdrawn]
+
+
 def timestamps(messages: Sequence[m.ModelMessage]) -> set[datetime]:
     """Those of the responses, and of the stored parts of the requests."""
     responses = {message.timestamp for message in messages if isinstance(message, m.ModelResponse)}
-    return responses | {part.timestamp for x in messages for part in x.parts if isinstance(part, STORED_PARTS)}
+    return responses | {part.timestamp for x in messages for part in x.parts if is_stored(part)}
 
 
 def storable(messages: Sequence[m.ModelMessage]) -> list[object]:
     """The parts that the log would hold."""
-    return [p for x in messages for p in x.parts if isinstance(x, m.ModelResponse) or isinstance(p, STORED_PARTS)]
+    return [p for x in messages for p in x.parts if isinstance(x, m.ModelResponse) or is_stored(p)]
 
 
 def copies(parts: list[Any]) -> list[object]:

@@ -13,17 +13,22 @@ from pydantic_ai import messages as m
 
 from .._adapters import Run
 from .._adapters import events as shared
+from .._adapters.roles import Layout
 from .._adapters.run import overtaken, overtakes
 from .._cache import clone
 from .._http import ATTEMPTS_MAX, Refused, present
 from .._receipts import CHANGED, Receipt, receipt_of
 from .._types import Json, ModelCall
-from ._loads import earlier_loads, preamble_id
+from ._framework import FINAL_RESULT
+from ._loads import last_loaded, load_parts, preamble_id
 from ._messages import (
     FRAMEWORK,
     FROM_LOG,
     arranged,
     converted,
+    is_data,
+    is_input,
+    lost_state,
     merged,
     prompt_parts,
     request_events,
@@ -34,7 +39,6 @@ from ._messages import (
 )
 from ._turn import (
     ENDS_RUN,
-    FINAL_RESULT,
     Turn,
     after_last_response,
     find_turn,
@@ -46,7 +50,6 @@ from ._turn import (
 
 # In the conversation's metadata while approved tools run. If their process dies, nothing else shows that they began.
 STARTED = "pydantic_ai_started"
-PROMPTS = (m.UserPromptPart, m.RetryFeedbackPart)
 
 
 class Recorder:
@@ -65,6 +68,7 @@ class Recorder:
         self._window: list[Json] = []
         self._over_budget: Json | None = None
         self._version: int | None = None
+        self.layout = Layout()
         # The events that were last converted, with their messages, and each of those with the clone for this run.
         self._converted: tuple[list[Json], list[m.ModelMessage]] = [], []
         self._clones: dict[int, tuple[m.ModelMessage, m.ModelMessage]] = {}
@@ -75,6 +79,8 @@ class Recorder:
         self._receipt: Receipt = {}
         # Whether the hooks have made something else of that window.
         self.is_rewritten = False
+        # Whether it has messages that they have not seen, such as a new summary or a message from the queue.
+        self.has_unseen = False
         # Whether the request that they were given has the messages of the last window.
         self.is_request_current = False
         # The calls of the last response, and its timestamp.
@@ -108,13 +114,21 @@ class Recorder:
         self._pending = list(self.turn.adopted)
         self._has_prompt = has_prompt
 
-    async def earlier_loads(self) -> list[m.ModelRequestPart]:
-        """Reads the first request's window already, if its call can be guessed. That has the loads too."""
+    async def earlier_parts(self) -> list[m.ModelRequestPart]:
+        """What the framework must know of earlier runs: their loads, and the state that the model still sees."""
+        # The first request's window has both, so it is read now if its call can be guessed.
         if not self.turn.history and (guess := self._chat.last_call()):
             self._call, self._preamble_id = guess
             await self._read_window()
             self._is_read_ahead = True
-        return await earlier_loads(self._chat, self._window)
+        names = await last_loaded(self._chat, self._window)
+        if not names.get("has_data"):
+            return load_parts(names)
+        if not self._is_read_ahead:
+            await self._read_window()
+        given = timestamps(self.turn.history)
+        data = [part for message in self._kept() for part in message.parts if is_data(part)]
+        return [*load_parts(names), *(clone(part) for part in data if part.timestamp not in given)]
 
     async def resume(self, response: m.ModelResponse) -> None:
         """Takes the turn, to answer the calls of an earlier run."""
@@ -218,13 +232,22 @@ class Recorder:
         await self._run.check()
         if is_changed:
             await self._read_window()
+        if lost := lost_state(self._kept(), messages):
+            await self._write(self._events([m.ModelRequest(lost, run_id=self._run_id)]))
+            await self._read_window()
         await self._check_window(messages[-1])
+        unseen = self._unseen(seen)
+        self.has_unseen = len(unseen) > len(events) or any("to_seq" in event for event in unseen)
         old = self._window[: len(seen)]
         added = self._window[len(seen) :]
         is_kept = [event["parts"] for event in old] == [event["parts"] for event in seen]
         is_as_seen = is_kept and len(added) == len(events) and all(shared.is_whole(FRAMEWORK, e) for e in added)
         self.is_request_current = is_as_seen and is_as_pending
         return is_as_seen
+
+    def _unseen(self, seen: list[Json]) -> list[Json]:
+        places = {(event["seq"], event.get("to_seq")) for event in seen}
+        return [x for x in self._window if (x["seq"], x.get("to_seq")) not in places and not shared.is_marker(x)]
 
     async def _check_window(self, request: m.ModelMessage) -> None:
         """Raises if the window has lost the request's prompt or results. Earlier requests have checked the others."""
@@ -251,9 +274,10 @@ class Recorder:
         if isinstance(last := messages[-1], m.ModelResponse):
             # The provider has suspended this response, and continues it now.
             return [*request, last]
+        lost = lost_state(request, messages)
         if request and isinstance(outgoing := request[-1], m.ModelRequest):
-            return [*request[:-1], replace(last, parts=outgoing.parts)]
-        return [*request, replace(last, parts=[])]
+            return [*request[:-1], replace(last, parts=[*outgoing.parts, *lost])]
+        return [*request, replace(last, parts=lost)]
 
     async def close(self, messages: list[m.ModelMessage], error: BaseException | None) -> None:
         """Stores what is left when the run ends, however it ends."""
@@ -287,8 +311,9 @@ class Recorder:
         events = self._events(self._pending[:end])
         if is_cut and is_failure and events:
             events[-1]["metadata"]["interrupted"] = "failed"
-        # No hook has accepted the user messages among the rest.
-        events += [event for event in self._events([*self._pending[end:], *self._held]) if not is_user(event)]
+        # No hook has accepted the user messages and the data among the rest.
+        rest = [without_data(message) for message in [*self._pending[end:], *self._held]]
+        events += [event for event in self._events(rest) if not is_user(event)]
         if has_reached_tools:
             # A call without a result leaves the window, so the model would not learn that its tool may have run.
             calls = [call for call in self._calls if self._resumed is None or call.tool_call_id in self._resumed]
@@ -367,7 +392,7 @@ class Recorder:
         assert isinstance(request, m.ModelRequest)
         held = [p for p in request.parts if isinstance(p, m.ToolReturnPart) and p.tool_call_id in self.turn.open_calls]
         stored = [] if held else self._tool_content(request)
-        prompts = [p for p in request.parts if isinstance(p, PROMPTS) and p.timestamp not in known and p not in stored]
+        prompts = [p for p in request.parts if is_input(p) and p.timestamp not in known and p not in stored]
         return replace(request, parts=[*held, *prompts])
 
     async def _flush(self, count: int) -> None:
@@ -454,9 +479,9 @@ class Recorder:
                 # The server keeps an unchanged user message, and does not restore a redacted one.
                 await self._run.sync([events[0] | {"id": replaces["id"]}], rewind=True)
             elif events:
-                await self._run.append(events, rewind_to=replaces["seq"] - 1)
+                await self._run.append(events, rewind_to=replaces["seq"] - 1, if_version=version)
             else:
-                await self._chat.rewind(replaces["seq"] - 1, if_replying=self._run.if_replying())
+                await self._chat.rewind(replaces["seq"] - 1, if_version=version, if_replying=self._run.if_replying())
         elif self._version is None and not self._window:
             await self._run.sync(events)
         else:
@@ -506,6 +531,7 @@ class Recorder:
         self._window = window["messages"]
         self._over_budget = window.get("over_budget")
         self._receipt = receipt_of(window)
+        self.layout = Layout.of(window)
         if self._has_written or self._version is None:
             self._version = window["version"]
 
@@ -528,7 +554,13 @@ class Recorder:
 def without_prompts(message: m.ModelMessage, known: set[datetime]) -> m.ModelMessage:
     if isinstance(message, m.ModelResponse):
         return message
-    return replace(message, parts=[p for p in message.parts if not (isinstance(p, PROMPTS) and p.timestamp in known)])
+    return replace(message, parts=[p for p in message.parts if not (is_input(p) and p.timestamp in known)])
+
+
+def without_data(message: m.ModelMessage) -> m.ModelMessage:
+    if isinstance(message, m.ModelResponse):
+        return message
+    return replace(message, parts=[part for part in message.parts if not is_data(part)])
 
 
 def interrupted(call: m.ToolCallPart) -> m.ToolReturnPart:

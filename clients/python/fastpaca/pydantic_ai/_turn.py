@@ -18,12 +18,11 @@ from .._adapters.tool_parts import has_calls, has_results, parts_of
 from .._budget import is_note
 from .._http import Refused, log
 from .._types import Json
+from ._framework import FINAL_RESULT, ui_id
 from ._messages import FRAMEWORK, prompt_parts, time_of, to_messages
 
 # In an event's metadata, next to the original: a run has returned after this event.
 ENDS_RUN = "ends_run"
-# The result that Pydantic AI gives to the call of an output tool.
-FINAL_RESULT = "Final result processed."
 
 
 @dataclass
@@ -233,12 +232,6 @@ def asks(message: m.ModelMessage) -> bool:
 
 def is_user(event: Json) -> bool:
     return event["role"] == "user" and not has_results(event)
-
-
-def ui_id(message: m.ModelMessage) -> str | None:
-    """The ID that a UI adapter of Pydantic AI has taken from the browser's message."""
-    id: str | None = (message.metadata or {}).get("__pydantic_ai__", {}).get("ui_message_id")
-    return id
 
 
 def moved_on(chat: Chat) -> Refused:

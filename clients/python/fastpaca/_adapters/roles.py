@@ -1,0 +1,76 @@
+"""Arranges a framework's messages so that the model's chat template accepts them.
+
+Many templates reject a second system message, or two messages of one role in a row, which a summary or a cut can
+create. With a `format`, the server repairs that. An adapter's window only names the model's rule, in `roles`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Protocol, TypeVar
+
+from .._types import Json
+from .events import text_of
+
+T = TypeVar("T")
+
+# The server writes the same texts.
+NO_REPLY = "(The assistant did not reply.)"
+OPENING = "(The assistant speaks first.)"
+
+
+class Dialect(Protocol[T]):
+    """How to read and write the messages of one framework."""
+
+    def role(self, message: T) -> str | None:
+        """`system`, `user`, `assistant` or `tool`. A message with `None` stays as it is."""
+
+    def text(self, message: T) -> str: ...
+
+    def make(self, role: str, text: str) -> T: ...
+
+    def join(self, first: T, second: T) -> T | None:
+        """One message for two of the same role, or `None` if they must stay apart."""
+
+
+@dataclass(frozen=True)
+class Layout:
+    # `joined`, `one_system` or `alternating`. Models that accept any order have none.
+    rule: str | None = None
+    # The texts that stand for missing messages: summaries and markers.
+    gaps: frozenset[str] = frozenset()
+    is_cut: bool = False
+
+    @classmethod
+    def of(cls, window: Json) -> Layout:
+        if "roles" not in window:
+            return cls()
+        gaps = frozenset(text_of(message["parts"]) for message in window["messages"] if "to_seq" in message)
+        return cls(window["roles"], gaps, bool(gaps or window.get("omitted")))
+
+    def arrange(self, messages: Iterable[T], dialect: Dialect[T]) -> list[T]:
+        """Changes no message in place. Leading system messages are left to the caller."""
+        alternates = self.rule == "alternating"
+        # Until the first cut, the order is the application's own.
+        joins = alternates or self.is_cut
+        if self.rule is None or (self.rule == "joined" and not joins):
+            return list(messages)
+        arranged: list[T] = []
+        has_begun = False
+        for message in messages:
+            role = dialect.role(message)
+            before = dialect.role(arranged[-1]) if arranged else None
+            if role == "system" and has_begun and (self.rule != "joined" or dialect.text(message) in self.gaps):
+                role = "user"
+                message = dialect.make(role, dialect.text(message))
+            if joins and role == before in ("user", "assistant") and (both := dialect.join(arranged[-1], message)):
+                arranged[-1] = both
+                continue
+            if joins and role == "assistant" and not has_begun:
+                arranged.append(dialect.make("user", OPENING))
+            if role == "user" and before == "tool" and (alternates or dialect.text(message) in self.gaps):
+                arranged.append(dialect.make("assistant", NO_REPLY))
+            has_begun = has_begun or role not in ("system", None)
+            arranged.append(message)
+        return arranged

@@ -1,0 +1,68 @@
+"""The versions of the frameworks that this release was tested with, and what happens with any other.
+
+An adapter relies on the order of its framework's hooks, and on a few private names. Its `_framework` module has all of
+those, and a probe that runs a small agent without a server or a provider. On an untested version, the probe runs once,
+when the first adapter is created.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import functools
+import importlib.metadata
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+from .._runtime import Work
+
+# The oldest and the newest version of each package.
+TESTED = {
+    "langchain": ("1.7.0", "1.7.1"),
+    "langchain-core": ("1.9.4", "1.9.7"),
+    "langgraph": ("1.3.2", "1.3.6"),
+    "langgraph-checkpoint": ("4.3.0", "4.4.2"),
+    "openai-agents": ("0.28.0", "0.30.0"),
+    "pydantic-ai-slim": ("2.82.0", "2.85.0"),
+}
+
+
+def installed(package: str) -> str:
+    try:
+        return importlib.metadata.version(package)
+    except importlib.metadata.PackageNotFoundError:
+        return "(no version)"
+
+
+def unsupported(packages: Sequence[str], cause: object) -> str:
+    found = ", ".join(f"{package} {installed(package)}" for package in packages)
+    working = " ".join(f"'{package}>={TESTED[package][0]},<={TESTED[package][1]}'" for package in packages)
+    return f"Fastpaca's adapter does not work with {found}: {cause}. Upgrade fastpaca, or install {working}"
+
+
+@contextmanager
+def importing(packages: Sequence[str]) -> Iterator[None]:
+    """Names the versions that work if a private name has moved."""
+    try:
+        yield
+    except ImportError as error:
+        raise ImportError(unsupported(packages, error)) from error
+
+
+def assume(holds: object, assumption: str) -> None:
+    if not holds:
+        raise AssertionError(f"it assumes that {assumption}")
+
+
+@functools.cache
+def verify(packages: tuple[str, ...], probe: Callable[[], Work[None]]) -> None:
+    """Raises `RuntimeError` if a package has an untested version, and the probe fails."""
+    if all(installed(package) in TESTED[package] for package in packages):
+        return
+    try:
+        # The caller may be inside an event loop, or inside a run whose context the probe must not inherit.
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(contextvars.Context().run, asyncio.run, probe()).result()
+    except Exception as error:
+        raise RuntimeError(unsupported(packages, error)) from error

@@ -1,0 +1,159 @@
+"""The private names of LangChain that the middleware uses, and a probe of what it assumes about the framework."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from langchain.agents import create_agent
+from langchain.agents.middleware import AgentMiddleware, SummarizationMiddleware
+from langchain_core.language_models import BaseChatModel
+from langchain_core.messages import AIMessage, BaseMessage, HumanMessage
+from langchain_core.outputs import ChatGeneration, ChatResult
+from langchain_core.runnables import ensure_config
+from langchain_core.tools import BaseTool, StructuredTool
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.graph import START, MessagesState, StateGraph
+from langsmith import tracing_context
+
+from .._adapters.versions import assume, importing, verify
+from .._types import Json
+
+PACKAGES = ("langchain", "langchain-core", "langgraph")
+
+with importing(PACKAGES):
+    from langgraph.constants import CONFIG_KEY_CHECKPOINTER
+
+
+def check() -> None:
+    verify(PACKAGES, probe)
+
+
+def checkpointer() -> object:
+    """That of the current run, or `None`."""
+    return ensure_config().get("configurable", {}).get(CONFIG_KEY_CHECKPOINTER)
+
+
+class Position(NamedTuple):
+    """Where an agent runs inside other graphs."""
+
+    # The tasks that lead to it, as in `research:ID|draft:ID`.
+    namespace: str
+    # For the namespace of each graph around it, outermost first: the checkpoint from which that graph's step began.
+    steps: dict[str, str]
+
+    def task_in(self, graph: str) -> str:
+        return self.namespace.removeprefix(graph).removeprefix("|").partition("|")[0]
+
+
+def position() -> Position:
+    """That of the agent whose node is running."""
+    given = ensure_config().get("configurable", {})
+    own = given.get("checkpoint_ns", "").rpartition("|")[0]
+    return Position(own, {graph: id for graph, id in given.get("checkpoint_map", {}).items() if graph != own})
+
+
+def traced(model: object, settings: Mapping[str, Any]) -> Json:
+    """Every integration reports its model and its output limit under the same names, whatever its fields are called."""
+    return dict(getattr(model, "_get_ls_params", dict)(**settings))
+
+
+def is_chat_anthropic(model: object) -> bool:
+    return isinstance(model, BaseChatModel) and model._llm_type == "anthropic-chat"
+
+
+def is_blocking(tool: BaseTool | None) -> bool:
+    return tool is not None and (getattr(tool, "coroutine", True) is None or type(tool)._arun is BaseTool._arun)
+
+
+def is_summary(message: BaseMessage) -> bool:
+    """`SummarizationMiddleware` presents its summary as a user message."""
+    return message.additional_kwargs.get("lc_source") == "summarization"
+
+
+def shown(item: Any) -> AIMessage | None:
+    """The message of a stream's item, unless it comes from a tool, a subagent or a model that middleware has called."""
+    namespace, (message, source) = item
+    nodes = [part.partition(":")[0] for part in namespace] + [source["langgraph_node"]]
+    is_internal = "tools" in nodes or (nodes[-1] != "model" and "ls_model_type" in source)
+    return message if isinstance(message, AIMessage) and message.text and not is_internal else None
+
+
+async def probe() -> None:
+    class Model(BaseChatModel):
+        model: str = "probe"
+
+        @property
+        def _llm_type(self) -> str:
+            return "probe"
+
+        def bind_tools(self, *tools: Any, **options: Any) -> Any:
+            return self
+
+        def _generate(self, messages: list[BaseMessage], *more: Any, **options: Any) -> ChatResult:
+            calls = [{"name": "pay", "args": {}, "id": "c1"}] if messages[-1].text == "window" else []
+            return ChatResult(generations=[ChatGeneration(message=AIMessage(messages[-1].text, tool_calls=calls))])
+
+    with tracing_context(enabled=False):
+        await probe_hooks(Model())
+        history: Any = {"messages": [HumanMessage(str(number), id=str(number)) for number in range(4)]}
+        summarising: Any = SummarizationMiddleware(Model(), trigger=("messages", 2), keep=("messages", 1))
+        summarised = summarising.before_model(history, None)["messages"]
+    assume(any(map(is_summary, summarised)), "it can recognise the summary of `SummarizationMiddleware`")
+    assume(traced(Model(), {}).get("ls_model_name") == "probe", "a model reports its name")
+
+
+async def probe_hooks(model: BaseChatModel) -> None:
+    steps: list[str] = []
+    saver = InMemorySaver()
+
+    def pay() -> str:
+        steps.append("tool")
+        model.invoke("internal")
+        return "paid"
+
+    class First(AgentMiddleware[Any, Any, Any]):
+        async def awrap_model_call(self, request: Any, handler: Any) -> Any:
+            steps.append("store")
+            here = position()
+            assume(request.runtime.execution_info.thread_id == "probe", "a run reveals its thread")
+            assume(checkpointer() is saver, "a run reveals its checkpointer")
+            assume(list(here.steps) == [""] and here.task_in("").startswith("agent:"), "a run reveals its parent")
+            messages = request.messages if "tool" in steps else [HumanMessage("window")]
+            return await handler(request.override(messages=messages))
+
+        async def awrap_tool_call(self, request: Any, handler: Any) -> Any:
+            assume(request.state["messages"][-1].tool_calls, "a tool's state has its call")
+            assume(is_blocking(request.tool), "it can recognise a blocking tool")
+            steps.append("store")
+            result = await handler(request)
+            steps.append("store")
+            return result
+
+        async def aafter_agent(self, state: Any, runtime: Any) -> None:
+            steps.append("store")
+
+    class Guard(AgentMiddleware[Any, Any, Any]):
+        async def abefore_model(self, state: Any, runtime: Any) -> None:
+            steps.append("guard-input")
+
+        async def aafter_model(self, state: Any, runtime: Any) -> None:
+            steps.append("guard-output")
+
+        async def awrap_tool_call(self, request: Any, handler: Any) -> Any:
+            result = await handler(request)
+            steps.append("guard-result")
+            return result
+
+        async def aafter_agent(self, state: Any, runtime: Any) -> None:
+            steps.append("guard-end")
+
+    agent = create_agent(model, [StructuredTool.from_function(pay, description="Pays.")], middleware=[First(), Guard()])
+    graph: Any = StateGraph(MessagesState).add_node("agent", agent).add_edge(START, "agent").compile(saver)
+    config = {"configurable": {"thread_id": "probe"}}
+    items = graph.astream({"messages": ["prompt"]}, config, stream_mode="messages", subgraphs=True)
+    texts = [message.text async for item in items if (message := shown(item))]
+    call = "guard-input store guard-output"
+    expected = f"{call} store tool guard-result store {call} guard-end store"
+    assume(steps == expected.split(), "later middleware guards a message before the first one stores it")
+    assume(texts == ["window", "paid"], "it can tell an agent's text from that of its tools")

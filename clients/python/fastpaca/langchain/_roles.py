@@ -1,0 +1,34 @@
+"""The dialect in which a window's `Layout` is applied to LangChain's messages."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from langchain_core.messages import AIMessage, BaseMessage, HumanMessage
+
+from .._adapters.events import text
+from .._adapters.langchain_messages import call_ids, role_of
+
+
+class Messages:
+    def role(self, message: BaseMessage) -> str:
+        return role_of(message)
+
+    def text(self, message: BaseMessage) -> str:
+        return message.text
+
+    def make(self, role: str, text: str) -> BaseMessage:
+        return HumanMessage(text) if role == "user" else AIMessage(text)
+
+    def join(self, first: BaseMessage, second: BaseMessage) -> BaseMessage | None:
+        if call_ids(first):
+            return None
+        if isinstance(first.content, str) and isinstance(second.content, str):
+            return second.model_copy(update={"content": "\n\n".join(filter(None, [first.content, second.content]))})
+        return second.model_copy(update={"content": [*blocks_of(first), *blocks_of(second)]})
+
+
+def blocks_of(message: BaseMessage) -> list[Any]:
+    if isinstance(message.content, str):
+        return [text(message.content)] if message.content else []
+    return message.content

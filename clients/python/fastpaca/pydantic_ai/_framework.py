@@ -1,0 +1,196 @@
+"""The private names of Pydantic AI that the adapter uses, and a probe of what it assumes about the framework."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from pydantic_ai import Agent, RetryModelRequest, RunContext, UserPromptNode
+from pydantic_ai import messages as m
+from pydantic_ai.capabilities import (
+    AbstractCapability,
+    CapabilityOrdering,
+    CombinedCapability,
+    Hooks,
+    ProcessHistory,
+    WrapModelRequestHandler,
+)
+from pydantic_ai.models import ModelRequestContext
+
+from .._adapters.versions import assume, unsupported, verify
+
+PACKAGES = ("pydantic-ai-slim",)
+# The result that Pydantic AI gives to the call of an output tool.
+FINAL_RESULT = "Final result processed."
+# Older versions have no state.
+STATE: Any = getattr(m, "StatePart", ())
+# The kinds of parts that the log keeps. A capability's part is kept unless it is an instruction.
+STORED_KINDS = {"user-prompt", "tool-return", "retry-feedback", "capability"}
+# These describe only the current run, and each run makes its own.
+RUN_KINDS = {
+    "system-prompt",
+    "retry-prompt",
+    "tool-availability-delta",
+    "capability-load-delta",
+    "model-settings-delta",
+    "instruction-delta",
+    "instruction-baseline",
+    "compaction",
+}
+
+
+def check() -> None:
+    verify(PACKAGES, probe)
+
+
+def check_parts(request: m.ModelRequest) -> None:
+    """Raises for a part that later runs would silently lack. A response needs no check, since it is stored whole."""
+    for part in request.parts:
+        if isinstance(part, m.SpeechPart):
+            raise ValueError("a SpeechPart cannot be stored: pass its transcript as a user prompt")
+        if part.part_kind not in STORED_KINDS and part.part_kind not in RUN_KINDS:
+            raise RuntimeError(
+                unsupported(PACKAGES, f"it cannot store a request's part of the kind {part.part_kind!r}")
+            )
+
+
+def has_processors(ctx: RunContext[Any]) -> bool:
+    """Whether a history processor may redact results, which then must not be stored before it has."""
+    return ctx.root_capability is not None and processes_history(ctx.root_capability)
+
+
+def processes_history(capability: AbstractCapability[Any]) -> bool:
+    hook: object = type(capability).process_history
+    if isinstance(capability, CombinedCapability) and hook is CombinedCapability.process_history:
+        return any(map(processes_history, capability._dispatch))
+    # The capability that delivers enqueued messages sets the flag too, but has no hook.
+    return hook is not AbstractCapability.process_history and capability._has_process_history
+
+
+async def run_guards(ctx: RunContext[Any], request: ModelRequestContext) -> ModelRequestContext:
+    """Runs the history processors and the `before_model_request` hooks again. The run's messages stay as they are."""
+    if (root := ctx.root_capability) is None:
+        raise RuntimeError(unsupported(PACKAGES, "the run does not reveal its capabilities"))
+    # The framework has already noted where the new messages begin in this list.
+    messages = list(ctx.messages)
+    try:
+        # In older versions, `before_model_request` runs the processors.
+        if has_processors(ctx) and not hasattr(root, "_before_model_request_step"):
+            ctx.messages[:] = await root.process_history(ctx, list(request.messages))
+            request.messages = list(ctx.messages)
+        return await root.before_model_request(ctx, request)
+    finally:
+        ctx.messages[:] = messages
+
+
+def stated_media_type(file: m.FileUrl) -> str | None:
+    """The public property guesses from the URL, and raises if it cannot."""
+    return file._media_type
+
+
+def ui_id(message: m.ModelMessage) -> str | None:
+    """The ID that a UI adapter of Pydantic AI has taken from the browser's message."""
+    id: str | None = (message.metadata or {}).get("__pydantic_ai__", {}).get("ui_message_id")
+    return id
+
+
+async def probe() -> None:
+    from pydantic_ai.ui.vercel_ai import VercelAIAdapter
+    from pydantic_ai.ui.vercel_ai.request_types import TextUIPart, UIMessage
+
+    for with_processor in (False, True):
+        await probe_guards(with_processor)
+    await probe_tools()
+    loaded = VercelAIAdapter.load_messages([UIMessage(id="m1", role="user", parts=[TextUIPart(text="Hello")])])
+    assume(ui_id(loaded[0]) == "m1" and loaded[0].run_id is None, "a browser's messages can be recognised")
+    assume(stated_media_type(m.ImageUrl("a", media_type="image/gif")) == "image/gif", "a file keeps its media type")
+
+
+def asking(text: str) -> list[m.ModelMessage]:
+    return [m.ModelRequest([m.UserPromptPart(text)])]
+
+
+def asked(messages: Sequence[m.ModelMessage]) -> str:
+    return " ".join(str(part.content) for x in messages for part in x.parts if isinstance(part, m.UserPromptPart))
+
+
+async def probe_guards(with_processor: bool) -> None:
+    """Each guard adds its name to the prompt."""
+    from pydantic_ai.models.function import FunctionModel
+
+    guards = "processor hook" if with_processor else "hook"
+    window = asking("window")
+    sent: list[str] = []
+
+    async def hook(ctx: RunContext[Any], request: ModelRequestContext, /) -> ModelRequestContext:
+        request.messages[-1].parts = [m.UserPromptPart(f"{asked(request.messages)} hook")]
+        return request
+
+    async def respond(messages: list[m.ModelMessage], _: object) -> m.ModelResponse:
+        sent.append(asked(messages))
+        if len(sent) == 1:
+            raise ConnectionError
+        return m.ModelResponse([m.TextPart("Done.")])
+
+    class Outermost(AbstractCapability[Any]):
+        def get_ordering(self) -> CapabilityOrdering:
+            return CapabilityOrdering(position="outermost")
+
+        async def wrap_model_request(
+            self, ctx: RunContext[Any], *, request_context: ModelRequestContext, handler: WrapModelRequestHandler
+        ) -> m.ModelResponse:
+            assume(has_processors(ctx) == with_processor, "it can tell whether an agent has a history processor")
+            request_context.messages = list(window)
+            return await handler(request_context)
+
+        async def prepare_model_request(
+            self, ctx: RunContext[Any], request_context: ModelRequestContext
+        ) -> ModelRequestContext:
+            if not sent:
+                assume(asked(request_context.messages) == f"window {guards}", "guards get the window, and run first")
+                kept = asked(ctx.messages if with_processor else window)
+                assume(kept == f"window {guards}", "it can see what guards have made of the prompt")
+            request_context.messages = asking(f"attempt-{len(sent)}")
+            return await run_guards(ctx, request_context)
+
+        async def on_model_request_error(
+            self, ctx: RunContext[Any], *, request_context: ModelRequestContext, error: Exception
+        ) -> m.ModelResponse:
+            raise RetryModelRequest if isinstance(error, ConnectionError) else error
+
+    processors = [ProcessHistory[Any](lambda messages: asking(f"{asked(messages)} processor"))] * with_processor
+    agent = Agent(FunctionModel(respond), capabilities=[*processors, Hooks(before_model_request=hook), Outermost()])
+    agent.instrument = False
+    await agent.run("prompt")
+    assume(sent == [f"attempt-0 {guards}", f"attempt-1 {guards}"], "it can run the guards once more on a new window")
+
+
+async def probe_tools() -> None:
+    from pydantic_ai.models.function import FunctionModel
+
+    steps: list[str] = []
+
+    async def pay() -> str:
+        steps.append("tool")
+        return "paid"
+
+    async def respond(messages: list[m.ModelMessage], _: object) -> m.ModelResponse:
+        call = m.ToolCallPart("final_result", {"response": 1}) if "tool" in steps else m.ToolCallPart("pay")
+        return m.ModelResponse([call])
+
+    class Spy(AbstractCapability[Any]):
+        async def before_node_run(self, ctx: RunContext[Any], *, node: Any) -> Any:
+            steps.extend(["prompt"] if isinstance(node, UserPromptNode) else [])
+            return node
+
+        async def wrap_tool_execute(self, ctx: RunContext[Any], *, args: Any, handler: Any, **named: Any) -> Any:
+            steps.extend(["call"] if named["call"] in ctx.messages[-1].parts else [])
+            steps.append(result := await handler(args))
+            return result
+
+    agent = Agent(FunctionModel(respond), tools=[pay], output_type=int, capabilities=[Spy()])
+    agent.instrument = False
+    result = await agent.run("prompt")
+    assume(steps == ["prompt", "call", "tool", "paid"], "it sees a call before its tool runs, and then its result")
+    last = result.all_messages()[-1].parts[-1]
+    assume(getattr(last, "content", None) == FINAL_RESULT, "an output tool has a fixed result")
