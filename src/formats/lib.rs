@@ -34,15 +34,19 @@
 //! - [`search`] finds words in stored messages.
 //! - [`files`] finds the files in them, so that links can take their place.
 //! - [`receipt`] spells which request produced a reply, and [`overflow`] reads that one was too long.
+//! - [`fallback`] makes plainer requests after a provider has rejected one.
+//! - [`converted`] hides the outputs of tools that the application keeps from its model.
 //! - [`edit`] says what a message keeps when it is edited in place.
 //! - [`recall`] writes what a model gets back of the messages that have left its window.
 //! - [`tokens`] counts what a message costs in a model's context window.
 //! - `providers` has a folder for each format, with all that is particular to it.
 
 mod bare;
+pub mod converted;
 pub mod date;
 pub mod edit;
 mod event_id;
+pub mod fallback;
 mod fields;
 pub mod files;
 pub mod hints;

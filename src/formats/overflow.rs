@@ -6,45 +6,84 @@
 use crate::receipt::RequestReceipt;
 
 /// One of these occurs in the error, in lower case.
-const WORDINGS: [&str; 14] = [
+const WORDINGS: [&str; 38] = [
     "prompt is too long",
+    "prompt too long",
+    "prompt_too_long",
     "input is too long",
     "exceed context limit",
     "context_length_exceeded",
-    "maximum context length",
-    "maximum prompt length",
-    "exceeds the context window",
-    "tokens exceed the configured limit",
-    "exceeds the maximum number of tokens",
-    "exceeds the available context size",
-    "longer than the model's context length",
-    "reduce the length of the messages",
-    "too many input tokens",
+    "context length exceeded",
+    "context_window_exceeded",
     "contextwindowexceeded",
+    "context window exceeds limit",
+    "context size has been exceeded",
+    "maximum context length",
+    "maximum context size",
+    "maximum model length",
+    "maximum prompt length",
+    "maximum allowed input length",
+    "configured context size",
+    "exceeds the context",
+    "exceeds the available context size",
+    "exceeds the maximum number of tokens",
+    "exceeded model token limit",
+    "tokens exceed the configured limit",
+    "longer than the model's context length",
+    "greater than the context length",
+    "loaded with context length of only",
+    "reduce the length of the messages",
+    "reduce the input length",
+    "too many input tokens",
+    "too many tokens: ",
+    "range of input length should be",
+    "prompt exceeds max length",
+    "prompt token count of",
+    "more than max tokens allowed",
+    "combined input and output tokens",
+    "`max_new_tokens` must be <=",
+    "tokens_limit_reached",
+    "max_prompt_tokens_exceeded",
+    "输入长度超过",
 ];
-/// The words before the size of the request, and before the limit.
-const BEFORE_INPUT: [&str; 11] = [
+/// The words before the tokens of the input.
+const BEFORE_INPUT: [&str; 13] = [
     "too long: ",
     "context limit: ",
     "resulted in ",
     "request has ",
-    "you requested ",
-    "requested about ",
+    "prompt has ",
     "token count (",
+    "token count of ",
     "request (",
     "input (",
+    "input length ",
     "prompt contains ",
     "request contains ",
+    "current length is ",
 ];
-const BEFORE_LIMIT: [&str; 8] = [
+/// The words before the tokens of input and output together.
+const BEFORE_TOTAL: [&str; 4] = ["you requested ", "requested about ", "a total of ", "(requested: "];
+/// The words before and after the tokens that were requested for the output.
+const BEFORE_OUTPUT: [&str; 2] = [" + ", "is too large: "];
+const AFTER_OUTPUT: [&str; 4] =
+    [" output tokens", " in the output", " in the completion", " tokens for the completion"];
+const BEFORE_LIMIT: [&str; 15] = [
     " > ",
+    "limit is ",
     "length is ",
+    "context size is ",
     "limit of ",
+    "token limit: ",
+    "length of only ",
+    "context length of ",
+    "allowed input length of ",
     "allowed (",
     "allowed ",
     "context size (",
     "context length (",
     "model with ",
+    "should be [1, ",
 ];
 
 /// One part in this many of the context stays free, for the error of the newest messages' counts.
@@ -66,26 +105,33 @@ pub fn default_output(context: u64) -> u64 {
 pub struct Overflow {
     pub input_tokens: Option<u64>,
     pub context_tokens: Option<u64>,
+    /// What the request asked for, which may be more than its window had reserved.
+    pub output_tokens: Option<u64>,
 }
 
 impl Overflow {
     /// `None` if the error is about something else.
     pub fn read(error: &str) -> Option<Overflow> {
         let error = error.to_ascii_lowercase();
-        let number_after = |words: &&str| {
-            error.match_indices(words).find_map(|(at, _)| {
-                let rest =
-                    error[at + words.len()..].chars().take_while(|char| matches!(char, '0'..='9' | ','));
-                rest.filter(char::is_ascii_digit)
-                    .collect::<String>()
-                    .parse::<u32>()
-                    .ok()
-                    .filter(|number| *number > 0)
-            })
+        if !WORDINGS.iter().any(|words| error.contains(words)) {
+            return None;
+        }
+        let is_other = |char: char| !matches!(char, '0'..='9' | ',');
+        let number = |text: &str| text.replace(',', "").parse::<u32>().ok().filter(|number| *number > 0);
+        let after = |words: &&str| {
+            let mut rests = error.match_indices(words).map(|(at, _)| &error[at + words.len()..]);
+            rests.find_map(|rest| number(rest.split(is_other).next()?))
         };
-        WORDINGS.iter().any(|words| error.contains(words)).then(|| Overflow {
-            input_tokens: BEFORE_INPUT.iter().find_map(number_after).map(u64::from),
-            context_tokens: BEFORE_LIMIT.iter().find_map(number_after).map(u64::from),
+        let before = |words: &&str| {
+            error.match_indices(words).find_map(|(at, _)| number(error[..at].rsplit(is_other).next()?))
+        };
+        let output = AFTER_OUTPUT.iter().find_map(before).or_else(|| BEFORE_OUTPUT.iter().find_map(after));
+        let of_total = || BEFORE_TOTAL.iter().find_map(after)?.checked_sub(output.unwrap_or(0));
+        let input = BEFORE_INPUT.iter().find_map(after).or_else(of_total).filter(|input| *input > 0);
+        Some(Overflow {
+            input_tokens: input.map(u64::from),
+            context_tokens: BEFORE_LIMIT.iter().find_map(after).map(u64::from),
+            output_tokens: output.map(u64::from),
         })
     }
 
@@ -99,6 +145,7 @@ impl Overflow {
         let preamble = rejected.reserved.map_or(0, |reserved| reserved.preamble);
         let room = self.context_tokens.map(|context| {
             let output = rejected.reserved.map_or(default_output(context), |reserved| reserved.output);
+            let output = output.max(self.output_tokens.unwrap_or(0));
             context.saturating_sub(output + margin(context))
         });
         let kept = match (self.input_tokens, room) {
@@ -152,17 +199,68 @@ mod tests {
                 Some(40_000),
                 Some(32_768),
             ),
+            ("Range of input length should be [1, 129024]", None, Some(129_024)),
+            (
+                "Your request exceeded model token limit: 131072 (requested: 140000)",
+                Some(140_000),
+                Some(131_072),
+            ),
+            ("prompt token count of 140000 exceeds the limit of 128000", Some(140_000), Some(128_000)),
+            (
+                "Input length 140000 exceeds the maximum allowed input length of 131040 tokens.",
+                Some(140_000),
+                Some(131_040),
+            ),
+            (
+                "Please reduce the length of the messages. Current length is 9000 while limit is 8192",
+                Some(9_000),
+                Some(8_192),
+            ),
+            ("invalid params, context window exceeds limit", None, None),
+            ("Prompt exceeds max length", None, None),
+            ("prompt too long; exceeded max context length by 9000 tokens", None, None),
+            ("tokens to keep from the initial prompt is greater than the context length", None, None),
             ("Your input exceeds the context window of this model.", None, None),
             ("ValidationException: Input is too long for requested model.", None, None),
         ] {
-            assert_eq!(Overflow::read(error), Some(Overflow { input_tokens, context_tokens }), "{error}");
+            let read = Overflow::read(error).unwrap();
+            assert_eq!((read.input_tokens, read.context_tokens), (input_tokens, context_tokens), "{error}");
         }
         for other in [
             "Request too large for gpt-4o on tokens per min (TPM): Limit 30000, Requested 40000.",
             "max_tokens: 100000 > 64000, which is the maximum allowed number of output tokens",
+            "ThrottlingException: Too many tokens, please wait before trying again.",
             "The block is bound to a different conversation.",
         ] {
             assert_eq!(Overflow::read(other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn the_output_is_told_from_the_input() {
+        let limit = "This model's maximum context length is 200000 tokens. However, you requested";
+        for (error, input_tokens) in [
+            (
+                "input length and `max_tokens` exceed context limit: 140000 + 64000 > 200000".into(),
+                Some(140_000),
+            ),
+            (
+                format!("{limit} about 204000 tokens (140000 of text input, 64000 in the output)."),
+                Some(140_000),
+            ),
+            (
+                format!("{limit} 204000 tokens (140000 in the messages, 64000 in the completion)."),
+                Some(140_000),
+            ),
+            // vLLM stops counting at the limit.
+            (
+                format!("{limit} 64000 output tokens and your prompt contains at least 136001 input tokens"),
+                None,
+            ),
+        ] {
+            let expected =
+                Overflow { input_tokens, context_tokens: Some(200_000), output_tokens: Some(64_000) };
+            assert_eq!(Overflow::read(&error), Some(expected), "{error}");
         }
     }
 
@@ -177,7 +275,8 @@ mod tests {
             (None, Some(10_000), 1_000 + 6_500 / 2),
             (Some(9), Some(32_000), 1_000 + 13_000),
         ] {
-            assert_eq!(Overflow { input_tokens, context_tokens }.max_tokens(rejected, 0), max_tokens);
+            let overflow = Overflow { input_tokens, context_tokens, output_tokens: None };
+            assert_eq!(overflow.max_tokens(rejected, 0), max_tokens);
         }
     }
 }

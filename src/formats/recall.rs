@@ -4,12 +4,17 @@
 //! The text of a message is the one that a summariser gets. So it has no reasoning, metadata or parts for
 //! user interfaces. The tool's own calls and results are left out, or each search would find the last one.
 
-use fastpaca_conversation::{Location, Source, SourceKind, SummaryInputLimits};
+use std::collections::BTreeSet;
 
+use fastpaca_conversation::{Location, Source, SourceKind, SummaryInputLimits};
+use jiff::Timestamp;
+
+use crate::converted::ConvertedTools;
+use crate::date::date;
 use crate::fields::literal;
 use crate::request::SummaryInput;
-use crate::search::Terms;
-use crate::view::View;
+use crate::search::rank::Words;
+use crate::stored::Stored;
 
 /// The name of the tool.
 pub const TOOL: &str = "recall_conversation";
@@ -17,10 +22,6 @@ pub const TOOL: &str = "recall_conversation";
 const HEADING: &str = "Recalled from this conversation:";
 /// An application may wrap a result in JSON. The heading must begin within this many bytes.
 const HEADING_OFFSET_MAX: usize = 40;
-/// Most excerpts of one message, and what each shows before and after a word that was searched for.
-const EXCERPTS_MAX: usize = 3;
-const BYTES_BEFORE: usize = 160;
-const BYTES_AFTER: usize = 320;
 /// Room for the heading and the last lines.
 const FRAME_TOKENS: u64 = 90;
 
@@ -34,77 +35,110 @@ pub fn marker(names_tool: bool) -> String {
     )
 }
 
+/// A message as a model may read it.
+pub struct Recallable {
+    seq: u64,
+    written_at: Timestamp,
+    text: String,
+}
+
+impl Recallable {
+    /// `None` if a model is shown nothing of the message.
+    pub fn read(
+        seq: u64,
+        body: &[u8],
+        inserted_at_ms: u64,
+        converted: &ConvertedTools,
+    ) -> Option<Recallable> {
+        let text = Some(text_of(seq, body, converted)).filter(|text| !text.is_empty())?;
+        let own_date = || date(Stored::read(str::from_utf8(body).ok()?)?.created_at?);
+        let written_at = own_date().or_else(|| Timestamp::from_millisecond(inserted_at_ms as i64).ok());
+        Some(Recallable { seq, written_at: written_at.unwrap_or_default(), text })
+    }
+
+    /// Introduces the text from this character on.
+    fn label(&self, offset: usize) -> String {
+        let date = self.written_at.strftime("%a %Y-%m-%d %H:%M UTC");
+        let length = self.text.chars().count();
+        format!("\n\nseq {} ({date}), from offset {offset} of {length} characters:\n", self.seq)
+    }
+}
+
+/// Whether a query has a word to search for.
+pub fn has_words(query: &str) -> bool {
+    !Words::parse(query).is_empty()
+}
+
+/// The part of a transcript that a search has read.
+#[derive(Default)]
+pub struct Searched {
+    /// The newest first.
+    pub messages: Vec<Recallable>,
+    /// The search has not looked at the messages before this seq.
+    pub before: Option<u64>,
+    pub has_skipped_trimmed: bool,
+}
+
 /// A result of the tool while it is written.
 pub struct Recalled<C> {
-    text: String,
     tokens_left: u64,
     count: C,
-    hits: usize,
 }
 
 impl<C: Fn(&str) -> u64> Recalled<C> {
     pub fn new(max_tokens: u64, count: C) -> Recalled<C> {
-        let tokens_left = max_tokens.saturating_sub(FRAME_TOKENS);
-        Recalled { text: HEADING.to_owned(), tokens_left, count, hits: 0 }
+        Recalled { tokens_left: max_tokens.saturating_sub(FRAME_TOKENS), count }
     }
 
-    /// Adds a message if its text has all terms of the search. Returns false if there is no room for it.
-    pub fn add_hit(&mut self, seq: u64, body: &[u8], search: &str, terms: &Terms) -> bool {
-        let text = text_of(seq, body);
-        let plain =
-            format!(r#""role":"user","parts":[{{"type":"text","text":{}}}],"metadata":{{}}"#, literal(&text));
-        let Some(found) = terms.in_message(&plain, View::All, true, |has| has == terms.all()) else {
-            return true;
-        };
-        let mut excerpts = excerpts(&text, search);
-        if excerpts.is_empty() {
-            // The search has matched another spelling.
-            excerpts.push((0, &found.snippet.text));
-        }
-        let length = text.chars().count();
-        let labelled = |(offset, excerpt)| {
-            format!("\n\nseq {seq}, from offset {offset} of {length} characters:\n{excerpt}")
-        };
-        let hit: String = excerpts.into_iter().map(labelled).collect();
-        let fitting = self.fitting(&hit);
-        if fitting.len() < hit.len() && self.hits > 0 {
-            return false;
-        }
-        self.tokens_left = self.tokens_left.saturating_sub((self.count)(fitting));
-        self.text.push_str(fitting);
-        self.hits += 1;
-        true
-    }
+    /// The passages that suit a query best, after the first `offset` of them, as far as there is room.
+    pub fn search(mut self, query: &str, mut searched: Searched, offset: usize) -> String {
+        searched.messages.reverse();
+        let texts: Vec<&str> = searched.messages.iter().map(|message| &*message.text).collect();
+        let mut passages = Words::parse(query).rank(&texts);
+        // An agent reads the same file many times.
+        let mut seen = BTreeSet::new();
+        passages.retain(|passage| seen.insert(&texts[passage.text][passage.bytes.clone()]));
 
-    /// Ends a search. It has not looked at the messages `before` this seq.
-    pub fn end_search(mut self, before: Option<u64>, has_skipped_trimmed: bool) -> String {
-        self.text.push_str(match self.hits {
-            0 => "\n\nNo message has all of these words.",
-            _ => "\n\nTo read more of a message, pass its seq and an offset.",
+        let mut result = HEADING.to_owned();
+        let mut next = offset;
+        for passage in passages.iter().skip(offset) {
+            let message = &searched.messages[passage.text];
+            let label = message.label(message.text[..passage.bytes.start].chars().count());
+            let hit = label + message.text[passage.bytes.clone()].trim_end();
+            let fitting = self.fitting(&hit);
+            if fitting.len() < hit.len() && next > offset {
+                break;
+            }
+            self.tokens_left = self.tokens_left.saturating_sub((self.count)(fitting));
+            result.push_str(fitting);
+            next += 1;
+        }
+        result.push_str(match (next > offset, offset) {
+            (true, _) => "\n\nTo read more of a message, pass its seq and an offset.",
+            (false, 0) => "\n\nNo message has any of these words.",
+            (false, _) => "\n\nThere are no more hits.",
         });
-        self.text.extend(before.map(|seq| format!(" To search older messages, add before={seq}.")));
-        self.text.extend(
-            has_skipped_trimmed.then_some(" Archived messages were not searched, but can be read by seq."),
-        );
-        self.text
+        result.extend((next < passages.len()).then(|| format!(" For more hits, add offset={next}.")));
+        result.extend(searched.before.map(|seq| format!(" To search older messages, add before={seq}.")));
+        let trimmed = " Archived messages were not searched, but can be read by seq.";
+        result.extend(searched.has_skipped_trimmed.then_some(trimmed));
+        result
     }
 
-    /// One page of a message, from the character at `offset` on. `body` is `None` if there is no such
-    /// message.
-    pub fn page(self, seq: u64, body: Option<&[u8]>, offset: usize) -> String {
-        let text = body.map(|body| text_of(seq, body)).unwrap_or_default();
-        let length = text.chars().count();
-        let Some((start, _)) = text.char_indices().nth(offset) else {
-            return match length {
-                0 => format!("{HEADING}\n\nThere is nothing to read at seq {seq}."),
-                _ => format!("{HEADING}\n\nThe message at seq {seq} has only {length} characters."),
-            };
+    /// One page of the message at `seq`, from the character at `offset` on.
+    pub fn page(self, seq: u64, message: Option<Recallable>, offset: usize) -> String {
+        let Some(message) = message else {
+            return format!("{HEADING}\n\nThere is nothing to read at seq {seq}.");
         };
-        let page = self.fitting(&text[start..]);
+        let length = message.text.chars().count();
+        let Some((start, _)) = message.text.char_indices().nth(offset) else {
+            return format!("{HEADING}\n\nThe message at seq {seq} has only {length} characters.");
+        };
+        let page = self.fitting(&message.text[start..]);
         let next = offset + page.chars().count();
         let more =
             if next < length { format!("\n\nTo continue, pass offset={next}.") } else { String::new() };
-        format!("{HEADING}\n\nseq {seq}, from offset {offset} of {length} characters:\n{page}{more}")
+        format!("{HEADING}{}{page}{more}", message.label(offset))
     }
 
     /// The result of a call that has neither a search nor a seq.
@@ -125,30 +159,11 @@ impl<C: Fn(&str) -> u64> Recalled<C> {
     }
 }
 
-/// The passages around the rarest word of a search, each with its offset in characters.
-fn excerpts<'t>(text: &'t str, search: &str) -> Vec<(usize, &'t str)> {
-    let lower = text.to_ascii_lowercase();
-    let search = search.to_ascii_lowercase();
-    let words = search.split_whitespace().map(|word| word.trim_matches('"'));
-    let counted = words.map(|word| (lower.matches(word).count(), word)).filter(|(count, _)| *count > 0);
-    let Some((_, rarest)) = counted.min() else { return Vec::new() };
-    let mut excerpts = Vec::new();
-    let mut end = 0;
-    while excerpts.len() < EXCERPTS_MAX
-        && let Some(at) = lower[end..].find(rarest).map(|at| end + at).filter(|at| *at < text.len())
-    {
-        let start = text.ceil_char_boundary(at.saturating_sub(BYTES_BEFORE).max(end));
-        end = text.floor_char_boundary(at + BYTES_AFTER);
-        excerpts.push((text[..start].chars().count(), &text[start..end]));
-    }
-    excerpts
-}
-
 /// Empty if a model is shown nothing of the message.
-fn text_of(seq: u64, body: &[u8]) -> String {
+fn text_of(seq: u64, body: &[u8], converted: &ConvertedTools) -> String {
     let unlimited = u64::from(u32::MAX);
-    let mut summary_input =
-        SummaryInput::new(SummaryInputLimits { whole: unlimited, tool: unlimited, task: 0 }, |_| 0);
+    let limits = SummaryInputLimits { whole: unlimited, tool: unlimited, task: 0 };
+    let mut summary_input = SummaryInput::new(limits, |_| 0, converted.clone());
     let source = Source { seq, location: Location::default(), kind: SourceKind::Message };
     if summary_input.add(&source, body).is_err() {
         return String::new();

@@ -1,14 +1,16 @@
 //! The text of a receipt, which a client gets with a window and stores with the reply.
 //!
 //! It is the digest in hexadecimal and the sizes in decimal, separated by dots: `5c1e09aa.12.840`. A window
-//! for a whole request adds what it has reserved for the instructions and tools, and for the output. Messages
-//! store this text, so its spelling must never change.
+//! for a whole request adds what it has reserved for the instructions and tools, and for the output. After a
+//! rejection, it ends with an [`Attempt`](crate::fallback::Attempt). Messages store this text, so its
+//! spelling must never change.
 
 use std::borrow::Cow;
 use std::fmt;
 
 use fastpaca_conversation::{Receipt, inspect_part};
 
+use crate::fallback::SEPARATOR;
 use crate::fields::with_field;
 use crate::json::{get_field, string};
 use crate::stored::Stored;
@@ -16,7 +18,7 @@ use crate::stored::Stored;
 /// The field of a chunk with which a writer records the request of a streamed reply.
 const CHUNK_FIELD: &str = "fastpaca_receipt";
 /// No receipt is longer.
-const BYTES_MAX: usize = 80;
+const BYTES_MAX: usize = 96;
 
 /// All that a receipt says about a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,6 +37,7 @@ pub struct Reserved {
 impl RequestReceipt {
     pub fn parse(text: &str) -> Option<RequestReceipt> {
         let number = |text: &str| text.parse::<u64>().ok().filter(|number| *number < 1 << 56);
+        let text = text.split_once(SEPARATOR).map_or(text, |(text, _)| text);
         let fields: Vec<&str> = text.splitn(6, '.').collect();
         let ([prefix, messages, tokens], reserved) = fields.split_first_chunk()?;
         let prefix =
@@ -60,8 +63,12 @@ impl fmt::Display for RequestReceipt {
 /// The receipt in the metadata of a message. Any other text there stands for a request that the server has
 /// not made.
 pub(crate) fn in_metadata(metadata: &str) -> Option<RequestReceipt> {
-    let text = string(get_field(get_field(metadata, "window")?, "receipt")?)?;
+    let text = text_in(metadata)?;
     Some(RequestReceipt::parse(&text).unwrap_or(RequestReceipt { window: Receipt::FOREIGN, reserved: None }))
+}
+
+pub(crate) fn text_in(metadata: &str) -> Option<Cow<'_, str>> {
+    string(get_field(get_field(metadata, "window")?, "receipt")?)
 }
 
 /// The metadata without a receipt and the `reserved_tokens` that come with it. They do not make a message
@@ -104,6 +111,7 @@ mod tests {
         for (reserved, text) in [(None, "0c1e09aa.12.840"), (whole, "0c1e09aa.12.840.310.4096")] {
             assert_eq!(RequestReceipt { window, reserved }.to_string(), text);
             assert_eq!(RequestReceipt::parse(text), Some(RequestReceipt { window, reserved }));
+            assert_eq!(RequestReceipt::parse(&format!("{text}~clean.0.0.9f3a")), RequestReceipt::parse(text));
         }
         for other in ["", "changed", "1.2.3", "00000000.1.1", "0c1e09aa.0.840", "0c1e09aa.12.840.310"] {
             let metadata = format!(r#"{{"window":{{"receipt":"{other}"}}}}"#);

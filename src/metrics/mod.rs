@@ -50,6 +50,10 @@ pub(crate) const REJECTIONS: [&str; 10] = [
     "full",
     "outdated_data",
 ];
+/// Why a model call has failed, as a client has reported it.
+pub(crate) const MODEL_ERRORS: [&str; 5] = ["other", "overflow", "invalid", "content", "account"];
+/// What has made a provider accept a request.
+pub(crate) const RECOVERIES: [&str; 7] = ["overflow", "same", "strict", "clean", "files", "text", "half"];
 /// What a leader sends again, by the numbers of [`Retried`].
 const RETRIED: [&str; 3] = ["entries", "commits", "snapshot"];
 /// Why the archive was not written, by the kinds' numbers.
@@ -137,6 +141,10 @@ metrics! {
     window_latency_ms: Histogram(LATENCY_MS) = "fastpaca_window_latency_ms",
     /// Tokens of the windows served.
     snapshot_token_count: Histogram(TOKENS) = "fastpaca_snapshot_token_count",
+    /// Failed model calls that clients have reported, by reason.
+    model_errors: Counters("reason", MODEL_ERRORS) = "fastpaca_model_errors_total",
+    /// Rejected model calls that succeeded with another request, by the step that helped.
+    recoveries: Counters("step", RECOVERIES) = "fastpaca_recoveries_total",
     /// Compaction requests that were applied.
     compaction_requests_total: Counter() = "fastpaca_compaction_requests_total",
     /// Committed versions (messages and other changes) that the archive lacks, of the groups that this node

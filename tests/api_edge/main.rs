@@ -28,6 +28,7 @@ mod operations;
 mod origins;
 mod recall;
 mod receipts;
+mod recovery;
 mod redactions;
 mod reduced;
 mod replies;

@@ -46,14 +46,28 @@ async fn a_model_follows_the_placeholder_to_what_was_cleared() {
     }
     assert_eq!(read, format!("[result of a tool]\n{}", output((seq - 3) / 2).trim_end()));
 
-    let mut before = Some(0);
-    let mut found = 0;
-    while let Some(seq) = before {
-        let hits = recall(&client, &id, &format!("q=REPORT-1&before={seq}&max_tokens=700")).await;
-        found += hits.matches("/srv/größe/report-1").count();
-        before = number_after(&hits, "before=");
+    let mut offset = Some(0);
+    let mut found = Vec::new();
+    while let Some(skipped) = offset {
+        let hits = recall(&client, &id, &format!("q=REPORT-17&offset={skipped}&max_tokens=700")).await;
+        found.extend(hits.split("/srv/größe/").skip(1).filter_map(|rest| number_after(rest, "report-")));
+        offset = number_after(&hits, "add offset=");
     }
-    assert_eq!(found, 11);
+    assert_eq!((found[0], found.len()), (17, 30), "the best hit comes first, and each comes once");
+    assert!(!recall(&client, &id, "q=REPORT-17&before=37").await.contains("report-17"));
+}
+
+#[tokio::test]
+async fn a_hit_has_the_date_of_its_message() {
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("recall");
+    let event =
+        json!({"role": "user", "content": "My knee hurts today.", "created_at": "2025-03-04T19:00:00Z"});
+    client.post(&id, json!({"create": {}, "event": event})).await.expect(201);
+    for query in ["q=When+did+the+knees+start+hurting%3F", "seq=1"] {
+        let text = recall(&client, &id, query).await;
+        assert!(text.contains("seq 1 (Tue 2025-03-04 19:00 UTC)"), "{text}");
+    }
 }
 
 #[tokio::test]

@@ -114,6 +114,20 @@ class Conversation(Generic[Request]):
         """
         return finish(self._inner.request(instructions, **options))
 
+    def complete(
+        self,
+        call: Callable[[Request], T],
+        /,
+        instructions: str | Sequence[Any] | None = None,
+        **options: Unpack[RequestOptions],
+    ) -> T:
+        """Passes the next `request` to `call`, appends the model's response that it returns, and returns that.
+
+        If the provider rejects the request, `call` gets shorter or plainer ones. So it must do nothing but call the
+        model. If none succeeds, the provider's first error is raised.
+        """
+        return finish(self._inner.complete(call, instructions, **options))
+
     def fork(self, id: str, at_seq: int | None = None) -> Conversation[Request]:
         """Creates the conversation `id` from the first `at_seq` events of this one, or from all."""
         return Conversation(finish(self._inner.fork(id, at_seq)))

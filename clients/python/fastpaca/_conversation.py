@@ -9,16 +9,16 @@ import uuid
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import aclosing, suppress
-from typing import TYPE_CHECKING, Any, Generic, Literal, cast
+from typing import TYPE_CHECKING, Any, Generic, Literal, cast, overload
 
 from . import _budget, _instructions, _recall, _reply
 from ._budget import is_note
-from ._formats import encode, sdk_arguments
+from ._formats import encode, read_response, sdk_arguments
 from ._history import History
 from ._http import ATTEMPTS_MAX, Refused, Unreachable, log, path, present
-from ._overflow import overflow_text
 from ._pages import full_page
-from ._receipts import Requests
+from ._receipts import Requests, receipt_of
+from ._recovery import Recovery, report_overflow
 from ._reply import AsyncReply
 from ._types import (
     Appended,
@@ -61,6 +61,8 @@ else:
 
     Request = TypeVar("Request", covariant=True)
 
+T = TypeVar("T")
+
 # Bounds the memory that remembers which conversations have the settings that the code gives.
 CHECKED_MAX = 10_000
 STOP_POLL_SECONDS = 0.1
@@ -98,6 +100,7 @@ class AsyncConversation(Generic[Request]):
         self._limits, given = _budget.split(options)
         self._cache_ttl = given.pop("cache_ttl", None)
         self._family = given.pop("family", None)
+        self._falls_back: bool = given.pop("fallback", True)
         self._settings = cast(Settings, {**_budget.default_settings(self._limits), **given})
         # The model call of the last window, for which summaries are planned.
         self._call = self._limits
@@ -239,9 +242,69 @@ class AsyncConversation(Generic[Request]):
 
         `tools`, `tool_choice` and `output_schema` are only counted, so pass them to the model too.
         """
-        format = options.setdefault("format", self.format)
-        if format is None:
+        requests = self._requests
+        request, window = await self._request(instructions, options, requests.retry)
+        requests.add(window)
+        return request
+
+    @overload
+    async def complete(
+        self,
+        call: Callable[[Request], Awaitable[T]],
+        /,
+        instructions: str | Sequence[Any] | None = None,
+        **options: Unpack[RequestOptions],
+    ) -> T: ...
+    @overload
+    async def complete(
+        self,
+        call: Callable[[Request], T],
+        /,
+        instructions: str | Sequence[Any] | None = None,
+        **options: Unpack[RequestOptions],
+    ) -> T: ...
+    async def complete(
+        self,
+        call: Callable[[Request], Any],
+        /,
+        instructions: str | Sequence[Any] | None = None,
+        **options: Unpack[RequestOptions],
+    ) -> Any:
+        """Passes the next `request` to `call`, appends the model's response that it returns, and returns that.
+
+        If the provider rejects the request, `call` gets shorter or plainer ones. So it must do nothing but call the
+        model. If none succeeds, the provider's first error is raised.
+        """
+        format = self._format_of(options)
+        recovery = Recovery(self)
+        receipt: Json = {}
+        while True:
+            try:
+                request, window = await self._request(instructions, options, recovery.query)
+                receipt = receipt_of(window)
+                response = await self._http.runtime.call(call, request)
+                break
+            except Exception as error:
+                should_retry = await recovery.should_retry(error, receipt.get("receipt"))
+            # Outside the handler, so that the provider's error keeps its own cause and context.
+            if not should_retry:
+                raise recovery.error
+        await recovery.succeeded(receipt.get("receipt"))
+        messages, usage = read_response(response, format)
+        if stamped := [_budget.with_window(message, **receipt) for message in _budget.as_list(messages)]:
+            await self.append(stamped, format=format, usage=usage)
+        return response
+
+    def _format_of(self, options: RequestOptions) -> Format:
+        if (format := options.setdefault("format", self.format)) is None:
             raise ValueError("a request needs a format, as in conversation(id, format='anthropic')")
+        return format
+
+    async def _request(
+        self, instructions: str | Sequence[Any] | None, options: RequestOptions, retry: Json
+    ) -> tuple[Request, Json]:
+        """Also returns the window."""
+        format = self._format_of(options)
         if not instructions:
             # The blocks of a sync have the handle's format.
             instructions = self._instructions if format == self.format else _instructions.text_of(self._instructions)
@@ -257,12 +320,11 @@ class AsyncConversation(Generic[Request]):
             preamble = ["" if is_described else _instructions.text_of(given), is_block, query.get("preamble_id")]
             if any(preamble):
                 query["preamble_id"] = hashlib.blake2b(encode(preamble), digest_size=8).hexdigest()
-        window = await self._window(call, query)
-        self._requests.add(window)
+        window = await self._window(call, query | retry)
         if given:
             is_auto = _budget.policy_of(self._settings).get("strategy") == "auto"
             _instructions.instruct(window, format, given, is_auto)
-        return cast(Request, sdk_arguments(window["request"], format))
+        return cast(Request, sdk_arguments(window["request"], format)), window
 
     async def window(self, /, **options: Unpack[WindowOptions]) -> Json:
         """The stored messages that fit the budget. Starts a summary in the background if one is due."""
@@ -303,26 +365,15 @@ class AsyncConversation(Generic[Request]):
         if client._waits_for_summaries:
             await self._http.runtime.wait(job)
 
-    async def report_overflow(self, error: object) -> bool:
+    async def report_overflow(self, error: object = None) -> bool:
         """Passes on the provider's error for this handle's last request, as an exception, a text or JSON.
 
         Returns true if it says that the request was too long. Then call the model again, with a new `request()`.
+        If you know that it was too long, in words that the server does not know, pass no error.
         """
         requests = self._requests
         requests.close()
-        return await self._report_overflow(requests.newest, error)
-
-    async def _report_overflow(self, receipt: str | None, error: object) -> bool:
-        if receipt is None or (text := overflow_text(error)) is None:
-            return False
-        try:
-            report = await self._http.json("POST", path(self.id, "overflow"), {"receipt": receipt, "error": text})
-        except (Refused, Unreachable):
-            # The provider's error is the one that the caller must see.
-            return False
-        if 0 < (limit := report.get("context_tokens") or 0) < (self._call.get("context_tokens") or 0):
-            self._http.warn_once("context_tokens", f"The model accepts only {limit} tokens. Lower `context_tokens`.")
-        return True
+        return await report_overflow(self, requests.newest, error)
 
     def recall_tool(self, format: Format | None = None) -> Any:
         """The definition of the tool `recall_conversation`, for your list of tools. `recall` runs its calls."""
@@ -389,8 +440,8 @@ class AsyncConversation(Generic[Request]):
         """Begins a reply, and writes a provider's stream to it in the background. The server appends the message.
 
         `stream` may be a function that opens the stream. It is called once the reply has begun, so no user message
-        can slip in after it has read the window, and once more if the provider finds that request too long.
-        `options` are fields such as `metadata` or `if_replying`.
+        can slip in after it has read the window, and again if the provider rejects that request, as `complete`
+        does. `options` are fields such as `metadata` or `if_replying`.
         """
         options.setdefault("estimator", self._estimator)
         reply = AsyncReply(self, id or str(uuid.uuid4()), format or self.format or "text", options)

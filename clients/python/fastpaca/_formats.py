@@ -97,6 +97,30 @@ def sdk_arguments(request: Json, format: Format) -> Json:
     return request
 
 
+def read_response(response: Any, format: Format) -> tuple[list[Any], Any]:
+    """The messages of a model's whole response, and its usage unless they have it. A blocked prompt has none."""
+
+    def field(value: Any, *names: str) -> Any:
+        found = (value.get(name) if isinstance(value, Mapping) else getattr(value, name, None) for name in names)
+        return next((item for item in found if item is not None), None)
+
+    usage = field(response, "usage", "usage_metadata", "usageMetadata")
+    if format == "anthropic" and field(response, "content") is not None:
+        return [response], None
+    if format == "openai-chat" and (choices := field(response, "choices")):
+        return [field(choices[0], "message")], usage
+    if format == "openai-responses" and (items := field(response, "output")) is not None:
+        return list(items), usage
+    if format == "bedrock" and (output := field(response, "output")):
+        return [output["message"]], usage
+    if format == "gemini" and field(response, "candidates", "prompt_feedback", "promptFeedback") is not None:
+        contents = [field(candidate, "content") for candidate in (field(response, "candidates") or [])[:1]]
+        return [content for content in contents if field(content, "parts")], usage
+    raise TypeError(
+        f"expected a whole response in the format {format!r}, but got {response!r:.80}. Streams need reply()."
+    )
+
+
 def decode_bytes(value: Any) -> None:
     """boto3 encodes binary fields itself. The arguments and results of tools are the application's own JSON."""
     if isinstance(value, list):

@@ -16,9 +16,9 @@ DESCRIPTION = (
     "Pass `query` to search, or `seq` to read one message."
 )
 ARGUMENTS = {
-    "query": ("string", "Words that must all occur."),
+    "query": ("string", "Words that the message probably has. The best hits come first."),
     "seq": ("integer", "The number of the message to read."),
-    "offset": ("integer", "With `seq`: the character to continue at."),
+    "offset": ("integer", "Where to continue, as the last result says."),
     "before": ("integer", "With `query`: search only messages before this number."),
 }
 # A longer query might not fit into a URL.

@@ -1,7 +1,7 @@
 """Records which request produced a reply.
 
 Each window has a receipt. Stored with the reply, it tells the server which reasoning a later request may still have,
-and what the reply's bill was for. A wrong receipt is worse than none, so `CHANGED` takes its place in doubt.
+and what the reply's bill was for. A wrong receipt is worse than none, so `changed` takes its place in doubt.
 """
 
 from __future__ import annotations
@@ -20,6 +20,12 @@ Receipt = Json
 
 # Says that the model got something other than a window.
 CHANGED = {"receipt": "changed"}
+
+
+def changed(receipt: Receipt) -> Receipt:
+    """Says that the model got something other than the window. The end of the receipt makes a fallback last."""
+    _, separator, attempt = receipt.get("receipt", "").partition("~")
+    return receipt | {"receipt": f"changed{separator}{attempt}"}
 
 
 def receipt_of(window: Json) -> Receipt:
@@ -44,9 +50,11 @@ class Requests:
     def __init__(self) -> None:
         # For the next response.
         self.receipt: Receipt = {}
-        # That of the last read, which a report of an overflow names.
+        # That of the last read, which a report of a rejection names.
         self.newest: str | None = None
         self.count = 0
+        # What reads add to their query while a rejected call is retried.
+        self.retry: Json = {}
         # The task or thread that has read a request, until it has a response or has given up.
         self._caller: object = None
 
@@ -54,7 +62,7 @@ class Requests:
         receipt = receipt_of(window)
         # With two different requests open, either may have produced the next response.
         is_ambiguous = self._caller is not None and receipt != self.receipt and "receipt" in receipt
-        self.receipt = receipt | CHANGED if is_ambiguous else receipt
+        self.receipt = changed(receipt) if is_ambiguous else receipt
         self.newest = receipt.get("receipt")
         self._caller = caller()
         self.count = self.count + 1
@@ -85,12 +93,13 @@ class Requests:
         """Notes a write. A response may be appended item by item, so its receipt lasts until something follows it."""
         if not (said := [message for message in messages if not is_note(message)]):
             return
+        self.retry = {}
         if is_models(said[0]) or self._caller is None:
             self.receipt = self.receipt if all(map(is_models, said)) else {}
             self._caller = None
         elif self._caller is caller():
             # The caller has gone on without a response, probably after an error.
-            self.receipt = self.receipt | CHANGED
+            self.receipt = changed(self.receipt)
             self._caller = None
 
 

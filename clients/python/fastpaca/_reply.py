@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any, cast
 
 from ._formats import AutomaticCalls, encode, encode_chunk
 from ._http import Refused, Unreachable, log, path, present
-from ._overflow import is_output
 from ._receipts import Receipt, Requests
+from ._recovery import Recovery, is_output
 from ._types import Json, Outcome, ReplyOptions
 
 if TYPE_CHECKING:
@@ -152,12 +152,13 @@ class AsyncReply:
             step.done.set_exception(Refused(409, self._outcome | {"error": "reply_ended", "message": message}))
 
     async def _read(self, stream: Any) -> None:
-        runtime = self._http.runtime
         automatic = AutomaticCalls[Chunk]()
 
         def take(value: Any) -> bool:
             self._queue_receipt()
             self._has_output = self._has_output or is_output(value)
+            if self._has_output and self._requests is not None:
+                self._requests.retry = {}
             is_late = isinstance(value, str) and value != "" and self._late_text.startswith(value)
             if isinstance(value, str):
                 self._late_text = self._late_text[len(value) :] if is_late or not value else ""
@@ -173,13 +174,7 @@ class AsyncReply:
 
         try:
             current.set(self)
-            for may_retry in (callable(stream), False):
-                try:
-                    await runtime.consume(await runtime.call(stream) if callable(stream) else stream, take)
-                    break
-                except Exception as error:
-                    if not (await self._report_overflow(error) and may_retry):
-                        raise
+            await self._consume(stream, take)
         except BaseException as error:
             if not self._has_ended:
                 self._error = error
@@ -201,13 +196,25 @@ class AsyncReply:
             if receipt := self._receipt.get("receipt"):
                 self._queue.append(Chunk(None, encode({"fastpaca_receipt": receipt}), is_shown=False))
 
-    async def _report_overflow(self, error: Exception) -> bool:
-        """Returns whether the stream's function would now read a request that fits, and repeat no output."""
-        if self._requests is None or self._has_ended:
-            return False
-        # The caller may report the error too.
-        self._chat._own_requests.newest = self._requests.newest
-        return await self._chat.report_overflow(error) and self._requests.count > 0 and not self._has_output
+    async def _consume(self, stream: Any, take: Callable[[Any], bool]) -> None:
+        """Reads the provider's stream. A function that opens it is called again if its request is rejected."""
+        runtime = self._http.runtime
+        requests = self._requests or Requests()
+        recovery = Recovery(self._chat)
+        while True:
+            try:
+                await runtime.consume(await runtime.call(stream) if callable(stream) else stream, take)
+                break
+            except Exception as error:
+                # The caller may report the error too.
+                self._chat._own_requests.newest = requests.newest or self._chat._own_requests.newest
+                requests.close()
+                should_retry = await recovery.should_retry(error, None if self._has_ended else requests.newest)
+            # Another attempt must read a new request, and repeat no output.
+            if not (should_retry and callable(stream) and requests.count > 0 and not self._has_output):
+                raise recovery.error
+            requests.retry = recovery.query
+        await recovery.succeeded(requests.newest)
 
     async def _write(self, cancel_reading: Callable[[], object]) -> None:
         try:

@@ -53,6 +53,8 @@ class ModelCall(ModelTools, total=False):
 class ConversationOptions(Settings, ModelLimits, total=False):
     cache_ttl: CacheTtl | None
     family: str | None
+    # False: a rejected model call is retried only if its request was too long.
+    fallback: bool
 
 
 class PutOptions(Settings, total=False):

@@ -5,10 +5,11 @@ import { isRefused, path, randomId, segment, sleep } from "./http.js";
 import { normalised, staysApart, withInstructions } from "./instructions.js";
 import { digest } from "./json.js";
 import { isFromModel } from "./metadata.js";
-import { reportOverflow } from "./overflow.js";
 import { recall, RecallOptions, recallToolFor } from "./recall.js";
 import { Receipts } from "./receipts.js";
+import { Caller, Recovery, reportOverflow } from "./recovery.js";
 import { Reply, ReplyOptions, Source } from "./reply.js";
+import { readResponse } from "./responses.js";
 import { estimatorFor, splitRoom } from "./room.js";
 import { warnOfIgnored, withDefaults } from "./settings.js";
 import { Summarise, summariseByPlan } from "./summaries.js";
@@ -71,6 +72,8 @@ export interface ChatOptions extends Settings, Room, Pick<RequestOptions, "cache
   format?: Format;
   /** Called in the background whenever a window says that a summary is due. */
   summarise?: Summarise;
+  /** With `false`, a rejected model call is retried only if its request was too long. */
+  fallback?: boolean;
 }
 
 export class Chat {
@@ -90,7 +93,7 @@ export class Chat {
     readonly id: string,
     private readonly options: ChatOptions,
   ) {
-    const [room, rest] = splitRoom(options);
+    const [room, { fallback, ...rest }] = splitRoom(options);
     ({ format: this.format, summarise: this.summariser, cache_ttl: this.cacheTtl, ...this.settings } = rest);
     this.create = withDefaults(this.settings, room.context_tokens);
     this.room = this.roomWith({});
@@ -150,7 +153,47 @@ export class Chat {
    * The next request for the model, to spread into the call of its SDK. Pass `instructions` here: given to the
    * SDK, they would replace the summaries. `tools` are only counted, so pass them to the SDK too.
    */
-  async request({ format = this.format, cache_ttl = this.cacheTtl, ...options }: RequestOptions = {}): Promise<any> {
+  async request(options: RequestOptions = {}): Promise<any> {
+    const { request, receipt } = await this.requestWithReceipt({ ...options, ...this.receipts.retry });
+    this.receipts.add(receipt);
+    return request;
+  }
+
+  /**
+   * Passes the next `request` to `call`, appends the model's response that it returns, and resolves to that. If the
+   * provider rejects the request, `call` gets shorter or plainer ones. So it must do nothing but call the model. If
+   * none succeeds, this throws the provider's first error.
+   */
+  async complete<T>(call: (request: any) => T | PromiseLike<T>, options: RequestOptions = {}): Promise<T> {
+    const { format = this.format } = options;
+    if (format === undefined) throw new TypeError("a request needs a format: conversation(id, { format })");
+    // A call of the AI SDK may have many steps, and a retry would run their tools again.
+    if (format === "ai-sdk") throw new TypeError("with the AI SDK, use turn() of fastpaca/ai-sdk");
+    let receipt: string | undefined;
+    const recovery = new Recovery(this.caller, () => ({ receipt }));
+    const attempt = async (): Promise<T> => {
+      try {
+        const read = await this.requestWithReceipt({ ...options, ...recovery.query });
+        receipt = read.receipt;
+        return await call(read.request);
+      } catch (error) {
+        if (await recovery.shouldRetry(error)) return attempt();
+        throw recovery.error;
+      }
+    };
+    const response = await attempt();
+    await recovery.succeeded();
+    const { messages, usage } = readResponse(response, format);
+    if (messages.length > 0) await this.append(messages, { format, usage, receipt });
+    return response;
+  }
+
+  private get caller(): Caller {
+    return { http: this.client.http, id: this.id, room: () => this.room, fallback: this.options.fallback };
+  }
+
+  private async requestWithReceipt(given: RequestOptions): Promise<{ request: any; receipt?: string }> {
+    const { format = this.format, cache_ttl = this.cacheTtl, ...options } = given;
     if (format === undefined) throw new TypeError("a request needs a format: conversation(id, { format })");
     const instructions = normalised(
       format,
@@ -169,24 +212,24 @@ export class Chat {
         preamble_id: instructions && preamble.some(Boolean) ? digest(preamble) : query.preamble_id,
       });
     });
-    this.receipts.add(window.receipt);
     const { policy } = this.create;
     const isAuto = (typeof policy === "object" ? policy.strategy : policy) === "auto";
     const { systemInstruction, ...rest } = instructions
       ? withInstructions(format, window, instructions, isAuto)
       : window.request;
     // Gemini's SDK ignores the field anywhere else.
-    return systemInstruction ? { ...rest, config: { systemInstruction } } : rest;
+    const request = systemInstruction ? { ...rest, config: { systemInstruction } } : rest;
+    return { request, receipt: window.receipt };
   }
 
   /**
    * Reports the provider's error for the last `request`. Resolves to `true` if it said that the request was too long:
-   * the next one is then shorter, so call the model again. Never rejects.
+   * the next one is then shorter, so call the model again. If you know that it was too long, in words that the server
+   * does not know, pass no error. Never rejects.
    */
-  async reportOverflow(error: unknown): Promise<boolean> {
+  async reportOverflow(error?: unknown): Promise<boolean> {
     this.receipts.moveOn();
-    const rejected = { receipt: this.receipts.newest, context_tokens: this.room.context_tokens };
-    return (await reportOverflow(this.client.http, this.id, rejected, error)) !== undefined;
+    return (await reportOverflow(this.caller, { receipt: this.receipts.newest }, error)) !== undefined;
   }
 
   /** A tool with which the model finds what has left its window, as an entry of the format's list of tools. */
@@ -288,14 +331,11 @@ export class Chat {
 
   /**
    * Begins a reply, and writes the model's stream to it in the background. If the provider rejects the handle's
-   * `request` as too long, a function is called once more.
+   * `request`, a function is called again, as in `complete`.
    */
   async reply<Chunk>(source: Source<Chunk>, options: ReplyOptions = {}): Promise<Reply<Chunk>> {
     const defaults = { format: this.format ?? "text", estimator: this.estimator } as const;
-    const requests = {
-      takeReceipt: () => this.receipts.take(),
-      reportOverflow: (error: unknown) => this.reportOverflow(error),
-    };
+    const requests = { receipts: this.receipts, caller: this.caller };
     const reply = await Reply.begin(this.client.http, this.id, source, { ...defaults, ...options }, requests);
     this.client.track(`reply ${randomId()}`, reply.settled);
     return reply;

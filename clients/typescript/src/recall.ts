@@ -11,9 +11,9 @@ const description =
 const parameters = () => ({
   type: "object",
   properties: {
-    query: { type: "string", description: "Words that must all occur." },
+    query: { type: "string", description: "Words that the message probably has. The best hits come first." },
     seq: { type: "integer", description: "The number of the message to read." },
-    offset: { type: "integer", description: "With `seq`: the character to continue at." },
+    offset: { type: "integer", description: "Where to continue, as the last result says." },
     before: { type: "integer", description: "With `query`: search only messages before this number." },
   },
 });
@@ -21,10 +21,12 @@ const parameters = () => ({
 export interface RecallOptions {
   /** The most that one result may have: 2,000 by default. */
   max_tokens?: number;
+  /** The tools whose stored outputs the model may not read, because `toModelOutput` converts them. */
+  converted?: readonly string[];
 }
 
 /** Runs a call. `input` is what the model wrote, as an object or as JSON. A mistake in it gets a helpful text. */
-export async function recall(http: Http, id: string, input: unknown, { max_tokens }: RecallOptions): Promise<string> {
+export async function recall(http: Http, id: string, input: unknown, options: RecallOptions): Promise<string> {
   const { query, seq, offset, before } = Object(typeof input === "string" ? parsed(input) : input);
   const count = (value: unknown) => (/^[1-9]\d{0,14}$/.test(String(value)) ? Number(value) : undefined);
   const given = {
@@ -32,7 +34,8 @@ export async function recall(http: Http, id: string, input: unknown, { max_token
     seq: count(seq),
     offset: count(offset),
     before: count(before),
-    max_tokens,
+    max_tokens: options.max_tokens,
+    converted: options.converted?.join(",") || undefined,
   };
   return (await http.json<{ text: string }>("GET", path(id, "/recall", given))).text;
 }

@@ -4,9 +4,16 @@
 /** In place of a receipt: the reply's request is not one that the server made. */
 export const CHANGED = "changed";
 
+/** Says that the model got something other than the window. The end of the receipt makes a fallback last. */
+export function changed(receipt = ""): string {
+  return receipt.replace(/^[^~]*/, CHANGED);
+}
+
 export class Receipts {
   /** That of the last request. */
   newest?: string;
+  /** What requests add to their query while a rejected call is retried. */
+  retry: { retry?: string } = {};
   /** The requests since the last write, and how many of them still lack their reply. */
   private waiting = { receipt: CHANGED, count: 0 };
   private hasWritten = false;
@@ -18,13 +25,14 @@ export class Receipts {
     this.hasWritten = false;
     if (receipt === undefined) return;
     const { waiting } = this;
-    waiting.receipt = waiting.count === 0 || waiting.receipt === receipt ? receipt : CHANGED;
+    waiting.receipt = waiting.count === 0 || waiting.receipt === receipt ? receipt : changed(receipt);
     waiting.count++;
   }
 
   /** After a write or a failed call, the next request replaces the earlier ones. */
   moveOn(): void {
     this.hasWritten = true;
+    this.retry = {};
   }
 
   /** The receipt for a reply that has begun. */

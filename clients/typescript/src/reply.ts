@@ -2,7 +2,8 @@
 
 import { Http, isFinal, isRefused, path, Patience, queryString, randomId, Refused, segment, sleep } from "./http.js";
 import { chunkEncoder } from "./json.js";
-import { retryingOnce } from "./overflow.js";
+import { Caller, recovering, Recovery } from "./recovery.js";
+import type { Receipts } from "./receipts.js";
 import { Reader, readerOf, Stream } from "./streams.js";
 import type { IfReplying, Metadata, Outcome, ReplyFormat } from "./types.js";
 
@@ -50,8 +51,8 @@ export interface ReplyOptions {
 
 /** @internal The requests that the reply's conversation has made. */
 export interface Requests {
-  takeReceipt(): string | undefined;
-  reportOverflow(error: unknown): Promise<boolean>;
+  receipts: Receipts;
+  caller: Caller;
 }
 
 /** A reply that this process writes. Iterating it yields the model's chunks once they are stored; leaving the loop stops nothing. */
@@ -240,27 +241,30 @@ export class Reply<T> implements AsyncIterable<T> {
     });
   }
 
-  private async read(source: Source<T>, requests: Requests): Promise<void> {
+  private async read(source: Source<T>, { receipts, caller }: Requests): Promise<void> {
     const encode = chunkEncoder();
     // A generator makes its request only when it is read, so the receipt is taken at an attempt's first chunk or error.
     let attempt: { receipt?: string } | undefined;
+    // An attempt that has made no request must not be taken for an earlier one.
+    const recovery = new Recovery(caller, () => (attempt && !attempt.receipt ? {} : { receipt: receipts.newest }));
     const open = async (): Promise<Reader<T>> => {
       attempt = undefined;
       this.signal.throwIfAborted();
+      receipts.retry = recovery.query;
       const stream = readerOf(typeof source === "function" ? await source(this.signal) : source);
       if (this.signal.aborted) stream.close();
       this.signal.addEventListener("abort", stream.close);
       return stream;
     };
-    const report = async (error: unknown) => {
-      attempt ??= { receipt: requests.takeReceipt() };
-      return attempt.receipt !== undefined && (await requests.reportOverflow(error)) && typeof source === "function";
+    const shouldRetry = async (error: unknown) => {
+      attempt ??= { receipt: receipts.take() };
+      return (await recovery.shouldRetry(error)) && typeof source === "function";
     };
     try {
-      const stream = await retryingOnce(open, report);
+      const stream = await recovering(open, recovery, shouldRetry);
       for (let step = await stream.next(); !step.done && !this.signal.aborted; step = await stream.next()) {
         if (attempt === undefined) {
-          attempt = { receipt: requests.takeReceipt() };
+          attempt = { receipt: receipts.take() };
           if (attempt.receipt) this.add(encode({ fastpaca_receipt: attempt.receipt }));
         }
         // Encoded immediately, since some SDKs change a chunk after yielding it.

@@ -230,6 +230,8 @@ export interface WindowOptions extends ReadOptions, Room {
   recall?: boolean;
   /** Stands in the receipt for instructions and tools that are not posted. With it, a `model` alone posts nothing. */
   preamble_id?: string;
+  /** After a rejection: the token for the next attempt. `complete` and `reply` pass it themselves. */
+  retry?: string;
 }
 
 export interface RequestOptions extends WindowOptions {

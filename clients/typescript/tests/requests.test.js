@@ -162,17 +162,17 @@ for (const [when, reject] of Object.entries({
     const { status, seqs } = await reply.wait();
     assert.deepEqual([status, seqs, sizes.length], ["completed", [42], 2]);
     assert.equal(
-      (await all(chat.events())).at(-1).metadata.window.receipt,
+      (await all(chat.events())).at(-1).metadata.window.receipt.split("~")[0],
       (await chat.window({ at_version: (await chat.get()).version - 1 })).receipt,
     );
   });
 }
 
-test("a reply raises the provider's own error after a second overflow, and after any other", async (t) => {
+test("a reply raises the provider's own error after a second overflow, and after a refusal", async (t) => {
   t.mock.method(console, "warn", () => {});
   for (const [errorFor, calls] of [
     [tooLong, 2],
-    [() => Object.assign(new Error("Unknown tool"), { status: 400 }), 1],
+    [() => Object.assign(new Error("Content Exists Risk"), { status: 400 }), 1],
   ]) {
     const chat = await long();
     const errors = [];

@@ -135,6 +135,8 @@ pub(crate) enum ApiError {
     NothingToAnswer(String),
     /// A reported error of a provider does not say that the request was too long.
     NotAnOverflow,
+    /// No step of the fallback is left that would change the request.
+    NoFallback,
     /// The messages of a window take more than `limit_bytes`.
     WindowTooLarge {
         limit_bytes: u64,
@@ -217,6 +219,7 @@ impl ApiError {
             ApiError::AwaitingResults(_) => (StatusCode::CONFLICT, "awaiting_results"),
             ApiError::NothingToAnswer(_) => (StatusCode::CONFLICT, "nothing_to_answer"),
             ApiError::NotAnOverflow => (StatusCode::BAD_REQUEST, "not_an_overflow"),
+            ApiError::NoFallback => (StatusCode::CONFLICT, "no_fallback"),
             ApiError::Tombstoned => (StatusCode::CONFLICT, "tombstoned"),
             ApiError::Erased { .. } => (StatusCode::CONFLICT, "erased"),
             ApiError::EventIdTaken { .. } => (StatusCode::CONFLICT, "event_id_taken"),
@@ -289,6 +292,7 @@ impl ApiError {
             ApiError::NotAnOverflow => {
                 "The error does not say that the request was too long. If it was, leave out `error`".into()
             }
+            ApiError::NoFallback => "No plainer request is left to try: the provider's error stands".into(),
             ApiError::WebSocketVersion => "Sec-WebSocket-Version must be 13".into(),
             ApiError::Unauthorized => "A known API key is required: Authorization: Bearer KEY".into(),
             ApiError::InvalidToken(rule) => format!("Invalid token: {rule}"),

@@ -17,6 +17,7 @@ use crate::api::wire::response;
 use crate::api::wire::shape::must_be;
 use crate::conversation::{CompactionQuery, ConversationId, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS};
 use crate::formats::Format;
+use crate::formats::converted::ConvertedTools;
 use crate::formats::request::reasoning_rule;
 use crate::shards::{CompactionRead, CompactionStep, ReadOptions};
 use crate::tokens::EstimatorSpec;
@@ -71,9 +72,10 @@ async fn respond(
     request: PlanRequest,
     model: Option<String>,
 ) -> Result<Response, ApiError> {
-    let PlanRequest { query, estimator, options } = request;
+    let PlanRequest { query, estimator, converted, options } = request;
     let estimator = estimator.as_ref().unwrap_or(&scope.app.config.token_estimator).to_string();
-    let step = scope.app.shards.compaction(id, CompactionRead { query, estimator, model }, options).await?;
+    let asked = CompactionRead { query, estimator, model, converted };
+    let step = scope.app.shards.compaction(id, asked, options).await?;
     let Some(step) = step.ok_or(ApiError::NotFound)? else {
         return Ok(StatusCode::NO_CONTENT.into_response());
     };
@@ -103,6 +105,7 @@ fn compaction_doc(operation: OperationDraft) -> OperationDraft {
         .query("input_tokens", input, "Most tokens of the summary input. The budget by default.")
         .query("budget_tokens", Kind::Number, "Plan for windows that are read with this budget.")
         .query("estimator", Kind::Text, "Counts the summary input instead of the node's estimator.")
+        .converted()
         .freshness()
         .responds(200, "A summary is due.", body::<CompactionPlan>())
         .empty(204, "No summary is due.")
@@ -112,6 +115,7 @@ fn compaction_doc(operation: OperationDraft) -> OperationDraft {
 pub(crate) struct PlanRequest {
     query: CompactionQuery,
     estimator: Option<EstimatorSpec>,
+    converted: ConvertedTools,
     options: ReadOptions,
 }
 
@@ -132,7 +136,12 @@ impl FromQuery for PlanRequest {
         };
         let estimator = params.text("estimator")?.map(str::parse).transpose();
         let estimator = estimator.map_err(|_| must_be("estimator", &EstimatorSpec::accepted()))?;
-        Ok(PlanRequest { query, estimator, options: ReadOptions::from_query(params)? })
+        Ok(PlanRequest {
+            query,
+            estimator,
+            converted: params.converted()?,
+            options: ReadOptions::from_query(params)?,
+        })
     }
 }
 

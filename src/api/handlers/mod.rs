@@ -22,6 +22,7 @@ pub(super) mod listing;
 pub(super) mod overflow;
 pub(super) mod queue;
 pub(super) mod recall;
+pub(super) mod recovery;
 pub(super) mod rewind;
 pub(crate) mod root;
 mod shared_copy;

@@ -14,16 +14,27 @@ use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::request::OverflowReport;
 use crate::api::wire::response;
-use crate::conversation::{Action, Outcome, Written};
+use crate::conversation::{Action, ConversationId, Outcome, Written};
+use crate::formats::overflow::Overflow;
 
 #[derive(Serialize, ToSchema)]
-struct OverflowRecorded {
+pub(super) struct OverflowRecorded {
     version: u64,
     /// Most tokens of the next request by the server's counts, with its instructions and tools.
     max_tokens: u64,
     /// The size of the model's context, if the provider has named it.
     #[serde(skip_serializing_if = "Option::is_none")]
     context_tokens: Option<u64>,
+    /// The tokens that the request asked for as output, if the provider has named them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    output_tokens: Option<u64>,
+}
+
+impl OverflowRecorded {
+    /// Adds the provider's figures.
+    pub(super) fn with(self, Overflow { context_tokens, output_tokens, .. }: Overflow) -> OverflowRecorded {
+        OverflowRecorded { context_tokens, output_tokens, ..self }
+    }
 }
 
 pub(crate) async fn report(
@@ -36,10 +47,21 @@ pub(crate) async fn report(
     let OverflowReport { receipt, overflow, added_tokens, if_version } = OverflowReport::parse(&body.bytes)?;
     let overflow = overflow.ok_or(ApiError::NotAnOverflow)?;
     let max_tokens = overflow.max_tokens(receipt, added_tokens.into());
-    let context_tokens = overflow.context_tokens;
-    match conditions.propose(&scope, &id, if_version, Action::Overflow { max_tokens }).await? {
+    let recorded = record(&scope, &id, conditions, if_version, max_tokens).await?;
+    Ok(response::json(StatusCode::OK, &recorded.with(overflow)))
+}
+
+/// Limits the next request to `max_tokens`.
+pub(super) async fn record(
+    scope: &Scope,
+    id: &ConversationId,
+    conditions: Preconditions,
+    if_version: Option<u64>,
+    max_tokens: u64,
+) -> Result<OverflowRecorded, ApiError> {
+    match conditions.propose(scope, id, if_version, Action::Overflow { max_tokens }).await? {
         Outcome::Written(Written { version, .. }) => {
-            Ok(response::json(StatusCode::OK, &OverflowRecorded { version, max_tokens, context_tokens }))
+            Ok(OverflowRecorded { version, max_tokens, context_tokens: None, output_tokens: None })
         }
         other => Err(ApiError::unexpected(other)),
     }

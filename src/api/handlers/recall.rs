@@ -16,18 +16,17 @@ use crate::api::scope::Scope;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
 use crate::conversation::ConversationId;
-use crate::formats::recall::Recalled;
-use crate::formats::search::Terms;
+use crate::formats::converted::ConvertedTools;
+use crate::formats::recall::{Recallable, Recalled, Searched, has_words};
 use crate::formats::view::View;
-use crate::shards::{EventPage, EventsQuery, ReadOptions, Search};
+use crate::shards::{EventPage, EventsQuery, ReadOptions, Search, StoredEvent};
 use crate::tokens::Estimator;
 
 const TOKENS_DEFAULT: u64 = 2_000;
 const TOKENS_MIN: u32 = 200;
 const TOKENS_MAX: u32 = 100_000;
-/// Most messages that one scan returns, and most scans of one call.
-const HITS_MAX: usize = 32;
-const SCANS_MAX: usize = 8;
+/// Most scans of one call. Each reads some thousand messages, or some megabytes.
+const SCANS_MAX: usize = 4;
 
 #[derive(Serialize, ToSchema)]
 struct RecallResult {
@@ -36,11 +35,12 @@ struct RecallResult {
 }
 
 pub(crate) struct RecallRequest {
-    search: Option<Search>,
+    query: Option<String>,
     before: Option<u64>,
     seq: Option<u64>,
     offset: usize,
     max_tokens: u64,
+    converted: ConvertedTools,
     options: ReadOptions,
 }
 
@@ -50,57 +50,68 @@ pub(crate) async fn recall(
     _: AcceptsJson,
     Params(request): Params<RecallRequest>,
 ) -> Result<Response, ApiError> {
-    let RecallRequest { search, before, seq, offset, max_tokens, options } = request;
+    let RecallRequest { query, before, seq, offset, max_tokens, converted, options } = request;
     let estimator = Estimator::new(&scope.app.config.token_estimator).map_err(internal)?;
     let result = Recalled::new(max_tokens, move |text: &str| estimator.count(text).into());
-    let text = match (seq, search) {
+    let text = match (seq, query) {
         (Some(seq), _) => {
             let query = EventsQuery { skip_rewound: true, ..EventsQuery::only(seq) };
             let page = events(&scope, &id, query, options).await?;
             let event = page.events.into_iter().find(|event| event.seq == seq);
-            compute(move || result.page(seq, event.as_ref().map(|event| &*event.body), offset)).await?
+            let message = move || event.and_then(|event| recallable(&event, &converted));
+            compute(move || result.page(seq, message(), offset)).await?
         }
-        (None, Some(search)) => find(&scope, &id, result, search, before, options).await?,
+        (None, Some(query)) => {
+            let searched = scan(&scope, &id, &query, before, &converted, options).await?;
+            compute(move || result.search(&query, searched, offset)).await?
+        }
         (None, None) => result.usage(),
     };
     Ok(response::json(StatusCode::OK, &RecallResult { text }))
 }
 
-/// Adds hits, the newest first, until the result is full.
-async fn find(
+/// Reads the newest messages `before` a seq. The rank of one depends on all others.
+async fn scan(
     scope: &Scope,
     id: &ConversationId,
-    mut result: Recalled<impl Fn(&str) -> u64 + Send + 'static>,
-    search: Search,
-    mut cursor: Option<u64>,
+    query: &str,
+    before: Option<u64>,
+    converted: &ConvertedTools,
     options: ReadOptions,
-) -> Result<String, ApiError> {
-    let search = Search { searcher: scope.principal.searcher(id), ..search };
-    let mut has_skipped_trimmed = false;
+) -> Result<Searched, ApiError> {
+    let search = Search {
+        text: query.to_owned(),
+        view: View::All,
+        in_all: true,
+        found: None,
+        keeps_all: true,
+        searcher: scope.principal.searcher(id),
+    };
+    let mut searched = Searched { before, ..Searched::default() };
     for _ in 0..SCANS_MAX {
-        let words = search.text.clone();
-        let search = Some(Box::new(search.clone()));
-        let query =
-            EventsQuery { cursor, descending: true, limit: HITS_MAX, search, ..EventsQuery::default() };
-        let page = events(scope, id, query, options).await?;
-        has_skipped_trimmed |= page.scan.is_some_and(|scan| scan.has_skipped_trimmed);
-        cursor = if page.has_more { page.last_read() } else { None };
-        let add = move || {
-            let terms = Terms::parse(&words);
-            let mut events = page.events.iter();
-            let left = terms
-                .and_then(|terms| events.find(|hit| !result.add_hit(hit.seq, &hit.body, &words, &terms)));
-            (result, left.map(|hit| hit.seq))
+        let query = EventsQuery {
+            cursor: searched.before,
+            descending: true,
+            limit: u16::MAX.into(),
+            search: Some(Box::new(search.clone())),
+            ..EventsQuery::default()
         };
-        let left_out;
-        (result, left_out) = compute(add).await?;
-        if let Some(seq) = left_out {
-            return Ok(result.end_search(Some(seq + 1), has_skipped_trimmed));
-        } else if cursor.is_none() {
+        let page = events(scope, id, query, options).await?;
+        searched.has_skipped_trimmed |= page.scan.is_some_and(|scan| scan.has_skipped_trimmed);
+        searched.before = if page.has_more { page.last_read() } else { None };
+        let converted = converted.clone();
+        let read =
+            move || Vec::from_iter(page.events.iter().filter_map(|event| recallable(event, &converted)));
+        searched.messages.extend(compute(read).await?);
+        if searched.before.is_none() {
             break;
         }
     }
-    Ok(result.end_search(cursor, has_skipped_trimmed))
+    Ok(searched)
+}
+
+fn recallable(event: &StoredEvent, converted: &ConvertedTools) -> Option<Recallable> {
+    Recallable::read(event.seq, &event.body, event.inserted_at_ms, converted)
 }
 
 async fn events(
@@ -124,15 +135,16 @@ fn internal(error: impl ToString) -> ApiError {
 pub(crate) fn recall_doc(dialect: Dialect) -> Operation {
     describe(&format!("recall_from_{}", dialect.resource()), "Search or read the transcript for a model")
         .id()
-        .query("q", Kind::Text, "Words that a message must all have.")
+        .query("q", Kind::Text, "Words to search for. The passages that suit them best come first.")
         .query("before", Kind::Number, "Search only the messages before this seq.")
         .query("seq", Kind::Number, "Read this message instead.")
-        .query("offset", Kind::Number, "Read it from this character on.")
+        .query("offset", Kind::Number, "Read it from this character on. With `q`: skip this many hits.")
         .query(
             "max_tokens",
             Kind::Within(TOKENS_MIN, TOKENS_MAX),
             "Most tokens of the text. 2,000 by default.",
         )
+        .converted()
         .freshness()
         .responds(200, "The result of the recall tool.", body::<RecallResult>())
         .may_be_trimmed()
@@ -145,11 +157,12 @@ impl FromQuery for RecallRequest {
         let number = |name| params.number(name, 1..=i64::MAX as u64).ok().flatten();
         let max_tokens = params.number("max_tokens", u64::from(TOKENS_MIN)..=u64::from(TOKENS_MAX))?;
         Ok(RecallRequest {
-            search: params.search(View::All).ok().flatten().map(|search| Search { in_all: true, ..search }),
+            query: params.text("q").ok().flatten().filter(|query| has_words(query)).map(str::to_owned),
             before: number("before"),
             seq: number("seq"),
             offset: number("offset").map_or(0, |offset| offset as usize),
             max_tokens: max_tokens.unwrap_or(TOKENS_DEFAULT),
+            converted: params.converted()?,
             options: ReadOptions::from_query(params)?,
         })
     }

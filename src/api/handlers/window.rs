@@ -18,8 +18,11 @@ use crate::api::windows::{self, Delta, WholeRequest, WindowParams};
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
+use crate::api::wire::shape::must_be;
 use crate::conversation::{ConversationId, Revision, WindowQuery};
 use crate::formats::Format;
+use crate::formats::converted::ConvertedTools;
+use crate::formats::fallback::Retry;
 use crate::formats::request::{CacheTtl, Target, reasoning_rule};
 use crate::shards::ReadOptions;
 
@@ -83,7 +86,9 @@ async fn respond(
     let model = model.filter(|model| model.len() <= MODEL_BYTES_MAX);
     window.query.reasoning = model.as_deref().and_then(reasoning_rule);
     let is_current = window.query.at_version.is_none();
-    let rendered = windows::render(&scope.app.shards, &scope.app.windows, id, window, model, current).await?;
+    let converted = request.converted.clone();
+    let rendered =
+        windows::render(&scope.app.shards, &scope.app.windows, id, window, model, converted, current).await?;
     if is_current {
         // The conversation may have changed since the guard was checked.
         request.check_version(rendered.version)?;
@@ -143,6 +148,8 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
             Kind::OneOf(&["5m", "1h"]),
             "With `format`: add cache breakpoints that last this long.",
         )
+        .query("retry", Kind::Text, "After a rejection: the `retry` that `recovery` has returned.")
+        .converted()
         .freshness()
         .responds(200, "The messages, or the request made of them.", body::<schema::Window>())
         .may_be_trimmed()
@@ -152,6 +159,7 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
 pub(crate) struct WindowRequest {
     window: WindowParams,
     model: Option<String>,
+    converted: ConvertedTools,
     delta: Option<Delta>,
     /// A guard, as for writes: the response is `409` unless this is the current version. A client that wants
     /// to skip an unchanged window sends `If-None-Match` instead.
@@ -190,8 +198,19 @@ impl FromQuery for WindowRequest {
             names_recall: params.flag("recall", false)?,
         };
         let if_version = params.number("if_version", 0..=u64::MAX)?;
+        let retry = |token: &str| {
+            Retry::parse(token).ok_or_else(|| must_be("retry", "one that `recovery` has returned"))
+        };
+        let retry = params.text("retry")?.map(retry).transpose()?;
         Ok(WindowRequest {
-            window: WindowParams { query, options: ReadOptions::from_query(params)?, target, whole: None },
+            window: WindowParams {
+                query,
+                options: ReadOptions::from_query(params)?,
+                target,
+                whole: None,
+                retry,
+            },
+            converted: params.converted()?,
             model: params.text("model")?.map(str::to_owned),
             delta: params.text("delta")?.map(Delta::parse).transpose()?,
             if_version,

@@ -171,6 +171,15 @@ impl OperationDraft {
         )
     }
 
+    /// `converted`, for a read that writes text for a model.
+    pub(crate) fn converted(self) -> OperationDraft {
+        self.query(
+            "converted",
+            Kind::Text,
+            "Tools whose stored outputs no model may read, separated by commas.",
+        )
+    }
+
     /// `copy`, for a write.
     pub(crate) fn takes_copies(self) -> OperationDraft {
         self.query("copy", Kind::Flag, "Widens the size limits by what an export adds to messages.")

@@ -491,6 +491,23 @@ pub(crate) struct OverflowReport {
     if_version: Option<u64>,
 }
 
+/// The outcome of a model call: an `error`, or `succeeded` after a retry.
+#[derive(ToSchema)]
+pub(crate) struct RecoveryReport {
+    /// That of the call's window.
+    receipt: String,
+    /// The provider's message or error object.
+    error: Option<Value>,
+    /// The provider's HTTP status. An error inside a stream has none.
+    status: Option<u16>,
+    /// True if the provider has accepted the request.
+    succeeded: Option<bool>,
+    /// False to retry only an overflow.
+    fallback: Option<bool>,
+    /// The tokens of messages that the request had after its window, such as steps that are not stored yet.
+    added_tokens: Option<u32>,
+}
+
 /// What to send to a model: `messages`, or with `format` a `request`.
 #[derive(ToSchema)]
 pub(crate) struct Window {
@@ -511,6 +528,10 @@ pub(crate) struct Window {
     next_delta: Option<String>,
     /// True if the named model rejects signed reasoning once anything before it has changed.
     binds_reasoning: Option<bool>,
+    /// The step of the fallback that has changed this window: `strict`, `clean`, `files` or `text`.
+    fallback: Option<String>,
+    /// Without `format`: how the caller must arrange the roles of the messages.
+    roles: Option<String>,
     needs_compaction: bool,
     /// Whether `compaction` has a summary to write.
     compaction_due: bool,

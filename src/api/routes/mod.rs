@@ -35,6 +35,7 @@ pub(super) struct Route {
     pub class: Class,
     /// `None` if the route is not in the API document.
     pub doc: Option<fn(Dialect) -> Operation>,
+    has_aliases: bool,
     handler: Arc<dyn Fn(Request, Scope) -> BoxFuture<'static, Response> + Send + Sync>,
 }
 
@@ -62,12 +63,17 @@ where
     let handler = Arc::new(move |request, scope| handler.clone().call(request, scope));
     let template = Template(path);
     let dialect = Dialect::Conversations;
-    Route { method, template, dialect, right, class, doc: None, handler }
+    Route { method, template, dialect, right, class, doc: None, has_aliases: true, handler }
 }
 
 impl Route {
     fn doc(self, doc: fn(Dialect) -> Operation) -> Route {
         Route { doc: Some(doc), ..self }
+    }
+
+    /// The other dialects are kept for older programs, so newer routes are not served in them.
+    fn without_aliases(self) -> Route {
+        Route { has_aliases: false, ..self }
     }
 
     /// The path with `{parameters}`, in the words of the route's dialect.
@@ -81,7 +87,8 @@ pub(super) fn api() -> impl Iterator<Item = Route> {
     table::api().into_iter().flat_map(|route| {
         let others = [Dialect::Contexts, Dialect::Mixed].map(|dialect| Route { dialect, ..route.clone() });
         let primary = route.template.0;
-        std::iter::once(route).chain(others.into_iter().filter(move |other| other.path() != primary))
+        std::iter::once(route)
+            .chain(others.into_iter().filter(move |other| other.has_aliases && other.path() != primary))
     })
 }
 

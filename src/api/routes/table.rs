@@ -12,8 +12,8 @@ use crate::api::access::Right::{
 };
 use crate::api::handlers::{
     append, checkpoints, cluster, compact, compaction, conversations, edit, edits, erasures, event,
-    event_metadata, events, files, fingerprint, health, internal, listing, overflow, queue, recall, rewind,
-    root, switch, sync, transcript, window,
+    event_metadata, events, files, fingerprint, health, internal, listing, overflow, queue, recall, recovery,
+    rewind, root, switch, sync, transcript, window,
 };
 use crate::api::replies::{read, replay, write};
 use crate::api::{console, stream};
@@ -59,6 +59,9 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/v1/conversations/{id}/window", Inspect, Work, window::read).doc(window::read_doc),
         route(POST, "/v1/conversations/{id}/window", Inspect, Work, window::fit).doc(window::fit_doc),
         route(POST, "/v1/conversations/{id}/overflow", Write, Work, overflow::report).doc(overflow::report_doc),
+        route(POST, "/v1/conversations/{id}/recovery", Write, Work, recovery::report)
+            .doc(recovery::report_doc)
+            .without_aliases(),
         route(GET, "/v1/conversations/{id}/recall", Inspect, Work, recall::recall).doc(recall::recall_doc),
         route(GET, "/v1/conversations/{id}/compaction", Inspect, Work, compaction::plan)
             .doc(compaction::plan_doc),

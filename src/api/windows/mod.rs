@@ -47,6 +47,7 @@
 
 mod cache;
 mod delta;
+mod fallback;
 mod response;
 mod whole_request;
 
@@ -60,10 +61,12 @@ pub(crate) use self::whole_request::WholeRequest;
 use super::error::ApiError;
 use super::wire::{self, response::RequestSizes};
 use crate::conversation::{ConversationId, OverBudget, WindowQuery};
+use crate::formats::converted::ConvertedTools;
+use crate::formats::fallback::{Fallback, Retry};
 use crate::formats::request::{
     self, Boundary, Caching, Gap, Recipient, Request, RequestInput, Shown, Target,
 };
-use crate::shards::{Consistency, ReadOptions, Shards, Window, WindowRead};
+use crate::shards::{Consistency, ReadOptions, SectionKey, Shards, Window, WindowRead};
 
 /// Which window is asked for, and in which form.
 #[derive(Clone, Copy)]
@@ -74,6 +77,8 @@ pub(crate) struct WindowParams {
     pub target: Option<Target>,
     /// If set, the `query` has its budget.
     pub whole: Option<WholeRequest>,
+    /// If set, a provider has rejected the last request.
+    pub retry: Option<Retry>,
 }
 
 /// What else a response depends on. Responses that differ in it share an entry of the cache, and so their
@@ -83,6 +88,7 @@ struct Asked {
     query: WindowQuery,
     whole: Option<WholeRequest>,
     model: Option<String>,
+    converted: ConvertedTools,
 }
 
 impl Asked {
@@ -100,13 +106,17 @@ pub(crate) async fn render(
     id: &ConversationId,
     params: WindowParams,
     model: Option<String>,
+    converted: ConvertedTools,
     version: u64,
 ) -> Result<WindowResponse, ApiError> {
-    let WindowParams { query, options, target, whole } = params;
+    let WindowParams { query, target, whole, retry, .. } = params;
     let is_cached = query.at_version.is_none() && !query.explain;
     let budget = if whole.is_some() { Budget::OfWholeRequest } else { Budget::OfWindow(query.budget_tokens) };
     let key = is_cached.then(|| (id.clone(), budget, target));
-    let asked = Asked { query, whole, model };
+    let asked = Asked { query, whole, model, converted };
+    if let Some(retry) = retry {
+        return Box::pin(fallback::retry(shards, id, params, &asked, version, retry)).await;
+    }
     let mut sections = match key.as_ref().and_then(|key| cache.get(key)) {
         Some(cached) if cached.version == version && cached.asked == asked => return Ok(cached),
         Some(cached) if cached.asked.shortens_as(&asked) => cached.sections,
@@ -116,17 +126,16 @@ pub(crate) async fn render(
     let mut response = loop {
         let sections = mem::take(&mut sections);
         let keys = sections.iter().map(|section| (&**section).into()).collect();
-        let read = WindowRead { query, sections: keys, model: asked.model.clone() };
-        let window = match options.consistency {
-            // The leader has just confirmed `version`. A state with that version has every write that was
-            // acknowledged before this request, whichever replica it is on, so one confirmation is enough.
-            Consistency::Linearizable => shards.window_since(id, read, version).await?,
-            Consistency::Local => shards.window(id, read, options).await?,
-        };
-        let window = window.ok_or(ApiError::NotFound)?;
+        let window = read(shards, id, params, &asked, keys, version).await?;
         let unknown = || ApiError::Internal("the window reuses an unknown section".into());
         let gaps = window.gaps(&sections).ok_or_else(unknown)?;
-        if let Some(response) = write(window, gaps, params, asked.model.as_deref(), is_cached)? {
+        // A fallback changes messages that sections would hide, so such a response has none. It follows that
+        // no section hides the reply that has recorded one.
+        let fallback = fallback::recorded(&window, params, &asked);
+        let is_plain = fallback.step().is_none();
+        if (is_plain || gaps.is_empty())
+            && let Some(response) = write(window, gaps, params, &asked, &fallback, is_cached && is_plain)?
+        {
             break response;
         }
     };
@@ -137,20 +146,36 @@ pub(crate) async fn render(
     Ok(response)
 }
 
+/// Reads the window, without the messages of the `sections` that are still in it.
+async fn read(
+    shards: &Shards,
+    id: &ConversationId,
+    params: WindowParams,
+    asked: &Asked,
+    sections: Vec<SectionKey>,
+    version: u64,
+) -> Result<Window, ApiError> {
+    let read = WindowRead { query: params.query, sections, model: asked.model.clone() };
+    let window = match params.options.consistency {
+        // The leader has just confirmed `version`. A state with that version has every write that was
+        // acknowledged before this request, whichever replica it is on, so one confirmation is enough.
+        Consistency::Linearizable => shards.window_since(id, read, version).await?,
+        Consistency::Local => shards.window(id, read, params.options).await?,
+    };
+    window.ok_or(ApiError::NotFound)
+}
+
 /// Writes the response. Returns `None` if one of the window's gaps cannot be filled with its section.
 fn write(
-    window: Window,
+    mut window: Window,
     gaps: Vec<Gap>,
     params: WindowParams,
-    model: Option<&str>,
-    is_cached: bool,
+    asked: &Asked,
+    fallback: &Fallback,
+    has_sections: bool,
 ) -> Result<Option<WindowResponse>, ApiError> {
     let explain = params.query.explain;
-    let assemble = |request: Option<&Request<'_>>, (json, boundaries): (Vec<u8>, Vec<Boundary>), gaps| {
-        // Only a cached response needs sections.
-        let boundaries = if is_cached { &boundaries[..] } else { &[] };
-        WindowResponse::assemble(&window, request, json, boundaries, gaps)
-    };
+    let model = asked.model.as_deref();
     let format = params.target.map(|target| target.format);
     let sizes = params.whole.map(|whole| RequestSizes {
         budget_tokens: whole.budget_tokens,
@@ -158,14 +183,18 @@ fn write(
         output_tokens: whole.output_tokens,
         input_tokens: whole.input_tokens(&window, format),
     });
-    let Some(target) = params.target else {
-        return Ok(assemble(None, wire::response::window(&window, sizes, explain), gaps));
+    fallback::apply(&mut window, fallback, &asked.converted);
+    let assemble = |request: Option<&Request<'_>>, (json, boundaries): (Vec<u8>, Vec<Boundary>), gaps| {
+        let boundaries = if has_sections { &boundaries[..] } else { &[] };
+        WindowResponse::assemble(&window, request, json, boundaries, gaps)
+    };
+    let Some(target) = params.target.map(|target| fallback::target(target, fallback)) else {
+        return Ok(assemble(None, wire::response::window(&window, sizes, fallback, explain), gaps));
     };
     if let Some(OverBudget { seq, token_count, budget_tokens }) = window.over_budget {
         return Err(ApiError::OverBudget { seq, token_count, budget_tokens });
     }
-    let shown = window.messages.iter().map(|m| Shown { seq: m.seq, to_seq: m.to_seq, body: &m.body });
-    let messages: Vec<_> = shown.collect();
+    let messages = shown(&window);
     let rebound = window.cut.map_or(u64::MAX, |cut| cut.rebound);
     let input = RequestInput { messages: &messages, rebound, cut_to: window.cut_to };
     let mut request = if gaps.is_empty() {
@@ -179,8 +208,12 @@ fn write(
         recipient: model.map(Recipient::named).unwrap_or_default(),
         posted: params.whole.map(|whole| whole.posted),
     };
-    let written = wire::response::request(&window, sizes, &mut request, &gaps, explain);
+    let written = wire::response::request(&window, sizes, fallback, &mut request, &gaps, explain);
     Ok(assemble(Some(&request), written, gaps))
+}
+
+fn shown(window: &Window) -> Vec<Shown<'_>> {
+    window.messages.iter().map(|m| Shown { seq: m.seq, to_seq: m.to_seq, body: &m.body }).collect()
 }
 
 fn unready(unready: request::Unready) -> ApiError {

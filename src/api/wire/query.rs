@@ -12,6 +12,7 @@ use percent_encoding::percent_decode_str;
 use super::names::{is_camel_case_of, note_read};
 use crate::api::error::ApiError;
 use crate::formats::Format;
+use crate::formats::converted::ConvertedTools;
 use crate::formats::search::{TERMS_MAX, Terms};
 use crate::formats::view::View;
 use crate::shards::{Consistency, ReadOptions, Search, Selection};
@@ -104,7 +105,12 @@ impl<'a> Query<'a> {
             let message = format!("q must have 1 to {TERMS_MAX} terms, and at most {SEARCH_BYTES_MAX} bytes");
             return Err(ApiError::InvalidRequest(message));
         }
-        Ok(Some(Search { text: text.to_owned(), view, in_all, found: None, searcher: 0 }))
+        Ok(Some(Search { text: text.to_owned(), view, in_all, found: None, keeps_all: false, searcher: 0 }))
+    }
+
+    /// `converted`: the tools whose stored outputs no model may read.
+    pub(crate) fn converted(&self) -> Result<ConvertedTools, ApiError> {
+        Ok(self.text("converted")?.map(ConvertedTools::parse).unwrap_or_default())
     }
 
     /// `q_versions`: what a search reads instead of the transcript.

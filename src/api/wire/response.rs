@@ -16,6 +16,7 @@ use crate::api::access::Principal;
 use crate::api::dialect::Dialect;
 use crate::conversation::{ConversationId, Cut, Description, LeftOut, OverBudget, Reason, Segment, patched};
 use crate::formats::Format;
+use crate::formats::fallback::Fallback;
 use crate::formats::original::Original;
 use crate::formats::receipt::{RequestReceipt, Reserved};
 use crate::formats::request::{Boundary, Gap, Note, Request};
@@ -160,7 +161,7 @@ impl Json {
     }
 
     /// Appends the fields that say how full a window is.
-    fn sizes(&mut self, window: &Window, of_request: Option<RequestSizes>) {
+    fn sizes(&mut self, window: &Window, of_request: Option<RequestSizes>, fallback: &Fallback) {
         self.raw(r#","used_tokens":"#).number(window.used_tokens);
         if let Some(sizes) = of_request {
             self.raw(r#","budget_tokens":"#).number(sizes.budget_tokens);
@@ -170,7 +171,12 @@ impl Json {
         if let Some(of_window) = window.receipt {
             let reserved =
                 of_request.map(|of| Reserved { preamble: of.reserved_tokens, output: of.output_tokens });
-            self.raw(r#","receipt":"#).string(&RequestReceipt { window: of_window, reserved }.to_string());
+            let mut receipt = RequestReceipt { window: of_window, reserved }.to_string();
+            receipt.extend(fallback.attempt().map(|attempt| attempt.to_string()));
+            self.raw(r#","receipt":"#).string(&receipt);
+        }
+        if let Some(step) = fallback.step() {
+            self.raw(r#","fallback":"#).string(step.name());
         }
         if window.binds_reasoning {
             self.raw(r#","binds_reasoning":true"#);
@@ -385,6 +391,7 @@ fn events(dialect: Dialect, viewer: &Viewer, format: Option<Format>, events: &[S
 pub(crate) fn window(
     window: &Window,
     sizes: Option<RequestSizes>,
+    fallback: &Fallback,
     explain: bool,
 ) -> (Vec<u8>, Vec<Boundary>) {
     let bodies: usize = window.messages.iter().map(|message| message.body.len() + STAMPS_BYTES).sum();
@@ -395,7 +402,10 @@ pub(crate) fn window(
         boundaries.extend((before > 0).then(|| Boundary { before, offset: json.len() - ",".len() }));
         json.message(message);
     });
-    json.sizes(window, sizes);
+    json.sizes(window, sizes, fallback);
+    if fallback.step().is_some() {
+        json.raw(r#","roles":"alternating""#);
+    }
     json.raw(r#","segments":"#).list(&window.segments, |json, segment| {
         let (kind, from, to) = match segment {
             Segment::Summary { from_seq, to_seq } => ("summary", *from_seq, *to_seq),
@@ -424,6 +434,7 @@ pub(crate) fn window(
 pub(crate) fn request(
     window: &Window,
     sizes: Option<RequestSizes>,
+    fallback: &Fallback,
     request: &mut Request<'_>,
     gaps: &[Gap],
     explain: bool,
@@ -431,7 +442,7 @@ pub(crate) fn request(
     let mut boundaries = Vec::new();
     let mut json = Json::with_capacity(request.bytes() + 256);
     json.raw(r#"{"version":"#).number(window.version);
-    json.sizes(window, sizes);
+    json.sizes(window, sizes, fallback);
     let cut = window.cut.unwrap_or(Cut { seq: 1, version: window.version, rebound: u64::MAX });
     json.raw(r#","cut_seq":"#)
         .number(cut.seq)

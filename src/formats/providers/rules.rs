@@ -51,7 +51,7 @@ pub(super) fn is_id(id: &str, longest: usize) -> bool {
 }
 
 /// How often a field with this name is in a request. In these tests, no text has one.
-pub(super) fn count(request: &Value, name: &str) -> usize {
+pub(crate) fn count(request: &Value, name: &str) -> usize {
     request.to_string().matches(&format!("\"{name}\":")).count()
 }
 

@@ -25,6 +25,7 @@ use super::media::{Body, Kind, Media};
 use super::read::{Content, Reader, Speaker};
 use super::{Shown, Target, Unready};
 use crate::Format;
+use crate::converted::ConvertedTools;
 use crate::fields::{content, json_as_text};
 use crate::redacted::is_erased;
 use crate::reduce::{ends, without_media};
@@ -45,6 +46,7 @@ pub struct SummaryInput<C> {
     limits: SummaryInputLimits,
     /// Counts the tokens of a text.
     count: C,
+    converted: ConvertedTools,
     passages: Vec<Passage>,
     /// The names of tools, by the id of their call.
     tools: BTreeMap<String, String>,
@@ -57,8 +59,8 @@ struct Passage {
 }
 
 impl<C: Fn(&str) -> u64> SummaryInput<C> {
-    pub fn new(limits: SummaryInputLimits, count: C) -> SummaryInput<C> {
-        SummaryInput { limits, count, passages: Vec::new(), tools: BTreeMap::new() }
+    pub fn new(limits: SummaryInputLimits, count: C, converted: ConvertedTools) -> SummaryInput<C> {
+        SummaryInput { limits, count, converted, passages: Vec::new(), tools: BTreeMap::new() }
     }
 
     /// Adds the next message, given its stored form.
@@ -66,6 +68,7 @@ impl<C: Fn(&str) -> u64> SummaryInput<C> {
         if is_erased(body) {
             return Ok(());
         }
+        let body = &*self.converted.hide_outputs(body);
         // This also finds files in the JSON of a tool result.
         let reduced = std::str::from_utf8(body).ok().and_then(without_media);
         let body = reduced.as_ref().map_or(body, |(reduced, _)| reduced.as_bytes());

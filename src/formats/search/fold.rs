@@ -91,7 +91,7 @@ impl Folded {
         self.push(json, true);
     }
 
-    fn push(&mut self, text: &str, is_json: bool) {
+    pub(super) fn push(&mut self, text: &str, is_json: bool) {
         let mut rest = text.as_bytes();
         let mut staged = [0; STAGED + BLOCK];
         while !rest.is_empty() {

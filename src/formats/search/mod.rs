@@ -2,6 +2,7 @@
 //! index and no word boundaries, which Chinese and Japanese do not have.
 
 mod fold;
+pub(crate) mod rank;
 
 use std::borrow::Cow;
 use std::ops::Range;

@@ -55,7 +55,8 @@ pub(super) async fn compaction(
     };
     let Some(plan) = plan? else { return Ok(Some(ReadResponse::Compaction(None))) };
     let estimator = Estimator::parse(&asked.estimator).map_err(internal)?;
-    let mut summary_input = SummaryInput::new(plan.limits, move |text: &str| estimator.count(text).into());
+    let count = move |text: &str| u64::from(estimator.count(text));
+    let mut summary_input = SummaryInput::new(plan.limits, count, asked.converted.clone());
     let mut rest = &plan.sources[..];
     while !rest.is_empty() {
         let batch: Vec<Source> = next_batch(&mut rest, |source| source.location).into();

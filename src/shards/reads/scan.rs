@@ -66,8 +66,10 @@ fn keep_matches(
     selection: Option<Selection>,
     limit: usize,
 ) -> Result<EventPage, ReadError> {
-    let terms =
-        Terms::parse(&search.text).ok_or_else(|| ReadError::Internal("a search has no terms".into()))?;
+    let terms = Terms::parse(&search.text);
+    if terms.is_none() && !search.keeps_all {
+        return Err(ReadError::Internal("a search has no terms".into()));
+    }
     let mut scan = Scan { found: search.found.unwrap_or_default(), ..Scan::default() };
     let mut bodies =
         Bodies { store, reading, locations: &locations, read: Vec::new(), bytes: FIRST_READ_BYTES };
@@ -77,6 +79,10 @@ fn keep_matches(
         scan.last_seq = Some(event.seq);
         scan.bytes += body.len() as u64;
         scan.has_skipped_trimmed |= body.is_empty();
+        let Some(terms) = terms.as_ref().filter(|_| !search.keeps_all) else {
+            page.events.push(StoredEvent { body, ..event });
+            continue;
+        };
         let is_wanted = |has: TermSet| match search.found {
             Some(_) => has & !scan.found != 0 || has.count_ones() > most_terms,
             None => has == terms.all(),

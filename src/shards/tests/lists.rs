@@ -187,7 +187,14 @@ async fn a_search_ends_its_page_when_the_time_is_up_but_always_makes_progress() 
         cluster.create(&id(name)).await;
     }
     let shards = cluster.node(1);
-    let search = Search { text: "word".into(), view: View::All, in_all: false, found: None, searcher: 7 };
+    let search = Search {
+        text: "word".into(),
+        view: View::All,
+        in_all: false,
+        found: None,
+        keeps_all: false,
+        searcher: 7,
+    };
     let list = ListQuery { limit: 10, ..ListQuery::default() };
     let query = SearchQuery { list, search, selection: None, metadata_keys: None, resume: None };
     let turn = || shards.0.scan_turns.of_searcher(7);

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::conversation::{
     CompactionQuery, Cut, Learned, LeftOut, OverBudget, Receipt, Segment, Status, WindowQuery,
 };
+use crate::formats::converted::ConvertedTools;
 use crate::formats::request::Section;
 use crate::formats::search::{Snippet, TermSet};
 use crate::formats::view::View;
@@ -148,6 +149,8 @@ pub struct CompactionRead {
     /// As for a window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<String>,
+    #[serde(default, skip_serializing_if = "ConvertedTools::is_empty")]
+    pub converted: ConvertedTools,
 }
 
 /// The next summary to write.
@@ -287,6 +290,9 @@ pub struct Search {
     /// If set, the terms may occur in different messages, and these have been found already. The scan ends
     /// when all are found, and its page has only the best match, without its body.
     pub found: Option<TermSet>,
+    /// Return every message that is scanned, for a caller that ranks them. Older hosts return only matches.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_all: bool,
     /// Stands for the user, as far as the request tells. Searchers take turns.
     #[serde(skip)]
     pub searcher: u64,

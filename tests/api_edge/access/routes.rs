@@ -48,6 +48,7 @@ const ROWS: &[(&str, &[&str])] = &[
     ("GET /v1/conversations/{id}/window", &[READERS, "all"]),
     ("POST /v1/conversations/{id}/window", &[READERS, "all"]),
     ("POST /v1/conversations/{id}/overflow", &[WRITERS]),
+    ("POST /v1/conversations/{id}/recovery", &[WRITERS]),
     ("GET /v1/conversations/{id}/recall", &[READERS, "all"]),
     ("GET /v1/conversations/{id}/compaction", &[READERS, "all"]),
     ("POST /v1/conversations/{id}/compaction", &[READERS, "all"]),

@@ -13,6 +13,7 @@ from .._budget import split
 from .._cache import Entry, ReadFor, derived
 from .._conversation import AsyncConversation
 from .._http import Refused, path
+from .._recovery import report_overflow
 from .._runtime import Signal
 from .._types import Json, ModelCall, Settings
 from .events import answers, digest, has_reasoning, says, text
@@ -55,7 +56,7 @@ class Chat(AsyncConversation[Any]):
         return await _links.linked_file(self._http, self.id, url)
 
     async def report_overflow_of(self, receipt: str | None, error: object) -> bool:
-        return await self._report_overflow(receipt, error)
+        return await report_overflow(self, receipt, error)
 
     async def translated(self, window: Json) -> list[Json]:
         """The last window that was read, as items of OpenAI Responses."""

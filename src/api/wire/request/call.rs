@@ -1,12 +1,14 @@
-//! The body of `POST .../window` and `POST .../compaction`: the call of a model, without its messages.
+//! The bodies that describe the call of a model: without its messages for `POST .../window` and
+//! `POST .../compaction`, and by its outcome for `POST .../overflow` and `POST .../recovery`.
 
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::{ALONE, EXACT_MAX, optional, optional_number, parse_fields, positive};
+use super::{ALONE, EXACT_MAX, flag, optional, optional_number, parse_fields, positive};
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{must_be, string, whole_number};
+use crate::formats::fallback::{Attempt, Rejection};
 use crate::formats::overflow::Overflow;
 use crate::formats::receipt::RequestReceipt;
 use crate::tokens::{Estimator, Preamble};
@@ -83,28 +85,79 @@ impl OverflowReport {
             if_version: Option<&'a RawValue>,
         }
         let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE)?;
-        let receipt = fields.receipt.and_then(string).and_then(|text| RequestReceipt::parse(&text));
-        // Written again, an object has no escapes such as `\u003e`.
-        let error = fields.error.and_then(|error| serde_json::from_str::<Value>(error.get()).ok());
-        let read = error.map_or(Some(Overflow::default()), |error| Overflow::read(&error.to_string()));
+        let read = fields.error.map_or(Some(Overflow::default()), |error| Overflow::read(&error_text(error)));
         let given = |raw, name| optional(raw, name, "a whole number of at least 1", positive);
         let input = given(fields.input_tokens, "input_tokens")?;
         let context = given(fields.context_tokens, "context_tokens")?;
         Ok(OverflowReport {
-            receipt: receipt
-                .ok_or_else(|| must_be("receipt", "that of the window that the provider rejected"))?,
-            added_tokens: optional(
-                fields.added_tokens,
-                "added_tokens",
-                "a whole number below 2^32",
-                |raw| whole_number(raw)?.try_into().ok(),
-            )?
-            .unwrap_or(0),
+            receipt: receipt(fields.receipt)?,
+            added_tokens: added_tokens(fields.added_tokens)?,
             if_version: optional_number(fields.if_version, "if_version")?,
             overflow: read.map(|read| Overflow {
                 input_tokens: input.or(read.input_tokens),
                 context_tokens: context.or(read.context_tokens),
+                ..read
             }),
         })
     }
+}
+
+/// `POST .../recovery`.
+#[derive(Clone, Copy)]
+pub(crate) struct RecoveryReport {
+    pub receipt: RequestReceipt,
+    /// `None` for an ordinary request.
+    pub attempt: Option<Attempt>,
+    /// `None` if the call has succeeded.
+    pub rejection: Option<Rejection>,
+    pub may_fall_back: bool,
+    pub added_tokens: u32,
+}
+
+impl RecoveryReport {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<RecoveryReport, ApiError> {
+        #[derive(Deserialize)]
+        struct Fields<'a> {
+            #[serde(borrow)]
+            receipt: Option<&'a RawValue>,
+            error: Option<&'a RawValue>,
+            status: Option<&'a RawValue>,
+            succeeded: Option<&'a RawValue>,
+            fallback: Option<&'a RawValue>,
+            added_tokens: Option<&'a RawValue>,
+        }
+        let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE)?;
+        let status = optional(fields.status, "status", "an HTTP status", |raw| {
+            u16::try_from(whole_number(raw)?).ok().filter(|status| (100..600).contains(status))
+        })?;
+        let has_failed = fields.error.is_some() || status.is_some();
+        if has_failed == flag(fields.succeeded, "succeeded")? {
+            let message = "Give either the provider's `error` and `status`, or `\"succeeded\": true`";
+            return Err(ApiError::InvalidRequest(message.into()));
+        }
+        let error = fields.error.map(error_text).unwrap_or_default();
+        Ok(RecoveryReport {
+            receipt: receipt(fields.receipt)?,
+            attempt: fields.receipt.and_then(string).and_then(|text| Attempt::in_receipt(&text)),
+            rejection: has_failed.then(|| Rejection::classify(status, &error)),
+            may_fall_back: fields.fallback.is_none() || flag(fields.fallback, "fallback")?,
+            added_tokens: added_tokens(fields.added_tokens)?,
+        })
+    }
+}
+
+fn receipt(raw: Option<&RawValue>) -> Result<RequestReceipt, ApiError> {
+    let receipt = raw.and_then(string).and_then(|text| RequestReceipt::parse(&text));
+    receipt.ok_or_else(|| must_be("receipt", "that of the window that the provider rejected"))
+}
+
+fn added_tokens(raw: Option<&RawValue>) -> Result<u32, ApiError> {
+    let tokens = |raw: &RawValue| u32::try_from(whole_number(raw)?).ok();
+    Ok(optional(raw, "added_tokens", "a whole number below 2^32", tokens)?.unwrap_or(0))
+}
+
+/// Written again, the JSON has no escapes such as `\u003e`.
+fn error_text(error: &RawValue) -> String {
+    serde_json::from_str::<Value>(error.get())
+        .map_or_else(|_| error.get().to_owned(), |error| error.to_string())
 }

@@ -1,6 +1,7 @@
 //! Requests from generated conversations break no rule of any provider.
 
 mod breakpoints;
+mod fallback;
 mod odd;
 mod open;
 mod rare;

@@ -1,0 +1,159 @@
+"""Retries a model call that the provider has rejected. The server reads the error, and chooses the next request."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from ._formats import encode
+from ._http import Refused, Unreachable, log, path, present
+from ._types import Json
+
+if TYPE_CHECKING:
+    from ._conversation import AsyncConversation
+
+# An error may quote the whole request.
+CHARACTERS_MAX = 2_048
+CAUSES_MAX = 8
+# No other request helps against any other status.
+STATUSES = (400, 403, 404, 413, 422, 500)
+# The chunks of OpenAI Responses that precede the error of a stream.
+PRELUDE = ("response.queued", "response.created", "response.in_progress")
+
+
+class Recovery:
+    """The attempts of one model call. The server ends them, so a caller needs no limit of its own."""
+
+    # What to raise once there is no retry: the first rejection, unless a retry has failed in another way.
+    error: Exception
+
+    def __init__(self, chat: AsyncConversation[Any]) -> None:
+        self._chat = chat
+        # The parameters that the next read of the window adds.
+        self.query: Json = {}
+        self._first_rejection: Exception | None = None
+        self._has_retried = False
+        # Of the last window that `retry` has read.
+        self._receipt: str | None = None
+
+    async def retry(
+        self, error: Exception, receipt: str | None, read: Callable[[Json], Awaitable[Json]]
+    ) -> Json | None:
+        """The window for the next attempt, or `None` to raise `self.error`. `read` gets the parameters to add."""
+        if not await self.should_retry(error, receipt):
+            return None
+        try:
+            window = await read(self.query)
+        except Refused as rejection:
+            if is_exhausted(rejection):
+                return None
+            raise
+        self._receipt = window.get("receipt")
+        return window
+
+    async def should_retry(self, error: Exception, receipt: str | None) -> bool:
+        """Reports that the request with this `receipt` has failed, or that reading it with `self.query` has."""
+        if self._has_retried and is_exhausted(error):
+            return False
+        self.error = error
+        if receipt is None or (described := describe(error)) is None:
+            return False
+        try:
+            advice = await self._report(receipt, **described, fallback=self._chat._falls_back)
+        except Refused as rejection:
+            # Release 0.3.0 lacks the route, but records an overflow.
+            is_overflow = rejection.status == 404 and await report_overflow(self._chat, receipt, error)
+            may_retry = is_overflow and not self._has_retried
+            self._has_retried |= may_retry
+            return may_retry
+        except Unreachable:
+            return False
+        warn_of_limits(self._chat, advice.get("overflow", {}))
+        if advice["reason"] == "invalid":
+            self.error = self._first_rejection = self._first_rejection or error
+        self.query = present(retry=advice["retry"])
+        self._has_retried |= bool(self.query)
+        return bool(self.query)
+
+    async def succeeded(self, receipt: str | None = None) -> None:
+        """Reports that the provider has accepted a request: by default, the one that `retry` has read."""
+        if not self._has_retried or not (receipt := receipt or self._receipt):
+            return
+        self._has_retried = False
+        message = "Another request succeeded."
+        # The model's response must not be lost over this report.
+        with suppress(Refused, Unreachable):
+            message = (await self._report(receipt, succeeded=True)).get("message", message)
+        log.warning("A model call in %r was rejected. %s The error was: %.500s", self._chat.id, message, self.error)
+
+    async def _report(self, receipt: str, **outcome: Any) -> Json:
+        return await self._chat._http.json("POST", path(self._chat.id, "recovery"), {"receipt": receipt, **outcome})
+
+
+async def report_overflow(chat: AsyncConversation[Any], receipt: str | None, error: object) -> bool:
+    """Whether the server has recorded an overflow. Without an `error`, it takes the caller's word."""
+    described = {} if error is None else describe(error)
+    if receipt is None or described is None:
+        return False
+    try:
+        body = present(receipt=receipt, error=described.get("error"))
+        warn_of_limits(chat, await chat._http.json("POST", path(chat.id, "overflow"), body))
+    except (Refused, Unreachable):
+        # The provider's error is the one that the caller must see.
+        return False
+    return True
+
+
+def warn_of_limits(chat: AsyncConversation[Any], overflow: Json) -> None:
+    """Overflows recur while the application states other limits than the provider's error has."""
+    if 0 < (context := overflow.get("context_tokens", 0)) < (chat._call.get("context_tokens") or 0):
+        chat._http.warn_once("context_tokens", f"The model accepts only {context} tokens. Lower `context_tokens`.")
+    if (output := overflow.get("output_tokens", 0)) > (chat._call.get("output_tokens") or 0):
+        chat._http.warn_once("output_tokens", f"The call asks for {output} tokens of output. Set `output_tokens`.")
+
+
+def is_exhausted(error: Exception) -> bool:
+    return isinstance(error, Refused) and error.code == "no_fallback"
+
+
+def describe(error: object) -> Json | None:
+    """The `status` and `error` of a report. `None` for what is no rejection, such as a timeout."""
+    if not isinstance(error, BaseException):
+        return {"error": (error if isinstance(error, str) else encode(error).decode())[:CHARACTERS_MAX]}
+    # A framework's exception may wrap the provider's.
+    cause: BaseException | None = error
+    for _ in range(CAUSES_MAX):
+        if cause is None or isinstance(cause, Refused):
+            break
+        status = status_of(cause)
+        body = body_of(cause)
+        # An error inside a stream has a body, and the stream's status or none.
+        if status in STATUSES or (body and status in (None, 200)):
+            return present(status=status, error=f"{cause} {body or ''}"[:CHARACTERS_MAX])
+        cause = cause.__cause__
+    return None
+
+
+def status_of(error: BaseException) -> int | None:
+    """Where the SDKs of OpenAI, Anthropic, Google and AWS, and HTTP libraries, keep it."""
+    response: Any = getattr(error, "response", None)
+    if isinstance(response, dict):
+        found = [response.get("ResponseMetadata", {}).get("HTTPStatusCode")]
+    else:
+        found = [getattr(owner, name, None) for owner in (error, response) for name in ("status_code", "code")]
+    return next((status for status in found if isinstance(status, int) and 100 <= status < 600), None)
+
+
+def body_of(error: BaseException) -> object:
+    response: Any = getattr(error, "response", None)
+    if isinstance(response, dict):
+        return response.get("Error")
+    # An HTTP library raises if the response of a stream was not read.
+    with suppress(Exception):
+        return getattr(error, "body", None) or response.text
+    return None
+
+
+def is_output(chunk: Any) -> bool:
+    return (chunk.get("type") if isinstance(chunk, dict) else getattr(chunk, "type", None)) not in PRELUDE

@@ -1,0 +1,200 @@
+// Retries a model call that the provider has rejected. The server reads the error, and chooses the next request.
+
+import { Http, isRefused, path, Refused } from "./http.js";
+import type { Reader } from "./streams.js";
+import type { Room } from "./types.js";
+
+/** No other request helps against any other status. */
+const STATUSES = [400, 403, 404, 413, 422, 500];
+/** An error may quote the whole request. */
+const ERROR_CHARACTERS_MAX = 2_500;
+const WARNING_CHARACTERS_MAX = 500;
+/** Chunks that a provider may send before it has checked the request. */
+const PREAMBLE = /^(response\.(created|queued|in_progress)|start|start-step|stream-start|response-metadata|raw|ping)$/;
+
+/** The conversation of a model call, and what the application has stated about that call. */
+export interface Caller {
+  http: Http;
+  id: string;
+  room(): Pick<Room, "context_tokens" | "output_tokens">;
+  /** With `false`, only an overflow is retried. */
+  fallback?: boolean;
+}
+
+/** The request of one attempt. */
+export interface Attempt {
+  /** That of its window. */
+  receipt?: string;
+  /** The tokens that it had beyond its window. */
+  added_tokens?: number;
+}
+
+export interface Overflow {
+  version: number;
+  max_tokens: number;
+  context_tokens?: number;
+  output_tokens?: number;
+}
+
+interface Advice {
+  retry: string | null;
+  reason?: string;
+  message?: string;
+  overflow?: Overflow;
+}
+
+/** The attempts of one model call. The server ends them, so a caller needs no limit of its own. */
+export class Recovery {
+  /** What to throw once there is no retry: the first rejection, unless a retry has failed in another way. */
+  error: unknown;
+  /** The parameters that the next read of the window adds. */
+  query: { retry?: string } = {};
+  /** What the last report has recorded. */
+  overflow?: Overflow;
+  private firstRejection: unknown;
+  private hasRetried = false;
+
+  /** @param newest Describes the request that was sent last. */
+  constructor(
+    private readonly caller: Caller,
+    private readonly newest: () => Attempt | Promise<Attempt>,
+  ) {}
+
+  /** Reports that the newest request has failed, or that reading one with `query` has. Never rejects. */
+  async shouldRetry(error: unknown): Promise<boolean> {
+    if (this.hasRetried && isRefused(error, "no_fallback")) return false;
+    this.error = error;
+    const advice = await this.advice(error).catch(() => undefined);
+    if (advice === undefined) return false;
+    this.overflow = advice.overflow;
+    if (advice.reason === "invalid") this.error = this.firstRejection ??= error;
+    this.query = advice.retry ? { retry: advice.retry } : {};
+    this.hasRetried ||= advice.retry !== null;
+    return advice.retry !== null;
+  }
+
+  /** Reports that the provider has accepted the newest request, if that was a retry. Never rejects. */
+  async succeeded(): Promise<void> {
+    if (!this.hasRetried) return;
+    this.hasRetried = false;
+    this.query = {};
+    // The model's response must not be lost over this report.
+    const advice = await this.report({ succeeded: true }).catch(() => undefined);
+    this.overflow = advice?.overflow;
+    const message = advice?.message ?? "Another request succeeded.";
+    const error = textOf(this.error).slice(0, WARNING_CHARACTERS_MAX);
+    console.warn(`fastpaca: a model call in ${this.caller.id} was rejected. ${message} The error was: ${error}`);
+  }
+
+  private async advice(error: unknown): Promise<Advice | undefined> {
+    const described = describe(error);
+    if (described === undefined) return undefined;
+    try {
+      const advice = await this.report({ ...described, fallback: this.caller.fallback });
+      warnOfLimits(this.caller, advice?.overflow);
+      return advice;
+    } catch (rejection) {
+      if (!(rejection instanceof Refused && rejection.status === 404)) throw rejection;
+      // Release 0.3.0 lacks the route, but records an overflow. Its retry needs no token.
+      const overflow = await reportOverflow(this.caller, await this.newest(), error);
+      return { retry: overflow && !this.hasRetried ? "" : null, overflow };
+    }
+  }
+
+  private async report(outcome: object): Promise<Advice | undefined> {
+    const { http, id } = this.caller;
+    const attempt = await this.newest();
+    if (attempt.receipt === undefined) return undefined;
+    return http.json<Advice>("POST", path(id, "/recovery"), { ...attempt, ...outcome });
+  }
+}
+
+/** Resolves to the server's record, if it has made one. Without an `error`, it takes the caller's word. Never rejects. */
+export async function reportOverflow(caller: Caller, attempt: Attempt, error?: unknown): Promise<Overflow | undefined> {
+  const described = error === undefined ? { error } : describe(error);
+  if (attempt.receipt === undefined || described === undefined) return undefined;
+  const report = caller.http.json<Overflow>("POST", path(caller.id, "/overflow"), {
+    ...attempt,
+    error: described.error,
+  });
+  const overflow = await report.catch(() => undefined);
+  warnOfLimits(caller, overflow);
+  return overflow;
+}
+
+/** Overflows recur while the application states other limits than the provider's error has. */
+function warnOfLimits({ http, room }: Caller, overflow?: Overflow): void {
+  const { context_tokens = Infinity, output_tokens = 0 } = overflow ?? {};
+  if (context_tokens < (room().context_tokens ?? 0)) {
+    http.warnOnce(`the provider accepts only ${context_tokens} tokens. Lower context_tokens to that.`);
+  }
+  if (output_tokens > (room().output_tokens ?? 0)) {
+    http.warnOnce(`the call asks for ${output_tokens} tokens of output. Set output_tokens to that.`);
+  }
+}
+
+/** The fields of a report. `undefined` for what is no rejection, such as a timeout. */
+function describe(error: any): { status?: number; error: string } | undefined {
+  if (!error || error instanceof Refused) return undefined;
+  const places = [error.status, error.statusCode, error.$metadata?.httpStatusCode, error.code, error.error?.code];
+  const status = places.find((value) => Number.isInteger(value) && value > 200 && value < 600);
+  // An error within a stream has no status.
+  const mayBeRejection = status
+    ? STATUSES.includes(status)
+    : !/Abort|Timeout|Connection|TypeError/.test(`${error.name} ${error.constructor?.name}`);
+  return mayBeRejection ? { status, error: textOf(error).slice(0, ERROR_CHARACTERS_MAX) } : undefined;
+}
+
+function textOf(error: any): string {
+  if (typeof error === "string") return error;
+  if (!(error instanceof Error)) return JSON.stringify(error);
+  const { name, message, code, type, responseBody, error: body } = Object(error);
+  return [`${name}: ${message}`, code, type, responseBody, body && JSON.stringify(body)].filter(Boolean).join("\n");
+}
+
+/** Opens a model's stream, and does so again for as long as it fails before any output and `recovery` says so. */
+export async function recovering<T>(
+  open: (isRetry: boolean) => Promise<Reader<T>>,
+  recovery: Recovery,
+  shouldRetry = (error: unknown) => recovery.shouldRetry(error),
+): Promise<Reader<T>> {
+  let hasOutput = false;
+  let stream: Reader<T>;
+  const begin = async (isRetry: boolean): Promise<void> => {
+    try {
+      stream = await open(isRetry);
+    } catch (error) {
+      if (!(await shouldRetry(error))) throw recovery.error;
+      await begin(true);
+    }
+  };
+  const again = async (): Promise<IteratorResult<T, unknown>> => {
+    stream.close();
+    await begin(true);
+    return next();
+  };
+  const next = async (): Promise<IteratorResult<T, unknown>> => {
+    if (hasOutput) return stream.next();
+    let step: IteratorResult<T, unknown>;
+    try {
+      step = await stream.next();
+    } catch (error) {
+      if (await shouldRetry(error)) return again();
+      throw recovery.error;
+    }
+    if (PREAMBLE.test(Object(step.value).type)) return step;
+    const error = errorIn(Object(step.value));
+    if (error && (await shouldRetry(error))) return again();
+    hasOutput = true;
+    if (!error) await recovery.succeeded();
+    return step;
+  };
+  await begin(false);
+  return { next, close: () => stream.close() };
+}
+
+function errorIn(chunk: any): unknown {
+  return (
+    chunk.error ?? chunk.response?.error ?? chunk.validationException ?? (chunk.type === "error" ? chunk : undefined)
+  );
+}

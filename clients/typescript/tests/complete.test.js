@@ -1,0 +1,62 @@
+// `complete`, and the retries that it shares with `reply`. tests/strict has whole chats with the real SDKs.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { all, assistant, fp, user } from "./support.js";
+
+const rejection = (message) => Object.assign(new Error(message), { status: 400 });
+
+async function begun(options) {
+  const chat = fp.conversation(crypto.randomUUID(), options);
+  await chat.append([user("One"), assistant("Yes"), user("Two")], { format: "openai-chat" });
+  return chat;
+}
+
+const usage = { input_tokens: 9 };
+for (const [format, response] of Object.entries({
+  anthropic: { role: "assistant", content: [{ type: "text", text: "Seven" }], usage },
+  "openai-chat": { choices: [{ message: assistant("Seven") }], usage },
+  "openai-responses": { output: [assistant("Seven")], usage },
+  gemini: { candidates: [{ content: { role: "model", parts: [{ text: "Seven" }] } }], usageMetadata: usage },
+  bedrock: { output: { message: { role: "assistant", content: [{ text: "Seven" }] } }, usage },
+})) {
+  test(`complete warns of a retry, and appends the response with its receipt and usage: ${format}`, async (t) => {
+    const warn = t.mock.method(console, "warn", () => {});
+    const chat = await begun({ format });
+    let calls = 0;
+    assert.equal(await chat.complete(() => (calls++ === 0 ? Promise.reject(rejection("E17")) : response)), response);
+    assert.match(warn.mock.calls[0].arguments[0], /unchanged.*E17/);
+    const stored = (await all(chat.events())).at(-1);
+    assert.equal(stored.parts[0].text, "Seven");
+    assert.deepEqual(stored.usage ?? stored.metadata.usage, usage);
+    assert.match(stored.metadata.window.receipt, /~same/);
+  });
+}
+
+for (const [how, call] of Object.entries({
+  complete: (chat, fail) => chat.complete(fail),
+  reply: async (chat, fail) => (await chat.reply(async () => fail(await chat.request()))).wait(),
+})) {
+  test(`${how} throws the first rejection, unless a retry fails in another way`, async () => {
+    const timeout = new DOMException("Late", "TimeoutError");
+    for (const [fallback, second, expected, isRetried] of [
+      [true, rejection("second"), "first", true],
+      [true, timeout, "Late", true],
+      [false, timeout, "first", false],
+    ]) {
+      const chat = await begun({ format: "anthropic", fallback });
+      let calls = 0;
+      const fail = () => Promise.reject(calls++ === 0 ? rejection("first") : second);
+      await assert.rejects(call(chat, fail), { message: expected });
+      assert.equal(calls > 1, isRetried);
+      assert.doesNotMatch((await chat.window()).receipt, /~/);
+    }
+  });
+}
+
+test("an overflow in unknown words is recorded if the caller insists", async () => {
+  const chat = await begun({ format: "anthropic" });
+  await chat.request();
+  assert.deepEqual([await chat.reportOverflow(rejection("E17")), await chat.reportOverflow()], [false, true]);
+});

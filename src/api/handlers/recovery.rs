@@ -1,0 +1,112 @@
+//! Tells a client what to do after a provider has failed a model call, and learns what has helped.
+
+use axum::extract::State;
+use axum::response::Response;
+use http::StatusCode;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::overflow::{self, OverflowRecorded};
+use crate::api::dialect::Dialect;
+use crate::api::error::ApiError;
+use crate::api::extract::{AcceptsJson, Id, JsonBody};
+use crate::api::openapi::{Operation, body, describe, schema};
+use crate::api::precondition::Preconditions;
+use crate::api::scope::Scope;
+use crate::api::wire::request::RecoveryReport;
+use crate::api::wire::response;
+use crate::conversation::ConversationId;
+use crate::formats::fallback::{Rejection, Retry, Step};
+use crate::metrics::{MODEL_ERRORS, RECOVERIES};
+
+#[derive(Serialize, ToSchema, Default)]
+struct Recovery {
+    /// Read the window again with this as `retry`, and call the model. `null` if no other request would help.
+    retry: Option<String>,
+    /// For an error: `overflow`, `invalid`, `content`, `account` or `other`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'static str>,
+    /// For a success: `overflow`, or the step of the fallback that has helped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    step: Option<&'static str>,
+    /// For a success: what has helped, as a sentence for your log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message: Option<String>,
+    /// The overflow that this report has recorded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    overflow: Option<OverflowRecorded>,
+}
+
+pub(crate) async fn report(
+    State(scope): State<Scope>,
+    Id(id): Id,
+    _: AcceptsJson,
+    conditions: Preconditions,
+    JsonBody(body): JsonBody,
+) -> Result<Response, ApiError> {
+    let report = RecoveryReport::parse(&body.bytes)?;
+    let recovery = match report.rejection {
+        Some(rejection) => failed(&scope, &id, conditions, report, rejection).await?,
+        None => succeeded(&scope, &id, conditions, report).await?,
+    };
+    Ok(response::json(StatusCode::OK, &recovery))
+}
+
+async fn failed(
+    scope: &Scope,
+    id: &ConversationId,
+    conditions: Preconditions,
+    report: RecoveryReport,
+    rejection: Rejection,
+) -> Result<Recovery, ApiError> {
+    let reason = match rejection {
+        Rejection::Overflow(_) => "overflow",
+        Rejection::Invalid | Rejection::TooLarge | Rejection::Forbidden => "invalid",
+        Rejection::Content => "content",
+        Rejection::Account => "account",
+        Rejection::Other => "other",
+    };
+    scope.app.metrics.model_errors.of(position(&MODEL_ERRORS, reason)).inc();
+    let mut overflow = None;
+    if let Rejection::Overflow(figures) = rejection {
+        let max_tokens = figures.max_tokens(report.receipt, report.added_tokens.into());
+        overflow = Some(overflow::record(scope, id, conditions, None, max_tokens).await?.with(figures));
+    }
+    let is_allowed = report.may_fall_back || overflow.is_some();
+    let retry = Retry::after(report.attempt, rejection).filter(|_| is_allowed).map(|retry| retry.to_string());
+    Ok(Recovery { retry, reason: Some(reason), overflow, ..Recovery::default() })
+}
+
+async fn succeeded(
+    scope: &Scope,
+    id: &ConversationId,
+    conditions: Preconditions,
+    report: RecoveryReport,
+) -> Result<Recovery, ApiError> {
+    let retried = report.attempt.filter(|attempt| attempt.step != Step::First || attempt.has_overflowed);
+    let Some(attempt) = retried else { return Ok(Recovery::default()) };
+    let mut overflow = None;
+    if attempt.step == Step::Half {
+        // Only now is it known that the size was the cause.
+        let preamble = report.receipt.reserved.map_or(0, |reserved| reserved.preamble);
+        let max_tokens = preamble + u64::from(attempt.budget_tokens) + u64::from(report.added_tokens);
+        overflow = Some(overflow::record(scope, id, conditions, None, max_tokens).await?);
+    }
+    let step = if attempt.step == Step::First { "overflow" } else { attempt.step.name() };
+    scope.app.metrics.recoveries.of(position(&RECOVERIES, step)).inc();
+    let message =
+        format!("The provider accepted the request when it was sent {}.", attempt.step.description());
+    Ok(Recovery { step: Some(step), message: Some(message), overflow, ..Recovery::default() })
+}
+
+fn position(labels: &[&str], label: &str) -> usize {
+    labels.iter().position(|known| *known == label).unwrap_or_default()
+}
+
+pub(crate) fn report_doc(_: Dialect) -> Operation {
+    describe("recover_conversation", "Report that a model call has failed, or that its retry has succeeded")
+        .id()
+        .takes(body::<schema::RecoveryReport>(), true)
+        .responds(200, "What to do next.", body::<Recovery>())
+        .fails(&[400, 404, 408, 409, 413, 415])
+}
