@@ -28,6 +28,7 @@
 //! - [`original`] gives a stored message back as it was sent.
 //! - [`reduce`] makes a stored message smaller for a window.
 //! - [`request`] makes a request to a model from a window.
+//! - [`family`] has the rules that depend on the model, whatever the format.
 //! - [`reply`] reads the chunks of a streamed reply, and assembles its messages.
 //! - [`sync`] compares a history that a caller holds with the log.
 //! - [`view`] reduces messages and chunks to what a browser may see.
@@ -47,6 +48,7 @@ pub mod date;
 pub mod edit;
 mod event_id;
 pub mod fallback;
+pub mod family;
 mod fields;
 pub mod files;
 pub mod hints;

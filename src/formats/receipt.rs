@@ -81,15 +81,27 @@ pub(crate) fn removed_from(metadata: &str) -> Cow<'_, str> {
 }
 
 /// A stored message for another conversation, whose requests differ from those that have led to it. If it
-/// has signed reasoning, it gets a receipt that matches none of them.
+/// has signed reasoning or the ID of one of OpenAI's items, it gets a receipt that matches none of them.
 pub fn without_request(body: &str) -> Cow<'_, str> {
     let is_signed = |part: &&str| inspect_part(part).is_ok_and(|facts| facts.kind.is_signed());
-    let Some(stored) = Stored::read(body).filter(|stored| stored.parts.iter().any(is_signed)) else {
+    let is_item = |stored: &Stored<'_>| {
+        let has_own_id = stored.extra_field("id").is_some_and(|id| id.starts_with("\"msg_"));
+        has_own_id && stored.role == "assistant"
+            || stored.parts.iter().any(|part| part.contains("\"itemId\""))
+    };
+    let Some(stored) =
+        Stored::read(body).filter(|stored| stored.parts.iter().any(is_signed) || is_item(stored))
+    else {
         return body.into();
     };
     let metadata = with_field(stored.metadata, &["window", "receipt"], Some(r#""foreign""#));
     let message = with_field(body, &["metadata"], Some(&metadata));
     message[1..message.len() - 1].to_owned().into()
+}
+
+/// Whether a stored message has the receipt of [`without_request`]. A view may have filtered it.
+pub(crate) fn is_foreign(body: &[u8]) -> bool {
+    memchr::memmem::find(body, br#""receipt":"foreign""#).is_some()
 }
 
 /// The receipt as a JSON string, if that is what this chunk of a reply has.

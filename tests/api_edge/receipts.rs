@@ -163,8 +163,55 @@ async fn a_reported_overflow_makes_the_next_request_fit_under_any_policy() {
         let report = json!({"receipt": receipt, "error": format!("prompt is too long: {size} tokens > 16000 maximum")});
         let recorded = client.send(Method::POST, &path, report.clone()).await.expect(200).json;
         assert_eq!(client.send(Method::POST, &path, report).await.expect(200).json, recorded, "a retry");
-        assert_eq!(recorded["context_tokens"], 16_000);
+        assert_eq!((&recorded["context_tokens"], &recorded["over_budget"]), (&json!(16_000), &Value::Null));
         let used = fit(&client, &id, &call).await["used_tokens"].as_u64().unwrap();
         assert!((1_500..=7_000).contains(&used), "{policy}: {used}");
     }
+}
+
+#[tokio::test]
+async fn an_alias_gets_the_rules_of_its_family_or_of_the_model_that_has_replied() {
+    let client = Client::shared(CONVERSATIONS);
+    let id = begun(&client, vec![user("Hello")]).await;
+    let unknown = fit(&client, &id, &json!({"model": "smart"})).await;
+    assert_eq!((&unknown["roles"], &unknown["binds_reasoning"]), (&json!("joined"), &Value::Null));
+    assert_eq!(
+        fit(&client, &id, &json!({"model": "smart", "family": "claude"})).await["binds_reasoning"],
+        true
+    );
+    let path = format!("{id}/window?model=smart&family=");
+    assert_eq!(client.get(&format!("{path}gemma")).await.expect(200).json["roles"], "alternating");
+    client.get(&format!("{path}smart")).await.fails(400, "invalid_request");
+
+    let mut reply = thinking("FIRST", &unknown);
+    reply["metadata"]["response"] = json!({"model_name": CLAUDE});
+    client.post(&id, json!({"events": [reply, user("And?")]})).await.expect(201);
+    let known = fit(&client, &id, &json!({"model": "smart"})).await;
+    assert_eq!((&known["roles"], &known["binds_reasoning"]), (&Value::Null, &json!(true)));
+    assert!(has(&known, "FIRST"));
+}
+
+#[tokio::test]
+async fn the_model_reads_an_edited_reply_and_not_openais_copy() {
+    let client = Client::shared(CONVERSATIONS);
+    let reply = |text: &str| {
+        let part = json!({"type": "text", "text": text, "providerMetadata": {"openai": {"itemId": "msg_1"}}});
+        json!({"id": "a1", "role": "assistant", "parts": [part]})
+    };
+    let id = begun(&client, vec![user("When?"), reply("At nine."), user("Sure?")]).await;
+    let path = format!("{id}/window?format=ai-sdk");
+    assert!(has(&client.get(&path).await.expect(200).json, "msg_1"));
+    client.send(Method::PUT, &format!("{id}/events/2"), json!({"event": reply("At ten.")})).await;
+    let window = client.get(&path).await.expect(200).json;
+    assert!(has(&window, "At ten.") && !has(&window, "msg_1"), "{window}");
+}
+
+#[tokio::test]
+async fn an_overflow_report_names_the_message_that_cannot_be_made_smaller() {
+    let client = Client::shared(CONVERSATIONS);
+    let pinned = json!({"role": "user", "content": "Rules", "token_count": 5_000, "metadata": {"window": {"pinned": true}}});
+    let id = begun(&client, vec![pinned]).await;
+    let report = json!({"receipt": fit(&client, &id, &json!({"context_tokens": 16_000})).await["receipt"]});
+    let recorded = client.send(Method::POST, &format!("{id}/overflow"), report).await.expect(200).json;
+    assert_eq!(recorded["over_budget"], json!({"seq": 1, "token_count": 5_000}));
 }

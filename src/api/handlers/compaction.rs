@@ -18,7 +18,7 @@ use crate::api::wire::shape::must_be;
 use crate::conversation::{CompactionQuery, ConversationId, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS};
 use crate::formats::Format;
 use crate::formats::converted::ConvertedTools;
-use crate::formats::request::reasoning_rule;
+use crate::formats::family::Model;
 use crate::shards::{CompactionRead, CompactionStep, ReadOptions};
 use crate::tokens::EstimatorSpec;
 
@@ -62,7 +62,7 @@ pub(crate) async fn plan_to_fit(
     .await?;
     request.query.budget_tokens = Some(whole.budget_tokens);
     request.query.reserved_tokens = Some(whole.reserved_tokens);
-    request.query.reasoning = model.as_deref().and_then(reasoning_rule);
+    request.query.reasoning = Model::of(model.as_deref(), whole.family).binding;
     respond(&scope, &id, request, model).await
 }
 

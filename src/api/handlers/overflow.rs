@@ -14,8 +14,9 @@ use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::request::OverflowReport;
 use crate::api::wire::response;
-use crate::conversation::{Action, ConversationId, Outcome, Written};
+use crate::conversation::{Action, ConversationId, Outcome, OverBudget, WindowQuery, Written};
 use crate::formats::overflow::Overflow;
+use crate::formats::receipt::RequestReceipt;
 
 #[derive(Serialize, ToSchema)]
 pub(super) struct OverflowRecorded {
@@ -28,13 +29,16 @@ pub(super) struct OverflowRecorded {
     /// The tokens that the request asked for as output, if the provider has named them.
     #[serde(skip_serializing_if = "Option::is_none")]
     output_tokens: Option<u64>,
+    /// A message that every request needs and that cannot be shortened, if no request can be smaller than the
+    /// rejected one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    over_budget: Option<RequiredMessage>,
 }
 
-impl OverflowRecorded {
-    /// Adds the provider's figures.
-    pub(super) fn with(self, Overflow { context_tokens, output_tokens, .. }: Overflow) -> OverflowRecorded {
-        OverflowRecorded { context_tokens, output_tokens, ..self }
-    }
+#[derive(Serialize, ToSchema)]
+struct RequiredMessage {
+    seq: u64,
+    token_count: u32,
 }
 
 pub(crate) async fn report(
@@ -48,7 +52,30 @@ pub(crate) async fn report(
     let overflow = overflow.ok_or(ApiError::NotAnOverflow)?;
     let max_tokens = overflow.max_tokens(receipt, added_tokens.into());
     let recorded = record(&scope, &id, conditions, if_version, max_tokens).await?;
-    Ok(response::json(StatusCode::OK, &recorded.with(overflow)))
+    Ok(response::json(StatusCode::OK, &recorded.explained(&scope, &id, overflow, receipt).await))
+}
+
+impl OverflowRecorded {
+    /// Adds the provider's figures, and what keeps the `rejected` request from becoming smaller.
+    pub(super) async fn explained(
+        self,
+        scope: &Scope,
+        id: &ConversationId,
+        Overflow { context_tokens, output_tokens, .. }: Overflow,
+        rejected: RequestReceipt,
+    ) -> OverflowRecorded {
+        let smaller = WindowQuery {
+            budget_tokens: Some(u64::from(rejected.window.tokens).saturating_sub(1)),
+            reserved_tokens: rejected.reserved.map(|reserved| reserved.preamble),
+            ..WindowQuery::default()
+        };
+        // The report is recorded, so it succeeds even if this read fails.
+        let window = scope.app.shards.window_since(id, smaller, self.version).await.ok().flatten();
+        let over_budget = window.and_then(|window| window.over_budget);
+        let over_budget =
+            over_budget.map(|OverBudget { seq, token_count, .. }| RequiredMessage { seq, token_count });
+        OverflowRecorded { context_tokens, output_tokens, over_budget, ..self }
+    }
 }
 
 /// Limits the next request to `max_tokens`.
@@ -60,9 +87,13 @@ pub(super) async fn record(
     max_tokens: u64,
 ) -> Result<OverflowRecorded, ApiError> {
     match conditions.propose(scope, id, if_version, Action::Overflow { max_tokens }).await? {
-        Outcome::Written(Written { version, .. }) => {
-            Ok(OverflowRecorded { version, max_tokens, context_tokens: None, output_tokens: None })
-        }
+        Outcome::Written(Written { version, .. }) => Ok(OverflowRecorded {
+            version,
+            max_tokens,
+            context_tokens: None,
+            output_tokens: None,
+            over_budget: None,
+        }),
         other => Err(ApiError::unexpected(other)),
     }
 }

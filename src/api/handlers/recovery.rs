@@ -70,7 +70,8 @@ async fn failed(
     let mut overflow = None;
     if let Rejection::Overflow(figures) = rejection {
         let max_tokens = figures.max_tokens(report.receipt, report.added_tokens.into());
-        overflow = Some(overflow::record(scope, id, conditions, None, max_tokens).await?.with(figures));
+        let recorded = overflow::record(scope, id, conditions, None, max_tokens).await?;
+        overflow = Some(recorded.explained(scope, id, figures, report.receipt).await);
     }
     let is_allowed = report.may_fall_back || overflow.is_some();
     let retry = Retry::after(report.attempt, rejection).filter(|_| is_allowed).map(|retry| retry.to_string());

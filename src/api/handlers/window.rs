@@ -23,11 +23,9 @@ use crate::conversation::{ConversationId, Revision, WindowQuery};
 use crate::formats::Format;
 use crate::formats::converted::ConvertedTools;
 use crate::formats::fallback::Retry;
-use crate::formats::request::{CacheTtl, Target, reasoning_rule};
+use crate::formats::family::{Model, NAME_BYTES_MAX};
+use crate::formats::request::{CacheTtl, Target};
 use crate::shards::ReadOptions;
-
-/// A longer name is not that of a model, and is ignored like any other unknown one.
-const MODEL_BYTES_MAX: usize = 512;
 
 pub(crate) async fn read(
     State(scope): State<Scope>,
@@ -80,11 +78,14 @@ async fn respond(
                 Some(xxh3_64_with_seed(&posted.to_le_bytes(), window.query.preamble.unwrap_or(0)));
         }
         window.query.names_recall |= whole.has_recall_tool;
+        window.target = window.target.map(|target| Target { has_no_tools: whole.has_no_tools, ..target });
         window.whole = Some(whole);
         model = posted_model.or(model);
     }
-    let model = model.filter(|model| model.len() <= MODEL_BYTES_MAX);
-    window.query.reasoning = model.as_deref().and_then(reasoning_rule);
+    let model = model.filter(|model| model.len() <= NAME_BYTES_MAX);
+    window.model =
+        Model::of(model.as_deref(), window.whole.and_then(|whole| whole.family).or(request.family));
+    window.query.reasoning = window.model.binding;
     let is_current = window.query.at_version.is_none();
     let converted = request.converted.clone();
     let rendered =
@@ -129,7 +130,8 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
             Kind::Text,
             "`start`, or the last `next_delta`. Messages of that response then appear as `[from, count]`.",
         )
-        .query("model", Kind::Text, "Count the messages for this model, and apply its rule for reasoning.")
+        .query("model", Kind::Text, "Count the messages for this model, and apply the rules of its family.")
+        .query("family", Kind::Text, "The family of a `model` whose name does not show it.")
         .query(
             "preamble_id",
             Kind::Text,
@@ -159,6 +161,7 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
 pub(crate) struct WindowRequest {
     window: WindowParams,
     model: Option<String>,
+    family: Option<Model>,
     converted: ConvertedTools,
     delta: Option<Delta>,
     /// A guard, as for writes: the response is `409` unless this is the current version. A client that wants
@@ -182,7 +185,7 @@ impl FromQuery for WindowRequest {
         if cache_ttl.is_some() && format.is_none() {
             return Err(ApiError::InvalidRequest("cache_ttl requires a format".into()));
         }
-        let target = format.map(|format| Target { format, strict, names, cache_ttl });
+        let target = format.map(|format| Target { strict, names, cache_ttl, ..format.into() });
         let query = WindowQuery {
             budget_tokens: params.number("budget_tokens", 0..=u64::MAX)?,
             at_version: params.number("at_version", 0..=u64::MAX)?,
@@ -208,10 +211,16 @@ impl FromQuery for WindowRequest {
                 options: ReadOptions::from_query(params)?,
                 target,
                 whole: None,
+                model: Model::default(),
                 retry,
             },
             converted: params.converted()?,
             model: params.text("model")?.map(str::to_owned),
+            family: params
+                .text("family")?
+                .map(Model::of_family)
+                .transpose()
+                .map_err(ApiError::InvalidRequest)?,
             delta: params.text("delta")?.map(Delta::parse).transpose()?,
             if_version,
         })

@@ -432,6 +432,8 @@ pub(crate) struct MessageTail {
 pub(crate) struct ModelCall {
     /// Selects the estimator. An unknown name selects the node's.
     model: Option<String>,
+    /// The family of a `model` whose name does not show it, or the name of the model behind it.
+    family: Option<String>,
     /// The size of the model's context. The conversation's budget by default.
     #[schema(minimum = 1, maximum = 9_007_199_254_740_991_u64)]
     context_tokens: Option<u64>,
@@ -530,7 +532,7 @@ pub(crate) struct Window {
     binds_reasoning: Option<bool>,
     /// The step of the fallback that has changed this window: `strict`, `clean`, `files` or `text`.
     fallback: Option<String>,
-    /// Without `format`: how the caller must arrange the roles of the messages.
+    /// The order of roles that the model needs: `joined`, `one_system` or `alternating`. A `request` has it.
     roles: Option<String>,
     needs_compaction: bool,
     /// Whether `compaction` has a summary to write.

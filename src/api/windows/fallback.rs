@@ -6,11 +6,9 @@ use super::response::WindowResponse;
 use super::{Asked, WindowParams, read, shown, write};
 use crate::api::error::ApiError;
 use crate::conversation::ConversationId;
-use crate::formats::Format;
 use crate::formats::converted::ConvertedTools;
 use crate::formats::fallback::{Attempt, Fallback, ModelKey, Plain, Retry, Step};
 use crate::formats::json::get_field;
-use crate::formats::request::Target;
 use crate::shards::{Shards, Window, WindowMessage, WindowNote};
 
 /// The steps that the window's replies have recorded for the model that reads it.
@@ -93,9 +91,4 @@ pub(super) fn apply(window: &mut Window, fallback: &Fallback, converted: &Conver
         WindowMessage { body, token_count, ..stored[at].clone() }
     };
     window.messages = plain.into_iter().map(message).collect();
-}
-
-pub(super) fn target(target: Target, fallback: &Fallback) -> Target {
-    let strict = target.strict || fallback.step().is_some() && target.format == Format::OpenaiChat;
-    Target { strict, ..target }
 }

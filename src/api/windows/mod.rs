@@ -63,9 +63,8 @@ use super::wire::{self, response::RequestSizes};
 use crate::conversation::{ConversationId, OverBudget, WindowQuery};
 use crate::formats::converted::ConvertedTools;
 use crate::formats::fallback::{Fallback, Retry};
-use crate::formats::request::{
-    self, Boundary, Caching, Gap, Recipient, Request, RequestInput, Shown, Target,
-};
+use crate::formats::family::{Model, Roles};
+use crate::formats::request::{self, Boundary, Caching, Gap, Request, RequestInput, Shown, Target};
 use crate::shards::{Consistency, ReadOptions, SectionKey, Shards, Window, WindowRead};
 
 /// Which window is asked for, and in which form.
@@ -77,6 +76,7 @@ pub(crate) struct WindowParams {
     pub target: Option<Target>,
     /// If set, the `query` has its budget.
     pub whole: Option<WholeRequest>,
+    pub model: Model,
     /// If set, a provider has rejected the last request.
     pub retry: Option<Retry>,
 }
@@ -88,6 +88,7 @@ struct Asked {
     query: WindowQuery,
     whole: Option<WholeRequest>,
     model: Option<String>,
+    family: Model,
     converted: ConvertedTools,
 }
 
@@ -113,7 +114,7 @@ pub(crate) async fn render(
     let is_cached = query.at_version.is_none() && !query.explain;
     let budget = if whole.is_some() { Budget::OfWholeRequest } else { Budget::OfWindow(query.budget_tokens) };
     let key = is_cached.then(|| (id.clone(), budget, target));
-    let asked = Asked { query, whole, model, converted };
+    let asked = Asked { query, whole, model, family: params.model, converted };
     if let Some(retry) = retry {
         return Box::pin(fallback::retry(shards, id, params, &asked, version, retry)).await;
     }
@@ -155,7 +156,12 @@ async fn read(
     sections: Vec<SectionKey>,
     version: u64,
 ) -> Result<Window, ApiError> {
-    let read = WindowRead { query: params.query, sections, model: asked.model.clone() };
+    let read = WindowRead {
+        query: params.query,
+        sections,
+        model: asked.model.clone(),
+        is_alias: params.model.is_unknown(),
+    };
     let window = match params.options.consistency {
         // The leader has just confirmed `version`. A state with that version has every write that was
         // acknowledged before this request, whichever replica it is on, so one confirmation is enough.
@@ -175,7 +181,9 @@ fn write(
     has_sections: bool,
 ) -> Result<Option<WindowResponse>, ApiError> {
     let explain = params.query.explain;
-    let model = asked.model.as_deref();
+    let model = window.reply_model.as_deref().map_or(params.model, Model::named);
+    let roles = if fallback.step().is_some() { Roles::Alternating } else { model.roles() };
+    window.roles = roles;
     let format = params.target.map(|target| target.format);
     let sizes = params.whole.map(|whole| RequestSizes {
         budget_tokens: whole.budget_tokens,
@@ -188,7 +196,7 @@ fn write(
         let boundaries = if has_sections { &boundaries[..] } else { &[] };
         WindowResponse::assemble(&window, request, json, boundaries, gaps)
     };
-    let Some(target) = params.target.map(|target| fallback::target(target, fallback)) else {
+    let Some(target) = params.target.map(|target| Target { model, roles, ..target }) else {
         return Ok(assemble(None, wire::response::window(&window, sizes, fallback, explain), gaps));
     };
     if let Some(OverBudget { seq, token_count, budget_tokens }) = window.over_budget {
@@ -196,18 +204,16 @@ fn write(
     }
     let messages = shown(&window);
     let rebound = window.cut.map_or(u64::MAX, |cut| cut.rebound);
-    let input = RequestInput { messages: &messages, rebound, cut_to: window.cut_to };
+    let input =
+        RequestInput { messages: &messages, rebound, cut_to: window.cut_to, changed: &window.changed };
     let mut request = if gaps.is_empty() {
         request::request(input, target).map_err(unready)?
     } else {
         let Some(request) = request::request_with_gaps(input, &gaps, target) else { return Ok(None) };
         request
     };
-    request.caching = Caching {
-        is_policy: window.adds_breakpoints,
-        recipient: model.map(Recipient::named).unwrap_or_default(),
-        posted: params.whole.map(|whole| whole.posted),
-    };
+    request.caching =
+        Caching { is_policy: window.adds_breakpoints, posted: params.whole.map(|whole| whole.posted) };
     let written = wire::response::request(&window, sizes, fallback, &mut request, &gaps, explain);
     Ok(assemble(Some(&request), written, gaps))
 }

@@ -6,6 +6,8 @@ use crate::api::error::ApiError;
 use crate::api::transport::body::Received;
 use crate::api::wire::request::ModelCall;
 use crate::formats::Format;
+use crate::formats::family::Model;
+use crate::formats::json::items;
 use crate::formats::overflow::{default_output, margin};
 use crate::formats::request::Posted;
 use crate::shards::{Forecast, Window, WindowMessage};
@@ -18,6 +20,7 @@ const RECOUNTED_BYTES_MAX: usize = 64 << 10;
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) struct WholeRequest {
     pub estimator: Estimator,
+    pub family: Option<Model>,
     pub posted: Posted,
     /// Tokens of the instructions, tools and output schema.
     pub reserved_tokens: u64,
@@ -27,6 +30,8 @@ pub(crate) struct WholeRequest {
     /// See [`Preamble::digest`](crate::tokens::Preamble::digest).
     pub preamble: Option<u64>,
     pub has_recall_tool: bool,
+    /// Whether its `tools` are an empty list. A caller that posts none may still have some.
+    pub has_no_tools: bool,
 }
 
 impl WholeRequest {
@@ -61,12 +66,17 @@ impl WholeRequest {
             let budget_tokens = budget_tokens.min(asked.unwrap_or(u64::MAX));
             let whole = WholeRequest {
                 estimator,
+                family: call.family,
                 posted,
                 reserved_tokens,
                 budget_tokens,
                 output_tokens: output,
                 preamble: call.preamble.digest(),
                 has_recall_tool: call.preamble.has_recall_tool(),
+                has_no_tools: call
+                    .preamble
+                    .tools
+                    .is_some_and(|tools| tools.starts_with('[') && items(tools).next().is_none()),
             };
             Ok((whole, call.model))
         };

@@ -181,6 +181,9 @@ impl Json {
         if window.binds_reasoning {
             self.raw(r#","binds_reasoning":true"#);
         }
+        if let Some(roles) = window.roles.name() {
+            self.raw(r#","roles":"#).string(roles);
+        }
         self.raw(r#","needs_compaction":"#).bool(window.needs_compaction);
         self.raw(r#","compaction_due":"#).bool(window.compaction_due);
     }
@@ -403,9 +406,6 @@ pub(crate) fn window(
         json.message(message);
     });
     json.sizes(window, sizes, fallback);
-    if fallback.step().is_some() {
-        json.raw(r#","roles":"alternating""#);
-    }
     json.raw(r#","segments":"#).list(&window.segments, |json, segment| {
         let (kind, from, to) = match segment {
             Segment::Summary { from_seq, to_seq } => ("summary", *from_seq, *to_seq),

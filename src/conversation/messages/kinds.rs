@@ -60,6 +60,16 @@ pub(crate) fn has_free_arguments(kind: &str) -> bool {
         || matches!(kind, "apply_patch_call" | "shell_call" | "local_shell_call")
         || of_providers.contains(&kind)
         || is_of_interface(kind)
+        || is_async(kind)
+}
+
+/// Kinds of OpenAI's calls with `"async": true`.
+pub(crate) const ASYNC_FUNCTION_CALL: &str = "function_call-async";
+pub(crate) const ASYNC_CUSTOM_CALL: &str = "custom_tool_call-async";
+
+/// Whether the conversation may go on while this call waits for its result.
+pub(crate) fn is_async(kind: &str) -> bool {
+    matches!(kind, ASYNC_FUNCTION_CALL | ASYNC_CUSTOM_CALL)
 }
 
 pub(crate) fn is_text(kind: &str) -> bool {

@@ -480,3 +480,90 @@ fn pinned_messages_outlast_cuts_summaries_and_trims_until_they_are_rewound_or_re
         assert_eq!(of_pinned(&chat), [], "{policy}");
     }
 }
+
+#[test]
+fn a_task_that_overflows_is_shortened_and_stays_so() {
+    let mut agent = Agent { has_receipts: true, ..Agent::new(0, |billed_input, _| billed_input) };
+    agent.add(said(5_000), 0);
+    agent.chat.apply(Action::Overflow { max_tokens: RESERVED + 3_100 });
+    let retried = request(&agent.chat);
+    assert_eq!((retried.messages[1].token_count, retried.learned.surplus), (1_500, 0));
+    agent.reply(text(10));
+    agent.work(3, 0, &mut Rng::new(11));
+    assert_eq!(agent.cuts(), 0);
+    summarise(&mut agent.chat, 3, 3);
+    assert_eq!(request(&agent.chat).messages[1].token_count, 1_500);
+}
+
+#[test]
+fn an_overflow_shortens_the_user_message_of_an_open_turn() {
+    let mut chat = begun(AUTO);
+    chat.apply(append(vec![said(10), text(10), said(5_000), call(1, 10), result(1, 10)]));
+    chat.apply(Action::Overflow { max_tokens: RESERVED + 3_000 });
+    let plan = request(&chat);
+    assert!(plan.used_tokens <= 3_000 && seqs(&plan).ends_with(&[4, 5, 6]), "{plan:#?}");
+}
+
+fn summarise(chat: &mut Harness, from: u64, to: u64) {
+    let range = CompactRange { from: Some(from), to: Some(to) };
+    let replacement = vec![spoken(RoleKind::System, "text", ToolRef::None, 100)];
+    chat.apply(Action::summarise(range, replacement, None, None));
+}
+
+#[test]
+fn the_newest_user_message_stays_after_a_summary_of_its_rounds() {
+    for policy in [AUTO, "{}", r#"{"config":{"cut_to":0.5}}"#] {
+        let mut chat = begun(policy);
+        chat.apply(append(vec![said(10), text(10), said(50), call(0, 10), result(0, 10)]));
+        for id in 1..80 {
+            chat.apply(append(vec![call(id, 10), result(id, 900)]));
+            if id == 1 {
+                summarise(&mut chat, 5, 6);
+            }
+            assert!(seqs(&request(&chat)).contains(&4), "{policy}, round {id}");
+        }
+    }
+}
+
+#[test]
+fn a_call_is_shortened_only_once_it_has_run() {
+    let mut chat = begun(AUTO);
+    chat.apply(append(vec![said(10), text(10), said(3_500), call(1, 5_000)]));
+    let shortened = |plan: &WindowPlan| plan.shortened.iter().map(|part| part.seq).collect::<Vec<_>>();
+    let plan = request(&chat);
+    assert_eq!((shortened(&plan), plan.over_budget), (vec![4], None));
+    chat.apply(append(vec![result(1, 10), call(2, 9_000)]));
+    assert_eq!(request(&chat).over_budget.map(|over| over.seq), Some(7));
+    chat.apply(append(vec![result(2, 10)]));
+    assert!(shortened(&request(&chat)).contains(&7));
+}
+
+#[test]
+fn a_hosted_tool_search_does_not_split_its_round() {
+    let mut chat = begun(AUTO);
+    let search = spoken(RoleKind::Other, "tool_search_call", ToolRef::Call(None), 10);
+    let found = spoken(RoleKind::Other, "tool_search_output", ToolRef::Result(None), 10);
+    let round = [call(1, 10), search, found, call(2, 10), result(1, 100), result(2, 100)];
+    chat.apply(append([&[said(10)], &round[..], &[text(10), said(10)]].concat()));
+    for budget in 150..500 {
+        let plan =
+            chat.window(&WindowQuery { budget_tokens: Some(budget), ..WindowQuery::default() }).unwrap();
+        let own = plan.messages.iter().filter(|of| of.to_seq.is_none() && (3..=8).contains(&of.seq));
+        assert!(matches!(own.count(), 0 | 6), "{budget}: {plan:#?}");
+    }
+}
+
+#[test]
+fn the_result_of_an_asynchronous_call_is_whole_while_the_window_has_the_call() {
+    let mut chat = begun("{}");
+    let job = spoken(RoleKind::Other, "function_call-async", ToolRef::Call(Some(1)), 2_000);
+    chat.apply(append(vec![said(10), job, text(10), said(10), text(10), result(1, 10)]));
+    let edits = |budget| {
+        let plan =
+            chat.window(&WindowQuery { budget_tokens: Some(budget), ..WindowQuery::default() }).unwrap();
+        let tools = plan.messages.iter().filter(|message| matches!(message.seq, 3 | 7));
+        tools.map(|message| (message.seq, message.edit == Edit::Whole)).collect::<Vec<_>>()
+    };
+    assert_eq!(edits(8_000), [(3, true), (7, true)]);
+    assert_eq!(edits(2_150), [(7, false)]);
+}

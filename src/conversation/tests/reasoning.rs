@@ -214,3 +214,19 @@ fn an_older_model_keeps_the_reasoning_of_its_open_turn() {
         assert_eq!([ReasoningRule::NeededInOpenTurn, ReasoningRule::Bound].map(Some).map(kept), [2, 0]);
     }
 }
+
+#[test]
+fn a_summary_that_moves_to_the_front_invalidates_the_reasoning_before_it() {
+    for (role, is_kept) in [(RoleKind::System, false), (RoleKind::User, true)] {
+        let mut chat = Chat::new(POLICIES[0], 1, true);
+        chat.add(spoken(RoleKind::User, "text", ToolRef::None, 40));
+        chat.reply(text(10), |_| ());
+        chat.turn(|_| ());
+        chat.add(spoken(RoleKind::User, "text", ToolRef::None, 40));
+        let range = CompactRange { from: Some(5), to: Some(chat.real.current().last_seq() - 1) };
+        let replacement = vec![chat.unique(spoken(role, "text", ToolRef::None, 80))];
+        chat.real.apply(Action::summarise(range, replacement, None, None));
+        let greeting = chat.real.window(&chat.query).unwrap().messages.remove(2);
+        assert_eq!((greeting.seq, greeting.edit == Edit::Whole), (3, is_kept));
+    }
+}

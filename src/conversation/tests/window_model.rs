@@ -36,6 +36,9 @@ struct Said {
 struct Piece {
     said: Vec<Said>,
     is_user_message: bool,
+    /// It begins the log, or follows a summary.
+    follows_gap: bool,
+    /// It begins the log, or follows a summary that covers a user message.
     first: bool,
     /// The model has to continue it.
     open: bool,
@@ -54,6 +57,7 @@ struct Log<'m> {
     rewound: Vec<(u64, u64)>,
     /// Those ranges, and the ones that were summarised.
     replaced: Vec<std::ops::RangeInclusive<u64>>,
+    transcript: Vec<u64>,
     for_request: bool,
 }
 
@@ -74,6 +78,7 @@ impl Model {
             policy: &settings.policy,
             rewound: rewound.map(|(from, to, _)| (*from, *to)).collect(),
             replaced: summaries.iter().map(|(from, to, _)| *from..=*to).collect(),
+            transcript: self.transcript_at(version),
             for_request,
         };
         let covered = |seq: u64| summaries.iter().any(|(from, to, _)| (*from..=*to).contains(&seq));
@@ -229,11 +234,17 @@ impl Log<'_> {
                     || speaks(said) && (!speaks(&stretch[at - 1]) || said.plain && stretch[at - 1].plain);
                 if begins {
                     let is_user_message = begins_turn[at];
-                    let first = at == 0;
+                    let follows_gap = at == 0;
+                    let before = pieces.last().and_then(|piece| piece.said.last()).map(|said| said.seq);
+                    let is_users = |seq: u64| {
+                        covered(seq) && self.transcript.contains(&seq) && self.who(seq) == Some(Who::User)
+                    };
+                    let first = before.is_none_or(|before| (before..said.seq).any(is_users));
                     let said = Vec::new();
                     pieces.push(Piece {
                         said,
                         is_user_message,
+                        follows_gap,
                         first,
                         open: false,
                         signed: false,
@@ -248,7 +259,7 @@ impl Log<'_> {
 
     fn edit(&self, pieces: &mut [Piece], ends_covered: bool) {
         let count = pieces.len();
-        let firsts: Vec<bool> = pieces.iter().map(|piece| piece.first).chain([ends_covered]).collect();
+        let firsts: Vec<bool> = pieces.iter().map(|piece| piece.follows_gap).chain([ends_covered]).collect();
         for (n, piece) in pieces.iter_mut().enumerate() {
             let cut_off = firsts[n + 1];
             let newest = n + 1 == count;
@@ -363,7 +374,8 @@ impl Log<'_> {
             parts.any(|(part, edit)| *edit != PartEdit::Drop && is_signed(&part.kind))
         });
         for said in &mut piece.said {
-            for (part, edit) in self.parts(said.seq).iter().zip(&said.edits) {
+            for (n, (part, edit)) in self.parts(said.seq).iter().zip(&said.edits).enumerate() {
+                let may_run = newest && !here.iter().any(|at| self.links.get(at) == Some(&(said.seq, n)));
                 if !matches!(edit, PartEdit::Keep | PartEdit::Text) {
                     said.tokens = said.tokens.saturating_sub(part.tokens.into());
                 }
@@ -371,7 +383,10 @@ impl Log<'_> {
                 if is_result && matches!(edit, PartEdit::Keep | PartEdit::Text) && !is_silent(&part.kind) {
                     said.results.push(part.tokens.into());
                 }
-                if matches!(part.tool, ToolRef::Call(_)) && *edit == PartEdit::Keep && !is_silent(&part.kind)
+                if matches!(part.tool, ToolRef::Call(_))
+                    && !may_run
+                    && *edit == PartEdit::Keep
+                    && !is_silent(&part.kind)
                 {
                     said.arguments.push(part.tokens.into());
                 }

@@ -20,12 +20,14 @@
 //! as it can be. So a wrong billed input cannot block a conversation.
 //!
 //! **Overflows.** A report that the provider rejected a request raises the base by all of the budget that
-//! exceeds the reported limit. So it causes a cut, and the next billed input corrects it.
+//! exceeds the reported limit. So it causes a cut, and the next billed input corrects it. The user message of
+//! the rejected turn is shortened too, if it is what cannot fit.
 //!
 //! **Forced cuts.** After a fixed number of messages, a log that exceeds the budget is cut
 //! whether or not its window is full. The replay begins at the last such cut, so its cost does not depend on
 //! the log's length.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
@@ -121,6 +123,8 @@ struct Window {
     with_surplus: Vec<usize>,
     base: u64,
     has_base: bool,
+    /// The base before an overflow raised it, until the next billed input. The rest was never billed.
+    billed_base: Option<u64>,
 }
 
 struct Replay<'r, 'a> {
@@ -128,7 +132,7 @@ struct Replay<'r, 'a> {
     editor: &'r Editor<'r>,
     bounds: &'r AutoBounds,
     shortener: Shortener,
-    smaller_rooms: Vec<(u64, u64)>,
+    smaller_rooms: BTreeMap<u64, u64>,
     /// Oldest first.
     steps: Vec<Step>,
     window: Window,
@@ -148,7 +152,7 @@ pub(super) fn cut(
         editor,
         bounds,
         shortener: Shortener::default(),
-        smaller_rooms: Vec::new(),
+        smaller_rooms: BTreeMap::new(),
         steps: Vec::new(),
         window: Window::default(),
         billed_inputs: BilledInputs::default(),
@@ -160,8 +164,7 @@ pub(super) fn cut(
     for at in 0..replay.steps.len() {
         replay.learn(at, at > start)?;
         if let Some((_, excess)) = rejected.filter(|(rejected, _)| *rejected == at) {
-            replay.window.base =
-                excess.min(replay.room_with_base().saturating_sub(1)).max(replay.base_in_budget());
+            replay.reject(at, excess)?;
         }
         replay.shorten(at)?;
         let tokens = replay.steps[at].tokens;
@@ -241,22 +244,43 @@ impl Replay<'_, '_> {
         Some((count.checked_sub(1)?, self.bounds.budget.saturating_sub(limit)))
     }
 
+    /// Makes room for the `excess` of a request that overflowed, whose newest step is at this position.
+    fn reject(&mut self, at: usize, excess: u64) -> Result<(), HistoryError> {
+        self.window.billed_base = Some(self.window.base);
+        self.window.base = excess.min(self.room_with_base().saturating_sub(1)).max(self.base_in_budget());
+        if let Some(user_message) = self.steps[at].user_message {
+            let room = self.bounds.round_room.minus(self.bounds.summaries + self.base_in_budget());
+            let room = room.minus(self.steps[at].tokens.min(room.tokens / 2));
+            let saved = self.shorten_to(user_message, room)?;
+            self.window.tokens = self.window.tokens.saturating_sub(saved);
+        }
+        Ok(())
+    }
+
     /// Shortens an arriving step that no cut could make room for.
     fn shorten(&mut self, at: usize) -> Result<(), HistoryError> {
         let staying = self.bounds.summaries + self.base_in_budget() + self.user_tokens(at);
-        let mut room = self.bounds.round_room.minus(staying);
+        self.shorten_to(at, self.bounds.round_room.minus(staying)).map(drop)
+    }
+
+    /// Shortens a step if it exceeds `room`. Returns the tokens that this saves.
+    #[inline]
+    fn shorten_to(&mut self, at: usize, mut room: Room) -> Result<u64, HistoryError> {
         if room.tokens == u64::MAX {
-            return Ok(());
+            return Ok(0);
         }
         room.tokens = self.billed_inputs.rate.fitting(room.tokens);
         let step = &mut self.steps[at];
-        if room.is_exceeded_by(&step.round)
-            && self.shortener.shorten(self.turns, self.editor, &mut step.round, room)?.is_some()
+        let before = step.round.size.tokens;
+        if !room.is_exceeded_by(&step.round)
+            || self.shortener.shorten(self.turns, self.editor, &mut step.round, room)?.is_none()
         {
-            step.tokens = step.round.size.tokens;
-            self.smaller_rooms.push((self.turns.lines[step.round.lines.end - 1].seq, room.tokens));
+            return Ok(0);
         }
-        Ok(())
+        let saved = before - step.round.size.tokens;
+        step.tokens = step.tokens.saturating_sub(saved);
+        self.smaller_rooms.insert(self.turns.lines[step.round.lines.end - 1].seq, room.tokens);
+        Ok(saved)
     }
 
     /// Tokens of the user message that stays with the step at this position.
@@ -328,6 +352,7 @@ impl Replay<'_, '_> {
             let most =
                 billed_input.surplus().unwrap_or(tokens.saturating_sub(bounds.pinned + bounds.summaries));
             self.window.base = self.window.base.min(most);
+            self.window.billed_base = None;
         }
         if let Some((sent, surplus)) =
             billed_input.receipt.zip(self.billed_inputs.confirmed_surplus(billed_input))
@@ -490,7 +515,8 @@ impl Replay<'_, '_> {
     }
 
     fn finish(self) -> AutoCut {
-        let Window { first, first_whole, cut_by, base, surplus, .. } = self.window;
+        let Window { first, first_whole, cut_by, base, billed_base, surplus, .. } = self.window;
+        let billed_base = billed_base.unwrap_or(base);
         let seq_of = |at: usize| self.first_seq(&self.steps[at].round.lines);
         let cut = cut_by.map_or(StableCut::default(), |newest| StableCut {
             seq: seq_of(first),
@@ -502,9 +528,9 @@ impl Replay<'_, '_> {
         AutoCut {
             cut,
             cleared_before: cut_by.map_or(0, |_| seq_of(first_whole)),
-            learned: Learned { surplus: base + surplus, billed_seq: self.billed_inputs.matching_seq },
+            learned: Learned { surplus: billed_base + surplus, billed_seq: self.billed_inputs.matching_seq },
             in_budget: self.base_in_budget() + surplus,
-            smaller_rooms: self.smaller_rooms,
+            smaller_rooms: self.smaller_rooms.into_iter().collect(),
         }
     }
 }

@@ -4,6 +4,7 @@
 //!   it stays, and the request says that it was interrupted.
 //! - A result whose call is in an older round, or was rewound, becomes text. So it can be shown without
 //!   its call. If the call was redacted, its results are left out.
+//! - An asynchronous call is never interrupted. Its result stays as it is while the window has the call.
 //! - The provider's own tools may return their results rounds later. For a request such a result stays as it
 //!   is, and the request leaves it out if the window lacks its call.
 //! - Reasoning is left out together with the call or reply after it. A message is left out if nothing
@@ -14,10 +15,11 @@ use std::collections::BTreeMap;
 
 use super::regular::is_regular;
 use super::rules::Rules;
+use super::selection::Selection;
 use super::turns::{Line, Round, Turns};
 use super::{CallPosition, ChangedBy, Edit, PartEdit, Reason, WindowQuery};
 use crate::messages::kinds::{
-    is_reasoning, is_served_result, is_signed, is_silent, is_whole_exchange, needs_result,
+    is_async, is_reasoning, is_served_result, is_signed, is_silent, is_whole_exchange, needs_result,
 };
 use crate::messages::message::{CallRef, MessageMeta, StoredPart, ToolLink};
 use crate::messages::side::{Side, user_speaks};
@@ -83,6 +85,8 @@ pub(super) struct Editor<'a> {
     pub(super) interrupted: Vec<(usize, u32)>,
     /// Positions of the rounds in which a result came after the user spoke, and the seq of the newest result.
     pub(super) resumed: Vec<(usize, u64)>,
+    /// Positions of the lines that are the result of an asynchronous call in an older round, and that call.
+    late_results: Vec<(usize, CallPosition)>,
 }
 
 /// What is known about a round while its messages are edited, from the newest to the oldest.
@@ -111,6 +115,7 @@ impl<'a> Editor<'a> {
             signed: Vec::new(),
             interrupted: Vec::new(),
             resumed: Vec::new(),
+            late_results: Vec::new(),
         }
     }
 
@@ -191,10 +196,19 @@ impl<'a> Editor<'a> {
                 made_up += self.edit_result(turns, at, part, index, &mut edited, known)?;
             }
         }
+        // Such a result is an item of its own.
+        if let ([PartEdit::Text], [call]) = (&edited.parts[..], &edited.calls[..])
+            && self.is_async_call(turns, *call)?
+        {
+            self.late_results.push((position, *call));
+            edited = Edited { parts: vec![PartEdit::Keep], ..Edited::default() };
+        }
         let mut for_interrupted = 0;
         for (index, part) in parts.iter().enumerate() {
-            if needs_result(part) && edited.parts[index] == PartEdit::Keep {
-                for_interrupted += self.edit_call((line.seq, index as u32), &mut edited, known);
+            let call = (line.seq, index as u32);
+            let may_wait = || is_async(part.kind.as_str()) && !known.resolved.contains_key(&call);
+            if needs_result(part) && edited.parts[index] == PartEdit::Keep && !may_wait() {
+                for_interrupted += self.edit_call(call, &mut edited, known);
             }
         }
         if for_interrupted > 0 {
@@ -275,6 +289,24 @@ impl<'a> Editor<'a> {
         let resolved = known.resolved.entry(call).or_insert(false);
         *resolved |= is_kept;
         Ok(0)
+    }
+
+    /// Whether this call is asynchronous, and a window may show it.
+    fn is_async_call(&self, turns: &mut Turns<'_>, call: CallPosition) -> Result<bool, HistoryError> {
+        let parts = turns.events.get(call.seq)?.parts.listed().unwrap_or_default();
+        let is_shown = |part: &StoredPart| self.rules.edit(part) == PartEdit::Keep;
+        Ok(parts.get(call.part as usize).is_some_and(|part| is_async(part.kind.as_str()) && is_shown(part)))
+    }
+
+    /// Turns the results of asynchronous calls into text, if the selection lacks their calls.
+    pub(super) fn detach_late_results(&mut self, turns: &mut Turns<'_>, selection: &Selection) {
+        for (position, call) in std::mem::take(&mut self.late_results) {
+            let of_call = turns.lines.binary_search_by(|line| call.seq.cmp(&line.seq));
+            if !of_call.is_ok_and(|at| selection.has(at)) {
+                let edited = Edited { parts: vec![PartEdit::Text], calls: vec![call], ..Edited::default() };
+                self.keep_edit(&mut turns.lines[position], edited);
+            }
+        }
     }
 
     /// Edits a call, unless its result is kept. Returns the tokens of the text that is made up for it.

@@ -56,6 +56,7 @@ pub(super) use self::selection::SKIPPED_MAX;
 use self::view::View;
 use super::messages::hints::Receipt;
 use super::messages::message::Location;
+use super::messages::side::Side;
 use super::record::history::Log;
 use super::record::runs::{History, HistoryError};
 use super::{Conversation, ConversationId};
@@ -124,6 +125,8 @@ pub struct WindowPlan {
     pub shortened: Vec<Shortened>,
     /// The old results that a cut has shortened to a few words, sorted by seq.
     pub cleared: Vec<Shortened>,
+    /// For requests: the seqs of the messages that were edited in place or lack parts, sorted.
+    pub changed: Vec<u64>,
     /// The seqs of the pinned messages, sorted.
     pub pinned: Vec<u64>,
     pub learned: Learned,
@@ -375,6 +378,31 @@ pub fn plan_served_window(
         .filter(|&(from_seq, to_seq)| !plan.segments.contains(&Segment::Summary { from_seq, to_seq }));
     let status = SummaryStatus { is_due, left_out: left_out.collect() };
     Ok((plan, status))
+}
+
+/// The seqs and bodies of the assistant's newest messages as of a version, the newest first. Only the end of
+/// the log is searched.
+pub fn newest_replies(
+    conversation: &Conversation,
+    id: &ConversationId,
+    history: &dyn History,
+    at_version: Option<u64>,
+) -> Result<Vec<(u64, Location)>, PlanError> {
+    const SEARCHED_MAX: usize = 32;
+    let view = View::at(at_version, Log::new(conversation, id, history))?;
+    let mut events = view.log.events();
+    let live = |seq: u64| Some(view.live_at_or_below(seq)).filter(|seq| *seq > 0);
+    let mut replies = Vec::new();
+    for seq in std::iter::successors(live(view.last_seq), |seq| live(seq - 1)).take(SEARCHED_MAX) {
+        let meta = match events.get(seq) {
+            Err(HistoryError::NotCopied) => break,
+            meta => meta?,
+        };
+        if meta.side() == Some(Side::Assistant) {
+            replies.push((seq, meta.location));
+        }
+    }
+    Ok(replies)
 }
 
 /// The first message after everything that these segments leave out.

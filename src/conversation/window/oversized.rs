@@ -5,9 +5,12 @@
 //! first, and under the `auto` policy its texts. That size depends only on the round and on what must be
 //! shown with it, so later windows show the same text and prompt caches stay valid.
 //!
+//! A call of the newest round that has no result is never shortened. Frameworks run an approved call with the
+//! arguments that the window has.
+//!
 //! This only plans token counts. `formats::reduce` rewrites the bodies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::edits::Editor;
 use super::turns::{Round, Turns};
@@ -84,6 +87,8 @@ impl Room {
     ) -> Result<(Vec<LongPart>, Vec<LongPart>), HistoryError> {
         let mut results = Vec::new();
         let mut others = Vec::new();
+        let is_newest = round.lines.start == 0;
+        let resolved = if is_newest { resolved_calls(turns, round)? } else { BTreeSet::new() };
         for position in round.lines.clone() {
             let line = turns.lines[position];
             if turns.discounts.pinned.contains(line.seq) {
@@ -106,11 +111,12 @@ impl Room {
                     is_read: index < last_step,
                 };
                 let kind = part.kind.as_str();
+                let may_run = is_newest && !resolved.contains(&(line.seq, index as u32));
                 if !is_shown(line.edit, index) || turns.discounts.saved(line.seq, part) > 0 {
                     continue;
                 } else if is_result(part) {
                     results.push(long);
-                } else if needs_result(part) && has_free_arguments(kind)
+                } else if needs_result(part) && has_free_arguments(kind) && !may_run
                     || self.shortens_texts && is_text(kind)
                 {
                     others.push(long);
@@ -119,6 +125,20 @@ impl Room {
         }
         Ok((results, others))
     }
+}
+
+/// The calls that have a result in this round, by the seq of their message and their position in it.
+fn resolved_calls(turns: &mut Turns<'_>, round: &Round) -> Result<BTreeSet<(u64, u32)>, HistoryError> {
+    let mut resolved = BTreeSet::new();
+    for position in round.lines.clone() {
+        let seq = turns.lines[position].seq;
+        for part in turns.events.get(seq)?.parts.listed().unwrap_or_default() {
+            if let ToolLink::Result(Some(call)) = part.tool {
+                resolved.insert((seq.saturating_sub(call.back.into()), call.part));
+            }
+        }
+    }
+    Ok(resolved)
 }
 
 /// A part that may be shortened.

@@ -24,12 +24,35 @@ const OPENING_MESSAGES_MAX: usize = 16;
 /// The task must leave this many tokens: enough for a shortened user message and round.
 const ROOM_AFTER_TASK_MIN: u64 = 256;
 
+/// No tokenizer makes a text this many times as long as its count. A task that is a smaller part of the
+/// budget cannot overflow by itself.
+const UNDERCOUNT_MAX: u64 = 4;
+
 /// How a log begins.
 #[derive(Default)]
 pub(super) struct Opening {
     /// The first user message, and those that directly follow it.
     task: Vec<u64>,
+    task_tokens: u64,
     pub(super) first_billed_input: Option<FirstBilledInput>,
+}
+
+impl Opening {
+    /// The limit of an overflow that the task has caused by itself. Unlike other limits, it outlasts
+    /// summaries, because the task does.
+    pub(super) fn limit(&self, view: &View<'_>, budget: u64) -> Result<Option<u64>, HistoryError> {
+        match self.task.last() {
+            Some(last) if self.task_tokens * UNDERCOUNT_MAX > budget => view.lowest_limit_before(last + 1),
+            _ => Ok(None),
+        }
+    }
+}
+
+/// The task, and the tokens that reported overflows leave for it and the other pinned messages.
+#[derive(Clone, Copy)]
+pub(super) struct Task<'a> {
+    pub(super) opening: &'a Opening,
+    pub(super) limit: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -88,6 +111,7 @@ impl<'a> TranscriptReader<'a> {
             is_task_complete |= has_user_spoken && meta.role == RoleKind::Other;
             if !is_task_complete && meta.side() == Some(Side::User) {
                 opening.task.push(seq);
+                opening.task_tokens += u64::from(meta.token_count);
             }
             if let (None, Some(billed)) =
                 (opening.first_billed_input, meta.hints.billed_for_messages(reserved))
@@ -184,7 +208,7 @@ impl Pinned {
     pub(super) fn of(
         transcript: &mut TranscriptReader<'_>,
         seqs: &[u64],
-        task: Option<&Opening>,
+        task: Option<Task<'_>>,
         room: u64,
         budget_tokens: u64,
     ) -> Result<Pinned, HistoryError> {
@@ -203,20 +227,24 @@ impl Pinned {
         }
         let mut shortened = Vec::new();
         let mut shortened_by = ChangedBy::Nothing;
-        for seq in
-            task.iter().flat_map(|opening| &opening.task).filter(|seq| seqs.binary_search(seq).is_err())
-        {
+        let limit = task.map_or(u64::MAX, |task| task.limit);
+        let of_task = task.map_or(&[][..], |task| &task.opening.task);
+        for seq in of_task.iter().filter(|seq| seqs.binary_search(seq).is_err()) {
             let Some((mut message, stored)) = transcript.alone(*seq)? else { continue };
-            let left = room - tokens;
+            // However low a limit is, it does not unpin the task.
+            let left = limit.saturating_sub(tokens).max(2 * ROOM_AFTER_TASK_MIN).min(room - tokens);
+            let is_limited = left < room - tokens;
             if u64::from(message.token_count) + ROOM_AFTER_TASK_MIN > left {
                 let next_seq = transcript.rewound.at_or_after(seq + 1);
                 // The model has yet to read it, so the selection takes it whole if it can.
-                if next_seq > transcript.last_seq || left / 2 < ROOM_AFTER_TASK_MIN {
+                if next_seq > transcript.last_seq && !is_limited || left / 2 < ROOM_AFTER_TASK_MIN {
                     continue;
                 }
                 let Some(text) = transcript.shorten(&mut message, left / 2)? else { continue };
                 shortened.push(text);
-                shortened_by = ChangedBy::Message(next_seq);
+                if !is_limited {
+                    shortened_by = ChangedBy::Message(next_seq);
+                }
             }
             tokens += u64::from(message.token_count);
             found.push((message, stored));

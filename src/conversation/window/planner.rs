@@ -24,7 +24,7 @@ use super::auto::{self, AutoBounds, AutoCut, Learned};
 use super::discounts::Discounts;
 use super::edits::Editor;
 use super::oversized::{Room, Shortener};
-use super::pinned::{Opening, Pinned, TranscriptReader};
+use super::pinned::{Opening, Pinned, Task, TranscriptReader};
 use super::prefix::{Digest, marker_tokens, markers_max};
 use super::reasoning::Changes;
 use super::rules::Rules;
@@ -61,6 +61,9 @@ pub(super) struct Planner<'p> {
     system: Option<PlannedMessage>,
     pinned: Pinned,
     opening: Opening,
+    /// For the replay: the newest message when the beginning last changed, and an overflow since then.
+    changed_after: u64,
+    overflow: Option<Overflow>,
 }
 
 /// A planned window before it is put together.
@@ -114,6 +117,8 @@ impl<'p> Planner<'p> {
             system,
             pinned,
             opening,
+            changed_after: 0,
+            overflow: None,
         };
         let has_pinned = view.log.conversation.has_pinned() && policy.pairing();
         if has_pinned || is_replayed {
@@ -122,12 +127,25 @@ impl<'p> Planner<'p> {
                 if has_pinned { transcript.pinned(planner.first_seq(), messages_max)? } else { Vec::new() };
             if is_replayed {
                 planner.opening = transcript.opening(query.reserved_tokens.unwrap_or(0))?;
+                planner.changed_after = view.last_change()?.last_seq;
+                planner.overflow = planner.overflow_since(planner.changed_after)?;
             }
-            let task = behaviour.pins_task.then_some(&planner.opening);
+            let task = Task { opening: &planner.opening, limit: planner.task_limit()? };
+            let task = behaviour.pins_task.then_some(task);
             let room = caps.budget.saturating_sub(planner.pinned_tokens());
             planner.pinned = Pinned::of(&mut transcript, &seqs, task, room, caps.budget)?;
         }
         Ok(planner)
+    }
+
+    /// See [`Task::limit`].
+    fn task_limit(&self) -> Result<u64, HistoryError> {
+        let limits = [
+            self.overflow.map(|overflow| overflow.max_tokens),
+            self.opening.limit(self.view, self.caps.budget)?,
+        ];
+        let taken = self.query.reserved_tokens.unwrap_or(0) + self.pinned_tokens();
+        Ok(limits.into_iter().flatten().min().map_or(u64::MAX, |limit| limit.saturating_sub(taken)))
     }
 
     /// The window, and whether a summary is due if `tell_due` asks for that.
@@ -158,6 +176,12 @@ impl<'p> Planner<'p> {
             let by_turns = || self.plan_within(Caps { messages_max: u64::MAX, ..caps });
             (plan, tell_due && compaction::is_due(self, &by_turns()?)?)
         };
+        if query.for_request {
+            let relations = view.log.relations()?;
+            let own = plan.messages.iter().filter(|message| message.to_seq.is_none());
+            let changed = own.filter(|message| message.edit != Edit::Whole || relations.is_edit(message.seq));
+            plan.changed = changed.map(|message| message.seq).collect();
+        }
         // Until here, versions were those of the record.
         let conversation = view.log.conversation;
         plan.version = conversation.outer(plan.version);
@@ -208,6 +232,7 @@ impl<'p> Planner<'p> {
             selection: Selection::new(caps, summaries.len(), expected),
         }
         .select()?;
+        editor.detach_late_results(&mut turns, &selection);
         let shown = shortener.0.into_iter().rev().filter(|((position, _), _)| selection.has(*position));
         let mut shortened: Vec<Shortened> = shown.map(|(_, part)| part).collect();
         selection.forced |= !shortened.is_empty() || auto.cut.reason == Some(Reason::OverBudget);
@@ -319,7 +344,6 @@ impl<'p> Planner<'p> {
         let pinned = self.pinned_tokens();
         // A summary that cannot fit takes no room.
         let add = |sum: u64, tokens: u64| if pinned + sum + tokens < budget { sum + tokens } else { sum };
-        let changed = self.view.last_change()?;
         let bounds = AutoBounds {
             budget,
             pinned,
@@ -327,12 +351,12 @@ impl<'p> Planner<'p> {
             summaries: summaries.iter().rev().map(|summary| summary.tokens).fold(0, add),
             reserved: self.query.reserved_tokens.unwrap_or(0),
             markers: self.markers_max(summaries) as u64 * u64::from(marker_tokens(self.query.names_recall)),
-            overflow: self.overflow_since(changed.last_seq)?,
+            overflow: self.overflow,
             cut_to,
             reason: self.tokens_reason(),
             round_room,
             first_billed_input: self.opening.first_billed_input,
-            replaced_by: ChangedBy::Message(changed.last_seq).max(self.pinned.shortened_by),
+            replaced_by: ChangedBy::Message(self.changed_after).max(self.pinned.shortened_by),
         };
         Ok(auto::cut(&mut self.turns(0, 0), editor, &bounds)?)
     }

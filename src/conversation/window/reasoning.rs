@@ -8,6 +8,7 @@
 //! - A reply without one is assumed to have been written at the version of the message that it answers. It
 //!   is intact unless the window's beginning has changed since, or a later receipt shows a change.
 //!   Nor is it intact if an edit or a sync has moved it after other messages.
+//! - A reply is not intact if a later summary moves to the front of the request, and so comes before it.
 //! - A reply that was edited is never intact: its reasoning may be bound to its own earlier parts.
 //! - A reply of a release without receipts is not intact either if the window has anything that was different
 //!   then: a cut of `auto`, its summaries after instructions, or the recall tool.
@@ -27,13 +28,14 @@ use serde::{Deserialize, Serialize};
 use super::ChangedBy;
 use super::assemble::WindowParts;
 use super::prefix::{Before, Digest};
+use super::selection::Choice;
 use crate::messages::hints::Receipt;
 use crate::messages::side::Side;
 use crate::record::relations::Relations;
 use crate::record::runs::HistoryError;
 
 /// What the model that reads a window does with signed reasoning whose prefix has changed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum ReasoningRule {
     /// It rejects the request, and accepts one without that reasoning.
     Bound,
@@ -66,6 +68,7 @@ impl WindowParts<'_> {
     ) -> Result<(Digest, u64), HistoryError> {
         let mut replies = Vec::new();
         let digest = self.digest(preamble, |before| replies.push(before))?;
+        let moved_from = self.newest_moved_summary();
         let mut rebound = 0;
         let mut is_disproved = false;
         let mut has_run_begun = false;
@@ -83,6 +86,7 @@ impl WindowParts<'_> {
                     None => !is_disproved && !self.seems_changed(before.position, changes),
                 };
                 let is_intact = has_same_prefix
+                    && seq > moved_from
                     && ChangedBy::Message(seq) > changes.of_bodies
                     && !self.is_changed_within(before)?;
                 has_run_begun |= is_intact;
@@ -102,6 +106,13 @@ impl WindowParts<'_> {
             });
         }
         Ok((digest, rebound))
+    }
+
+    /// The first seq of the newest summary that the request has at its front. 0 if there is none.
+    fn newest_moved_summary(&self) -> u64 {
+        let mut summaries = self.summaries.iter().zip(&self.selection.summaries);
+        let moved = summaries.rfind(|(summary, choice)| summary.moves_to_front && **choice == Choice::In);
+        moved.map_or(0, |(summary, _)| summary.from_seq)
     }
 
     /// Whether something has changed since the message that the reply at this position answers.

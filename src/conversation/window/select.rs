@@ -183,6 +183,8 @@ impl Selector<'_, '_> {
         if self.room.minus(last.size.tokens).is_exceeded_by(user_message) {
             self.shorten(user_message, self.room.minus(last.size.tokens.min(self.room.tokens / 2)))?;
             self.shorten(last, self.room.minus(user_message.size.tokens))?;
+            // A call that has yet to run may need more than half of the room.
+            self.shorten(user_message, self.room.minus(last.size.tokens))?;
             self.selection.dropped_by = ChangedBy::Newest;
         }
         Ok(())

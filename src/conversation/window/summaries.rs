@@ -13,6 +13,8 @@ pub(super) struct PlannedSummary {
     pub(super) tokens: u64,
     /// Whether the summary begins the transcript and its first message is a system message.
     pub(super) leads: bool,
+    /// Whether requests have a part of it before all other messages, wherever its range is.
+    pub(super) moves_to_front: bool,
 }
 
 /// The summaries of this version by position, with those of their messages that `is_shown` admits, edited by
@@ -54,7 +56,15 @@ fn plan_summary(
         tokens: messages.iter().map(|message| u64::from(message.token_count)).sum(),
         messages,
         leads: summary.from_seq == view.first_seq() && begins_with_system,
+        moves_to_front: summary.replacement.iter().any(moves_to_front),
     })
+}
+
+/// Whether requests have this message of a summary before the conversation: a system message joins the system
+/// prompt, and Claude's compaction block must come first. `formats/request/` moves these, and no others.
+fn moves_to_front(meta: &MessageMeta) -> bool {
+    let parts = meta.parts.listed().unwrap_or_default();
+    meta.role == RoleKind::System || parts.iter().any(|part| part.kind.as_str() == "compaction")
 }
 
 /// All messages of a replacement. Links between them count positions from 1.

@@ -11,12 +11,14 @@
 //!
 //! - A *round* is what the assistant says and calls at one time, with everything that follows until it speaks
 //!   again. If several plain texts of the assistant follow each other, each is a round.
-//! - A *turn* is a user message and the rounds after it. A summary ends a turn.
+//! - A *turn* is a user message and the rounds after it. A summary ends a round. It ends a turn only if it
+//!   covers a user message, so a summary of some rounds is part of their turn.
 //! - An *interjection* is what the user says while a call waits for its result. It does not begin a turn, and
 //!   does not count as a user message here.
 //! - A message with nothing that a model is shown belongs to no round.
 //! - What was rewound is passed over, as if it had never been said.
 
+use std::cell::Cell;
 use std::ops::Range;
 
 use super::discounts::Discounts;
@@ -24,13 +26,14 @@ use super::regular::Regular;
 use super::rules::Rules;
 use super::selection::Size;
 use super::view::View;
+use crate::Transcript;
 use crate::messages::kinds::is_signed;
 use crate::messages::message::{Location, MessageMeta, ToolLink};
 use crate::messages::side::Side;
 use crate::messages::tool_use::ToolUse;
 use crate::record::history::Events;
 use crate::record::outline::{Outline, STRETCH_RUNS};
-use crate::record::runs::{EVENT_RUN, HistoryError};
+use crate::record::runs::{EVENT_RUN, HistoryError, Summary};
 
 /// Most messages that are read in one batch.
 pub(super) const BATCH: usize = 32;
@@ -88,6 +91,13 @@ impl Line {
     }
 }
 
+/// Whether a message is the output of a tool search that directly follows its call. OpenAI runs such a search
+/// within one response, which may have other calls before and after it.
+pub(super) fn is_hosted_search_output(meta: &MessageMeta) -> bool {
+    matches!(meta.tool_use(), ToolUse::Results { back: 1, .. })
+        && matches!(meta.parts.listed(), Some([part]) if part.kind.as_str() == "tool_search_output")
+}
+
 /// A user message, or a round.
 #[derive(Clone, Debug)]
 pub(super) struct Round {
@@ -98,8 +108,8 @@ pub(super) struct Round {
     /// Whether it is more than single texts.
     pub(super) is_listed: bool,
     pub(super) is_user_message: bool,
-    /// Whether it begins the log, or follows a summary. Without a user message, it begins a turn that has
-    /// none.
+    /// Whether it begins the log, or follows a summary that ends a turn. Without a user message, it begins a
+    /// turn that has none.
     pub(super) is_first: bool,
 }
 
@@ -116,6 +126,8 @@ pub(super) struct FirstRound {
     pub(super) size: Size,
     /// Whether it has signed reasoning.
     pub(super) is_signed: bool,
+    /// See [`Line::stretch`].
+    stretch: u32,
 }
 
 /// How far the log was read.
@@ -200,6 +212,7 @@ impl<'a> Turns<'a> {
         let mut end = start;
         let mut spoken = false;
         let mut newest_call = 0;
+        let mut oldest_call = u64::MAX;
         let mut size = Size::default();
         let mut is_listed = false;
         let is_first = loop {
@@ -208,23 +221,31 @@ impl<'a> Turns<'a> {
             let line = &self.lines[end - 1];
             size = size.plus(line.size());
             is_listed |= line.is_listed;
-            if is_last || self.lines[end].stretch != line.stretch {
+            if is_last {
                 break true;
+            }
+            if self.lines[end].stretch != line.stretch {
+                break is_user_message || self.does_turn_end_between(self.lines[end].seq, line.seq)?;
             }
             if is_user_message {
                 break false;
             }
             spoken |= line.side == Side::Assistant;
             if line.side == Side::Results {
-                newest_call = newest_call.max(match line.tool_use {
+                let call = match line.tool_use {
                     ToolUse::Results { back, .. } => line.seq.saturating_sub(back.into()),
                     _ => self.newest_call_of(line.seq)?,
-                });
+                };
+                newest_call = newest_call.max(call);
+                oldest_call = oldest_call.min(call);
             }
             let line = &self.lines[end - 1];
             let older = &self.lines[end];
             let ends = match older.side {
                 Side::Assistant => line.side == Side::Assistant && line.is_plain() && older.is_plain(),
+                Side::Results if spoken && oldest_call < older.seq => {
+                    !is_hosted_search_output(self.events.get(older.seq)?)
+                }
                 _ if spoken => true,
                 Side::User => !self.is_interjection(older.seq, newest_call)?,
                 Side::Results | Side::System => false,
@@ -268,24 +289,36 @@ impl<'a> Turns<'a> {
         Ok(passed)
     }
 
-    /// Finds the newest user message that was not returned yet, and skips the rounds after it. Does not look
-    /// beyond a summary. If there is no user message, nothing is skipped.
+    /// Finds the user message of the turn that is being read, and skips the rounds after it. If the turn has
+    /// none, nothing is skipped.
     pub(super) fn find_user_message(&mut self) -> Result<Option<Round>, HistoryError> {
         let before = self.position;
-        let Some(newest) = before.returned.checked_sub(1) else { return Ok(None) };
-        let stretch = self.lines[newest].stretch;
-        if self.without_user_message == Some(stretch) {
+        let lines = self.lines.len();
+        let Some(newest) = before.returned.checked_sub(1).map(|at| self.lines[at]) else { return Ok(None) };
+        if self.without_user_message == Some(newest.stretch) {
             return Ok(None);
         }
-        while let Some(line) =
-            self.lines.get(self.position.returned).copied().filter(|line| line.stretch == stretch)
+        if let Some(line) = self.skip_to_user_message()?
+            && (line.stretch == newest.stretch || !self.does_turn_end_between(line.seq, newest.seq)?)
         {
+            self.note_skipped(line.seq + 1, before.next_seq);
+            return self.found_user_message();
+        }
+        self.lines.truncate(lines);
+        self.position = before;
+        self.without_user_message = Some(newest.stretch);
+        Ok(None)
+    }
+
+    /// Passes everything up to the next older user message, and returns that.
+    fn skip_to_user_message(&mut self) -> Result<Option<Line>, HistoryError> {
+        while let Some(line) = self.lines.get(self.position.returned).copied() {
             self.position.returned += 1;
             if self.is_user_message(line)? {
-                return self.found_user_message();
+                return Ok(Some(line));
             }
         }
-        while self.position.stretch == stretch && self.position.next_seq >= self.first_seq.max(1) {
+        while self.position.next_seq >= self.first_seq.max(1) {
             if let Some(below) = self.jump(|outline| !outline.has_user_message())? {
                 self.position.next_seq = below;
                 self.skip_summary();
@@ -295,16 +328,45 @@ impl<'a> Turns<'a> {
             self.read(1)?;
             if let Some(line) = self.lines.get(lines).copied() {
                 if self.is_user_message(line)? {
-                    self.note_skipped(line.seq + 1, before.next_seq);
                     self.position.returned = self.lines.len();
-                    return self.found_user_message();
+                    return Ok(Some(line));
                 }
                 self.lines.truncate(lines);
             }
         }
-        self.position = before;
-        self.without_user_message = Some(stretch);
         Ok(None)
+    }
+
+    /// Whether a summary between these two messages ends a turn.
+    fn does_turn_end_between(&mut self, older: u64, newer: u64) -> Result<bool, HistoryError> {
+        let all = &self.view.summaries;
+        let first = all.partition_point(|summary| summary.from_seq < older);
+        for summary in all[first..].iter().take_while(|summary| summary.from_seq < newer) {
+            if !summary.is_rewound() && self.ends_turn(summary)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn ends_turn(&mut self, summary: &Summary) -> Result<bool, HistoryError> {
+        // A pinned user message stays without its turn. So the long runs of an agent need no search.
+        let before = self.view.live_at_or_below(summary.from_seq - 1);
+        if self.discounts.pinned.contains(before) && self.events.get(before)?.side() == Some(Side::User) {
+            return Ok(true);
+        }
+        let transcript = Transcript::at(self.view.log, self.view.version)?;
+        let has_user_message = Cell::new(false);
+        self.events.walk(
+            summary.from_seq..=summary.to_seq,
+            |outline| has_user_message.get() || !outline.has_user_message(),
+            |seq, meta| {
+                if meta.side() == Some(Side::User) && transcript.contains(seq) {
+                    has_user_message.set(true);
+                }
+            },
+        )?;
+        Ok(has_user_message.get())
     }
 
     /// Skips to the first round of the turn that is being read: `next_round` returns that one, and then the
@@ -318,14 +380,14 @@ impl<'a> Turns<'a> {
         self.lines.truncate(lines);
         self.skipped.truncate(skipped);
         self.position = before;
-        let FirstRound { last_seq, size, .. } = self.first_round_after(&user_message)?;
+        let FirstRound { last_seq, size, stretch, .. } = self.first_round_after(&user_message)?;
         if last_seq < before.next_seq {
             self.note_skipped(last_seq + 1, before.next_seq);
             self.position = ReadPosition {
                 returned: lines,
                 next_seq: last_seq,
                 live_since: self.view.live_since(last_seq),
-                stretch: user_message.stretch,
+                stretch,
                 read_tokens: user_message.read_tokens - u64::from(user_message.tokens) - size.tokens,
             };
         }
@@ -335,11 +397,16 @@ impl<'a> Turns<'a> {
     /// Finds the first round after a user message, with everything before the assistant's first words. Its
     /// lines need not have been read.
     pub(super) fn first_round_after(&mut self, user_message: &Line) -> Result<FirstRound, HistoryError> {
-        let mut first = FirstRound { last_seq: user_message.seq, size: Size::default(), is_signed: false };
         let mut seq = user_message.seq;
-        let mut size = first.size;
+        let mut size = Size::default();
+        let mut stretch = user_message.stretch;
+        let mut first = FirstRound { last_seq: seq, size, is_signed: false, stretch };
         let mut before = None;
-        while let Some(newer) = self.view.next_newer(seq) {
+        while let Some((newer, crossed_summary)) = self.view.next_live_after(seq) {
+            if crossed_summary && before.is_some() {
+                break;
+            }
+            stretch -= u32::from(crossed_summary);
             let meta = self.events.get(newer)?;
             size = size.plus(Size { tokens: self.discounts.tokens(newer, meta).into(), messages: 1 });
             seq = newer;
@@ -354,7 +421,7 @@ impl<'a> Turns<'a> {
             }
             let mut parts = meta.parts.listed().unwrap_or_default().iter();
             let is_signed = first.is_signed || parts.any(|part| is_signed(&part.kind));
-            first = FirstRound { last_seq: seq, size, is_signed };
+            first = FirstRound { last_seq: seq, size, is_signed, stretch };
         }
         Ok(first)
     }

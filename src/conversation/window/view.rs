@@ -137,6 +137,20 @@ impl<'a> View<'a> {
         Ok(None)
     }
 
+    /// The lowest limit of the overflows that were reported before the message at `before_seq`.
+    pub(super) fn lowest_limit_before(&self, before_seq: u64) -> Result<Option<u64>, HistoryError> {
+        let mut limits = Vec::new();
+        for change in self.log.changes(..=self.version)? {
+            let (after_seq, change) = change?;
+            if after_seq >= before_seq {
+                break;
+            } else if let ChangeKind::Overflow { max_tokens } = change.kind {
+                limits.push(max_tokens);
+            }
+        }
+        Ok(limits.into_iter().min())
+    }
+
     /// The first seq after the rewound and removed events with which the log begins.
     pub(super) fn first_seq(&self) -> u64 {
         let gaps = self.summaries.iter().take_while(|range| range.is_rewound());
@@ -187,14 +201,18 @@ impl<'a> View<'a> {
 
     /// The next newer message that was not rewound. `None` if a summary or the end of the log comes first.
     pub(super) fn next_newer(&self, seq: u64) -> Option<u64> {
+        self.next_live_after(seq).and_then(|(next, crossed_summary)| (!crossed_summary).then_some(next))
+    }
+
+    /// Like [`Self::next_live`], for the next newer message. `None` at the end of the log.
+    pub(super) fn next_live_after(&self, seq: u64) -> Option<(u64, bool)> {
         let mut next = seq + 1;
+        let mut crossed_summary = false;
         while let Some(range) = self.covering(next) {
-            if !range.is_rewound() {
-                return None;
-            }
+            crossed_summary |= !range.is_rewound();
             next = range.to_seq + 1;
         }
-        (next <= self.last_seq).then_some(next)
+        (next <= self.last_seq).then_some((next, crossed_summary))
     }
 
     /// Number of messages that are neither rewound nor summarised.

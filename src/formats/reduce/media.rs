@@ -30,13 +30,27 @@ pub fn without_media(body: &str) -> Option<(String, usize)> {
     let mut finder = Finder { patch: Patch::new(body), links: false };
     for field in fields_of(body) {
         if field.name == "parts" {
-            items(field.value).for_each(|part| finder.item(part, 0));
+            let approved = calls_with_approval(field.value);
+            let parts = items(field.value).filter(|part| !may_run(part, &approved));
+            parts.for_each(|part| finder.item(part, 0));
         } else {
             finder.value(&field.name, field.value, 0);
         }
     }
     let files = finder.patch.edits.len();
     (files > 0).then(|| (finder.patch.apply(), files))
+}
+
+/// The ids of the calls for which these parts of a `ModelMessage` ask for approval.
+fn calls_with_approval(parts: &str) -> Vec<&str> {
+    let requests = items(parts).filter(|part| kind(part) == "tool-approval-request");
+    requests.filter_map(|request| get_field(request, "toolCallId")).collect()
+}
+
+/// Whether the AI SDK may yet run this part as a call. A file in its input must then stay.
+fn may_run(part: &str, approved: &[&str]) -> bool {
+    get_field(part, "state") == Some(r#""approval-responded""#)
+        || kind(part) == "tool-call" && get_field(part, "toolCallId").is_some_and(|id| approved.contains(&id))
 }
 
 /// A part without its media, whether inline or linked: both take tokens.

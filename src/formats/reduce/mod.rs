@@ -13,8 +13,8 @@ use std::ops::Range;
 
 pub(super) use self::media::BLANK_IMAGE;
 pub use self::media::without_media;
-pub(super) use self::results::ends;
 pub use self::results::with_shortened;
+pub(super) use self::results::{OMITTED, ends};
 
 /// Values that are nested deeper are left alone. Each level scans its content again.
 const DEPTH_MAX: usize = 16;

@@ -18,6 +18,8 @@ use fastpaca_conversation::Shortened;
 const OVERHEAD_TOKENS: u32 = 40;
 /// What naming the recall tool adds to the marker.
 const RECALL_TOKENS: u32 = 12;
+/// Every marker has these words.
+pub(crate) const OMITTED: &str = " characters omitted";
 /// Fields that wrap a result or a call.
 const ENVELOPES: [&str; 9] = [
     "toolResult",
@@ -149,5 +151,5 @@ pub(crate) fn ends(text: &str, bytes: usize, recalled_as: Option<u64>) -> String
     let (head, rest) = text.split_at(text.floor_char_boundary(bytes / 2));
     let (omitted, tail) = rest.split_at(rest.ceil_char_boundary(rest.len().saturating_sub(bytes / 2)));
     let advice = recalled_as.map(|seq| format!(": {TOOL} with seq {seq} has them")).unwrap_or_default();
-    format!("{head}\n[... {} characters omitted{advice} ...]\n{tail}", omitted.chars().count())
+    format!("{head}\n[... {}{OMITTED}{advice} ...]\n{tail}", omitted.chars().count())
 }

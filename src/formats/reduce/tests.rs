@@ -230,3 +230,20 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn an_approved_call_keeps_the_file_in_its_input() {
+    let input = json!({"data": base64()});
+    let of_interface =
+        |state| json!([{"type": "tool-save", "toolCallId": "c", "state": state, "input": input}]);
+    let call = json!({"type": "tool-call", "toolCallId": "c", "input": input});
+    let asks = json!({"type": "tool-approval-request", "approvalId": "ok", "toolCallId": "c"});
+    for (parts, stays) in [
+        (of_interface("approval-responded"), true),
+        (of_interface("output-available"), false),
+        (json!([call, asks]), true),
+        (json!([call]), false),
+    ] {
+        assert_eq!(without_media(&body(&parts)).is_none(), stays, "{parts}");
+    }
+}

@@ -4,7 +4,8 @@
 //! - Each call has exactly one result. The results directly follow the assistant's output, in the order of
 //!   the calls.
 //! - A result that came too late becomes text and keeps its position. So adding messages does not change the
-//!   beginning of a request. The exception is Anthropic, where a call can stay open for more results.
+//!   beginning of a request. The exceptions are calls that may stay open: one of Anthropic that reports more
+//!   results to come, and an asynchronous one of OpenAI.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -17,8 +18,10 @@ use super::repair::Calls;
 use super::round::{CallOutcome, Pairing, Round};
 use super::{Target, Unready};
 use crate::Format;
+use crate::family::Roles;
 use crate::fields::{is_blank, json_as_text, literal};
-use crate::json::fields_of;
+use crate::json::{fields_of, get_field};
+use crate::stored::kind;
 
 /// How many turns, and calls in each, are searched for the call of a late result. This keeps the cost linear.
 const LATE_TURNS_MAX: usize = 32;
@@ -32,7 +35,19 @@ pub(crate) struct Turn<'a> {
     pub(crate) speaker: Speaker,
     /// Whether no message is missing between the previous turn and this one.
     pub(crate) follows: bool,
+    pub(crate) seam: Seam,
     pub(crate) content: TurnContent<'a>,
+}
+
+/// How a turn is attached to the one before it, for models that require an order of roles.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Seam {
+    /// As the format does it.
+    Usual,
+    /// Both are one message.
+    Joined,
+    /// A short message of the assistant goes between them.
+    AfterReply,
 }
 
 /// The content of a turn.
@@ -46,12 +61,25 @@ pub(crate) enum TurnContent<'a> {
 }
 
 impl<'a> Turn<'a> {
+    pub(crate) fn new(at: usize, speaker: Speaker, follows: bool, content: TurnContent<'a>) -> Turn<'a> {
+        Turn { at, speaker, follows, seam: Seam::Usual, content }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         match &self.content {
             TurnContent::Text(_) => false,
             TurnContent::Pieces(pieces) => pieces.is_empty(),
             TurnContent::Results(results) => results.is_empty(),
         }
+    }
+
+    /// Whether its first part is a summary that Claude has written and signed.
+    pub(crate) fn begins_with_compaction(&self) -> bool {
+        let TurnContent::Pieces(pieces) = &self.content else { return false };
+        let first = pieces.first().filter(|first| matches!(first.block, Block::Opaque));
+        first.is_some_and(|first| {
+            kind(&first.raw) == "compaction" && get_field(&first.raw, "signature").is_some()
+        })
     }
 
     /// Its parts or its results, each with the position of its message.
@@ -78,6 +106,8 @@ pub(crate) struct Arranged<'a> {
     pub(crate) is_open: bool,
     /// Positions of the messages that begin a round.
     pub(crate) rounds: Vec<usize>,
+    /// The [positions](CallOutcome::position) of the calls that the SDK handles before it calls the model.
+    pub(crate) to_run: Vec<(usize, usize)>,
 }
 
 /// Builds an [`Arranged`] conversation, one message at a time.
@@ -87,21 +117,21 @@ pub(crate) struct Arranger<'a> {
     follows: bool,
     calls: Calls<'a>,
     round: Option<Round<'a>>,
-    /// Calls whose result reported that more results would follow. Maps the id as sent to the id in the
-    /// request.
+    /// Calls whose results may come in later rounds. Maps the id as sent to the id in the request.
     running: BTreeMap<Cow<'a, str>, Cow<'a, str>>,
     done: Arranged<'a>,
 }
 
 impl<'a> Arranger<'a> {
-    /// Begins a request of about this many messages.
-    pub(crate) fn new(target: Target, messages: usize) -> Arranger<'a> {
+    /// Begins a request of about this many messages. The calls at the `spared` positions are not repaired.
+    pub(crate) fn new(target: Target, messages: usize, spared: &[(usize, usize)]) -> Arranger<'a> {
         let turns = Vec::with_capacity(messages);
-        let done = Arranged { system: Vec::new(), turns, is_open: false, rounds: Vec::new() };
+        let done =
+            Arranged { system: Vec::new(), turns, is_open: false, rounds: Vec::new(), to_run: Vec::new() };
         Arranger {
             target,
             follows: true,
-            calls: Calls::new(target),
+            calls: Calls::new(target, spared),
             round: None,
             running: BTreeMap::new(),
             done,
@@ -140,7 +170,7 @@ impl<'a> Arranger<'a> {
     }
 
     fn push(&mut self, at: usize, speaker: Speaker, content: TurnContent<'a>) {
-        self.done.turns.push(Turn { at, speaker, follows: self.follows, content });
+        self.done.turns.push(Turn::new(at, speaker, self.follows, content));
         self.follows = true;
     }
 
@@ -199,6 +229,8 @@ impl<'a> Arranger<'a> {
             if may_wait && !ids.is_empty() && !round.has_user_spoken {
                 return Err(Unready::AwaitingResults { ids });
             }
+            let to_run = round.calls.iter().filter(|call| call.runs && call.result.is_none());
+            self.done.to_run = to_run.map(|call| call.position).collect();
             if !round.calls.is_empty() {
                 self.end_output(self.done.turns.last().map_or(0, |turn| turn.at));
             }
@@ -246,7 +278,11 @@ impl<'a> Arranger<'a> {
             match &piece.block {
                 Block::Call(call) if call.kind == CallKind::Repeatable && round.awaits(call.id.clone()) => {}
                 Block::Call(call) => {
-                    round.add_call(self.calls.repair(call.clone(), &mut piece, position, seq, notes));
+                    let call = self.calls.repair(call.clone(), &mut piece, position, seq, notes);
+                    match call.known_as.0.clone().filter(|_| is_async(&piece)) {
+                        Some(id) => _ = self.running.insert(id, call.id),
+                        None => round.add_call(call),
+                    }
                     kept.push(piece);
                 }
                 Block::ToolResult(_) => match round.add_result(at, piece) {
@@ -277,7 +313,7 @@ impl<'a> Arranger<'a> {
     }
 
     /// Adds a turn of the user, the system or a tool. Leading system messages and those of a summary go into
-    /// the system prompt instead.
+    /// the system prompt instead. The planner relies on that for signed reasoning: see `moves_to_front` there.
     fn push_as_other(
         &mut self,
         at: usize,
@@ -299,13 +335,17 @@ impl<'a> Arranger<'a> {
                     notes.about(message.seq, Change::ForeignField, field.name.into_owned());
                 });
             }
-            self.done.system.push(Turn { at, speaker: Speaker::System, follows: true, content });
+            self.done.system.push(Turn::new(at, Speaker::System, true, content));
             return;
         }
         // Older models of Anthropic and Bedrock reject the role `system` among the messages, so only a
         // message that needs the role keeps it.
+        let roles = self.target.roles();
         let keeps_role = match format {
-            Format::OpenaiChat | Format::OpenaiResponses => !self.target.strict,
+            Format::OpenaiResponses if message.summary => roles == Roles::Any,
+            Format::OpenaiChat | Format::OpenaiResponses => {
+                roles < Roles::OneSystem || format == Format::OpenaiResponses && self.done.turns.is_empty()
+            }
             _ => may_be_directive && (message.is_directive || !message.fields.is_empty()),
         };
         if is_system && !keeps_role {
@@ -367,8 +407,9 @@ impl<'a> Arranger<'a> {
     ) -> Vec<MessagePart<'a>> {
         self.end_output(at);
         let Block::ToolResult(ToolResult { id, is_running, .. }) = &piece.block else { return Vec::new() };
-        let anthropic_id =
-            if piece.is_native && self.target.format == Format::Anthropic { id.clone() } else { None };
+        let format = self.target.format;
+        let may_be_late = piece.is_native && matches!(format, Format::Anthropic | Format::OpenaiResponses);
+        let late_id = if may_be_late { id.clone() } else { None };
         let is_running = *is_running;
         let pairing = match &mut self.round {
             Some(round) => round.add_result(at, piece),
@@ -378,18 +419,20 @@ impl<'a> Arranger<'a> {
         notes.dependencies.forbids_reuse |= is_running || matches!(pairing, Pairing::Stray(_));
         match pairing {
             Pairing::Paired(request_id) => {
-                if is_running && let Some(id) = anthropic_id {
+                if is_running
+                    && format == Format::Anthropic
+                    && let Some(id) = late_id
+                {
                     self.running.insert(id, request_id);
                 }
             }
             Pairing::Repeated => notes.add(seq, Change::RepeatedResult),
             Pairing::Stray(mut piece) => {
-                let Some((id, request_id)) = anthropic_id.and_then(|id| self.running.remove_entry(&id))
-                else {
+                let Some((id, request_id)) = late_id.and_then(|id| self.running.remove_entry(&id)) else {
                     self.name_tool(&mut piece);
                     return result_as_text(piece, seq, notes);
                 };
-                piece.set(&["tool_use_id"], Some(&literal(&request_id)));
+                piece.set(format.provider().calls.result_fields[0], Some(&literal(&request_id)));
                 if is_running {
                     self.running.insert(id, request_id);
                 }
@@ -414,12 +457,21 @@ impl<'a> Arranger<'a> {
     }
 }
 
+/// Whether OpenAI lets the conversation go on while this call waits for its result.
+fn is_async(call: &MessagePart<'_>) -> bool {
+    call.is_item && call.raw.contains("\"async\"") && get_field(&call.raw, "async") == Some("true")
+}
+
 /// Turns a result without a waiting call into text and media.
 fn result_as_text<'a>(piece: MessagePart<'a>, seq: u64, notes: &mut Notes<'a>) -> Vec<MessagePart<'a>> {
     let Block::ToolResult(ToolResult { name, output, .. }) = piece.block else { return Vec::new() };
     notes.add(seq, Change::StrayResult);
-    let heading =
-        MessagePart::text(&format!("[result of {}]", name.as_deref().unwrap_or("an earlier tool call")));
+    output_as_text(name.as_deref().unwrap_or("an earlier tool call"), output)
+}
+
+/// The output of a tool as parts of a user message.
+pub(super) fn output_as_text<'a>(tool: &str, output: Output<'a>) -> Vec<MessagePart<'a>> {
+    let heading = MessagePart::text(&format!("[result of {tool}]"));
     let parts = match output {
         Output::Text(text) if is_blank(&text) => Vec::new(),
         Output::Text(text) => vec![MessagePart::made(Block::Text(text))],

@@ -16,8 +16,7 @@
 //!
 //! A request can leave gaps for JSON that an earlier request has written: see [`section`].
 //!
-//! Nothing is fetched: links are passed on unchanged. Only the breakpoints depend on which model will get the
-//! request.
+//! Nothing is fetched: links are passed on unchanged. What depends on the model is in [`crate::family`].
 
 pub(super) mod arrange;
 pub(super) mod block;
@@ -37,16 +36,16 @@ use std::str::Utf8Error;
 
 use arrange::{Arranged, Arranger, Turn, TurnContent};
 use block::{Block, MessagePart, Served};
-pub use breakpoints::{CacheTtl, Caching, Posted, Recipient};
+pub use breakpoints::{CacheTtl, Caching, Posted};
 pub use note::{Change, Note};
 use out::Out;
-pub use read::reasoning_rule;
 use read::{Message, Reader, Speaker};
 use section::Dependencies;
 pub use section::{Boundary, Gap, Section};
 pub use summary_input::SummaryInput;
 
 use super::Format;
+use super::family::{Model, Roles};
 
 /// A message of the window.
 #[derive(Clone, Copy, Debug)]
@@ -69,23 +68,50 @@ pub struct RequestInput<'a> {
     /// The policy's `cut_to`. If media exceed a provider's limit, they are cut to this share of the limit in
     /// one step.
     pub cut_to: Option<f64>,
+    /// The seqs of the messages that were edited in place or lack parts, sorted.
+    pub changed: &'a [u64],
+}
+
+impl<'a> From<&'a [Shown<'a>]> for RequestInput<'a> {
+    fn from(messages: &'a [Shown<'a>]) -> RequestInput<'a> {
+        RequestInput { messages, rebound: 0, cut_to: None, changed: &[] }
+    }
 }
 
 /// The format of a request, and its options.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Target {
     pub format: Format,
+    pub model: Model,
     /// Also obey chat templates that are stricter than OpenAI. Only for Chat Completions.
     pub strict: bool,
     /// Put the `name` of a speaker before the text, where the request has no field for it.
     pub names: bool,
     /// Add cache breakpoints with this lifetime, whatever the policy is.
     pub cache_ttl: Option<CacheTtl>,
+    /// An order of roles to obey even if the model is not known to need it.
+    pub roles: Roles,
+    /// Whether the call is known to define no tools.
+    pub has_no_tools: bool,
+}
+
+impl Target {
+    fn roles(self) -> Roles {
+        if self.strict { Roles::Alternating } else { self.model.roles().max(self.roles) }
+    }
 }
 
 impl From<Format> for Target {
     fn from(format: Format) -> Target {
-        Target { format, strict: false, names: false, cache_ttl: None }
+        Target {
+            format,
+            model: Model::default(),
+            strict: false,
+            names: false,
+            cache_ttl: None,
+            roles: Roles::Any,
+            has_no_tools: false,
+        }
     }
 }
 
@@ -146,12 +172,12 @@ pub enum Unready {
 
 /// Makes the next request.
 pub fn request(window: RequestInput<'_>, target: Target) -> Result<Request<'_>, Unready> {
-    make(window, &[], target, Purpose::NextCall)
+    make(window, &[], target, Purpose::NextCall, &[])
 }
 
 /// Translates messages as for a request, however they end. Calls without a result count as interrupted.
 pub fn history<'a>(messages: &'a [Shown<'a>], format: Format) -> Result<Request<'a>, Unready> {
-    make(RequestInput { messages, rebound: 0, cut_to: None }, &[], format.into(), Purpose::History)
+    make(messages.into(), &[], format.into(), Purpose::History, &[])
 }
 
 /// Makes the next request, but leaves `gaps` for sections that earlier requests wrote for the same target.
@@ -159,7 +185,7 @@ pub fn history<'a>(messages: &'a [Shown<'a>], format: Format) -> Result<Request<
 /// Returns `None` if a section cannot be reused, or if there is no request to make. The caller must then read
 /// all messages and call [`request`].
 pub fn request_with_gaps<'a>(window: RequestInput<'a>, gaps: &[Gap], target: Target) -> Option<Request<'a>> {
-    make(window, gaps, target, Purpose::NextCall)
+    make(window, gaps, target, Purpose::NextCall, &[])
         .ok()
         .filter(|request| gaps.iter().all(|gap| request.can_reuse(gap)))
 }
@@ -170,16 +196,22 @@ enum Purpose {
     History,
 }
 
+/// `spared` are the [positions](round::CallOutcome::position) of the calls that no repair may touch.
 fn make<'a>(
     window: RequestInput<'a>,
     gaps: &[Gap],
     target: Target,
     purpose: Purpose,
+    spared: &[(usize, usize)],
 ) -> Result<Request<'a>, Unready> {
+    // The chat templates that require alternating roles have the other strict rules too.
+    let strict =
+        target.strict || target.format == Format::OpenaiChat && target.model.roles() == Roles::Alternating;
+    let target = Target { strict, ..target };
     let count = window.messages.len();
     let mut reader = Reader::new(target, window.rebound);
     let mut messages = Vec::with_capacity(count);
-    let mut arranger = Arranger::new(target, count);
+    let mut arranger = Arranger::new(target, count, spared);
     let mut gaps_ahead = gaps.iter().peekable();
     for (at, shown) in window.messages.iter().enumerate() {
         // A section was written with the next seq directly after it, so that message must not be missing.
@@ -190,17 +222,23 @@ fn make<'a>(
             reader.notes.dependencies.forbids_reuse |= is_after_gap && !follows;
             is_after_gap = true;
         }
-        let (message, content) = reader.next(shown)?;
+        let (mut message, mut content) = reader.next(shown)?;
+        message.is_changed = !message.summary && window.changed.binary_search(&shown.seq).is_ok();
+        repair::one(shown.body, &mut message, &mut content, target, &mut reader.notes);
         reader.notes.dependencies.forbids_reuse |= is_after_gap && !message.follows;
         arranger.message(at, &message, content, &mut reader.notes);
         messages.push(message);
     }
     let mut notes = reader.notes;
     let mut arranged = arranger.finish(&messages, &mut notes, purpose == Purpose::NextCall)?;
+    if spared.is_empty() && !arranged.to_run.is_empty() {
+        // The SDK runs these calls as the request has them. Start again without repairing them.
+        return make(window, gaps, target, purpose, &arranged.to_run);
+    }
     let displaced_by = repair::all(&mut arranged, &messages, target, window.cut_to, &mut notes);
     if displaced_by > window.rebound && reader.has_signed_reasoning {
         // Earlier reasoning is bound to media that are no longer shown. Start again without that reasoning.
-        return make(RequestInput { rebound: displaced_by, ..window }, gaps, target, purpose);
+        return make(RequestInput { rebound: displaced_by, ..window }, gaps, target, purpose, spared);
     }
     match arranged.turns.last() {
         _ if purpose == Purpose::History => {}

@@ -39,6 +39,12 @@ pub enum Change {
     Unpaired,
     UnsignedReasoning,
     ReboundReasoning,
+    NoLongerTheProviders,
+    IncompleteCitations,
+    RejectedField,
+    FailedResult,
+    ToolsAsText,
+    CompactionMoved,
     Interrupted,
     RepeatedResult,
     StrayResult,
@@ -76,6 +82,14 @@ impl Change {
             Change::Unpaired => "Something is left out that the provider accepts only with a missing item.",
             Change::UnsignedReasoning => "Reasoning without a signature is left out.",
             Change::ReboundReasoning => "Reasoning is left out: it is bound to messages that have changed.",
+            Change::NoLongerTheProviders => {
+                "The message was changed, so its provider's item IDs and signed reasoning are left out."
+            }
+            Change::IncompleteCitations => "Citations without their quotations are left out.",
+            Change::RejectedField => "The field `{}` is left out: the model would reject it.",
+            Change::FailedResult => "A failed result that is empty or has a file is reworded for Claude.",
+            Change::ToolsAsText => "A tool round is sent as text, because the call has no tools.",
+            Change::CompactionMoved => "A compaction block moves to the beginning, where Claude requires it.",
             Change::Interrupted => {
                 "The call of `{}` has no result: the request says that it was interrupted."
             }

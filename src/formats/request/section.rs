@@ -17,6 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::Request;
 use super::arrange::Turn;
 use super::read::Speaker;
+use crate::family::Model;
 
 /// A point between two messages at which the JSON of a response may be cut.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,6 +52,8 @@ pub struct Section {
     /// Whether the section lay before [`Dependencies::item_ids_end`].
     pub keeps_item_ids: bool,
     pub has_signed_reasoning: bool,
+    /// An alias stands for the model that its newest reply names, so this can change between reads.
+    pub model: Model,
 }
 
 /// A section that a window contains, but whose messages were not read.
@@ -160,7 +163,8 @@ impl Request<'_> {
             within(&dependencies.ids, &seqs, |(seq, _)| *seq).iter().map(|(_, id)| *id).collect();
         ids.sort_unstable();
         let note_count = within(&self.notes, &seqs, |note| note.seq).len();
-        Some(Section { note_count, ids, keeps_item_ids, has_signed_reasoning, ..section })
+        let model = self.target.model;
+        Some(Section { note_count, ids, keeps_item_ids, has_signed_reasoning, model, ..section })
     }
 
     /// Whether this request would write the messages of the gap exactly as its section has them.
@@ -170,7 +174,8 @@ impl Request<'_> {
         let loses_reasoning = section.has_signed_reasoning && self.is_rebound(section);
         let changes_item_ids = section.keeps_item_ids != dependencies.keeps_item_ids(next.seq);
         let repeats_id = || dependencies.ids.iter().any(|(_, id)| section.ids.binary_search(id).is_ok());
-        !(dependencies.forbids_reuse || loses_reasoning || changes_item_ids || repeats_id())
+        section.model == self.target.model
+            && !(dependencies.forbids_reuse || loses_reasoning || changes_item_ids || repeats_id())
     }
 
     /// Whether this request may leave out signed reasoning in the section.

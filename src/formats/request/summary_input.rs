@@ -33,7 +33,10 @@ use fastpaca_conversation::{Source, SourceKind, SummaryInputLimits};
 
 /// The target that messages are read for. With it, the reader interprets the most parts instead of copying
 /// them, and keeps speakers' names.
-const PLAINEST: Target = Target { format: Format::OpenaiChat, strict: true, names: true, cache_ttl: None };
+fn plainest() -> Target {
+    Target { strict: true, names: true, ..Format::OpenaiChat.into() }
+}
+
 /// Longest name of a tool or a file, in characters.
 const NAME_CHARS_MAX: usize = 100;
 /// Tokens of the marker in a shortened text.
@@ -73,7 +76,7 @@ impl<C: Fn(&str) -> u64> SummaryInput<C> {
         let reduced = std::str::from_utf8(body).ok().and_then(without_media);
         let body = reduced.as_ref().map_or(body, |(reduced, _)| reduced.as_bytes());
         let (message, content) =
-            Reader::new(PLAINEST, 0).next(&Shown { seq: source.seq, to_seq: None, body })?;
+            Reader::new(plainest(), 0).next(&Shown { seq: source.seq, to_seq: None, body })?;
         let (label, tokens_max) = match (source.kind, message.speaker) {
             (SourceKind::Summary, _) => ("summary of earlier messages", self.limits.whole),
             (SourceKind::Task, _) => ("user, for context only", self.limits.task),

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use super::Target;
-use super::arrange::{Arranged, Turn, TurnContent};
+use super::arrange::{Arranged, Seam, Turn, TurnContent};
 use super::block::{Block, Call, Input, MessagePart, Output, ToolResult};
 use super::media::{Body, Media};
 use super::out::Out;
@@ -19,6 +19,13 @@ use crate::json::fields_of;
 pub(crate) const INTERRUPTED: &str = "\"Interrupted: there is no result.\"";
 /// Begins a conversation if the assistant speaks first. Most providers require that the user begins.
 pub(crate) const OPENING: &str = "\"(The assistant speaks first.)\"";
+/// The message of the assistant at a [`Seam::AfterReply`].
+pub(crate) const NO_REPLY: &str = "\"(The assistant did not reply.)\"";
+/// The text of a result that has no output, where a provider rejects an empty one.
+pub(crate) const NO_OUTPUT: &str = "\"(no output)\"";
+/// Gemini requires that the first call of each step is signed. Google documents this signature for calls that
+/// another model made.
+pub(crate) const UNSIGNED: &str = "\"skip_thought_signature_validator\"";
 
 /// Appends the request as JSON.
 pub(super) fn write(out: &mut Out, target: Target, messages: &[Message<'_>], arranged: &Arranged<'_>) {
@@ -108,7 +115,16 @@ pub(crate) fn needs_opening(turns: &[Turn<'_>]) -> bool {
     turns.first().is_some_and(|turn| turn.speaker == Speaker::Assistant)
 }
 
-/// Which consecutive turns become one message.
+/// Begins the entry of a turn in the formats whose `content` may be a text.
+#[inline]
+pub(crate) fn start(out: &mut Out, turn: &Turn<'_>) {
+    out.start(turn.at);
+    if turn.seam == Seam::AfterReply {
+        entry(out, &[r#"{"role":"assistant","content":"#, NO_REPLY, "}"]);
+    }
+}
+
+/// Which consecutive turns become one message, besides those whose [`Seam`] says so.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Join {
     /// Turns of the assistant, if the first one has calls or ends with reasoning.
@@ -116,8 +132,6 @@ pub(crate) enum Join {
     /// Turns of the assistant, and turns of one speaker that came in one message. Results are joined with the
     /// user's parts from the same message.
     Replies,
-    /// All turns of the same speaker.
-    Speakers,
 }
 
 /// Splits turns into messages.
@@ -130,16 +144,14 @@ pub(crate) fn grouped<'t, 'a>(turns: &'t [Turn<'a>], join: Join) -> impl Iterato
             return rest.split_off(..1);
         }
         let joins = |next: &&Turn<'_>| match (&first.content, first.speaker) {
+            _ if next.seam != Seam::Usual => next.seam == Seam::Joined,
             (_, Speaker::Assistant) => {
                 next.speaker == first.speaker && (join != Join::OpenReplies || is_open(first))
             }
             (TurnContent::Results(results), _) => {
                 join == Join::Replies && next.speaker == Speaker::User && came_with(results, next)
             }
-            _ => {
-                next.speaker == first.speaker
-                    && (join == Join::Speakers || join == Join::Replies && next.at == first.at)
-            }
+            _ => next.speaker == first.speaker && join == Join::Replies && next.at == first.at,
         };
         let group;
         (group, rest) = rest.split_at(1 + rest[1..].iter().take_while(joins).count());

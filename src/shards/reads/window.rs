@@ -8,8 +8,10 @@ use super::reduced::{PlaceholderCache, Reduced, SizeLimits};
 use super::sections::{fingerprint, leave_gaps};
 use crate::conversation::{
     self, ChangedBy, Conversation, ConversationId, Edit, History, Learned, PlanError, PlannedMessage,
-    ReasoningRule, Shortened, SummaryStatus, WindowPlan, WindowQuery, plan_served_window, plan_usage,
+    ReasoningRule, Shortened, SummaryStatus, WindowPlan, WindowQuery, newest_replies, plan_served_window,
+    plan_usage,
 };
+use crate::formats::family::{Model, Roles, named_by};
 use crate::formats::recall::marker;
 use crate::formats::reduce::with_shortened;
 use crate::shards::blocking::run_blocking;
@@ -28,16 +30,21 @@ const REQUEST_BYTES_MAX: u64 = 20_000_000;
 const RUNS_READ_MAX: usize = 8;
 /// Most messages that a [`Forecast`] has counted again. An older billed input is only used for its surplus.
 const RECOUNTED_MESSAGES: usize = 32;
+/// Most messages that are read to find a model's name. A response may be several, and a stopped one may lack it.
+const REPLIES_READ_MAX: usize = 4;
 
 /// Returns the window, unless it takes more than `bytes_max` in a response between nodes even without media.
 pub(super) async fn window(
     bodies: BodyReader<'_>,
     placeholders: &PlaceholderCache,
     counts: &Arc<CountCache>,
-    WindowRead { query, sections, model }: &WindowRead,
+    WindowRead { query, sections, model, is_alias }: &WindowRead,
     bytes_max: u64,
 ) -> Result<Option<Window>, ReadError> {
     let model = model.as_deref();
+    let reply_model = if *is_alias { Box::pin(reply_model(&bodies, query.at_version)).await? } else { None };
+    let reasoning = reply_model.as_deref().map_or(query.reasoning, |name| Model::named(name).binding);
+    let query = &WindowQuery { reasoning, ..*query };
     let first = planned(&bodies, counts, model, query, bytes_max, ChangedBy::Nothing).await?;
     let Some((mut plan, summaries)) = first else { return Ok(None) };
     // Reserve a fixed share for segments, notes and `left_out`, so that the messages do not depend on
@@ -66,8 +73,24 @@ pub(super) async fn window(
     let sections = &sections[..sections.partition_point(|section| !is_recounted(section))];
     Ok(Some(Window {
         forecast,
+        reply_model,
         ..fetch(bodies, plan, summaries, reduced, sections, query, bytes_max).await?
     }))
+}
+
+/// The model that one of the newest replies names.
+async fn reply_model(bodies: &BodyReader<'_>, at_version: Option<u64>) -> Result<Option<String>, ReadError> {
+    let find = |c: &Conversation, id: &_, history: &dyn History, at: &Option<u64>| {
+        newest_replies(c, id, history, *at)
+    };
+    let replies = look(bodies.store, bodies.id, &at_version, find).await?.transpose()?.unwrap_or_default();
+    for reply in replies.into_iter().take(REPLIES_READ_MAX) {
+        let read = bodies.clone().read(std::iter::once(reply)).await?;
+        if let Some(name) = read.iter().find_map(|body| named_by(str::from_utf8(body).ok()?)) {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
 }
 
 fn forecast(plan: &WindowPlan) -> Forecast {
@@ -170,6 +193,9 @@ async fn fetch(
         forecast: None,
         receipt: plan.receipt,
         binds_reasoning: query.reasoning == Some(ReasoningRule::Bound),
+        reply_model: None,
+        roles: Roles::Any,
+        changed: plan.changed,
         segments: plan.segments,
         messages,
         left_out: plan.left_out,

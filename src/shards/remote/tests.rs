@@ -198,7 +198,8 @@ fn an_older_host_reads_a_window_without_its_sections() {
     let key =
         SectionKey { first_seq: 1, last_seq: 2, message_count: 2, body_bytes: 9, fingerprint: u64::MAX };
     assert_eq!(
-        decode::<WindowQuery>(&encode(&WindowRead { query, sections: vec![key], model: None })).unwrap(),
+        decode::<WindowQuery>(&encode(&WindowRead { query, sections: vec![key], ..WindowRead::default() }))
+            .unwrap(),
         query
     );
     assert_eq!(encode(&WindowRead::from(query)), encode(&query));

@@ -180,7 +180,7 @@ async fn a_host_does_not_send_the_sections_that_the_caller_has() {
     let mut read = WindowRead {
         query,
         sections: sections.iter().map(|section| (&**section).into()).collect(),
-        model: None,
+        ..WindowRead::default()
     };
     // As after a redaction of its message.
     read.sections[0].fingerprint ^= 1;

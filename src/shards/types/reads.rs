@@ -11,6 +11,7 @@ use crate::conversation::{
     CompactionQuery, Cut, Learned, LeftOut, OverBudget, Receipt, Segment, Status, WindowQuery,
 };
 use crate::formats::converted::ConvertedTools;
+use crate::formats::family::Roles;
 use crate::formats::request::Section;
 use crate::formats::search::{Snippet, TermSet};
 use crate::formats::view::View;
@@ -48,6 +49,9 @@ pub struct WindowRead {
     /// The model whose token counts apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<String>,
+    /// Whether that is an alias, so that the model which the newest reply names decides about reasoning.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_alias: bool,
 }
 
 /// What a [`Section`] is recognised by.
@@ -106,6 +110,15 @@ pub struct Window {
     /// Whether the named model rejects reasoning whose prefix has changed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub binds_reasoning: bool,
+    /// For [an alias](WindowRead::is_alias): the model that the newest reply names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reply_model: Option<String>,
+    /// The order of roles that the model needs. The edge sets it.
+    #[serde(skip)]
+    pub roles: Roles,
+    /// For a request: the seqs of the messages that were edited in place or lack parts, sorted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changed: Vec<u64>,
     pub segments: Vec<Segment>,
     pub messages: Vec<WindowMessage>,
     /// Only if the query asked for an explanation.

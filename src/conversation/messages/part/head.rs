@@ -26,6 +26,7 @@ pub(super) struct PartHead<'a> {
     /// The state of the call, as JSON. Only parts that can hold both a call and its result have one.
     state: Option<&'a str>,
     has_output: bool,
+    pub(super) is_async: bool,
     /// Options for the model's provider, in the shape of the AI SDK.
     provider: Option<&'a str>,
     wrapped: Option<&'a str>,
@@ -208,6 +209,7 @@ impl<'de> Visitor<'de> for PartVisitor {
                     kind = raw.starts_with('"').then(|| scalar(raw)).flatten();
                 }
                 "text" => head.text = Some(raw(&mut map)?),
+                "async" | "async_" => head.is_async = raw(&mut map)? == "true",
                 "state" => head.state = Some(raw(&mut map)?),
                 "providerMetadata" | "providerOptions" => head.provider = Some(raw(&mut map)?),
                 "functionCall" | "functionResponse" | "function_call" | "function_response" | "toolUse"

@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::head::{PartHead, Role, is_blank, scalar};
-use super::kinds::{UNRESOLVED, is_of_interface, is_signed};
+use super::kinds::{ASYNC_CUSTOM_CALL, ASYNC_FUNCTION_CALL, UNRESOLVED, is_of_interface, is_signed};
 
 /// Most parts that the edge accepts in one message.
 pub const MAX_PARTS: usize = 1_024;
@@ -155,8 +155,8 @@ const SIGNED_REASONING: &str = "reasoning-signed";
 
 /// Reads what planning needs from the JSON of one part: its kind, and whether it is a tool call or a result.
 ///
-/// The kind is the part's `type`, with three exceptions: blank texts, signed reasoning, and calls of user
-/// interfaces that have no result yet. These get kinds of their own.
+/// The kind is the part's `type`, with four exceptions: blank texts, signed reasoning, asynchronous calls, and
+/// calls of user interfaces that have no result yet. These get kinds of their own.
 ///
 /// The id of a call is the first of `tool_call_id`, `tool_use_id`, `toolCallId`, `toolUseId`, `call_id`,
 /// `approval_request_id` and `id` that is a string or a number. It is looked up in the part first, then in
@@ -166,6 +166,8 @@ pub fn inspect_part(json: &str) -> Result<PartFacts, InvalidPart> {
     let kind = match &*head.kind {
         "text" if head.text.is_some_and(is_blank) => BLANK_TEXT,
         "reasoning" if head.is_signed() => SIGNED_REASONING,
+        "function_call" if head.is_async => ASYNC_FUNCTION_CALL,
+        "custom_tool_call" if head.is_async => ASYNC_CUSTOM_CALL,
         kind => kind,
     };
     let role = head.role();

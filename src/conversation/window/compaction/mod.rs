@@ -238,12 +238,8 @@ impl<'c> Compactor<'c> {
             }
         }
         let end = chosen?;
-        let mut reserved = 0;
-        if backlog.end == End::Log {
-            // The window takes the task before the summaries only while no summary follows it.
-            reserved += if backlog.of(start, end).summaries > 0 { task_tokens } else { 0 };
-            reserved += self.summaries_tokens(|seq| seq < backlog.seq(start) || seq >= backlog.seq(end));
-        }
+        let is_outside = |seq| seq < backlog.seq(start) || seq >= backlog.seq(end);
+        let reserved = if backlog.end == End::Log { self.summaries_tokens(is_outside) } else { 0 };
         self.sized(task, start, end, reserved)
     }
 

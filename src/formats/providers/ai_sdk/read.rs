@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 
 use crate::Format;
+use crate::family::Tools;
 use crate::fields::{Object, joined, literal};
 use crate::request::block::{Block, Call, CallKind, DENIED, Input, MessagePart, Output, Served, ToolResult};
 use crate::request::note::Change;
@@ -51,12 +52,20 @@ impl<'a> Reader<'a> {
         let call_id = literal(id.as_deref().unwrap_or_default());
         let head =
             |kind| format!(r#""type":"tool-{kind}","toolCallId":{call_id},"toolName":{}"#, literal(&name));
+        // The SDK has accepted such an input, so its tool takes a text. Other texts are malformed arguments.
+        let takes_text =
+            is_native && self.target.model.rules.tools == Tools::FreeText && state != "output-error";
+        let arguments = match input.starts_with('"') {
+            true if takes_text && part.has("input") => Input::Free(input),
+            true => Input::Encoded(input),
+            false => Input::Json(input.into()),
+        };
         let call = match id.clone() {
             Some(id) if is_served => Block::Served(Served::Call(id)),
             id => Block::Call(Call {
                 id,
                 name: name.clone(),
-                input: if input.starts_with('"') { Input::Encoded(input) } else { Input::Json(input.into()) },
+                input: arguments,
                 kind: CallKind::Repeatable,
                 signature: if is_native { None } else { self.signature(part) },
             }),

@@ -13,7 +13,7 @@ use crate::request::read::{Message, Speaker};
 use crate::request::round::CallOutcome;
 use crate::request::write::{
     INTERRUPTED, Join, OPENING, all_text, begin, call_values, end, entry, grouped, native_result,
-    needs_opening, pieces, push, text_part, write_location, wrote_text,
+    needs_opening, pieces, push, start, text_part, write_location, wrote_text,
 };
 
 pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged<'_>) {
@@ -28,7 +28,7 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
     }
     let mut groups = grouped(&arranged.turns, Join::OpenReplies).peekable();
     while let Some(group) = groups.next() {
-        out.start(group[0].at);
+        start(out, &group[0]);
         if let TurnContent::Results(results) = &group[0].content {
             entry(out, &["{\"role\":\"tool\",\"content\":["]);
             results.iter().for_each(|outcome| write_result(out, outcome));

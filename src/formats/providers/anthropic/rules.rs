@@ -46,7 +46,11 @@ pub(super) fn check(request: &Value, faults: &mut Faults) {
         list(message, "content").iter().for_each(|block| check_block(block, faults));
     }
     let turns = turns(messages, "content");
-    faults.check(turns.first().is_some_and(|turn| turn.0 == "user"), "the first message must be the user's");
+    let is_summary = |block: &&Value| block["type"] == "compaction" && block["signature"].is_string();
+    let begins = turns.first().is_some_and(|turn| turn.0 == "user" || turn.1.first().is_some_and(is_summary));
+    faults.check(begins, "the first message must be the user's");
+    let mut later = turns.iter().flat_map(|turn| &turn.1).skip(1);
+    faults.check(!later.any(is_summary), "compaction_block_misplaced");
     let paused = |blocks: &[&Value]| blocks.last().is_some_and(|last| last["type"] == "server_tool_use");
     let ready = turns.last().is_some_and(|turn| turn.0 == "user" || paused(&turn.1));
     faults.check(ready, "this model does not support assistant message prefill");
@@ -85,7 +89,13 @@ fn check_block(block: &Value, faults: &mut Faults) {
         "thinking" => {
             faults.check(!text(block, "signature").is_empty(), "thinking.signature: field required")
         }
-        "tool_result" => list(block, "content").iter().for_each(|block| check_block(block, faults)),
+        "tool_result" => {
+            let blocks = list(block, "content");
+            blocks.iter().for_each(|block| check_block(block, faults));
+            let is_text = !is_blank(&block["content"])
+                || !blocks.is_empty() && blocks.iter().all(|block| block["type"] == "text");
+            faults.check(block["is_error"] != true || is_text, "content must be text if is_error is true");
+        }
         _ => {}
     }
 }

@@ -11,7 +11,7 @@ use crate::request::read::Message;
 use crate::request::round::CallOutcome;
 use crate::request::write::{
     INTERRUPTED, Join, OPENING, begin, call_values, end, entry, grouped, native_result, needs_opening,
-    output_text, pieces, push, results, text_part, write_location, wrote_text,
+    output_text, pieces, push, results, start, text_part, write_location, wrote_text,
 };
 
 pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged<'_>) {
@@ -21,11 +21,11 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
         out.push(b',');
     }
     out.push_str("\"messages\":[");
-    if needs_opening(&arranged.turns) {
+    if needs_opening(&arranged.turns) && !arranged.turns[0].begins_with_compaction() {
         push(out, &["{\"role\":\"user\",\"content\":", OPENING, "}"]);
     }
     for group in grouped(&arranged.turns, Join::Replies) {
-        out.start(group[0].at);
+        start(out, &group[0]);
         begin(out, group[0].speaker, false);
         write_content(out, messages, group);
         end(out, messages, group);

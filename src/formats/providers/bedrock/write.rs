@@ -4,19 +4,16 @@
 use std::slice;
 
 use crate::fields::{is_blank, json_as_text, literal};
-use crate::request::arrange::{Arranged, Turn, TurnContent};
+use crate::request::arrange::{Arranged, Seam, Turn, TurnContent};
 use crate::request::block::{Block, MessagePart, Output};
 use crate::request::media::{Body, Kind, Media};
 use crate::request::out::Out;
 use crate::request::read::{Message, Speaker};
 use crate::request::round::CallOutcome;
 use crate::request::write::{
-    INTERRUPTED, OPENING, begin, call_values, copy_untyped, end, entry, native_result, needs_opening, pieces,
-    push, untyped_text, write_location,
+    INTERRUPTED, NO_OUTPUT, NO_REPLY, OPENING, begin, call_values, copy_untyped, end, entry, native_result,
+    needs_opening, pieces, push, untyped_text, write_location,
 };
-
-/// Text of a result that has no output. Bedrock rejects an empty one.
-const NO_OUTPUT: &str = "\"(no output)\"";
 
 pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged<'_>) {
     if !arranged.system.is_empty() {
@@ -29,8 +26,12 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
         push(out, &["{\"role\":\"user\",\"content\":[{\"text\":", OPENING, "}]}"]);
     }
     let role = |turn: &Turn<'_>| if turn.speaker == Speaker::Tool { Speaker::User } else { turn.speaker };
-    for group in arranged.turns.chunk_by(|one, next| role(one) == role(next)) {
+    for group in arranged.turns.chunk_by(|one, next| role(one) == role(next) && next.seam != Seam::AfterReply)
+    {
         out.start(group[0].at);
+        if group[0].seam == Seam::AfterReply {
+            entry(out, &[r#"{"role":"assistant","content":[{"text":"#, NO_REPLY, "}]}"]);
+        }
         begin(out, role(&group[0]), false);
         out.push(b'[');
         group.iter().for_each(|turn| write_turn(out, turn));

@@ -3,20 +3,16 @@
 
 use crate::fields::literal;
 use crate::json::fields_of;
-use crate::request::arrange::{Arranged, Turn, TurnContent};
+use crate::request::arrange::{Arranged, Seam, Turn, TurnContent};
 use crate::request::block::{Block, MessagePart, Output};
 use crate::request::media::{Body, Kind, Media};
 use crate::request::out::Out;
 use crate::request::read::{Message, Speaker};
 use crate::request::round::CallOutcome;
 use crate::request::write::{
-    INTERRUPTED, Join, OPENING, call_values, copy_untyped, end, entry, grouped, needs_opening, output_text,
-    pieces, push, results, untyped_text, write_location,
+    INTERRUPTED, Join, NO_REPLY, OPENING, UNSIGNED, call_values, copy_untyped, end, entry, grouped,
+    needs_opening, output_text, pieces, push, results, untyped_text, write_location,
 };
-
-/// The first call of each step must be signed. Google documents this signature for calls that another model
-/// made.
-const UNSIGNED: &str = "\"skip_thought_signature_validator\"";
 
 pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged<'_>) {
     if !arranged.system.is_empty() {
@@ -30,6 +26,9 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
     }
     for group in grouped(&arranged.turns, Join::Replies) {
         out.start(group[0].at);
+        if group[0].seam == Seam::AfterReply {
+            entry(out, &[r#"{"role":"model","parts":[{"text":"#, NO_REPLY, "}]}"]);
+        }
         let is_model = group[0].speaker == Speaker::Assistant;
         entry(out, &[if is_model { r#"{"role":"model","parts":["# } else { r#"{"role":"user","parts":["# }]);
         if let [Turn { content: TurnContent::Text(text), .. }] = group {

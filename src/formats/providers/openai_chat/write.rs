@@ -4,7 +4,7 @@
 //! A strict request also suits chat templates: user and assistant alternate, and texts are strings.
 
 use crate::fields::literal;
-use crate::request::arrange::{Arranged, Turn, TurnContent};
+use crate::request::arrange::{Arranged, Seam, Turn, TurnContent};
 use crate::request::block::{Block, Input, MessagePart, Output};
 use crate::request::media::{Kind, Media};
 use crate::request::out::Out;
@@ -12,11 +12,8 @@ use crate::request::read::{Message, Speaker};
 use crate::request::round::CallOutcome;
 use crate::request::write::{
     INTERRUPTED, Join, OPENING, all_text, begin, call_values, end, entry, file_name, grouped, needs_opening,
-    output_text, pieces, plain_text, push, text_part, write_location, wrote_text,
+    output_text, pieces, plain_text, push, start, text_part, write_location, wrote_text,
 };
-
-/// Goes between results and the user's next message, where chat templates require a reply.
-const NO_REPLY: &str = r#"{"role":"assistant","content":"(The assistant did not reply.)"}"#;
 
 pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged<'_>, strict: bool) {
     out.push_str("\"messages\":[");
@@ -26,13 +23,8 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
     if needs_opening(&arranged.turns) {
         entry(out, &[r#"{"role":"user","content":"#, OPENING, "}"]);
     }
-    let mut before = Speaker::System;
-    for group in grouped(&arranged.turns, if strict { Join::Speakers } else { Join::OpenReplies }) {
-        out.start(group[0].at);
-        if strict && (before, group[0].speaker) == (Speaker::Tool, Speaker::User) {
-            entry(out, &[NO_REPLY]);
-        }
-        before = group[0].speaker;
+    for group in grouped(&arranged.turns, Join::OpenReplies) {
+        start(out, &group[0]);
         match &group[0].content {
             TurnContent::Results(results) => {
                 results.iter().for_each(|outcome| write_result(out, messages, outcome, strict))
@@ -59,8 +51,9 @@ fn write_content(out: &mut Out, message: &Message<'_>, group: &[Turn<'_>], stric
     let content = || pieces(group).filter(|piece| !is_call(piece));
     let count = content().count();
     // Not every server with this API accepts a list in a system message.
-    let may_join =
-        strict || count == 1 && !message.listed || group.len() > 1 && group[0].speaker == Speaker::System;
+    let is_joined =
+        group.get(1).is_some_and(|next| next.speaker == Speaker::System || next.seam == Seam::Joined);
+    let may_join = strict || count == 1 && !message.listed || is_joined;
     if count == 0 {
         // Some servers send an empty text instead of `null` alongside calls. Chat templates need one.
         out.push_str(if message.begins_empty || strict { "\"\"" } else { "null" });
@@ -91,7 +84,11 @@ fn write_part(out: &mut Out, piece: &MessagePart<'_>) {
                 Input::Json(_) => ("function", "arguments", literal(input)),
             };
             entry(out, &["{\"id\":", &id, ",\"type\":\"", kind, "\",\"", kind, "\":{\"name\":", &name]);
-            push(out, &[",\"", field, "\":", &input, "}}"]);
+            push(out, &[",\"", field, "\":", &input, "}"]);
+            if let Some(signature) = call.signature {
+                push(out, &[r#","extra_content":{"google":{"thought_signature":"#, signature, "}}"]);
+            }
+            out.push(b'}');
         }
         _ => {}
     }

@@ -28,8 +28,12 @@ pub(super) fn check(request: &Value, faults: &mut Faults) {
             "reasoning" => {
                 reasons.insert(id);
                 faults.check(!text(item, "encrypted_content").is_empty(), "reasoning item with id not found");
-                let follows =
-                    items.get(at + 1).is_some_and(|next| is_output(next) && next["type"] != "reasoning");
+                let is_its_item = |next: &Value| {
+                    let has_lost_id =
+                        id.starts_with("rs_") && next["role"].is_string() && next["id"].is_null();
+                    is_output(next) && next["type"] != "reasoning" && !has_lost_id
+                };
+                let follows = items.get(at + 1).is_some_and(is_its_item);
                 faults.check(follows, "reasoning was provided without its required following item");
             }
             "" | "message" => input_message(item, faults),

@@ -6,23 +6,28 @@ use std::borrow::Cow;
 use crate::fields::literal;
 use crate::json::fields_of;
 use crate::reduce::BLANK_IMAGE;
-use crate::request::arrange::{Turn, TurnContent};
+use crate::request::arrange::{Seam, Turn, TurnContent};
 use crate::request::block::{Block, Input, MessagePart, Output};
 use crate::request::media::{Body, Kind, Media};
 use crate::request::out::Out;
 use crate::request::read::{Message, Speaker};
 use crate::request::round::CallOutcome;
 use crate::request::write::{
-    INTERRUPTED, all_text, begin, call_values, entry, file_name, native_result, output_text, plain_text,
-    push, write_location,
+    INTERRUPTED, all_text, begin, call_values, entry, file_name, native_result, output_text, pieces,
+    plain_text, push, start, write_location,
 };
 
 pub(super) fn write(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
     out.push_str("\"input\":[");
-    for turn in turns {
-        out.start(turn.at);
+    // The assistant's output is a list of items, which have no roles to alternate.
+    for group in turns.chunk_by(|_, next| next.seam == Seam::Joined && next.speaker == Speaker::User) {
+        let turn = &group[0];
+        start(out, turn);
         let message = &messages[turn.at];
         match &turn.content {
+            _ if group.len() > 1 => {
+                write_pieces(out, message, turn, &pieces(group).map(Cow::into_owned).collect::<Vec<_>>())
+            }
             TurnContent::Results(results) => results.iter().for_each(|outcome| write_result(out, outcome)),
             TurnContent::Text(text) => write_plain_text(out, message, turn, text),
             TurnContent::Pieces(pieces) => write_pieces(out, message, turn, pieces),

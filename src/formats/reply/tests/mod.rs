@@ -83,9 +83,7 @@ fn next_request(format: ReplyFormat, messages: &[String], target: Format) -> Str
     let shown = bodies.iter().zip(1..).map(|(body, seq)| Shown { seq, to_seq: None, body: body.as_bytes() });
     let shown = shown.collect::<Vec<_>>();
     let mut json = Vec::new();
-    request(RequestInput { messages: &shown, rebound: 0, cut_to: None }, target.into())
-        .unwrap()
-        .write(&mut json);
+    request(RequestInput::from(&shown[..]), target.into()).unwrap().write(&mut json);
     String::from_utf8(json).unwrap()
 }
 

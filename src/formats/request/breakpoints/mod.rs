@@ -21,6 +21,7 @@ use self::spelling::{Edit, Place, Speller, Stored};
 use super::note::{Change, Note};
 use super::{Boundary, Request};
 use crate::Format;
+use crate::family::Breakpoints;
 use crate::fields::is_empty;
 use crate::json::{Walk, fields_of};
 use crate::tokens::Preamble;
@@ -46,30 +47,8 @@ pub enum CacheTtl {
 pub struct Caching {
     /// Whether the conversation's policy asks for breakpoints.
     pub is_policy: bool,
-    pub recipient: Recipient,
     /// `None` if the rest of the call is unknown.
     pub posted: Option<Posted>,
-}
-
-/// The model that gets a request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Recipient {
-    #[default]
-    Unnamed,
-    Claude,
-    ClaudeOnBedrock,
-    Other,
-}
-
-impl Recipient {
-    pub fn named(model: &str) -> Recipient {
-        match model.to_ascii_lowercase() {
-            model if model.contains("anthropic.claude") => Recipient::ClaudeOnBedrock,
-            model if model.contains("claude") => Recipient::Claude,
-            model if model.is_empty() => Recipient::Unnamed,
-            _ => Recipient::Other,
-        }
-    }
 }
 
 /// The breakpoints of the instructions and tools of a call.
@@ -139,7 +118,7 @@ impl Request<'_> {
     pub(super) fn plan_breakpoints(&mut self, json: &mut Vec<u8>, start: usize, entries: &mut Vec<Boundary>) {
         let Some(limits) = self.target.format.provider().stored_breakpoints else { return };
         let posted = self.caching.posted.unwrap_or_default();
-        let is_on_bedrock = self.caching.recipient == Recipient::ClaudeOnBedrock;
+        let is_on_bedrock = self.target.model.is_claude_on_bedrock();
         let speller = Speller { json, format: self.target.format, is_on_bedrock };
         let mut planner = Planner::new(speller, start, entries, !self.arranged.system.is_empty());
         let mut free = BREAKPOINTS_MAX.saturating_sub(posted.in_instructions + posted.in_tools);
@@ -161,11 +140,10 @@ impl Request<'_> {
     /// The lifetime of added breakpoints. `None` if none are added.
     fn added_ttl(&self) -> Option<CacheTtl> {
         let asked = self.target.cache_ttl;
-        let accepts = match (self.target.format, self.caching.recipient) {
+        let accepts = match (self.target.format, self.target.model.rules.breakpoints) {
             _ if self.target.strict => false,
-            // Other models may reject a breakpoint here. A client that asks for one expects Claude.
-            (Format::Bedrock | Format::OpenaiChat, Recipient::Other) => false,
-            (Format::Bedrock | Format::OpenaiChat, Recipient::Unnamed) => asked.is_some(),
+            (Format::Bedrock | Format::OpenaiChat, Breakpoints::Rejected) => false,
+            (Format::Bedrock | Format::OpenaiChat, Breakpoints::IfAskedFor) => asked.is_some(),
             _ => true,
         };
         (accepts && (self.caching.is_policy || asked.is_some())).then(|| asked.unwrap_or_default())

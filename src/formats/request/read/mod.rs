@@ -16,7 +16,6 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use self::prose::{Prose, append_text, last_text};
-pub use self::reasoning::reasoning_rule;
 use super::block::{Block, MessagePart};
 use super::note::{Change, Notes};
 use super::{Section, Shown, Target, Unready};
@@ -43,6 +42,8 @@ pub(crate) struct Message<'a> {
     /// Whether the message with the previous seq is shown too. Also false if this message was redacted and
     /// nothing of it is left, so that the next turn counts it as missing.
     pub(crate) follows: bool,
+    /// Whether it differs from what its provider has returned.
+    pub(crate) is_changed: bool,
     /// Whether its parts were sent as a list in `content`.
     pub(crate) listed: bool,
     /// Whether its parts begin with an empty text.
@@ -116,6 +117,7 @@ impl<'a> Reader<'a> {
             is_directive: false,
             summary: shown.to_seq.is_some(),
             follows: shown.seq == self.last_seq + 1,
+            is_changed: false,
             listed: false,
             begins_empty: false,
             fields: Cow::Borrowed(""),
@@ -213,6 +215,9 @@ impl<'a> Reader<'a> {
             if let Some(text) = plain_text(walk) {
                 pieces.push(MessagePart::made(Block::Text(Cow::Borrowed(text))));
             } else if part.refill(walk) {
+                if speaker == Speaker::Assistant && part.is("type", r#""fallback""#) {
+                    abandon(&mut pieces);
+                }
                 self.part(walk.since(start), &mut part, &mut pieces);
             } else {
                 walk.value();
@@ -290,6 +295,14 @@ impl<'a> Source<'a> {
     /// The format of the message, if it is known or only one format has this shape.
     fn only_format(&mut self) -> Option<Format> {
         self.format().or_else(|| self.shape()?.only())
+    }
+}
+
+/// Removes the reasoning and the calls of a model that has declined to finish its reply. Claude rejects them
+/// before a `fallback` block, and nobody runs such a call.
+fn abandon(pieces: &mut [MessagePart<'_>]) {
+    for piece in pieces.iter_mut().filter(|piece| matches!(piece.block, Block::Thought(_) | Block::Call(_))) {
+        piece.block = Block::Removed;
     }
 }
 

@@ -6,6 +6,7 @@ use super::super::block::Thought;
 use super::super::note::Change;
 use super::Reader;
 use crate::Format;
+use crate::family::{Model, Reasoning};
 use crate::fields::{Object, is_empty, scalar};
 use crate::json::get_field;
 
@@ -29,6 +30,7 @@ impl<'a> Reader<'a> {
             return Err(Change::ForeignReasoning);
         }
         part.open("reasoningText");
+        let mut is_on_bedrock = self.target.format == Format::Bedrock;
         let is_signed = match self.target.format {
             Format::OpenaiChat | Format::Gemini => return Ok(Thought::Free),
             Format::OpenaiResponses => return Ok(item_thought(part)),
@@ -37,6 +39,7 @@ impl<'a> Reader<'a> {
                 if !options.is_some_and(|options| options.contains("\"signature\"")) {
                     return Ok(Thought::Free);
                 }
+                is_on_bedrock = options.is_some_and(|options| options.contains("edrock\":"));
                 true
             }
             // An interrupted stream leaves reasoning without a signature.
@@ -49,6 +52,11 @@ impl<'a> Reader<'a> {
         let has_no_text = part.literal(&["thinking", "text"]) == Some("\"\"");
         if !is_signed {
             return Err(Change::UnsignedReasoning);
+        }
+        match self.target.model.rules.reasoning {
+            Reasoning::Unsigned | Reasoning::RequiredWithCalls if !is_on_bedrock => {}
+            Reasoning::Any => {}
+            _ => return Err(Change::ForeignReasoning),
         }
         self.notes.dependencies.add_signed_reasoning(self.source.seq);
         if self.source.seq <= self.rebound && is_bound(self.source.body, has_no_text) {
@@ -86,20 +94,7 @@ fn item_thought(item: &Object<'_>) -> Thought {
 /// such option for an older one.
 fn is_bound(message: &str, has_no_text: bool) -> bool {
     let model = get_field(message, "model").and_then(scalar);
-    model.and_then(|model| reasoning_rule(&model)).map_or(has_no_text, |rule| rule == ReasoningRule::Bound)
-}
-
-/// What a model does with signed reasoning. `None` unless the name is that of a Claude model with a version.
-pub fn reasoning_rule(model: &str) -> Option<ReasoningRule> {
-    let version = claude_version(&model.to_ascii_lowercase())?;
-    Some(if version > (5, 0) { ReasoningRule::Bound } else { ReasoningRule::NeededInOpenTurn })
-}
-
-/// Major and minor version in names such as `claude-3-7-sonnet-20250219` and
-/// `us.anthropic.claude-opus-5-5-v1:0`.
-fn claude_version(model: &str) -> Option<(u8, u8)> {
-    let (_, name) = model.split_once("claude-")?;
-    let mut words = name.split(['-', '.', '@', ':']).map(|word| word.parse().ok());
-    let major = words.find_map(|number| number)?;
-    Some((major, words.next().flatten().unwrap_or(0)))
+    model
+        .and_then(|model| Model::named(&model).binding)
+        .map_or(has_no_text, |rule| rule == ReasoningRule::Bound)
 }

@@ -6,6 +6,7 @@ use super::super::block::{Block, Call, CallKind, DENIED, Input, MessagePart, Out
 use super::part::Nesting;
 use super::{Message, Reader, Speaker};
 use crate::Format;
+use crate::family::Tools;
 use crate::fields::{Object, is_blank, json_as_text};
 use crate::json::{fields_of, get_field, items};
 use crate::stored::SentAs;
@@ -110,9 +111,15 @@ impl<'a> Reader<'a> {
         Block::Call(Call { id, name, input, kind: call_kind, signature })
     }
 
-    /// Gemini's signature of a call, wherever a gateway or an SDK has put it. Only two formats can carry it.
+    /// Gemini's signature of a call, wherever a gateway or an SDK has put it. `None` if the request has no
+    /// place for it.
     pub(crate) fn signature(&self, call: &Object<'a>) -> Option<&'a str> {
-        if !matches!(self.target.format, Format::Gemini | Format::AiSdk) {
+        let has_place = match self.target.format {
+            Format::Gemini | Format::AiSdk => true,
+            Format::OpenaiChat => self.target.model.rules.tools == Tools::Signed,
+            _ => false,
+        };
+        if !has_place {
             return None;
         }
         let names = ["thoughtSignature", "thought_signature"];

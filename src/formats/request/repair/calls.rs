@@ -1,7 +1,7 @@
 //! Gives tool calls an id, a name and arguments that the provider accepts.
 //!
 //! Valid values stay unchanged. A replacement depends only on the original and on earlier calls, so later
-//! messages do not change it.
+//! messages do not change it. A call that the SDK has yet to run is spared, since it would run as repaired.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,6 +13,7 @@ use super::super::block::{Block, Call, CallKind, Input, MessagePart};
 use super::super::note::{Change, Notes};
 use super::super::round::CallOutcome;
 use crate::Format;
+use crate::family::Tools;
 use crate::fields::{content, is_blank, is_object, literal};
 use crate::providers::Path;
 
@@ -31,11 +32,13 @@ pub(in crate::request) struct Calls<'a> {
     given: BTreeMap<Cow<'a, str>, u32>,
     /// Whether an id was requested twice, and had to get a suffix.
     has_repeated: bool,
+    /// The positions of the calls that stay as they are.
+    spared: Vec<(usize, usize)>,
 }
 
 impl<'a> Calls<'a> {
-    pub(in crate::request) fn new(target: Target) -> Calls<'a> {
-        Calls { target, given: BTreeMap::new(), has_repeated: false }
+    pub(in crate::request) fn new(target: Target, spared: &[(usize, usize)]) -> Calls<'a> {
+        Calls { target, given: BTreeMap::new(), has_repeated: false, spared: spared.to_vec() }
     }
 
     /// Repairs `call`, which is the block of `piece`, and stores the repaired call in `piece`. For
@@ -48,8 +51,37 @@ impl<'a> Calls<'a> {
         seq: u64,
         notes: &mut Notes<'a>,
     ) -> CallOutcome<'a> {
-        let format = self.target.format;
         let known_as = (call.id.clone(), call.name.clone());
+        let id = if self.spared.contains(&position) {
+            call.id.clone().unwrap_or_default()
+        } else {
+            self.fit(&mut call, piece, seq, notes)
+        };
+        let outcome = CallOutcome {
+            known_as,
+            id,
+            name: call.name.clone(),
+            native: piece.is_native,
+            free: matches!(call.input, Input::Free(_)),
+            result: None,
+            permitted: None,
+            runs: false,
+            position,
+            needs_native_result: call.kind == CallKind::Builtin && piece.is_native,
+        };
+        piece.block = Block::Call(call);
+        outcome
+    }
+
+    /// Changes what the provider would reject of a call. Returns its id in the request.
+    fn fit(
+        &mut self,
+        call: &mut Call<'a>,
+        piece: &mut MessagePart<'a>,
+        seq: u64,
+        notes: &mut Notes<'a>,
+    ) -> Cow<'a, str> {
+        let format = self.target.format;
         let calls = &format.provider().calls;
         let [id_path, name_path, input_path]: [Path; 3] = match (format, &call.input) {
             (Format::OpenaiChat, Input::Free(_)) => [&["id"], &["custom", "name"], &["custom", "input"]],
@@ -80,7 +112,8 @@ impl<'a> Calls<'a> {
                 notes.about(seq, Change::Name, std::mem::replace(&mut call.name, Cow::Owned(name)));
             }
             let is_encoded = calls.has_encoded_input;
-            if let Some((object, is_wrapped)) = as_object(&call.input, is_encoded) {
+            let is_own_text = piece.is_native && matches!(call.input, Input::Free(_));
+            if !is_own_text && let Some((object, is_wrapped)) = as_object(&call.input, is_encoded) {
                 if piece.is_native {
                     piece.set(input_path, Some(&if is_encoded { literal(&object) } else { object.clone() }));
                 }
@@ -90,20 +123,7 @@ impl<'a> Calls<'a> {
                 call.input = Input::Json(Cow::Owned(object));
             }
         }
-        let outcome = CallOutcome {
-            known_as,
-            id,
-            name: call.name.clone(),
-            native: piece.is_native,
-            free: matches!(call.input, Input::Free(_)),
-            result: None,
-            permitted: None,
-            runs: false,
-            position,
-            needs_native_result: call.kind == CallKind::Builtin && piece.is_native,
-        };
-        piece.block = Block::Call(call);
-        outcome
+        id
     }
 
     /// Gives a native result the id and tool name that its call has in the request.
@@ -152,9 +172,11 @@ impl<'a> Calls<'a> {
 
     /// Changes an id, if necessary, so that the provider accepts its characters and length.
     fn fitted(&self, id: Cow<'a, str>) -> Cow<'a, str> {
-        let calls = &self.target.format.provider().calls;
+        let Target { format, model, strict, .. } = self.target;
+        let calls = &format.provider().calls;
         match calls.has_plain_ids {
-            _ if self.target.strict => strict_id(id),
+            // Bedrock gives Mistral ids of its own.
+            _ if strict || model.rules.tools == Tools::Minimal && format != Format::Bedrock => strict_id(id),
             false if id.contains(SIGNATURE_IN_ID) => id,
             is_plain => fitted(id, calls.id_bytes_max, |char| !is_plain || plain(char)),
         }
@@ -215,7 +237,7 @@ mod tests {
 
     #[test]
     fn ids_that_fit_stay_and_none_is_given_twice() {
-        let mut ids = Calls::new(Format::Anthropic.into());
+        let mut ids = Calls::new(Format::Anthropic.into(), &[]);
         assert_eq!(ids.unique_id(Some("toolu_1".into())), "toolu_1");
         assert_eq!(ids.unique_id(Some("toolu_1".into())), "toolu_1_2");
         assert_eq!(ids.unique_id(Some("toolu_1_2".into())), "toolu_1_2_2");
@@ -228,7 +250,7 @@ mod tests {
 
     #[test]
     fn long_ids_are_told_apart_by_their_digest() {
-        let mut ids = Calls::new(Format::OpenaiChat.into());
+        let mut ids = Calls::new(Format::OpenaiChat.into(), &[]);
         let mut long = |end| ids.unique_id(Some(format!("{}{end}", "x".repeat(300)).into()));
         let one = long(1);
         let two = long(2);

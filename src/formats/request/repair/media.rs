@@ -237,12 +237,7 @@ fn move_out_of_results(turns: &mut Vec<Turn<'_>>) {
         let at = turn.at;
         turns.push(turn);
         if !moved.is_empty() {
-            turns.push(Turn {
-                at,
-                speaker: Speaker::User,
-                follows: false,
-                content: TurnContent::Pieces(moved),
-            });
+            turns.push(Turn::new(at, Speaker::User, false, TurnContent::Pieces(moved)));
         }
     }
 }

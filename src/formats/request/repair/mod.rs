@@ -4,18 +4,42 @@
 //! [`Change`] lists them.
 
 mod calls;
+mod changed;
 mod media;
+mod model;
 mod reasoning;
+mod roles;
 mod served;
+mod without_tools;
 
 pub(super) use self::calls::Calls;
 use super::Target;
 use super::arrange::{Arranged, Turn, TurnContent};
-use super::block::{Block, Thought};
+use super::block::{Block, MessagePart, Thought};
 use super::note::{Change, Notes};
-use super::read::{Message, Speaker};
+use super::read::{Content, Message, Speaker};
 use crate::Format;
 use crate::stored::kind;
+
+/// Makes the repairs that depend on one message, whose stored form is `body`.
+#[inline]
+pub(super) fn one<'a>(
+    body: &[u8],
+    message: &mut Message<'a>,
+    content: &mut Content<'a>,
+    target: Target,
+    notes: &mut Notes<'a>,
+) {
+    let pieces: &mut [MessagePart<'a>] = match content {
+        Content::Text(_) if message.fields.is_empty() => return,
+        Content::Text(_) => &mut [],
+        Content::Pieces(pieces) => pieces,
+    };
+    if message.speaker == Speaker::Assistant {
+        changed::drop_claims(body, message, pieces, target.format, notes);
+    }
+    model::fit(message, pieces, target, notes);
+}
 
 /// Makes the repairs that depend on several messages. Returns the seq of the newest message whose media
 /// displaced older media, or 0.
@@ -31,8 +55,27 @@ pub(super) fn all<'a>(
     if matches!(format, Format::Anthropic | Format::Bedrock) {
         move_directives(&mut arranged.turns, messages, notes);
     }
-    if format != Format::OpenaiResponses && arranged.system.iter().chain(&arranged.turns).all(is_plain) {
-        return 0;
+    let is_plain =
+        format != Format::OpenaiResponses && arranged.system.iter().chain(&arranged.turns).all(is_plain);
+    let displaced_by = if is_plain { 0 } else { parts(arranged, messages, target, cut_to, notes) };
+    roles::mend(&mut arranged.turns, messages, target);
+    displaced_by
+}
+
+/// The repairs of [`all`] that a conversation of plain texts does not need.
+fn parts<'a>(
+    arranged: &mut Arranged<'a>,
+    messages: &[Message<'a>],
+    target: Target,
+    cut_to: Option<f64>,
+    notes: &mut Notes<'a>,
+) -> u64 {
+    let format = target.format;
+    if format == Format::Bedrock && target.has_no_tools {
+        without_tools::rounds_as_text(&mut arranged.turns, messages, notes);
+    }
+    if format == Format::Anthropic {
+        move_compaction(&mut arranged.turns, messages, notes);
     }
     served::keep_pairs(&mut arranged.turns, format, arranged.is_open, notes);
     reasoning::drop_stranded(&mut arranged.turns, messages, format);
@@ -76,6 +119,16 @@ fn move_directives<'a>(turns: &mut Vec<Turn<'a>>, messages: &[Message<'a>], note
         }
     }
     turns.retain(|turn| !is(turn, Speaker::System) || !turn.is_empty());
+}
+
+/// Claude accepts the signed block of a summary only at the very beginning, even if older messages are pinned.
+fn move_compaction<'a>(turns: &mut [Turn<'a>], messages: &[Message<'a>], notes: &mut Notes<'a>) {
+    let is_it = |turn: &Turn<'_>| messages[turn.at].summary && turn.begins_with_compaction();
+    if let Some(position @ 1..) = turns.iter().position(is_it) {
+        notes.add(messages[turns[position].at].seq, Change::CompactionMoved);
+        notes.dependencies.forbids_reuse = true;
+        turns[..=position].rotate_right(1);
+    }
 }
 
 /// In Bedrock, a cache breakpoint is a block. So this leaves out a message that would have no other.

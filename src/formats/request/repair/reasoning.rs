@@ -25,7 +25,7 @@ pub(super) fn drop_stranded(turns: &mut [Turn<'_>], messages: &[Message<'_>], fo
     let at_end = if format == Format::Gemini { Next::Other } else { Next::Nothing };
     let mut next = at_end;
     for turn in turns.iter_mut().rev() {
-        let has_id = || get_field(&messages[turn.at].fields, "id").is_some();
+        let keeps_id = format == Format::OpenaiResponses && keeps_id(turn, &messages[turn.at]);
         let pieces = match &mut turn.content {
             TurnContent::Pieces(pieces) if turn.speaker == Speaker::Assistant => pieces,
             _ => {
@@ -44,18 +44,23 @@ pub(super) fn drop_stranded(turns: &mut [Turn<'_>], messages: &[Message<'_>], fo
                 }
                 Block::Thought(_) => Next::Other,
                 Block::Call(_) => Next::Item,
-                _ if piece.is_item || format == Format::OpenaiResponses && piece.is_native && has_id() => {
-                    Next::Item
-                }
+                _ if piece.is_item || keeps_id => Next::Item,
                 _ => Next::Other,
             };
         }
     }
 }
 
+/// Whether a message of the assistant is sent as the item that it came as, if its reasoning is sent too.
+fn keeps_id(turn: &Turn<'_>, message: &Message<'_>) -> bool {
+    let is_whole =
+        matches!(&turn.content, TurnContent::Pieces(pieces) if pieces.iter().all(|piece| piece.is_native));
+    is_whole && turn.follows && !message.is_changed && get_field(&message.fields, "id").is_some()
+}
+
 /// In OpenAI Responses, an item's id binds it to the reasoning that led to it. If anything before an item is
 /// missing, that reasoning may be missing too. So the item loses its id, or is left out if it needs one. The
-/// same happens to an item that comes a second time.
+/// same happens to an item that was changed, or comes a second time.
 ///
 /// This also overwrites [`Turn::follows`] with whether the turn's message keeps its id.
 pub(super) fn drop_stale_ids<'a>(turns: &mut [Turn<'a>], messages: &[Message<'a>], notes: &mut Notes<'a>) {
@@ -65,6 +70,7 @@ pub(super) fn drop_stale_ids<'a>(turns: &mut [Turn<'a>], messages: &[Message<'a>
     let mut seen = BTreeSet::new();
     for turn in turns {
         let message = &messages[turn.at];
+        turn.follows &= !(message.is_changed && turn.speaker == Speaker::Assistant);
         is_complete &= turn.follows;
         let dependencies = &mut notes.dependencies;
         if !is_complete {

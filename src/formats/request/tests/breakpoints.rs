@@ -4,19 +4,20 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::super::{CacheTtl, Caching, Change, Posted, Recipient, Target, request};
+use super::super::{CacheTtl, Caching, Change, Posted, Target, request};
 use super::rare::said;
 use super::sdk::{Event, Talk, stored};
 use super::{events, shown, window};
 use crate::Format::{self, AiSdk, Anthropic, Bedrock, OpenaiChat};
+use crate::family::Model;
 use crate::tokens::Preamble;
 
 /// The formats that can reach Claude.
 pub(super) const CACHING: [Format; 4] = [Anthropic, Bedrock, AiSdk, OpenaiChat];
 const NAMES: [&str; 3] = ["cache_control", "cacheControl", "cachePoint"];
 
-/// A read under the policy `auto`, for Claude.
-const AUTO: Caching = Caching { is_policy: true, recipient: Recipient::Claude, posted: None };
+/// A read under the policy `auto`.
+const AUTO: Caching = Caching { is_policy: true, posted: None };
 
 struct Planned {
     request: Value,
@@ -25,7 +26,11 @@ struct Planned {
 }
 
 fn plan(sent: &[Value], target: impl Into<Target>, caching: Caching) -> Option<Planned> {
-    let target = target.into();
+    plan_for("claude", sent, target.into(), caching)
+}
+
+fn plan_for(model: &str, sent: &[Value], target: Target, caching: Caching) -> Option<Planned> {
+    let target = Target { model: Model::named(model), ..target };
     let bodies: Vec<String> = sent.iter().map(|message| stored(message, Some(target.format))).collect();
     let shown = shown(&bodies);
     let mut json = Vec::new();
@@ -192,12 +197,13 @@ fn the_prompt_the_first_message_and_the_last_are_marked() {
 #[test]
 fn formats_that_other_models_share_need_claude() {
     for format in [Bedrock, OpenaiChat] {
-        let count = |target: Target, model| {
-            let caching = Caching { recipient: Recipient::named(model), ..AUTO };
-            plan(&chat(format), target, caching).unwrap().marks().len()
-        };
-        assert_eq!(["", "gpt-4o", "anthropic/Claude-5"].map(|model| count(format.into(), model)), [0, 0, 3]);
-        assert_eq!(["", "gpt-4o"].map(|model| count(for_an_hour(format), model)), [3, 0]);
+        let count =
+            |target: Target, model| plan_for(model, &chat(format), target, AUTO).unwrap().marks().len();
+        assert_eq!(
+            ["", "smart", "gpt-4o", "anthropic/Claude-5"].map(|model| count(format.into(), model)),
+            [0, 0, 0, 3]
+        );
+        assert_eq!(["", "smart", "gpt-4o"].map(|model| count(for_an_hour(format), model)), [3, 3, 0]);
     }
     let strict = Target { strict: true, ..for_an_hour(OpenaiChat) };
     assert_eq!(plan(&chat(OpenaiChat), strict, AUTO).unwrap().marks(), [""; 0]);
@@ -242,16 +248,16 @@ fn blocks_that_take_no_breakpoint_are_passed() {
 fn the_ai_sdk_marks_one_result_for_every_provider() {
     let mut sent =
         talk(&[Event::Ask, Event::Call(3), Event::ToolResult { count: 3, reversed: false }], AiSdk);
-    let last_options = |sent: &[Value], caching| {
-        let results = plan(sent, AiSdk, caching).unwrap().request["messages"][2].take();
+    let last_options = |sent: &[Value], model, caching| {
+        let results = plan_for(model, sent, AiSdk.into(), caching).unwrap().request["messages"][2].take();
         assert_eq!(ttls(&results).len(), 1, "{results}");
         results["content"][2]["providerOptions"].clone()
     };
-    let on_bedrock = Caching { recipient: Recipient::named("eu.anthropic.claude-opus-5-v1:0"), ..AUTO };
+    let on_bedrock = "eu.anthropic.claude-opus-5-v1:0";
     let both = json!({"anthropic": {"cacheControl": {"type": "ephemeral"}}, "bedrock": {"cachePoint": {"type": "default"}}});
-    assert_eq!(last_options(&sent, on_bedrock), both);
+    assert_eq!(last_options(&sent, on_bedrock, AUTO), both);
     sent.last_mut().unwrap()["providerOptions"] = both.clone();
-    assert_eq!(last_options(&sent, Caching::default()), both);
+    assert_eq!(last_options(&sent, "", Caching::default()), both);
 }
 
 #[test]

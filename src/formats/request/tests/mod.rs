@@ -1,7 +1,9 @@
 //! Requests from generated conversations break no rule of any provider.
 
 mod breakpoints;
+mod changed;
 mod fallback;
+mod models;
 mod odd;
 mod open;
 mod rare;
@@ -46,7 +48,7 @@ fn shown(bodies: &[String]) -> Vec<Shown<'_>> {
 const DOCUMENTS_MAX: usize = 5;
 
 fn window<'a>(messages: &'a [Shown<'a>]) -> RequestInput<'a> {
-    RequestInput { messages, rebound: 0, cut_to: None }
+    messages.into()
 }
 
 /// What the notes of a request say, by seq.
@@ -98,6 +100,7 @@ proptest! {
         }
         for messages in [&all, &some] {
             let _ = repairs::strict(messages);
+            models::check_all(messages);
         }
     }
 

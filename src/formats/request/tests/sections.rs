@@ -9,6 +9,7 @@ use proptest::sample::Index;
 
 use super::super::{CacheTtl, Gap, RequestInput, Section, Shown, Target, request, request_with_gaps};
 use super::breakpoints::CACHING;
+use super::models::for_model;
 use super::sdk::{EVENTS, Event};
 use super::{ODD, ROUNDS, STEPS, bodies, shown, window};
 use crate::Format;
@@ -78,7 +79,10 @@ fn check(
 fn targets() -> impl Iterator<Item = Target> {
     let strict = Target { strict: true, names: true, ..Format::OpenaiChat.into() };
     let cached = CACHING.map(|format| Target { cache_ttl: Some(CacheTtl::Hour), ..format.into() });
-    Format::ALL.into_iter().map(Target::from).chain([strict]).chain(cached)
+    let named =
+        [(Format::OpenaiChat, "smart"), (Format::OpenaiResponses, "smart"), (Format::Bedrock, "llama4")];
+    let named = named.map(|(format, model)| for_model(format, model));
+    Format::ALL.into_iter().map(Target::from).chain([strict]).chain(cached).chain(named)
 }
 
 /// Mostly orderly rounds, since a single stray result leaves a request without sections.

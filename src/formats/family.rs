@@ -1,0 +1,281 @@
+//! What each family of models requires of a request.
+//!
+//! A format says how a request is spelled, but many models share a format, and it is the model that rejects a
+//! history. [`FAMILIES`] has all that is known about them. `docs/api/requests.md` has the same table for users.
+
+use fastpaca_conversation::ReasoningRule;
+
+use crate::fields::is_spelling;
+use crate::json::{fields_of, string};
+
+/// A longer name is not that of a model.
+pub const NAME_BYTES_MAX: usize = 512;
+/// Fields in which responses and frameworks name a model, in any spelling.
+const NAME_FIELDS: [&str; 4] = ["model", "model_name", "model_version", "model_id"];
+/// How deep in a reply's metadata these are looked for.
+const DEPTH_MAX: usize = 5;
+/// Words in the names of models that share a name with a family, but not its rules.
+const UNRELATED: [&str; 3] = ["oss", "distill", "distilled"];
+
+/// Which order of roles a model needs. Each rule includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub enum Roles {
+    #[default]
+    Any,
+    /// Summaries, markers and cuts must cause neither a second system message nor equal roles in a row. What
+    /// the application has written stays as it is.
+    Joined,
+    /// Only the first message may be a system message.
+    OneSystem,
+    /// User and assistant alternate.
+    Alternating,
+}
+
+impl Roles {
+    /// The value of `roles` in a window. `None` if any order is fine.
+    pub fn name(self) -> Option<&'static str> {
+        match self {
+            Roles::Any => None,
+            Roles::Joined => Some("joined"),
+            Roles::OneSystem => Some("one_system"),
+            Roles::Alternating => Some("alternating"),
+        }
+    }
+}
+
+/// Which stored reasoning a model accepts.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Reasoning {
+    /// All that the format can carry.
+    Any,
+    /// That, except Claude's on Bedrock.
+    Unsigned,
+    /// As `Unsigned`. In Chat Completions, each message with calls must have `reasoning_content`.
+    RequiredWithCalls,
+    /// Neither Claude's, nor any in the extra fields of Chat Completions.
+    Rejected,
+}
+
+/// Whether a model accepts Claude's cache breakpoints in a format that other models share.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Breakpoints {
+    Accepted,
+    /// The model may be Claude. A client that asks for breakpoints expects that.
+    IfAskedFor,
+    Rejected,
+}
+
+/// What a model requires of tool calls and results.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Tools {
+    Any,
+    /// It has tools whose input is free text.
+    FreeText,
+    /// The first call of each step has a signature.
+    Signed,
+    /// On Bedrock, a message with results has nothing else.
+    ResultsAlone,
+    /// Ids have nine letters and digits, and there are no fields of other vendors.
+    Minimal,
+}
+
+/// The rules of a family.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Rules {
+    pub(crate) roles: Roles,
+    pub(crate) reasoning: Reasoning,
+    pub(crate) breakpoints: Breakpoints,
+    pub(crate) tools: Tools,
+}
+
+const fn rules(roles: Roles, reasoning: Reasoning, breakpoints: Breakpoints, tools: Tools) -> Rules {
+    Rules { roles, reasoning, breakpoints, tools }
+}
+
+/// Each family's name, other words that identify it in the name of a model, and its rules.
+#[rustfmt::skip]
+const FAMILIES: [(&str, &[&str], Rules); 9] = {
+    use Breakpoints::{Accepted, Rejected};
+    use Reasoning::{RequiredWithCalls, Unsigned};
+    use Roles::{Alternating, Joined, OneSystem};
+    const MISTRALS: [&str; 7] =
+        ["mixtral", "ministral", "magistral", "devstral", "codestral", "pixtral", "voxtral"];
+    [
+        ("claude",   &[],          rules(Roles::Any,  Reasoning::Any,      Accepted, Tools::Any)),
+        ("gpt",      &["chatgpt"], rules(Roles::Any,  Unsigned,            Rejected, Tools::FreeText)),
+        ("gemini",   &[],          rules(Roles::Any,  Unsigned,            Rejected, Tools::Signed)),
+        ("deepseek", &[],          rules(Joined,      RequiredWithCalls,   Rejected, Tools::Any)),
+        ("mistral",  &MISTRALS,    rules(Alternating, Reasoning::Rejected, Rejected, Tools::Minimal)),
+        ("gemma",    &[],          rules(Alternating, Unsigned,            Rejected, Tools::Any)),
+        ("qwen",     &["qwq"],     rules(OneSystem,   Unsigned,            Rejected, Tools::Any)),
+        ("llama",    &[],          rules(Joined,      Reasoning::Rejected, Rejected, Tools::ResultsAlone)),
+        ("nova",     &[],          rules(Joined,      Reasoning::Rejected, Rejected, Tools::Any)),
+    ]
+};
+/// If no model is named, only the format's rules apply.
+const UNNAMED: Rules = rules(Roles::Any, Reasoning::Any, Breakpoints::IfAskedFor, Tools::Any);
+/// An unknown model may well have a strict chat template.
+const UNKNOWN: Rules = Rules { roles: Roles::Joined, ..UNNAMED };
+
+/// The model that gets a request, as far as the request depends on it. By default, none is named.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Model {
+    pub(crate) rules: Rules,
+    /// What it does with signed reasoning. `None` unless it is Claude, and its version is known.
+    pub binding: Option<ReasoningRule>,
+    is_on_bedrock: bool,
+}
+
+impl Default for Model {
+    fn default() -> Model {
+        Model { rules: UNNAMED, binding: None, is_on_bedrock: false }
+    }
+}
+
+impl Model {
+    /// The model with this name, with or without the prefixes of gateways and clouds.
+    pub fn named(name: &str) -> Model {
+        if name.is_empty() {
+            return Model::default();
+        }
+        let name = name.to_ascii_lowercase();
+        let binding = |version| match version {
+            version if version > (5, 0) => ReasoningRule::Bound,
+            _ => ReasoningRule::NeededInOpenTurn,
+        };
+        let rules = rules_of(name.rsplit('/').next().unwrap_or_default()).unwrap_or(UNKNOWN);
+        Model {
+            rules,
+            binding: claude_version(&name)
+                .filter(|_| rules.breakpoints == Breakpoints::Accepted)
+                .map(binding),
+            is_on_bedrock: name.contains("anthropic.claude") || name.contains(":bedrock:"),
+        }
+    }
+
+    /// Reads the `family` that a client states: the name of a family, or of one of its models. The error is
+    /// for the client.
+    pub fn of_family(family: &str) -> Result<Model, String> {
+        let model = Model::named(family);
+        if model.rules == UNKNOWN || model.rules == UNNAMED {
+            let names = FAMILIES.map(|(name, ..)| name).join(", ");
+            return Err(format!("family must be one of {names}, or the name of such a model"));
+        }
+        Ok(model)
+    }
+
+    /// The model of a read. A stated `family` overrides what its `name` shows. Claude without any version then
+    /// counts as the newest.
+    pub fn of(name: Option<&str>, family: Option<Model>) -> Model {
+        let named = name.map(Model::named).unwrap_or_default();
+        let Some(family) = family else { return named };
+        let binding = family.binding.or(named.binding).unwrap_or(ReasoningRule::Bound);
+        Model {
+            rules: family.rules,
+            binding: family.is_claude().then_some(binding),
+            is_on_bedrock: named.is_on_bedrock || family.is_on_bedrock,
+        }
+    }
+
+    /// Whether it has a name, but of no known family. That is often the alias of a gateway.
+    pub fn is_unknown(self) -> bool {
+        self.rules == UNKNOWN
+    }
+
+    pub fn roles(self) -> Roles {
+        self.rules.roles
+    }
+
+    pub(crate) fn is_claude(self) -> bool {
+        self.rules.breakpoints == Breakpoints::Accepted
+    }
+
+    pub(crate) fn is_claude_on_bedrock(self) -> bool {
+        self.is_claude() && self.is_on_bedrock
+    }
+}
+
+/// The first word that identifies a family decides, since fine-tuned models name their teachers too.
+fn rules_of(name: &str) -> Option<Rules> {
+    let words = || name.split(|char: char| !char.is_ascii_alphabetic());
+    if words().any(|word| UNRELATED.contains(&word)) {
+        return None;
+    }
+    let is_of_o_series = matches!(name.as_bytes(), [b'o', b'1'..=b'9', ..]);
+    is_of_o_series.then_some("gpt").into_iter().chain(words()).find_map(|word| {
+        let family = FAMILIES.iter().find(|(name, others, _)| *name == word || others.contains(&word));
+        family.map(|(.., rules)| *rules)
+    })
+}
+
+/// Major and minor version in names such as `claude-3-7-sonnet-20250219` and
+/// `us.anthropic.claude-opus-5-5-v1:0`.
+fn claude_version(model: &str) -> Option<(u8, u8)> {
+    let (_, name) = model.split_once("claude-")?;
+    let mut words = name.split(['-', '.', '@', ':']).map(|word| word.parse().ok());
+    let major = words.find_map(|number| number)?;
+    Some((major, words.next().flatten().unwrap_or(0)))
+}
+
+/// The model that a stored reply names outside its parts. If it names several, such as an alias and the model
+/// that served it, one of a known family comes first.
+pub fn named_by(reply: &str) -> Option<String> {
+    let mut names = Vec::new();
+    find_names(reply, 0, &mut names);
+    names.into_iter().min_by_key(|name| Model::named(name).is_unknown())
+}
+
+fn find_names(object: &str, depth: usize, names: &mut Vec<String>) {
+    for field in fields_of(object) {
+        if field.value.starts_with('{') && depth < DEPTH_MAX {
+            find_names(field.value, depth + 1, names);
+        } else if NAME_FIELDS.iter().any(|name| is_spelling(&field.name, name)) {
+            let name = string(field.value).filter(|name| (1..=NAME_BYTES_MAX).contains(&name.len()));
+            names.extend(name.map(String::from));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_shows_its_family() {
+        for (name, family) in [
+            ("us.anthropic.claude-opus-5-5-v1:0", "claude"),
+            ("openai/gpt-5.5", "gpt"),
+            ("o4-mini", "gpt"),
+            ("models/gemini-3-pro-preview", "gemini"),
+            ("openai/gemma-3-12b-it-Q4_K_M.gguf", "gemma"),
+            ("ollama/gemma3:27b", "gemma"),
+            ("mistralai/Devstral-Small-2507", "mistral"),
+            ("Qwen3.5-27B-Claude-4.6-Opus", "qwen"),
+            ("us.meta.llama4-maverick-17b-instruct-v1:0", "llama"),
+            ("us.amazon.nova-pro-v1:0", "nova"),
+            ("deepseek-v4-pro", "deepseek"),
+        ] {
+            assert_eq!(Model::named(name).rules, Model::of_family(family).unwrap().rules, "{name}");
+        }
+        for name in ["smart", "ollama/phi4", "gpt-oss-20b", "deepseek-r1-distill-llama-70b", "innovator"] {
+            assert!(Model::named(name).is_unknown() && Model::of_family(name).is_err(), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_stated_family_decides() {
+        let binding = |name, family| Model::of(Some(name), Model::of_family(family).ok()).binding;
+        assert_eq!(binding("smart", "claude"), Some(ReasoningRule::Bound));
+        assert_eq!(binding("smart", "claude-sonnet-4-5"), Some(ReasoningRule::NeededInOpenTurn));
+        assert_eq!(binding("claude-sonnet-4-5", "claude"), Some(ReasoningRule::NeededInOpenTurn));
+        assert_eq!(binding("claude-sonnet-5-5", "qwen"), None);
+    }
+
+    #[test]
+    fn a_reply_names_its_model_outside_its_parts() {
+        let named = |rest: &str| named_by(&format!(r#""parts":[{{"model":"gpt-4o"}}],"metadata":{rest}"#));
+        assert_eq!(named("{}"), None);
+        assert_eq!(named(r#"{},"model":"smart""#).unwrap(), "smart");
+        assert_eq!(named(r#"{"model":"smart","of":{"response":{"modelName":"qwen3"}}}"#).unwrap(), "qwen3");
+    }
+}

@@ -1,0 +1,43 @@
+//! Gives a model the order of [`Roles`] that its chat template requires. The arranger has already placed the
+//! system messages. This decides the [`Seam`] between two turns, and the writers follow it.
+
+use super::super::Target;
+use super::super::arrange::{Seam, Turn};
+use super::super::read::{Message, Speaker};
+use crate::Format;
+use crate::family::{Roles, Tools};
+
+pub(super) fn mend(turns: &mut [Turn<'_>], messages: &[Message<'_>], target: Target) {
+    let roles = target.roles();
+    if roles == Roles::Any {
+        return;
+    }
+    let has_results_alone = roles == Roles::Alternating
+        || target.format == Format::Bedrock && target.model.rules.tools == Tools::ResultsAlone;
+    // In the other formats, results are in a message of the user.
+    let has_tool_role = matches!(target.format, Format::OpenaiChat | Format::OpenaiResponses | Format::AiSdk);
+    for next in 1..turns.len() {
+        let previous = &turns[next - 1];
+        let turn = &turns[next];
+        let must_alternate = || roles == Roles::Alternating || is_gap_between(previous, turn, messages);
+        turns[next].seam = match (previous.speaker, turn.speaker) {
+            (Speaker::Tool, Speaker::User) if has_results_alone || has_tool_role && must_alternate() => {
+                Seam::AfterReply
+            }
+            (Speaker::Tool | Speaker::User, Speaker::User) | (Speaker::Assistant, Speaker::Assistant)
+                if must_alternate() =>
+            {
+                Seam::Joined
+            }
+            // The rest of a joined reply belongs to it, since its calls must stay together.
+            (Speaker::Assistant, Speaker::Assistant) if previous.seam == Seam::Joined => Seam::Joined,
+            _ => Seam::Usual,
+        };
+    }
+}
+
+/// Whether the window, and not the application, has put these turns next to each other.
+fn is_gap_between(previous: &Turn<'_>, turn: &Turn<'_>, messages: &[Message<'_>]) -> bool {
+    let between = &messages[turn.at.min(previous.at + 1)..=turn.at];
+    between.iter().any(|message| message.summary || !message.follows)
+}

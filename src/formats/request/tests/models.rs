@@ -1,0 +1,239 @@
+//! The rules that depend on the model, whatever the format.
+
+use serde_json::{Value, json};
+
+use super::super::{Change, Shown, Target};
+use super::rare::{bodies, said, user_message};
+use super::sdk::stored;
+use super::{SUMMARY, changes, made, messages, shown, written};
+use crate::Format::{self, AiSdk, Anthropic, Bedrock, OpenaiChat, OpenaiResponses};
+use crate::family::{Model, Roles};
+use crate::providers::rules;
+use crate::recall::marker;
+
+pub(super) fn for_model(format: Format, name: &str) -> Target {
+    Target { model: Model::named(name), ..format.into() }
+}
+
+/// No family's rules make a request break those of its format.
+pub(super) fn check_all(shown: &[Shown<'_>]) {
+    let shared = [OpenaiChat, OpenaiResponses, Anthropic, AiSdk, Bedrock].map(|format| (format, "smart"));
+    let known = [(OpenaiChat, "mistral"), (OpenaiChat, "qwen")];
+    if let Ok(request) = written(shown, Target { has_no_tools: true, ..Bedrock.into() }, false) {
+        assert_eq!(rules::broken(Bedrock, &request), [""; 0], "{request:#}");
+        assert_eq!(
+            rules::count(&request, "toolUse") + rules::count(&request, "toolResult"),
+            0,
+            "{request:#}"
+        );
+    }
+    for format in Format::ALL {
+        if let Ok(request) = written(shown, Target { roles: Roles::Alternating, ..format.into() }, false) {
+            assert_eq!(rules::broken(format, &request), [""; 0], "{request:#}");
+        }
+    }
+    for (format, name) in shared.into_iter().chain(known) {
+        if let Ok(request) = written(shown, for_model(format, name), false) {
+            assert_eq!(rules::broken(format, &request), [""; 0], "{name}: {request:#}");
+        }
+    }
+}
+
+fn asked(sent: &[Value], target: Target) -> Vec<Value> {
+    messages(&written(&shown(&bodies(sent)), target, false).unwrap()).to_vec()
+}
+
+/// The first letter of each message's role or type.
+fn roles(request: &Value) -> String {
+    let role =
+        |message: &Value| message["role"].as_str().or(message["type"].as_str()).unwrap()[..1].to_owned();
+    messages(request).iter().map(role).collect()
+}
+
+fn tool_round(extra: Value) -> [Value; 2] {
+    let call = json!({"id": "a", "type": "function", "function": {"name": "see", "arguments": "{}"}});
+    let mut reply = json!({"role": "assistant", "tool_calls": [call]});
+    reply.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
+    [reply, json!({"role": "tool", "tool_call_id": "a", "content": "41"})]
+}
+
+#[test]
+fn what_a_window_adds_and_removes_keeps_the_roles_of_an_unknown_model_in_order() {
+    let [call, result] = tool_round(json!({}));
+    let system = said("system", json!("Be brief."));
+    let sent = bodies(&[system, user_message(), call, result, said("assistant", json!("41."))]);
+    let marker = marker(false);
+    let at = |seq, to_seq, body| Shown { seq, to_seq, body: str::as_bytes(body) };
+    let window = [
+        at(1, None, &sent[0]),
+        at(2, None, &sent[1]),
+        at(3, Some(9), SUMMARY),
+        at(10, None, &sent[1]),
+        at(11, None, &sent[2]),
+        at(12, None, &sent[3]),
+        at(13, Some(19), &marker),
+        at(20, None, &sent[1]),
+        at(21, None, &sent[4]),
+        // The application has written these.
+        at(22, None, &sent[0]),
+        at(23, None, &sent[1]),
+        at(24, None, &sent[1]),
+    ];
+    for (format, name, expected) in [
+        (OpenaiChat, "", "suuatuuasuu"),
+        (OpenaiChat, "gpt-4o", "suuatuuasuu"),
+        (OpenaiChat, "smart", "suatauasuu"),
+        (OpenaiChat, "qwen3.5", "suatauauuu"),
+        (OpenaiChat, "gemma-3", "suatauau"),
+        (OpenaiResponses, "smart", "suffauasuu"),
+        (AiSdk, "smart", "uatauauuu"),
+        (AiSdk, "gemma-3", "uatauau"),
+        (Anthropic, "smart", "uauauuu"),
+        (Bedrock, "smart", "uauau"),
+        (Bedrock, "llama4", "uauauau"),
+    ] {
+        let request = written(&window, for_model(format, name), false).unwrap();
+        assert_eq!(roles(&request), expected, "{name}: {request:#}");
+        assert_eq!(request.to_string().matches("Well?").count(), 5, "{name}: {request:#}");
+    }
+}
+
+#[test]
+fn the_next_model_gets_no_reasoning_that_it_rejects() {
+    let thought = json!({"reasoningContent": {"reasoningText": {"text": "Hm.", "signature": "c2ln"}}});
+    let of_claude = said("assistant", json!([thought, {"text": "Yes."}]));
+    let of_deepseek = json!({"role": "assistant", "content": "Yes.", "reasoning_content": "Hm."});
+    for (format, reply, name, is_sent) in [
+        (Bedrock, &of_claude, "us.anthropic.claude-sonnet-4-5", true),
+        (Bedrock, &of_claude, "arn:aws:bedrock:::application-inference-profile/a1", true),
+        (Bedrock, &of_claude, "us.amazon.nova-pro-v1:0", false),
+        (Bedrock, &of_claude, "qwen.qwen3-32b-v1:0", false),
+        (OpenaiChat, &of_deepseek, "qwen3.5", true),
+        (OpenaiChat, &of_deepseek, "mistral-large-latest", false),
+        (OpenaiChat, &of_deepseek, "llama-3.3-70b-versatile", false),
+    ] {
+        let sent = [user_message(), reply.clone(), user_message()];
+        let target = for_model(format, name);
+        assert_eq!(json!(asked(&sent, target)).to_string().contains("Hm."), is_sent, "{name}");
+        assert_eq!(changes(&shown(&bodies(&sent)), target).is_empty(), is_sent, "{name}");
+    }
+}
+
+#[test]
+fn a_call_of_another_model_gets_the_fields_that_the_next_one_requires() {
+    let reply = |extra, name| {
+        let [call, result] = tool_round(extra);
+        asked(&[user_message(), call, result], for_model(OpenaiChat, name)).remove(1)
+    };
+    assert_eq!(reply(json!({}), "deepseek-v4-pro")["reasoning_content"], " ");
+    assert_eq!(reply(json!({"reasoning_content": "Hm."}), "deepseek-v4-pro")["reasoning_content"], "Hm.");
+
+    let signature =
+        |reply: &Value| reply["tool_calls"][0]["extra_content"]["google"]["thought_signature"].clone();
+    assert_eq!(signature(&reply(json!({}), "gemini-3-flash")), "skip_thought_signature_validator");
+    let call = json!({"functionCall": {"id": "a", "name": "see", "args": {}}, "thoughtSignature": "c2ln"});
+    let result = json!({"functionResponse": {"name": "see", "response": {}}});
+    let sent = [
+        user_message(),
+        json!({"role": "model", "parts": [call]}),
+        json!({"role": "user", "parts": [result]}),
+    ];
+    let signed = asked(&sent, for_model(OpenaiChat, "gemini-3-flash")).remove(1);
+    assert_eq!(signature(&signed), "c2ln");
+    assert_eq!(signature(&reply(signed.clone(), "gemini-3-flash")), "c2ln");
+    assert_eq!(signature(&reply(signed, "mistral-large-latest")), Value::Null);
+}
+
+#[test]
+fn bedrock_gets_tool_rounds_as_text_if_the_call_has_no_tools() {
+    let [call, result] = tool_round(json!({}));
+    let sent = [user_message(), call, result, said("assistant", json!("So.")), user_message()];
+    let request = asked(&sent, Target { has_no_tools: true, ..Bedrock.into() });
+    let texts = ["Well?", "[tool call: see]\n{}", "[result of see]", "41"].map(|text| json!({"text": text}));
+    assert_eq!(request[0], said("user", json!(texts)));
+    assert_eq!(request.len(), 3);
+}
+
+#[test]
+fn claude_gets_a_failed_result_only_as_text() {
+    let image =
+        json!({"type": "image", "source": {"type": "base64", "media_type": "image/png", "data": "AA=="}});
+    let call = said("assistant", json!([{"type": "tool_use", "id": "a", "name": "see", "input": {}}]));
+    for content in [json!(""), json!([]), Value::Null, json!([image])] {
+        let result = json!({"type": "tool_result", "tool_use_id": "a", "is_error": true, "content": content});
+        let bodies = bodies(&[user_message(), call.clone(), said("user", json!([result]))]);
+        let request = made(&shown(&bodies), Anthropic, false).unwrap().to_string();
+        assert_eq!(request.contains("AA=="), content[0].is_object(), "{request}");
+        assert_eq!(changes(&shown(&bodies), Anthropic), [(3, Change::FailedResult)]);
+    }
+}
+
+#[test]
+fn what_a_model_has_abandoned_before_a_fallback_is_left_out() {
+    let call = |id| json!({"type": "tool_use", "id": id, "name": "see", "input": {}});
+    let thought = |signature| json!({"type": "thinking", "thinking": "", "signature": signature});
+    let text = json!({"type": "text", "text": "I look."});
+    let fallback = json!({"type": "fallback", "from": {"model": "a"}, "to": {"model": "b"}});
+    let reply = said(
+        "assistant",
+        json!([thought("QQ=="), text, call("old"), fallback, thought("Qg=="), call("new")]),
+    );
+    let result = said("user", json!([{"type": "tool_result", "tool_use_id": "new", "content": "41"}]));
+    let sent = [user_message(), reply, result];
+    assert_eq!(
+        asked(&sent, Anthropic.into())[1]["content"],
+        json!([text, fallback, thought("Qg=="), call("new")])
+    );
+    assert_eq!(asked(&sent, OpenaiChat.into()).len(), 3);
+}
+
+#[test]
+fn claudes_own_summary_comes_before_the_pinned_task() {
+    let summary = said("assistant", json!([{"type": "compaction", "content": "Much.", "signature": "c2ln"}]));
+    let bodies = bodies(&[user_message(), summary.clone(), user_message()]);
+    let mut window = shown(&bodies);
+    window[1].to_seq = Some(2);
+    for first in [0, 1] {
+        assert_eq!(messages(&made(&window[first..], Anthropic, false).unwrap())[0], summary);
+    }
+}
+
+#[test]
+fn an_asynchronous_call_waits_while_the_conversation_goes_on() {
+    let sent = [
+        user_message(),
+        json!({"type": "function_call", "call_id": "job", "name": "export", "arguments": "{}", "async": true}),
+        said("assistant", json!("Begun.")),
+        user_message(),
+        said("assistant", json!("Soon.")),
+        json!({"type": "function_call_output", "call_id": "job", "output": "done"}),
+    ];
+    for end in [2, 4, 6] {
+        assert_eq!(asked(&sent[..end], OpenaiResponses.into()), sent[..end]);
+    }
+}
+
+#[test]
+fn an_approved_call_runs_as_the_model_made_it() {
+    let call = |state: &str| {
+        let approval = json!({"id": "ok", "approved": true});
+        let mut call = json!({"type": "tool-run sql", "toolCallId": "c", "state": state, "input": "DROP x", "approval": approval});
+        if state == "output-available" {
+            call["output"] = json!("done");
+        }
+        stored(&json!({"id": state, "role": "assistant", "parts": [call]}), Some(AiSdk))
+    };
+    // An earlier call has the same id, and a provider would reject the name and the input.
+    let question = stored(&user_message(), None);
+    let bodies = [question.clone(), call("output-available"), question, call("approval-responded")];
+    let request = written(&shown(&bodies), AiSdk, false).unwrap();
+    let expected = json!([
+        {"type": "tool-call", "toolCallId": "c", "toolName": "run sql", "input": "DROP x"},
+        {"type": "tool-approval-request", "approvalId": "ok", "toolCallId": "c"},
+    ]);
+    assert_eq!(messages(&request)[4]["content"], expected);
+    assert_eq!(messages(&request)[1]["content"][0]["input"], json!({"input": "DROP x"}));
+    // OpenAI has tools that take a text.
+    let request = written(&shown(&bodies), for_model(AiSdk, "gpt-5.5"), false).unwrap();
+    assert_eq!(messages(&request)[1]["content"][0]["input"], "DROP x");
+}
