@@ -67,7 +67,7 @@ fn rich() -> Harness {
         real.apply(Action::PatchMetadata { patch });
     }
     let range = |from, to| CompactRange { from: Some(from), to: Some(to) };
-    let compact = |range, replacement| Action::summarise(range, replacement, None, None);
+    let compact = |range, replacement| Action::summarise(range, replacement, None, None).of_protocol_6();
     real.apply(compact(range(3, 90), vec![text(2), tool_message()]));
     let (name, settings) = commands().remove(1);
     assert_eq!(name, "put");
@@ -86,7 +86,7 @@ fn archived() -> Conversation {
 fn trimmed() -> Harness {
     let mut real = rich();
     let range = CompactRange { from: Some(2), to: Some(142) };
-    real.apply(Action::summarise(range, vec![text(2)], None, None));
+    real.apply(Action::summarise(range, vec![text(2)], None, None).of_protocol_6());
     let version = real.current().version();
     assert!(real.conversation.as_mut().unwrap().mark_archived(1_000, version));
     assert_eq!(real.trim(0, u64::MAX), EVENT_RUN);
