@@ -2,14 +2,15 @@
 //!
 //! Each version has a folder, named after its commit. `node.tar.zst` is the data of a node that was killed,
 //! `backup.fastpaca` is a backup of it, and `answers.jsonl.zst` has the responses of that version to reads.
-//! Later responses may have more fields, but must have the same ones with the same values. `corrected.txt`
-//! names the reads that this version got wrong.
+//! Later responses may have more fields, but must have the same ones with the same values. `corrected.rs`
+//! has the exceptions.
 //!
 //! `keep.rs` makes such a folder.
 
 #![allow(clippy::unwrap_used)] // Tests fail by panics.
 
 mod chats;
+mod corrected;
 mod keep;
 
 use std::fs::{self, File};
@@ -22,7 +23,12 @@ use serde_json::{Value, json};
 use support::client::Client;
 use support::process::{Node, Process, program};
 
-const CORRECTED: &str = include_str!("corrected.txt");
+/// The folders, oldest first.
+const VERSIONS: &[&str] = &[
+    "dfc9853", "36387b45", "92a75b47", "34919eec", "ceda333e", "46cd3286", "15d0ac49", "bca511c8", "7e4addac",
+];
+/// Release 0.3.0. From it on, the data of every version has sealed files.
+const FIRST_THAT_SEALS: &str = "7e4addac";
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
@@ -31,8 +37,19 @@ fn folder() -> PathBuf {
 fn versions() -> Vec<PathBuf> {
     let entries = fs::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path());
     let versions: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
-    assert!(!versions.is_empty());
+    assert_eq!(versions.len(), VERSIONS.len(), "every folder is among the VERSIONS");
     versions
+}
+
+fn has_sealed_files(dir: &Path) -> bool {
+    let mut entries = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    entries.any(|path| {
+        if path.is_dir() {
+            has_sealed_files(&path)
+        } else {
+            path.extension().is_some_and(|it| it == "sealed")
+        }
+    })
 }
 
 fn unpack(archive: &Path, dir: &Path) {
@@ -88,12 +105,13 @@ async fn check_recorded_responses(server: &Process, version: &Path) {
 async fn check_responses(server: &Process, version: &Path, adjust: fn(&mut Value)) {
     let responses = File::open(version.join("answers.jsonl.zst")).unwrap();
     let responses = BufReader::new(zstd::Decoder::new(responses).unwrap());
+    let corrected = corrected::after(version.file_name().unwrap().to_str().unwrap());
     let mut held = 0;
     let mut differing = Vec::new();
     for line in responses.lines() {
         let mut asked: Value = serde_json::from_str(&line.unwrap()).unwrap();
         let path = asked["path"].as_str().unwrap().to_owned();
-        if CORRECTED.lines().any(|corrected| path.contains(corrected)) {
+        if corrected.iter().any(|part| path.contains(part)) {
             continue;
         }
         let response = reqwest::get(server.url(&path)).await.unwrap();
@@ -129,6 +147,33 @@ async fn the_data_is_sealed_and_needs_no_index() {
         fs::write(node.data_dir().join("index.rebuild"), "").unwrap();
         check_recorded_responses(&node.start().unwrap(), &version).await;
     }
+}
+
+#[tokio::test]
+async fn sealed_files_are_read_without_the_index() {
+    for version in VERSIONS.iter().skip_while(|version| **version != FIRST_THAT_SEALS) {
+        let version = folder().join(version);
+        let dir = tempfile::tempdir().unwrap();
+        unpack(&version.join("node.tar.zst"), dir.path());
+        let data = dir.path().join("one");
+        assert!(has_sealed_files(&data), "{version:?}");
+        fs::write(data.join("index.rebuild"), "").unwrap();
+        let server = Node::in_dir(dir.path()).with_data_dir(&data).start().unwrap();
+        check_recorded_responses(&server, &version).await;
+    }
+}
+
+#[tokio::test]
+async fn no_incremental_backup_follows_one_without_an_inventory() {
+    let version = folder().join("92a75b47");
+    let dir = tempfile::tempdir().unwrap();
+    let server = start_from(&version, dir.path(), false);
+    let mut backup = program(env!("CARGO_BIN_EXE_fastpaca"));
+    backup.args(["backup", "--url", &server.url("")]).arg(dir.path().join("next"));
+    let output = backup.arg("--since").arg(version.join("backup.fastpaca")).output().unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("no backup can follow it, because an older version"), "{error}");
+    assert_eq!(output.status.code(), Some(1));
 }
 
 #[tokio::test]
