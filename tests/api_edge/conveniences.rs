@@ -3,6 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Response;
+use support::messages::{tool_call, tool_result};
 
 use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
 
@@ -42,14 +43,14 @@ async fn an_event_of_data_parts_is_kept_but_never_shown_to_a_model() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("rated");
     client.create(&id).await;
-    let call = json!({"id": "c", "type": "function", "function": {"name": "look", "arguments": "{}"}});
+    let call = tool_call("c", "look", "{}");
     let note =
         |role| json!({"role": role, "parts": [{"type": "data-rating", "data": {"seq": 2, "stars": 5}}]});
     let events = [
         json!({"role": "user", "content": "Look."}),
         json!({"role": "assistant", "tool_calls": [call]}),
         note("user"),
-        json!({"role": "tool", "tool_call_id": "c", "content": "Seen."}),
+        tool_result("c", "Seen."),
         note("assistant"),
     ];
     client.post(&id, json!({"events": events})).await.expect(201);

@@ -3,6 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::{Response, text_of};
+use support::messages::{tool_call, tool_result};
 
 use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
 
@@ -114,7 +115,7 @@ async fn an_edit_keeps_role_id_and_tool_calls() {
 #[tokio::test]
 async fn a_result_is_shortened_or_removed_with_its_call() {
     let client = Client::shared(CONVERSATIONS);
-    let call = json!({"id": "c", "type": "function", "function": {"name": "f", "arguments": "{}"}});
+    let call = tool_call("c", "f", "{}");
     let parts = json!([{"type": "text", "text": "long"}, {"type": "text", "text": "longer"}]);
     let events = json!([
         {"role": "user", "content": "Look."},
@@ -125,7 +126,7 @@ async fn a_result_is_shortened_or_removed_with_its_call() {
     let id = chat(&client, "openai-chat", events.clone()).await;
     let summary = json!({"to_seq": 4, "summary": "It was long.", "force": true});
     client.send(Method::POST, &format!("{id}/compact"), summary).await.expect(200);
-    let short = json!({"role": "tool", "tool_call_id": "c", "content": "short"});
+    let short = tool_result("c", "short");
     let seq = edit(&client, &id, "3", json!({"event": short})).await.expect(200).json["seq"].take();
     let request =
         async || client.get(&format!("{id}/window?format=openai-chat")).await.json["request"].take();

@@ -6,14 +6,10 @@ use reqwest::Method;
 use reqwest::header::{ACCEPT, IF_NONE_MATCH};
 use serde_json::{Value, json};
 use support::client::Response;
+use support::messages::{ui, user};
 use support::process::Node;
 
 use crate::harness::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, MIXED, fresh};
-
-/// A message of the AI SDK.
-fn message(id: &str, text: &str) -> Value {
-    json!({"id": id, "role": "user", "parts": [{"type": "text", "text": text}]})
-}
 
 async fn append(client: &Client, id: &str, message: &Value) -> Response {
     client.post(id, json!({client.words.event: message, "format": "ai-sdk"})).await
@@ -29,7 +25,7 @@ async fn a_message_that_is_delivered_six_times_concurrently_is_stored_once() {
         let client = Client::shared(words);
         let id = fresh("webhook");
         client.create(&id).await;
-        let delivered = message("wamid.HBgLNDkxNTEx", "Is the parcel on its way?");
+        let delivered = ui("wamid.HBgLNDkxNTEx", "user", "Is the parcel on its way?");
         let responses = join_all((0..6).map(|_| append(&client, &id, &delivered))).await;
         assert_eq!(responses.iter().filter(|response| response.status == 201).count(), 1);
         for response in responses {
@@ -41,7 +37,7 @@ async fn a_message_that_is_delivered_six_times_concurrently_is_stored_once() {
                 response.text
             );
         }
-        let rejected = append(&client, &id, &message("wamid.HBgLNDkxNTEx", "Where is it?")).await;
+        let rejected = append(&client, &id, &ui("wamid.HBgLNDkxNTEx", "user", "Where is it?")).await;
         let why = rejected.fails(409, "event_id_taken");
         assert_eq!(why, format!("This id belongs to {} 1, which has another content", words.event));
         assert_eq!(rejected.json["seq"], 1);
@@ -57,8 +53,8 @@ async fn only_the_new_messages_of_a_batch_are_appended() {
         let client = Client::shared(words);
         let id = fresh("known");
         client.create(&id).await;
-        let [a, b, c, d] = ["a", "b", "c", "d"].map(|id| message(id, "hello"));
-        let nameless = json!({"role": "user", "content": "hello"});
+        let [a, b, c, d] = ["a", "b", "c", "d"].map(|id| ui(id, "user", "hello"));
+        let nameless = user("hello");
         for (messages, status, seqs, version) in [
             (vec![&a, &b], 201, vec![1, 2], 2),
             (vec![&b, &nameless, &c, &a], 201, vec![2, 3, 4, 1], 4),
@@ -74,12 +70,12 @@ async fn only_the_new_messages_of_a_batch_are_appended() {
             assert_eq!(response["deduped"] == true, status == 200);
             assert_eq!(response["token_estimates"].as_array().unwrap().len(), seqs.len());
         }
-        let new = message("e", "hello");
-        let other = message("c", "another");
+        let new = ui("e", "user", "hello");
+        let other = ui("c", "user", "another");
         let rejected = append_all(&client, &id, &[&new, &other]).await;
         rejected.fails(409, "event_id_taken");
         assert_eq!(rejected.json["seq"], 4);
-        let rejected = append_all(&client, &id, &[&new, &message("e", "another")]).await;
+        let rejected = append_all(&client, &id, &[&new, &ui("e", "user", "another")]).await;
         let why = rejected.fails(400, "invalid_request");
         assert_eq!(why, format!("{0}[1] has the id of {0}[0], and another content", words.events));
         assert_eq!(client.get(&id).await.json["version"], 6, "what is rejected changes nothing");
@@ -92,7 +88,7 @@ async fn a_version_is_required_only_for_new_messages() {
     let id = fresh("required");
     client.create(&id).await;
     let append = async |name: &str, key: Option<&str>| {
-        let body = json!({"event": message(name, "hello"), "format": "ai-sdk", "if_version": 0,
+        let body = json!({"event": ui(name, "user", "hello"), "format": "ai-sdk", "if_version": 0,
                           "idempotency_key": key});
         client.post(&id, body).await
     };
@@ -100,7 +96,7 @@ async fn a_version_is_required_only_for_new_messages() {
     assert_eq!(append("m1", None).await.expect(200).json["seq"], 1);
     assert_eq!(append("m1", Some("k")).await.expect(200).json["seq"], 1);
     append("m2", None).await.fails(409, "conflict");
-    client.post("nowhere", json!({"event": message("m1", "a"), "format": "ai-sdk"})).await.expect(404);
+    client.post("nowhere", json!({"event": ui("m1", "user", "a"), "format": "ai-sdk"})).await.expect(404);
 }
 
 #[tokio::test]
@@ -110,7 +106,7 @@ async fn an_event_is_found_by_its_own_id() {
         let id = fresh("found");
         client.create(&id).await;
         let names = ["m1", "a/b?c=é", "2031"];
-        let messages = names.map(|name| message(name, name));
+        let messages = names.map(|name| ui(name, "user", name));
         append_all(&client, &id, &messages.each_ref()).await.expect(201);
         let log = client.log(&id);
         let page = client.get(&log).await.expect(200).json;
@@ -149,7 +145,7 @@ async fn an_own_id_may_be_the_cursor() {
         let client = Client::shared(words);
         let id = fresh("behind");
         client.create(&id).await;
-        let messages = ["m1", "2", "m3"].map(|name| message(name, name));
+        let messages = ["m1", "2", "m3"].map(|name| ui(name, "user", name));
         append_all(&client, &id, &messages.each_ref()).await.expect(201);
         let log = client.log(&id);
         for (query, seqs) in [
@@ -187,7 +183,7 @@ async fn ids_are_known_after_a_restart() {
     Client::new(CONVERSATIONS, server.address()).create("a").await;
     for (name, ends_well) in [("m1", true), ("m2", false), ("m3", true)] {
         let client = Client::new(CONVERSATIONS, server.address());
-        append(&client, "a", &message(name, name)).await.expect(201);
+        append(&client, "a", &ui(name, "user", name)).await.expect(201);
         if ends_well {
             server.stop();
         } else {
@@ -195,8 +191,8 @@ async fn ids_are_known_after_a_restart() {
         }
         server = node.start().unwrap();
         let client = Client::new(CONVERSATIONS, server.address());
-        let known = append(&client, "a", &message(name, name)).await.expect(200).json;
+        let known = append(&client, "a", &ui(name, "user", name)).await.expect(200).json;
         assert_eq!(client.get(&format!("a/events/{name}")).await.expect(200).json["seq"], known["seq"]);
-        append(&client, "a", &message("m1", "another")).await.fails(409, "event_id_taken");
+        append(&client, "a", &ui("m1", "user", "another")).await.fails(409, "event_id_taken");
     }
 }

@@ -7,6 +7,7 @@ use reqwest::Method;
 use reqwest::header::{ACCEPT, IF_NONE_MATCH};
 use serde_json::{Value, json};
 use support::client::Response;
+use support::messages::user;
 
 use crate::harness::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, fresh};
 
@@ -57,7 +58,7 @@ async fn an_event_keeps_the_date_that_it_brings() {
         // The date is not part of a provider's message, so it is returned alongside it.
         let log = client.get(&format!("{}?format=openai-chat", client.log(&id))).await.expect(200).json;
         let first = &client.entries(&log)[0];
-        assert_eq!(first["message"], json!({"role": "user", "content": "a"}));
+        assert_eq!(first["message"], user("a"));
         assert_eq!(first["created_at"], dates[0]);
         let window = client.get(&format!("{id}/{}?format=openai-chat", words.window)).await.expect(200);
         assert!(!window.text.contains("created_at"), "{}", window.text);

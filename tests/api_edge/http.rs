@@ -4,6 +4,7 @@ use reqwest::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, IF_MATCH, IF_NONE_M
 use reqwest::{Method, StatusCode};
 use serde_json::json;
 use support::client::Response;
+use support::messages::user;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -285,7 +286,7 @@ async fn no_accepted_coding_causes_a_rejection() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("codings");
     client.create(&id).await;
-    let events = vec![json!({"role": "user", "content": "a"}); 1_000];
+    let events = vec![user("a"); 1_000];
     for (accepted, last_seq) in [("br, *;q=0", 1_000), ("identity;q=0", 2_000), ("gzip;q=0, *;q=0", 3_000)] {
         let request = client.request(Method::POST, &client.log(&id)).header(ACCEPT_ENCODING, accepted);
         let request = request.header("forwarded", "for=203.0.113.9");

@@ -2,6 +2,7 @@
 
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::messages::user;
 
 use crate::harness::{CONVERSATIONS, Client, TestServer, fresh};
 
@@ -61,7 +62,7 @@ async fn an_oversized_result_is_shortened_in_every_format_and_the_task_stays() {
     let log = format!("build started\n{}error: no linker", "module compiled\n".repeat(4_000));
     for round in rounds(&log) {
         let id = fresh("oversized");
-        let task = json!({"role": "user", "content": "Why did the nightly build fail?"});
+        let task = user("Why did the nightly build fail?");
         client.post(&id, json!({"create": {}, "event": task})).await.expect(201);
         client.post(&id, json!({"events": round})).await.expect(201);
         for _ in 0..2 {
@@ -203,7 +204,7 @@ async fn an_old_request_stays_the_same_when_cut_to_changes() {
 async fn a_request_may_name_its_estimator() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("estimator");
-    let message = json!({"role": "user", "content": "twelve chars"});
+    let message = user("twelve chars");
     let append =
         |estimator: Value| client.post(&id, json!({"create": {}, "event": message, "estimator": estimator}));
     assert_eq!(append(Value::Null).await.expect(201).json["token_estimate"], 3 + 1 + 3);

@@ -4,6 +4,7 @@ use reqwest::Method;
 use reqwest::header::IF_MATCH;
 use serde_json::{Value, json};
 use support::client::Response;
+use support::messages::tool_call;
 
 use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
 
@@ -121,7 +122,7 @@ async fn requests_of_every_format_are_made_of_what_is_left() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("rewound-request");
     client.create(&id).await;
-    let call = json!({"id": "c1", "type": "function", "function": {"name": "stock", "arguments": "{}"}});
+    let call = tool_call("c1", "stock", "{}");
     let result = |text: &str| json!({"role": "tool", "tool_call_id": "c1", "content": text});
     let events = json!([{"role": "user", "content": "How many are in stock?"},
                         {"role": "assistant", "content": null, "tool_calls": [call]}, result("none at all"),

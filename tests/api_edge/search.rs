@@ -3,6 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Response;
+use support::messages::tool_call;
 
 use crate::harness::{CONVERSATIONS, Client, TestServer, fresh};
 
@@ -100,8 +101,7 @@ async fn terms_may_be_anywhere_in_the_transcript_and_the_title() {
     let user = User::of(Client::shared(CONVERSATIONS));
     let id = user.chat("a", json!({"title": "Lisbon"}), &["tram", "ferry", "secret", "edited"]).await;
     user.chat("b", json!({}), &["tram and ferry", "tram"]).await;
-    let call =
-        json!({"id": "c", "type": "function", "function": {"name": "f", "arguments": "\"timetable\""}});
+    let call = tool_call("c", "f", "\"timetable\"");
     let events = json!([{"role": "assistant", "tool_calls": [call]},
         {"role": "tool", "tool_call_id": "c", "content": "hourly"}]);
     user.client.post(&id, json!({"rewind_to": 3, "events": events})).await.expect(201);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Response;
+use support::messages::said;
 
 use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
 
@@ -74,10 +75,6 @@ impl Chat {
 /// A text of this many tokens. The test server counts four characters as one.
 fn words(tokens: usize) -> String {
     "abc ".repeat(tokens)
-}
-
-fn said(role: &str, text: &str) -> Value {
-    json!({"role": role, "content": text})
 }
 
 fn round(id: &str, result: &str) -> [Value; 2] {

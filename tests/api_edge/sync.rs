@@ -5,6 +5,7 @@ use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Response;
+use support::messages::tool_result;
 use support::rng::Rng;
 
 use crate::harness::{CONVERSATIONS, Client, fresh};
@@ -280,7 +281,7 @@ async fn a_translated_transcript_can_be_synced_back() {
     let open = read("format=openai-responses&to_seq=2").await.expect(200).json;
     assert_eq!(open["request"]["input"][1]["type"], "function_call");
     let mut messages = read("format=openai-chat").await.expect(200).json["request"]["messages"].take();
-    assert_eq!(messages[2], json!({"role": "tool", "tool_call_id": "c", "content": "7"}));
+    assert_eq!(messages[2], tool_result("c", "7"));
     messages.as_array_mut().unwrap().push(message("q2"));
     assert_eq!(chat.sync("", json!({"messages": messages})).await.expect(201).json["appended"], json!([5]));
 }

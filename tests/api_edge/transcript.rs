@@ -8,7 +8,7 @@ use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
 use crate::streams::Socket;
 
 fn message(id: &str, text: &str) -> Value {
-    json!({"id": id, "role": "assistant", "parts": [{"type": "text", "text": text}]})
+    support::messages::ui(id, "assistant", text)
 }
 
 async fn page(client: &Client, id: &str, query: &str) -> Value {

@@ -2,6 +2,7 @@
 
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::messages::{tool_call, tool_result};
 
 use crate::harness::{CONVERSATIONS, Client, DIALECTS, TestServer, fresh};
 
@@ -157,14 +158,13 @@ async fn a_window_becomes_the_next_request_or_says_why_not() {
         client.put(&id, json!({"token_budget": 60})).await.expect(201);
         client.get(&path).await.fails(409, "nothing_to_answer");
         let user_message = json!({"role": "user", "content": "Is bolt M8 in stock?", "name": "ada"});
-        let call =
-            json!({"id": "call_1", "type": "function", "function": {"name": "stock", "arguments": "{}"}});
+        let call = tool_call("call_1", "stock", "{}");
         let call = json!({"role": "assistant", "content": null, "tool_calls": [call]});
         client.post(&id, json!({words.events: [user_message.clone(), call.clone()]})).await.expect(201);
         let waits = client.get(&path).await;
         waits.fails(409, "awaiting_results");
         assert_eq!(waits.json["tool_call_ids"], json!(["call_1"]));
-        let result = json!({"role": "tool", "tool_call_id": "call_1", "content": "41 pieces"});
+        let result = tool_result("call_1", "41 pieces");
         client.post(&id, json!({words.events: [result.clone()]})).await.expect(201);
         let response = client.get(&path).await.expect(200).json;
         assert_eq!(

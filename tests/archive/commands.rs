@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use support::client::{Client, text_of};
 use support::ids::any_ids;
+use support::messages::{tool_result, user};
 use support::postgres::Postgres;
 use support::{create_conversations, small_node, test_dir};
 
@@ -184,8 +185,8 @@ async fn results_in_a_fork_find_their_calls_without_archived_links() {
     let function = json!({"name": "stock", "arguments": "{}"});
     let call =
         json!({"role": "assistant", "tool_calls": [{"id": "c", "type": "function", "function": function}]});
-    let result = json!({"role": "tool", "tool_call_id": "c", "content": "41"});
-    let text = json!({"role": "user", "content": "hello"});
+    let result = tool_result("c", "41");
+    let text = user("hello");
     let path = "/v1/conversations/source";
     world
         .client

@@ -8,6 +8,7 @@ use fastpaca::shards::placement::group_of;
 use serde_json::{Value, json};
 use support::client::Response;
 use support::cluster::{Cluster, Shape};
+use support::messages::user;
 use support::process::{program, server};
 
 use crate::ONE_AT_A_TIME;
@@ -92,7 +93,7 @@ async fn the_last_of_three_disks_leads_back_to_three_nodes() {
     let mut cluster = Cluster::start(Shape::of(3)).expect("loopback needs nothing special");
     let ids = ids(10);
     // More versions than one excerpt holds.
-    let many = vec![json!({"role": "user", "content": "long"}); 600];
+    let many = vec![user("long"); 600];
     for _ in 0..2 {
         let body = json!({"create": {}, "events": many});
         cluster.client(0).post("/v1/conversations/chat-000/events", &body).await.expect(201);

@@ -7,6 +7,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Client;
+use support::messages::ui;
 
 /// The ID of the message that the chats save, continue and redact.
 pub(crate) const MESSAGE: &str = "m";
@@ -20,10 +21,6 @@ pub(crate) const LAZY_KEY: &str = "00000000000000b1";
 struct Chat<'a> {
     client: &'a Client,
     id: String,
-}
-
-fn ui(id: &str, role: &str, text: &str) -> Value {
-    json!({"id": id, "role": role, "parts": [{"type": "text", "text": text}]})
 }
 
 impl Chat<'_> {

@@ -14,10 +14,11 @@ use std::process::{Command, Stdio};
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::{Client, Response, message};
+use support::messages::tool_result;
 use support::process::{self, Node, program};
 use support::rich::fill;
 
-use crate::{chats, folder};
+use crate::{chats, folder, has_sealed_files};
 
 /// What is read of each conversation, after its path.
 const READS: [&str; 9] = [
@@ -51,7 +52,7 @@ async fn branch(client: &Client) -> Vec<String> {
     let function = json!({"name": "stock", "arguments": "{}"});
     let call =
         json!({"role": "assistant", "tool_calls": [{"id": "c", "type": "function", "function": function}]});
-    let result = json!({"role": "tool", "tool_call_id": "c", "content": "41"});
+    let result = tool_result("c", "41");
     let events = |events: &[&Value]| ("events", json!({"create": {}, "events": events}));
     let rewind = |to_seq: i64| ("rewind", json!({"to_seq": to_seq}));
     let summary =
@@ -121,17 +122,26 @@ async fn keep_this_version() {
     let node = node
         .with_env("FASTPACA_CHECKPOINT_INTERVAL_MS", "3600000")
         .with_env("FASTPACA_CHECKPOINT_BYTES", "64GiB");
+    let mut server = support::sealing(node.clone()).start().unwrap();
+    let client = Client::of(&server);
+    let mut with_ids = chats::finished(&client, "kept-sealed").await;
+    let sealed = fill(&client, "kept-sealed").await;
+    client.wipe_until_sealed().await;
+    // An earlier wipe may have sealed only a part.
+    client.wipe().await;
+    server.stop();
+
     let mut server = node.start().unwrap();
-    let mut with_ids = chats::finished(&Client::of(&server), "kept-saved").await;
+    with_ids.extend(chats::finished(&Client::of(&server), "kept-saved").await);
     chats::leave_open(&Client::of(&server), "open-saved").await;
-    // This makes the only checkpoint. Whoever opens the data has to apply all that follows from the log.
+    // This makes the last checkpoint. Whoever opens the data has to apply all that follows from the log.
     server.stop();
     let mut server = node.start().unwrap();
     let client = Client::of(&server);
 
     with_ids.extend(chats::finished(&client, "kept-logged").await);
     chats::leave_open(&client, "open-logged").await;
-    let mut ids = [branch(&client).await, with_ids.clone()].concat();
+    let mut ids = [branch(&client).await, with_ids.clone(), sealed].concat();
     for (n, policy) in policies().into_iter().enumerate() {
         let filled = fill(&client, &format!("kept-{n}")).await;
         client.put(&format!("/v1/conversations/{}", filled[0]), &json!({"policy": policy})).await.expect(200);
@@ -170,5 +180,6 @@ async fn keep_this_version() {
     let fork = json!({"fork_of": {"id": "kept-crowd-fork", "at_seq": 2_008}});
     let _ = client.request(Method::PUT, "/v1/conversations/uncovered", Some(&fork)).await;
     server.kill();
+    assert!(has_sealed_files(node.data_dir()));
     pack(dir.path(), "one", &kept.join("node.tar.zst"));
 }

@@ -13,6 +13,7 @@ pub mod ids;
 pub mod installed;
 pub mod jwt;
 pub mod ledger;
+pub mod messages;
 pub mod netns;
 pub mod ports;
 pub mod postgres;

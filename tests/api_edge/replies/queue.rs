@@ -3,6 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Response;
+use support::messages::{calling, tool_result};
 
 use super::{Events, Reply, delta};
 
@@ -55,12 +56,11 @@ impl Reply {
 }
 
 fn call() -> Value {
-    let call = json!({"id": "a", "type": "function", "function": {"name": "find", "arguments": "{}"}});
-    json!({"role": "assistant", "content": null, "tool_calls": [call]})
+    calling("a", "find")
 }
 
 fn result() -> Value {
-    json!({"role": "tool", "tool_call_id": "a", "content": "7"})
+    tool_result("a", "7")
 }
 
 #[tokio::test]

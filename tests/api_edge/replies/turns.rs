@@ -3,13 +3,14 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Response;
+use support::messages::{tool_result, user};
 
 use super::{Reply, ended};
 
 /// The three requests that begin a turn, each with these further fields.
 async fn turn(reply: &Reply, kind: &str, mut fields: Value) -> Response {
     let (method, rest, name, value) = match kind {
-        "append" => (Method::POST, "events", "event", json!({"role": "user", "content": "Next"})),
+        "append" => (Method::POST, "events", "event", user("Next")),
         "rewind" => (Method::POST, "rewind", "to_seq", json!(0)),
         _ => (Method::PUT, "replies/other", "format", json!("text")),
     };
@@ -46,7 +47,7 @@ async fn turns_may_proceed_and_other_appends_pass() {
     turn(&reply, "append", proceed.clone()).await.expect(201);
     turn(&reply, "begin", proceed.clone()).await.expect(201);
     turn(&reply, "rewind", proceed).await.fails(400, "invalid_request");
-    let result = json!({"role": "tool", "tool_call_id": "a", "content": "7"});
+    let result = tool_result("a", "7");
     reply.client.post(&reply.id, json!({"event": result})).await.expect(201);
     reply.write(0, json!(["Late"])).await.expect(200);
     assert_eq!(reply.end(json!({})).await.json["seqs"], json!([4]));
