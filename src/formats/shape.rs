@@ -92,7 +92,7 @@ pub(super) fn of_part(kind: &str, part: &Object<'_>) -> Option<Formats> {
         "file" if has("mediaType") || has("mimeType") => (if has("data") { MODEL } else { NONE }) | UI,
         "tool-call" | "tool-result" if has("toolCallId") && !has("state") => MODEL,
         "tool-approval-request" | "tool-approval-response" if has("approvalId") => MODEL,
-        "step-start" | "dynamic-tool" | REDACTED_PART => UI,
+        "step-start" | "steering-message" | "dynamic-tool" | REDACTED_PART => UI,
         _ if ["tool-", "data-", "source"].iter().any(|prefix| kind.starts_with(prefix)) => UI,
         // These got their `type` when they were stored.
         "thought" | "functionCall" | "functionResponse" | "inlineData" | "fileData" => GEMINI,

@@ -64,6 +64,7 @@ impl<'a> Message<'a> {
     pub fn read(json: &'a str, format: Option<Format>) -> Result<Message<'a>, Rejected> {
         let sent = Sent::read(json)?;
         let mut message = if sent.is_item(format) {
+            sent.check_item(format)?;
             Message::of_item(json, &sent)?
         } else {
             Message::of_fields(&sent, format)?

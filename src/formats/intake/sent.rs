@@ -181,6 +181,17 @@ impl<'a> Sent<'a> {
         }
     }
 
+    /// The OpenAI Agents SDK for JavaScript has items of its own, which resemble those of the API. No call
+    /// of theirs would find its result.
+    pub(super) fn check_item(&self, format: Option<Format>) -> Result<(), Rejected> {
+        let is_of_agents = self.extra_field("callId").is_some() && self.extra_field("call_id").is_none();
+        if is_of_agents && format == Some(Format::OpenaiResponses) && !self.is_stamped {
+            let why = ".callId is from the Agents SDK for JavaScript: openai-responses has `call_id`";
+            return Err(Rejected(why.to_owned()));
+        }
+        Ok(())
+    }
+
     /// Checks that the parts are where the format has them. A message that was read from a conversation has
     /// them where the server put them, so it is not checked.
     pub(super) fn check_layout(&self, format: Option<Format>) -> Result<(), Rejected> {

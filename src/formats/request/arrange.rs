@@ -252,8 +252,16 @@ impl<'a> Arranger<'a> {
         let mut kept = Vec::with_capacity(pieces.len());
         let mut has_result = false;
         let mut is_new_step = false;
-        for mut piece in pieces {
+        let mut pieces = pieces.into_iter();
+        while let Some(mut piece) = pieces.next() {
             let is_of_call = match piece.block {
+                Block::Steering => {
+                    self.say(at, mem::take(&mut kept));
+                    let said = pieces.by_ref().take_while(|piece| !matches!(piece.block, Block::Step));
+                    self.steer(at, said.collect());
+                    has_result = false;
+                    continue;
+                }
                 Block::Step => {
                     is_new_step = true;
                     continue;
@@ -310,6 +318,18 @@ impl<'a> Arranger<'a> {
             self.current_round();
             self.push(at, Speaker::Assistant, TurnContent::Pieces(pieces));
         }
+    }
+
+    /// Adds a turn of the user from inside a message of the assistant, unless it would be empty.
+    fn steer(&mut self, at: usize, pieces: Vec<MessagePart<'a>>) {
+        if pieces.is_empty() {
+            return;
+        }
+        self.end_output(at);
+        if let Some(round) = &mut self.round {
+            round.has_user_spoken = true;
+        }
+        self.push(at, Speaker::User, TurnContent::Pieces(pieces));
     }
 
     /// Adds a turn of the user, the system or a tool. Leading system messages and those of a summary go into
@@ -381,7 +401,7 @@ impl<'a> Arranger<'a> {
                     notes.add(message.seq, Change::Unpaired);
                     own.push(MessagePart::text(&format!("[tool call: {}]", call.name)));
                 }
-                Block::Step => {}
+                Block::Step | Block::Steering => {}
                 Block::Thought(_) | Block::Served(_) | Block::Permission { .. } => {
                     notes.add(message.seq, Change::Unpaired);
                 }

@@ -48,6 +48,8 @@ pub(crate) enum Block<'a> {
     },
     /// Separates two steps of the assistant.
     Step,
+    /// The parts from here to the next `Step` are the user's, who has corrected a running agent.
+    Steering,
     /// A native part whose meaning does not matter here.
     Opaque,
     /// A part that a repair has removed from the request.

@@ -28,8 +28,8 @@ const WHOLE_BYTES_MAX: usize = 64 << 10;
 /// Phones replace the quotes that people type.
 const QUOTES: [char; 4] = ['"', '“', '”', '„'];
 /// Parts that are what the user or the assistant said.
-const TEXT_PARTS: [&str; 6] =
-    ["text", "input_text", "output_text", "refusal", "guardContent", "citationsContent"];
+const TEXT_PARTS: [&str; 7] =
+    ["text", "input_text", "output_text", "refusal", "guardContent", "citationsContent", "steering-message"];
 /// Fields whose values describe the structure of a message, or cannot be read by people.
 const NOT_TEXT: [&str; 12] = [
     "type",
@@ -236,6 +236,7 @@ fn chat_texts(body: &str) -> Vec<&str> {
                 "type" => is_text = string(value).is_some_and(|kind| TEXT_PARTS.contains(&&*kind)),
                 "text" | "refusal" => texts.push(value),
                 "guardContent" => texts.extend(text_of(value).and_then(text_of)),
+                "parts" => texts.extend(items(value).filter_map(text_of)),
                 "citationsContent" => {
                     texts.extend(get_field(value, "content").into_iter().flat_map(items).filter_map(text_of));
                 }

@@ -145,7 +145,7 @@ impl Estimator {
                 Block::ToolResult(result) => {
                     tally.other += framing.result + self.result(&result.output, tally.quotes_results)
                 }
-                Block::Thought(Thought::Lost) | Block::Step | Block::Removed => {}
+                Block::Thought(Thought::Lost) | Block::Step | Block::Steering | Block::Removed => {}
                 // Gemini reads the summary of its thoughts like any text.
                 Block::Thought(_) if matches!(framing.family, Family::Gemini { .. }) => {
                     let summary = if framing.bills_words { None } else { field(&part.raw, &["text"]) };

@@ -13,7 +13,7 @@ use super::{media, sealed};
 const TEXT_KEYS: [&str; 4] = ["text", "reasoning", "thinking", "refusal"];
 
 /// Fields for clients and SDKs, which a model does not see.
-const HIDDEN_KEYS: [&str; 10] = [
+const HIDDEN_KEYS: [&str; 11] = [
     "type",
     "state",
     "cache_control",
@@ -21,6 +21,7 @@ const HIDDEN_KEYS: [&str; 10] = [
     "providerOptions",
     "callProviderMetadata",
     "providerExecuted",
+    "toolMetadata",
     "signature",
     "encrypted_content",
     "thoughtSignature",

@@ -30,6 +30,8 @@ type Fields = &'static str;
 /// A quotation in a citation is left out, since it may come from the result of a tool.
 const TEXT: Fields = "type sent_type text refusal state
     citations.type citations.url citations.title citations.document_title
+    citations.startIndex citations.endIndex citations.source.type citations.source.sourceType
+    citations.source.id citations.source.url citations.source.title citations.source.mediaType
     annotations.type annotations.url annotations.title annotations.filename annotations.start_index
     annotations.end_index";
 
@@ -46,6 +48,8 @@ const FILE: Fields = "type url data filename title name mediaType mimeType detai
 
 const SOURCE: Fields =
     "type sourceId url title mediaType filename source.sourceType source.id source.url source.title";
+
+const STEERING: Fields = "type id parts.type parts.text parts.url parts.mediaType parts.filename";
 
 /// The extra fields in the view `text`.
 const EXTRA_TEXT: Fields = "id type status phase createdAt erased sent_format sent_as refusal
@@ -79,6 +83,7 @@ fn fields_of_part(kind: &str) -> Option<Fields> {
         "image" | "image_url" | "input_image" | "audio" | "audio_url" | "input_audio" => FILE,
         "video" | "video_url" => FILE,
         "source" | "source-url" | "source-document" => SOURCE,
+        "steering-message" => STEERING,
         "step-start" | REDACTED_PART => "type",
         _ => return None,
     })
@@ -92,6 +97,7 @@ fn fields_of_chunk(kind: &str) -> Option<Fields> {
         "start-step" | "finish-step" | "reset-step" | "abort" => "type",
         "text-start" | "text-delta" | "text-end" => "type id delta",
         "file" => "type url mediaType filename",
+        "steering-message" => STEERING,
         "source-url" | "source-document" => SOURCE,
         _ => return None,
     })

@@ -15,6 +15,8 @@ impl<'a> Reader<'a> {
     pub(crate) fn ui_tool(&mut self, kind: &str, part: &mut Object<'a>, out: &mut Vec<MessagePart<'a>>) {
         // Version 4 of the SDK nests the fields.
         part.open("toolInvocation");
+        // It is for the application, so leaving it out needs no note.
+        part.any(&["toolMetadata"]);
         let is_native = self.target.format == Format::AiSdk;
         let id = part.text(&["toolCallId"]);
         let state = part.text(&["state"]).unwrap_or_default();

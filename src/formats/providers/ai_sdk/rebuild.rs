@@ -51,7 +51,7 @@ pub(super) fn chunks_of(message: &str) -> Option<Vec<String>> {
                 for (event, fields) in [
                     ("start", &[("providerMetadata", "providerMetadata")][..]),
                     ("delta", &[("delta", "text")]),
-                    ("end", &[]),
+                    ("end", &[("citations", "citations")]),
                 ] {
                     chunks.push(chunk(&format!("{words}-{event}"), part, fields).with("id", id.clone()));
                 }

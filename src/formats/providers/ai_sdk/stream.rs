@@ -16,8 +16,20 @@ pub(super) const STREAM: Stream =
     Stream { cue, text_delta, assemble, names_events: false, ends_with_done: true };
 
 /// Chunks that become parts unchanged. So do those of the types `data-*`.
-pub(super) const WHOLE_PARTS: [&str; 5] =
-    ["file", "reasoning-file", "source-url", "source-document", "custom"];
+pub(super) const WHOLE_PARTS: [&str; 6] =
+    ["file", "reasoning-file", "source-url", "source-document", "custom", "steering-message"];
+/// Chunks that change the part of a call.
+const TOOL_CHUNKS: [&str; 9] = [
+    "tool-input-start",
+    "tool-input-delta",
+    "tool-input-available",
+    "tool-input-error",
+    "tool-approval-request",
+    "tool-approval-response",
+    "tool-output-available",
+    "tool-output-error",
+    "tool-output-denied",
+];
 /// Fields that a tool's part and the chunks of its input have in common.
 pub(super) const TOOL_FIELDS: [&str; 4] = ["toolCallId", "title", "toolMetadata", "providerExecuted"];
 /// The fields of an approval, each by its name in the chunk and in the part.
@@ -134,8 +146,9 @@ impl<'c> Reply<'c> {
             "reasoning-start" | "reasoning-delta" | "reasoning-end" => {
                 self.add_words("reasoning", &kind, chunk);
             }
-            tool if tool.starts_with("tool-") => _ = self.add_to_tool(tool, chunk),
-            data if data.starts_with("data-") && field(chunk, &["transient"]) != Some("true") => {
+            tool if TOOL_CHUNKS.contains(&tool) => _ = self.add_to_tool(tool, chunk),
+            data if data.starts_with("data-") && field(chunk, &["transient"]) == Some("true") => {}
+            data if data.starts_with("data-") => {
                 match field(chunk, &["id"]).map(|id| (id, self.position(kind.clone(), id))) {
                     Some((_, Some(at))) => {
                         self.parts[at].set("data", get_field(chunk, "data").unwrap_or("null"))
@@ -145,7 +158,12 @@ impl<'c> Reply<'c> {
                 }
             }
             whole if WHOLE_PARTS.contains(&whole) => _ = self.push(PartialJson::of(chunk)),
-            _ => {}
+            "" | "abort" | "finish-step" => {}
+            // A chunk of a newer SDK is kept as a data part, which every page accepts and no model reads.
+            _ => {
+                let part = PartialJson::of(r#"{"type":"data-unknown-chunk"}"#);
+                self.push(part.with("data", PartialJson::of(chunk)));
+            }
         }
     }
 
@@ -173,7 +191,7 @@ impl<'c> Reply<'c> {
             self.begin(kind, id, part)
         })?;
         let part = &mut self.parts[at];
-        part.copy(chunk, &["providerMetadata"]);
+        part.copy(chunk, &["providerMetadata", "citations"]);
         if let Some(text) = field(chunk, &["delta"]).filter(|text| text.starts_with('"')) {
             part.at("text").append(text);
         }

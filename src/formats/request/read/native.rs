@@ -91,7 +91,7 @@ fn name_in_request<'n>(format: Format, kind: &str, name: &'n str, value: &str) -
         (Format::AiSdk, "providerMetadata" | "experimental_providerMetadata") => Some("providerOptions"),
         (Format::AiSdk, "url") if kind.ends_with("file") => Some("data"),
         (Format::AiSdk, "mimeType") => Some("mediaType"),
-        (Format::AiSdk, "state" | "providerReference") => None,
+        (Format::AiSdk, "state" | "providerReference" | "citations") => None,
         _ => Some(name),
     }
 }

@@ -11,7 +11,7 @@ use super::reasoning::is_reasoning;
 use crate::bare::{self, SENT_TYPE};
 use crate::fields::{Object, is_blank, is_spelling, json_as_text};
 use crate::json::{fields_of, get_field, items};
-use crate::stored::SentAs;
+use crate::stored::{self, SentAs};
 use crate::{Format, shape};
 use fastpaca_conversation::REDACTED_PART;
 
@@ -97,6 +97,16 @@ impl<'a> Reader<'a> {
     ) -> bool {
         match &*kind {
             "step-start" => out.push(MessagePart::made(Block::Step)),
+            "steering-message" => {
+                out.push(MessagePart::made(Block::Steering));
+                for raw in items(part.any(&["parts"]).unwrap_or_default()) {
+                    let is_content = matches!(&*stored::kind(raw), "text" | "file");
+                    if let Some(mut content) = Object::read(raw).filter(|_| is_content) {
+                        self.part(raw, &mut content, out);
+                    }
+                }
+                out.push(MessagePart::made(Block::Step));
+            }
             REDACTED_PART => {}
             "tool-call" | "tool-result" | "tool-approval-request" | "tool-approval-response"
                 if !part.has("state") =>

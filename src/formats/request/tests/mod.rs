@@ -271,6 +271,24 @@ fn a_text_from_any_field_is_the_same_on_both_paths() {
 }
 
 #[test]
+fn a_steering_message_is_a_turn_of_the_user() {
+    let reply = json!({"id": "r", "role": "assistant", "parts": [
+        {"type": "step-start"},
+        {"type": "tool-see", "toolCallId": "a", "state": "output-available", "input": {}, "output": "Rain."},
+        {"type": "steering-message", "id": "s", "parts": [{"type": "text", "text": "In Texas."}]},
+        {"type": "step-start"},
+        {"type": "text", "text": "Hot.", "state": "done"},
+    ]});
+    let asks = |text| json!({"role": "user", "content": text});
+    let bodies = [asks("Paris?"), reply, asks("Tomorrow?")].map(|it| stored(&it, Some(Format::AiSdk)));
+    for format in Format::ALL {
+        let request = made(&shown(&bodies), format, false).unwrap();
+        let steering = messages(&request).iter().find(|message| message.to_string().contains("In Texas."));
+        assert_eq!(steering.unwrap()["role"], "user", "{request:#}");
+    }
+}
+
+#[test]
 fn a_message_that_is_not_text_is_named() {
     let damaged = Shown { seq: 7, to_seq: None, body: b"\"role\":\"user\",\"parts\":[\"\xff\"]" };
     let rejected = request(window(&[damaged]), Format::Anthropic.into()).unwrap_err();
