@@ -119,6 +119,11 @@ async fn an_operator_sees_the_cluster_a_log_its_window_and_new_events() {
     page.until("document.querySelector('.message time')?.dateTime === '2001-02-03T04:05:06.000Z'").await;
     fits_a_phone(&mut page).await;
 
+    client.put(&format!("{id}/replies/r1"), json!({"format": "text"})).await.expect(201);
+    let waiting = json!({"role": "user", "content": "said too early"});
+    client.post(&id, json!({"event": waiting, "if_replying": "queue"})).await.expect(202);
+    page.until("document.querySelector('[aria-label^=Queued]').textContent.includes('said too early')").await;
+
     assert_eq!(page.eval("window.hacked ?? null").await, Value::Null);
     assert_eq!(page.complaints, [""; 0]);
     let foreign: Vec<_> = page.requested.iter().filter(|url| !url.starts_with(&base)).collect();

@@ -176,16 +176,17 @@ export function titleOf({ id, metadata: { title } }) {
 
 /** One line with what the title does not say: ID, size, status and metadata. */
 export function about(conversation) {
-  const { id, metadata, last_seq, status, replying } = conversation;
+  const { id, metadata, last_seq, status, replying, queue } = conversation;
   const hasTitle = titleOf(conversation) !== id;
   const entries = Object.entries(metadata).filter(([key]) => key !== "title" || !hasTitle);
   return h(
     "p",
     { class: "about muted" },
     hasTitle && h("bdi", { class: "id" }, id),
-    h("span", {}, plural(last_seq, "message")),
+    h("span", { title: "All events of the log, also those that were rewound" }, plural(last_seq, "event")),
     status !== "active" && h("span", { class: "chip", "data-level": "warn" }, "deleted"),
     replying && h("span", { class: "chip", "data-level": "ok" }, "replying"),
+    queue && h("span", { class: "chip" }, queue === "due" ? "reply due" : "messages queued"),
     chips(entries),
   );
 }

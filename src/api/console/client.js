@@ -34,9 +34,6 @@ export async function getText(path, signal) {
 /** Erases a conversation. Returns the number of the erasure. */
 export async function erase(id) {
   const response = await ask("DELETE", conversationPath(id), null, { erase: "true" }, "application/json");
-  // A node of an older version knows no erasures.
-  if (response.status !== 202)
-    throw new RequestError(response.status, "", "It was only deleted, since this node is of an older version.");
   return (await response.json()).erasure;
 }
 
@@ -49,10 +46,7 @@ export async function redactEvent(id, seq) {
 /** Begins the conversation `name` as a copy of another one's events up to `seq`. */
 export async function fork(id, seq, name) {
   const body = JSON.stringify({ fork_of: { id, at_seq: seq } });
-  const response = await ask("PUT", conversationPath(name), null, {}, "application/json", body);
-  // A node of an older version does not know what it should copy.
-  if ((await response.json()).last_seq < seq)
-    throw new RequestError(response.status, "", "It has no events, since this node is of an older version.");
+  await ask("PUT", conversationPath(name), null, {}, "application/json", body);
 }
 
 /** Makes the branch through `seq` the transcript. */

@@ -24,7 +24,7 @@ export function live({ root, id, signal, load }) {
   root.append(
     h("div", { class: "row" }, h("label", { class: "field" }, h("span", {}, "Begin"), from), button),
     said,
-    openReplies(id, signal),
+    ...openReplies(id, signal),
     list,
   );
 
@@ -95,6 +95,7 @@ function shown(frame) {
     compaction: () => `compaction of ${range(frame.range.from_seq, frame.range.to_seq)}`,
     rewind: () => `rewind of ${range(frame.range.from_seq, frame.range.to_seq)}`,
     metadata: () => `metadata of ${count(frame.seq)}: ${JSON.stringify(frame.metadata).slice(0, METADATA_CHARS_MAX)}`,
+    queue: () => `queue: ${frame.queued === undefined ? "" : `number ${count(frame.queued)} `}${frame.change}`,
     tombstoned: () => "deleted",
     erased: () => (frame.seq === undefined ? "erased" : `redaction of ${count(frame.seq)}`),
     reset: () => "reset: the cursor predates an erasure or a restore",

@@ -52,7 +52,7 @@ export function log({ root, id, seq: start, signal, load }) {
     ),
     bar,
     list,
-    openReplies(id, signal),
+    ...openReplies(id, signal),
   );
   // An image has no height until it is decoded, and would then push the end out of view.
   list.addEventListener(

@@ -53,6 +53,7 @@ static ASSETS: &[Asset] = assets![
     "/console/message.js" JS "message.js",
     "/console/metrics.js" JS "metrics.js",
     "/console/parts.js" JS "parts.js",
+    "/console/queue.js" JS "queue.js",
     "/console/rates.js" JS "rates.js",
     "/console/replies.js" JS "replies.js",
     "/console/theme.js" JS "theme.js",

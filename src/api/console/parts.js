@@ -49,6 +49,8 @@ export function json(value) {
 function read(part) {
   const type = typeOf(part);
   if (type === "step-start" || type === "data-erased") return [];
+  if (type === "steering-message" && Array.isArray(part.parts))
+    return [{ kind: "other", name: "The user steers", input: gist(part) }];
   if (/thinking|reasoning/.test(type) || part.thought === true) return [{ kind: "reasoning", text: reasoningOf(part) }];
   const said = text(part.text, part.refusal);
   if (said !== undefined) return [{ kind: "text", text: said }];

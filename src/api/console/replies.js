@@ -2,10 +2,11 @@
 
 import { follow, stopReply } from "./client.js";
 import { h, pause, problem } from "./dom.js";
+import { queuedMessages } from "./queue.js";
 
 const AGAIN_MS = 1_000;
 
-/** An element that shows the open replies of a conversation until `signal` is aborted. */
+/** The elements that show the open replies and the queue of a conversation until `signal` is aborted. */
 export function openReplies(id, signal) {
   const list = h("div", { class: "messages replies", "aria-label": "Open replies" });
   const open = new Map();
@@ -13,6 +14,8 @@ export function openReplies(id, signal) {
     open.get(reply)?.element.remove();
     open.delete(reply);
   };
+  const queue = queuedMessages(id, signal);
+  const showQueue = () => queue.refresh().catch(() => queue.element.replaceChildren());
   let isOver = false;
   const onFrame = (frame) => {
     isOver = frame.type === "tombstoned" || (frame.type === "erased" && frame.seq === undefined);
@@ -26,12 +29,14 @@ export function openReplies(id, signal) {
       open.get(frame.reply)?.add(frame);
     } else if (frame.type === "reply_ended") {
       forget(frame.reply);
+    } else if (frame.type === "queue" || frame.type === "erased") {
+      showQueue();
     }
   };
   (async () => {
     while (!signal.aborted && !isOver) {
       // The log next to this element reports errors.
-      await follow(id, { includeEvents: "false", replies: "true", as: "text" }, signal, () => {}, onFrame).catch(
+      await follow(id, { includeEvents: "false", replies: "true", as: "text" }, signal, showQueue, onFrame).catch(
         (error) => (isOver = error.status >= 400 && error.status < 500),
       );
       // The next connection begins each reply again.
@@ -39,7 +44,7 @@ export function openReplies(id, signal) {
       await pause(AGAIN_MS, signal);
     }
   })();
-  return list;
+  return [list, queue.element];
 }
 
 function growing(id, reply) {
