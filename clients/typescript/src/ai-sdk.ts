@@ -1,7 +1,8 @@
-// The routes behind `useChat` of the Vercel AI SDK. Its streams and messages are JSON, so only a retry imports it.
+// The routes behind `useChat` of the Vercel AI SDK. Its streams and messages are JSON, so an ordinary turn does not import it.
 
 export { branches } from "./ai-sdk/branches.js";
 export { history, resume } from "./ai-sdk/page.js";
+export { enqueue } from "./ai-sdk/queue.js";
 export { recallTool } from "./ai-sdk/tools.js";
 export { turn } from "./ai-sdk/turn.js";
 

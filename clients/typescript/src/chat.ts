@@ -30,6 +30,7 @@ import type {
   Frame,
   LogEvent,
   Metadata,
+  ModelRequest,
   Outcome,
   Part,
   Patched,
@@ -76,7 +77,7 @@ export interface ChatOptions extends Settings, Room, Pick<RequestOptions, "cache
   fallback?: boolean;
 }
 
-export class Chat {
+export class Chat<F extends Format = Format> {
   private readonly format?: Format;
   private readonly summariser?: Summarise;
   private readonly cacheTtl?: RequestOptions["cache_ttl"];
@@ -153,7 +154,7 @@ export class Chat {
    * The next request for the model, to spread into the call of its SDK. Pass `instructions` here: given to the
    * SDK, they would replace the summaries. `tools` are only counted, so pass them to the SDK too.
    */
-  async request(options: RequestOptions = {}): Promise<any> {
+  async request<Of extends Format = F>(options: RequestOptions & { format?: Of } = {}): Promise<ModelRequest<Of>> {
     const { request, receipt } = await this.requestWithReceipt({ ...options, ...this.receipts.retry });
     this.receipts.add(receipt);
     return request;
@@ -438,9 +439,9 @@ export class Chat {
   }
 
   /** Copies the first `atSeq` events, or all, to a new conversation. */
-  async fork(id: string, atSeq?: number): Promise<Chat> {
+  async fork(id: string, atSeq?: number): Promise<Chat<F>> {
     await this.client.fork(this.id, id, atSeq);
-    return this.client.conversation(id, this.options);
+    return new Chat(this.client, id, this.options);
   }
 
   get(): Promise<Conversation> {

@@ -2,7 +2,7 @@
 
 import { Chat, ChatOptions } from "./chat.js";
 import { follow } from "./follow.js";
-import { Credential, Http, isRefused, path, queryString, randomId, segment } from "./http.js";
+import { Credential, eventPath, Http, isRefused, path, queryString, randomId } from "./http.js";
 import { withUrls } from "./links.js";
 import { withMetadata } from "./metadata.js";
 import { Recent } from "./recent.js";
@@ -95,7 +95,7 @@ export class Fastpaca {
   }
 
   /** A handle for one conversation. Sends nothing: the first append creates it. */
-  conversation(id: string, options: ChatOptions = {}): Chat {
+  conversation<F extends Format = Format>(id: string, options: ChatOptions & { format?: F } = {}): Chat<F> {
     return new Chat(this, id, options);
   }
 
@@ -185,7 +185,7 @@ export class Fastpaca {
 
   /** Merges keys into the metadata of a message, named by its seq or its ID; `null` removes one. */
   async patchEvent(conversation: string, event: number | string, metadata: Metadata): Promise<Patched> {
-    return this.http.json("PATCH", path(conversation, `/events/${segment(String(event))}/metadata`), { metadata });
+    return this.http.json("PATCH", eventPath(conversation, event, "/metadata"), { metadata });
   }
 
   /** Appends a message as an SDK has it, or a list of them, exactly once. A string as `options` is the idempotency key. */
@@ -319,7 +319,7 @@ export class Fastpaca {
     options: EditOptions = {},
   ): Promise<Edited> {
     const { idempotency_key = randomId(), ...rest } = options;
-    return this.http.json("PUT", path(conversation, `/events/${segment(String(event))}`), {
+    return this.http.json("PUT", eventPath(conversation, event), {
       ...rest,
       event: message,
       idempotency_key,
@@ -335,7 +335,7 @@ export class Fastpaca {
     const { seq } =
       typeof event === "number"
         ? { seq: event }
-        : await this.http.json<LogEvent>("GET", path(conversation, `/events/${segment(event)}`));
+        : await this.http.json<LogEvent>("GET", eventPath(conversation, event));
     return this.http.json("POST", path(conversation, "/compact"), {
       ...options,
       from_seq: seq,
@@ -364,7 +364,7 @@ export class Fastpaca {
     event: number | string,
   ): Promise<{ erasure: number; version: number; summaries: { from_seq: number; to_seq: number }[] }> {
     this.recent.forget(conversation);
-    return this.http.json("DELETE", path(conversation, `/events/${segment(String(event))}`));
+    return this.http.json("DELETE", eventPath(conversation, event));
   }
 
   /** Makes a conversation read-only. `erase` removes its data. */

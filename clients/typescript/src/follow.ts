@@ -13,7 +13,7 @@ export async function* follow(
   options: FollowOptions,
   isStale = () => false,
 ): AsyncGenerator<Frame> {
-  const { replies, media, signal, ...unknown } = options;
+  const { replies, rewrites, media, signal, onConnection, ...unknown } = options;
   http.warnOfUnknown("follow", unknown);
   const seen = new SeenChunks();
   const ping_seconds = http.canFailOver ? PING_SECONDS : undefined;
@@ -24,10 +24,11 @@ export async function* follow(
       for await (const event of serverSentEvents(
         http,
         id,
-        path(id, "/stream", { cursor, replies, media, ping_seconds }),
+        path(id, "/stream", { cursor, replies, rewrites, media, ping_seconds }),
         signal,
       )) {
         if (event === "over" || signal?.aborted) return;
+        if (failures > 0) onConnection?.(true);
         failures = 0;
         // The first event has only an ID: the version from which a stream without a cursor starts.
         if (event.id) cursor = Number(event.id);
@@ -45,6 +46,8 @@ export async function* follow(
       if (isFinal(error)) throw error;
       failure = error;
     }
+    // A stream that has worked is usually opened again at the first attempt.
+    if (failures > 0 && !signal?.aborted) onConnection?.(false);
     await sleep(http.failOver(node, failures, failure), signal);
   }
 }

@@ -12,8 +12,8 @@ const FAILOVER_MS = 10_000;
 const CHARACTERS_PER_MS = 1_000;
 /** The longest pause of a request with a deadline, which must not sleep through a server's return. */
 const URGENT_PAUSE_MAX_MS = 1_000;
-/** Parameters that this package adds by itself, and that an older server may ignore. */
-const OPTIONAL = ["delta", "ping_seconds"];
+/** Parameters that this package adds by itself, and that release 0.3.0 ignores. */
+const OPTIONAL = ["rewrites", "converted"];
 
 /** Replaces the default number of attempts. */
 export interface Patience {
@@ -126,7 +126,8 @@ export class Http {
     const authorization = token && { authorization: `Bearer ${await token}` };
     const response = await fetch(this.urls[node] + path, { ...init, headers: { ...init.headers, ...authorization } });
     const ignored = response.headers.get("fastpaca-ignored");
-    if (ignored && !OPTIONAL.includes(ignored)) this.warnOnce(`the server ignored these unknown names: ${ignored}`);
+    if (ignored?.split(",").some((name) => !OPTIONAL.includes(name.trim())))
+      this.warnOnce(`the server ignored these unknown names: ${ignored}`);
     if (response.ok) return response;
 
     const rejection = await readRejection(response);
@@ -195,6 +196,13 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
 
 export function path(conversation: string, rest = "", query: object = {}): string {
   return `/v1/conversations/${segment(conversation)}${rest}${queryString(query)}`;
+}
+
+/** The server reads digits in a path as a seq, and `fetch` would resolve dots, so such IDs go into the query. */
+export function eventPath(conversation: string, event: number | string, rest = ""): string {
+  return typeof event === "string" && /^([+-]?\d+|\.\.?|by-id)$/.test(event)
+    ? path(conversation, `/events/by-id${rest}`, { id: event })
+    : path(conversation, `/events/${segment(String(event))}${rest}`);
 }
 
 export function segment(id: string): string {

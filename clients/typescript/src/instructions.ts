@@ -49,8 +49,9 @@ export function withInstructions(
     case "openai-responses":
       return { ...request, instructions: own };
     case "anthropic":
-    case "ai-sdk":
       return { ...request, system: before(request.system) };
+    case "ai-sdk":
+      return { ...request, system: window.roles ? joinedWithLast(own, request.system) : before(request.system) };
     case "bedrock":
       return { ...request, system: blocksOf(format, [own, request.system ?? []]) };
     case "gemini":
@@ -59,6 +60,18 @@ export function withInstructions(
         systemInstruction: { parts: blocksOf(format, [own, request.systemInstruction?.parts ?? []]) },
       };
   }
+}
+
+/** In the AI SDK each block is a system message, and many chat templates accept only one. */
+function joinedWithLast(own: Instructions, system: Instructions = []): Instructions {
+  const added = blocksOf("ai-sdk", system);
+  if (added.length === 0) return own;
+  const blocks = blocksOf("ai-sdk", own);
+  const joined = [...blocks.splice(-1), ...added];
+  const content = joined.map((block) => block.content).join("\n\n");
+  return typeof own === "string" && typeof system === "string"
+    ? content
+    : [...blocks, Object.assign({}, ...joined, { content })];
 }
 
 /** The application's own breakpoints take precedence. */

@@ -25,7 +25,7 @@ export class Leaders {
   learn(node: number, conversation: string, headers: Headers): void {
     const label = headers.get("fastpaca-node") ?? this.nodes[node].label;
     if (label) this.nodes[node].label = label;
-    // An older node sends no label. It is tried again later, since it may have been upgraded.
+    // A proxy may remove the header. Such a node must not be tried first for every conversation.
     else this.avoid(node);
     const leader = headers.get("fastpaca-leader");
     if (!leader) return;

@@ -3,7 +3,16 @@
 import { Http, path } from "./http.js";
 import type { Room } from "./types.js";
 
-const FIELDS = ["model", "context_tokens", "output_tokens", "instructions", "tools", "tool_choice", "output_schema"];
+const FIELDS = [
+  "model",
+  "family",
+  "context_tokens",
+  "output_tokens",
+  "instructions",
+  "tools",
+  "tool_choice",
+  "output_schema",
+];
 /** The models that the default estimator counts too low, also in the names that gateways and clouds give them. */
 const FAMILY = /(claude|gemini)-[a-z0-9.-]+/;
 
@@ -21,7 +30,9 @@ export function readFor<T>(
   options: Room & { preamble_id?: string },
 ): Promise<T> {
   const [room, query] = splitRoom(options);
-  const isPosted = Object.keys(room).some((name) => name !== "model" || query.preamble_id === undefined);
+  const isPosted = Object.keys(room).some(
+    (name) => !["model", "family"].includes(name) || query.preamble_id === undefined,
+  );
   return isPosted ? http.json("POST", path(id, route, query), room) : http.json("GET", path(id, route, options));
 }
 

@@ -4,7 +4,7 @@ import type { Fastpaca } from "./client.js";
 import { follow } from "./follow.js";
 import { isFinal, isRefused, path, sleep } from "./http.js";
 import { hasSignedLinks } from "./links.js";
-import type { Frame, LogEvent, Outcome, QueuedMessage, ShowOptions } from "./types.js";
+import type { FollowOptions, Frame, LogEvent, Outcome, QueuedMessage, SeqRange, ShowOptions } from "./types.js";
 
 export interface OpenReply {
   id: string;
@@ -26,7 +26,7 @@ export interface Transcript {
   outcome?: Outcome;
 }
 
-export interface WatchOptions extends ShowOptions {
+export interface WatchOptions extends ShowOptions, Pick<FollowOptions, "onConnection"> {
   /** Begins with at most this many of the newest events. By default, all. */
   last?: number;
   /** If the conversation does not exist, yields an empty transcript and waits for it, instead of throwing `not_found`. */
@@ -40,7 +40,7 @@ const POLL_MS = 500;
 const ERASED: Transcript = { status: "erased", events: [], replies: [] };
 
 export async function* watch(client: Fastpaca, id: string, options: WatchOptions): AsyncGenerator<Transcript> {
-  const { last, wait, signal, versions, branch, media, ...unknown } = options;
+  const { last, wait, signal, versions, branch, media, onConnection, ...unknown } = options;
   client.http.warnOfUnknown("watch", unknown);
   if (wait && !(await exists(client, id))) {
     yield { status: "active", events: [], replies: [] };
@@ -49,7 +49,7 @@ export async function* watch(client: Fastpaca, id: string, options: WatchOptions
   }
   for (let hasBegun = false, isOver = false; !isOver && !signal?.aborted;) {
     try {
-      for await (const transcript of fromLog(client, id, { last, signal, versions, branch, media })) {
+      for await (const transcript of fromLog(client, id, { last, signal, onConnection, versions, branch, media })) {
         if (signal?.aborted) return;
         hasBegun = true;
         isOver = transcript.status !== "active";
@@ -62,6 +62,7 @@ export async function* watch(client: Fastpaca, id: string, options: WatchOptions
       // The conversation was erased while there was no connection.
       if (hasBegun && isRefused(error, "not_found")) return yield ERASED;
       if (!hasBegun || isFinal(error)) throw error;
+      onConnection?.(false);
       await sleep(POLL_MS, signal);
     }
   }
@@ -71,12 +72,14 @@ export async function* watch(client: Fastpaca, id: string, options: WatchOptions
 async function* fromLog(
   client: Fastpaca,
   id: string,
-  { last, signal, ...show }: Omit<WatchOptions, "wait">,
+  { last, signal, onConnection, ...show }: Omit<WatchOptions, "wait">,
 ): AsyncGenerator<Transcript> {
   const { version, last_seq, status } = await client.get(id);
   const query = { ...show, order: "desc", include_taken_back: false, limit: last } as const;
   const events: LogEvent[] = [];
   for await (const event of client.events(id, 1, last_seq, query)) events.push(event);
+  // An edit between the two reads has moved the events.
+  if (events.length === 0 && last_seq > 0 && (await client.get(id)).version !== version) return;
   let transcript: Transcript = { status: status as Transcript["status"], events: events.reverse(), replies: [] };
   let queued = await queuedAt(client, id, version);
   const withQueued = (shown: Transcript) => (queued.length > 0 && shown !== ERASED ? { ...shown, queued } : shown);
@@ -88,12 +91,18 @@ async function* fromLog(
     client.http,
     id,
     version,
-    { replies: true, media: show.media, signal },
+    { replies: true, rewrites: true, media: show.media, signal, onConnection },
     hasExpiredLinks,
   )) {
     if (frame.type === "gap" || frame.type === "reset" || (frame.type === "erased" && frame.seq)) return;
     if (frame.type === "compaction" && frame.removed) return;
-    if (show.branch !== undefined && ["event", "rewind", "metadata"].includes(frame.type)) return;
+    if (show.branch !== undefined && ["event", "rewind", "rewrite", "metadata"].includes(frame.type)) return;
+    // Older events may belong on the page now.
+    if (
+      last !== undefined &&
+      (frame.type === "rewrite" || (frame.type === "rewind" && rewindsAll(transcript, frame.range)))
+    )
+      return;
     if (frame.type === "queue") {
       if (frame.change === "added")
         queued = [...queued, ...(await queuedAt(client, id, frame.version)).filter((it) => it.queued === frame.queued)];
@@ -103,6 +112,7 @@ async function* fromLog(
       continue;
     }
     let next = apply(transcript, frame);
+    if (frame.type === "rewrite") next = { ...next, events: await rewritten(client, id, next.events, frame, show) };
     if (frame.type === "event" && show.versions) next = { ...next, events: await addVersions(next.events) };
     // A reply may also have ended before the stream connected.
     const mayHaveOutcome =
@@ -118,11 +128,41 @@ async function* fromLog(
   }
 }
 
-/** The messages of that version that still wait. An older server has no queue. */
+function rewindsAll({ events }: Transcript, { from_seq }: SeqRange): boolean {
+  return from_seq > 1 && events.every(({ seq }) => seq >= from_seq);
+}
+
+/** Reads only the events that are no copies of shown ones. Their versions may have changed too, if those are shown. */
+async function rewritten(
+  client: Fastpaca,
+  id: string,
+  events: LogEvent[],
+  { rewound, appended, kept }: Frame & { type: "rewrite" },
+  show: ShowOptions,
+): Promise<LogEvent[]> {
+  const shown = new Map(events.map((event) => [event.seq, event]));
+  const next = events.filter(({ seq }) => rewound === undefined || seq < rewound.from_seq);
+  let missing = appended.from_seq;
+  const readUpTo = async (seq: number) => {
+    // If they have been rewound since, a frame for that follows.
+    for await (const { taken_back: _, ...event } of client.events(id, missing, seq, show)) next.push(event);
+  };
+  for (const { from_seq, to_seq, was_seq } of show.versions ? [] : kept) {
+    for (let seq = from_seq; seq <= to_seq; seq++) {
+      const original = shown.get(was_seq + seq - from_seq);
+      if (original === undefined) continue;
+      if (missing < seq) await readUpTo(seq - 1);
+      next.push({ ...original, seq });
+      missing = seq + 1;
+    }
+  }
+  await readUpTo(appended.to_seq);
+  return next;
+}
+
+/** The messages of that version that still wait. */
 async function queuedAt(client: Fastpaca, id: string, version: number): Promise<QueuedMessage[]> {
-  const { messages } = await client.http
-    .json<{ messages: QueuedMessage[] }>("GET", path(id, "/queue"))
-    .catch((error) => (isRefused(error, "not_found") ? { messages: [] } : Promise.reject(error)));
+  const { messages } = await client.http.json<{ messages: QueuedMessage[] }>("GET", path(id, "/queue"));
   return messages.filter(({ queued }) => queued <= version);
 }
 

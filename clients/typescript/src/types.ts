@@ -92,6 +92,10 @@ interface WindowSize {
   receipt?: string;
   /** The named model rejects its reasoning once anything before that has changed. */
   binds_reasoning?: boolean;
+  /** After a rejection: the step that has made the history plainer. */
+  fallback?: string;
+  /** The named model restricts the order of roles, or may do so. */
+  roles?: "joined" | "one_system" | "alternating";
 }
 
 export interface Window extends WindowSize {
@@ -101,6 +105,19 @@ export interface Window extends WindowSize {
   /** With `explain`, or `over_budget`. */
   left_out?: { from_seq: number; to_seq: number; reason: string }[];
 }
+
+/** The fields of each format's request. Its messages are untyped, so that they fit every version of a provider's SDK. */
+interface RequestFields {
+  "openai-chat": { messages: any[] };
+  "openai-responses": { instructions?: string; input: any[] };
+  anthropic: { system?: any; messages: any[] };
+  gemini: { config?: { systemInstruction: any }; contents: any[] };
+  bedrock: { system?: any[]; messages: any[] };
+  "ai-sdk": { system?: any; messages: any[] };
+}
+
+/** What to spread into the call of a provider's SDK. `any` if the format is known only when the program runs. */
+export type ModelRequest<F extends Format> = Format extends F ? any : RequestFields[F];
 
 /** A window with `format`. */
 export interface NextRequest extends WindowSize {
@@ -214,6 +231,8 @@ export interface Room {
   output_tokens?: number;
   /** Selects the estimator, and the rules for reasoning and cache breakpoints. */
   model?: string;
+  /** Selects those rules for an alias: a family such as `claude` or `gemma`, or the name of the model behind it. */
+  family?: string;
   instructions?: Instructions;
   /** As your provider's SDK takes them, with JSON schemas. They are only counted, as are the following fields. */
   tools?: object;
@@ -228,6 +247,8 @@ export interface WindowOptions extends ReadOptions, Room {
   explain?: boolean;
   /** Placeholders name the recall tool. They also do if `tools` has it. */
   recall?: boolean;
+  /** Tools whose stored outputs the model may not read, with commas. The AI SDK adapter passes them itself. */
+  converted?: string;
   /** Stands in the receipt for instructions and tools that are not posted. With it, a `model` alone posts nothing. */
   preamble_id?: string;
   /** After a rejection: the token for the next attempt. `complete` and `reply` pass it themselves. */
@@ -330,7 +351,7 @@ export interface Synced {
   fingerprint?: string;
   /** The seqs of the new events. */
   appended: number[];
-  rewound?: { from_seq: number; to_seq: number };
+  rewound?: SeqRange;
   /** The event of the last message that was sent. */
   seq?: number;
   /** The positions in the list of messages that stay out, such as redacted, rewound or erased ones. */
@@ -441,15 +462,31 @@ export interface Outcome {
 export interface FollowOptions extends Pick<ShowOptions, "media"> {
   /** Adds the frames `replies`, `chunks` and `reply_ended`. */
   replies?: boolean;
+  /** An edit, a switch or a sync that appends copies sends one `rewrite` frame, without the messages. */
+  rewrites?: boolean;
+  /** Gets `false` after each attempt to connect that has failed, and `true` after one that has succeeded. */
+  onConnection?: (isConnected: boolean) => void;
   /** Ends the iteration. */
   signal?: AbortSignal;
+}
+
+export interface SeqRange {
+  from_seq: number;
+  to_seq: number;
 }
 
 export type Frame =
   | { type: "event"; version: number; seq: number; event: LogEvent }
   | { type: "window"; version: number; used_tokens: number; needs_compaction: boolean }
-  | { type: "compaction"; version: number; range: { from_seq: number; to_seq: number }; removed?: true }
-  | { type: "rewind"; version: number; range: { from_seq: number; to_seq: number } }
+  | { type: "compaction"; version: number; range: SeqRange; removed?: true }
+  | { type: "rewind"; version: number; range: SeqRange }
+  | {
+      type: "rewrite";
+      version: number;
+      rewound?: SeqRange;
+      appended: SeqRange;
+      kept: (SeqRange & { was_seq: number })[];
+    }
   | { type: "metadata"; version: number; seq: number; metadata: Metadata }
   | { type: "queue"; version: number; change: "added" | "withdrawn" | "joined"; queued?: number }
   | { type: "gap"; version: number; expected: number; actual: number }

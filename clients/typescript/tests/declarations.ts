@@ -106,3 +106,13 @@ export async function hooks(fp: Fastpaca) {
   // @ts-expect-error
   streamText({ model: "m", prepareStep: () => ({}), ...request });
 }
+
+export async function requestsHaveTheFieldsOfTheirFormat(fp: Fastpaca): Promise<void> {
+  const chat = fp.conversation("chat-1", { format: "openai-responses" });
+  const { input } = await chat.request();
+  const { contents } = await chat.request({ format: "gemini" });
+  // @ts-expect-error: a request is no list of messages
+  const list: object[] = await chat.request();
+  // @ts-expect-error: that is a field of other formats
+  console.log((await chat.request()).messages, input, contents, list);
+}

@@ -210,6 +210,14 @@ test("under auto, instructions stay apart from a summary when no breakpoint is l
   assert.deepEqual((await chat.request({ tools })).system[0], { type: "text", text: "Be brief." });
 });
 
+test("under auto, instructions stay apart from a summary if stored messages have all four breakpoints", async () => {
+  const chat = open({ format: "anthropic", policy: "auto", instructions: "Be brief." });
+  await chat.append(user("One"), assistant("Yes"));
+  await fp.compact(chat.id, async () => "GIST", 1);
+  await chat.append(user(["A", "B", "C", "D"].map((text) => ({ type: "text", text, cache_control: hour }))));
+  assert.deepEqual((await chat.request()).system[0], { type: "text", text: "Be brief." });
+});
+
 test("a synced list's system prompt reaches the model, and its breakpoints count", async () => {
   const chat = open({ format: "openai-chat" });
   await chat.sync([{ role: "system", content: "Be brief." }, user("One")]);

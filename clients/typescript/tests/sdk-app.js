@@ -5,10 +5,10 @@ import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Chat } from "@ai-sdk/react";
-import * as ai from "ai";
 import { Fastpaca } from "fastpaca";
 import { history, resume, turn } from "fastpaca/ai-sdk";
 
+import * as ai from "./sdk-version.js";
 import { fp, KEY, until } from "./support.js";
 
 globalThis.AI_SDK_LOG_WARNINGS = false;
@@ -108,7 +108,7 @@ export class App {
       return { stream: ReadableStream.from(play(parts, abortSignal, bill)) };
     };
     this.model = {
-      specificationVersion: "v4",
+      specificationVersion: ai.MODEL_VERSION,
       provider: "test",
       modelId: "test",
       supportedUrls: { "*/*": [/./] },
@@ -235,6 +235,8 @@ export function visible(messages) {
       .map((part) => (part.state === "streaming" ? { ...part, state: "done" } : part));
     // A resumed call gets its input as a delta, whose text the SDK keeps until the call has a result.
     for (const part of parts) if (part.rawInput === JSON.stringify(part.input)) delete part.rawInput;
+    // The server stores the ID of reasoning, as later versions do.
+    if (!ai.isAtLeast("7.1")) for (const part of parts) if (part.type === "reasoning") delete part.id;
     return parts.length > 0 ? [{ ...message, metadata, parts }] : [];
   });
 }

@@ -149,10 +149,11 @@ test("200 users chat at once, through a host name", async () => {
       const app = new App([calls("look"), says("For ", pause, `user ${at}`)], {
         client: () => client,
         context: 50_000,
-        options: { model: "test" },
       });
-      await (await app.post({ id: app.id, message: message(0, "Hello") })).text();
-      assert.deepEqual([texts(await app.stored()), app.ran], [["Hello", `For user ${at}`], ["look"]]);
+      const page = await app.page();
+      await page.ask("Hello");
+      await app.assertShows(page);
+      assert.deepEqual([texts(page.messages), app.ran], [["Hello", `For user ${at}`], ["look"]]);
     }),
   );
 });

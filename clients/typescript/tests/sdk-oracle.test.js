@@ -8,6 +8,7 @@ import { test } from "node:test";
 import { Fastpaca } from "fastpaca";
 
 import { App, calls, Pause, says, texts, thinks, use, visible, words } from "./sdk-app.js";
+import { isAtLeast } from "./sdk-version.js";
 import { fp, KEY, picker } from "./support.js";
 
 const ACTIONS = 17;
@@ -25,9 +26,11 @@ async function run(seed, setup) {
   const pick = picker(seed);
   const text = () => pick(["Yes", "Yes", "No", " \u{1F600}\n"]) + " well".repeat(80);
   const tool = () => pick(["look", "pay", "pay", "pick", "crash", "load", "query"]);
-  // The plain SDK confuses calls that share an ID if one of them needs an approval or the page's result.
+  // The plain SDK confuses calls that share an ID if one of them needs an approval or the page's result. Its
+  // older versions always do.
   let count = 0;
-  const call = (name, at) => use(name, ["pay", "pick"].includes(name) ? `own-${++count}` : `call-${at}`);
+  const call = (name, at) =>
+    use(name, ["pay", "pick"].includes(name) || !isAtLeast("7.1") ? `own-${++count}` : `call-${at}`);
   const responses = [
     () => says(text()),
     () => says(text(), text()),
@@ -83,7 +86,8 @@ async function run(seed, setup) {
         assert.deepEqual(page.errors.splice(0), ["An error occurred."]);
         await (pick([true, false]) ? page.sendMessage() : page.regenerate());
       } else if (page.calls("approval-requested").length > 0) {
-        await page.decide(pick([true, true, false]), "Because");
+        // The plain SDK 7.0.0 never completes a denied call.
+        await page.decide(pick([true, true, false]) || (isAtLeast("7") && !isAtLeast("7.1")), "Because");
       } else if (page.calls("input-available").length > 0) {
         await page.answer(text());
       } else {

@@ -5,10 +5,10 @@ import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { test } from "node:test";
 
-import * as ai from "ai";
 import { recallTool } from "fastpaca/ai-sdk";
 
 import { App, calls, says, use } from "./sdk-app.js";
+import * as ai from "./sdk-version.js";
 import { fp } from "./support.js";
 
 const mark = { anthropic: { cacheControl: { type: "ephemeral" } } };
@@ -71,17 +71,22 @@ async function open(script, { limit = Infinity, call, ui, ...setup } = {}) {
 const reads = (length) => Array.from({ length }, (_, at) => calls(use("read", `c${at}`)));
 
 for (const context of [50_000, undefined]) {
-  test(`a chat without a cut keeps all its reasoning: context ${context}`, async () => {
-    const { app, page } = await open([calls("look", "query"), calls("crash"), calls("pay"), calls("pick")], {
-      context,
-    });
-    await page.ask("One");
-    await page.decide(true).then(() => page.idle());
-    await page.answer("red").then(() => page.idle());
-    await page.ask("Two");
-    await app.assertShows(page);
-    assert.deepEqual([app.rejected, count(app.prompts.at(-1), /"reasoning"/g)], [[], 5]);
-  });
+  // Older versions send results in the order in which they came, unless the steps are fitted.
+  test(
+    `a chat without a cut keeps all its reasoning: context ${context}`,
+    { skip: !context && !ai.isAtLeast("7.1") },
+    async () => {
+      const { app, page } = await open([calls("look", "query"), calls("crash"), calls("pay"), calls("pick")], {
+        context,
+      });
+      await page.ask("One");
+      await page.decide(true).then(() => page.idle());
+      await page.answer("red").then(() => page.idle());
+      await page.ask("Two");
+      await app.assertShows(page);
+      assert.deepEqual([app.rejected, count(app.prompts.at(-1), /"reasoning"/g)], [[], 5]);
+    },
+  );
 }
 
 for (const [what, script, setup, act] of [
@@ -137,6 +142,54 @@ test("a step that is rejected as too long is shortened and sent once more, and n
     assert.match(app.rejected.join(), /^prompt is too long[^,]*$/);
     assert.deepEqual([app.ran.length, /TASK/.test(app.lastPrompt)], [turns ? 0 : 1, true]);
   }
+});
+
+/** Lets the model reject prompts for a reason that the server does not know. */
+function rejects(app, isBad) {
+  const { doStream } = app.model;
+  app.model.doStream = (call) => {
+    if (!isBad(JSON.stringify(call.prompt))) return doStream(call);
+    app.rejected.push("E1234");
+    throw new ai.APICallError({ message: "E1234", statusCode: 400, url: "", requestBodyValues: {} });
+  };
+}
+
+for (const [when, script, isBad] of [
+  ["at the first step", [calls("look")], (prompt) => /"toolName":"query"/.test(prompt)],
+  ["within the run", [calls("look")], (prompt) => /"toolName":"query".*"toolName":"look"/.test(prompt)],
+]) {
+  test(`an unknown rejection is recovered from for good, and hidden outputs stay hidden: ${when}`, async (t) => {
+    const warn = t.mock.method(console, "warn", () => {});
+    const { app, page } = await open([calls("query"), says("Few."), ...script]);
+    await page.ask("One");
+    rejects(app, isBad);
+    await page.ask("Two");
+    await app.assertShows(page);
+    assert.match(warn.mock.calls.map((call) => call.arguments[0]).join(), /was rejected.*E1234/);
+    const rejected = app.rejected.length;
+    await page.ask("Three");
+    await app.assertShows(page);
+    assert.deepEqual([app.ran, app.rejected.length], [["query", "look"], rejected]);
+    assert.match(app.lastPrompt, /0 rows/);
+    assert.doesNotMatch(JSON.stringify(app.prompts), /FOR THE PAGE/);
+  });
+}
+
+test("a request that no fallback helps fails with the provider's error, immediately with `fallback: false`", async () => {
+  for (const fallback of [false, true]) {
+    const { app, page } = await open([], { options: { fallback }, ui: { onError: (error) => error.message } });
+    rejects(app, () => true);
+    await page.ask("One");
+    assert.deepEqual([page.errors, app.rejected.length > 1], [["E1234"], fallback]);
+  }
+});
+
+test("a model that accepts one system message gets the summary in its instructions", async () => {
+  const { app, page } = await open([], { context: 3_000, options: { family: "qwen", summarise: () => "GIST" } });
+  for (let at = 0; at < 6; at++) await page.ask(lines("Question", 120)).then(() => app.settled());
+  const system = app.prompts.at(-1).filter(({ role }) => role === "system");
+  assert.equal(system.length, 1);
+  assert.match(system[0].content, /^Be brief.*GIST/s);
 });
 
 test("the application's breakpoints are kept, and ours take what is left", async () => {

@@ -2,8 +2,9 @@
 
 import type { Fastpaca } from "../client.js";
 import { isRefused, path } from "../http.js";
-import type { ShowOptions } from "../types.js";
-import { asShown, isShown, readEvents, versionOf } from "./page.js";
+import type { FormattedEvent, ShowOptions } from "../types.js";
+import type { UIMessage } from "./message.js";
+import { asShown, isShown, readEvents, stateOf } from "./page.js";
 
 /** The shape of assistant-ui's `messageRepository`. */
 export interface Branches<Message> {
@@ -15,60 +16,86 @@ export interface Branches<Message> {
   version: number;
 }
 
+type Event = FormattedEvent<UIMessage>;
+
+interface Node {
+  parentId: string | null;
+  event: Event;
+}
+
 /**
- * Takes one request for each branch. A tree has each ID once, so it lacks messages without an ID, and a branch ends where
- * it repeats one, as after an edit under the same ID.
+ * Takes one request for each branch. A tree has each ID once, so it lacks messages without an ID, and the old text of a
+ * message that was edited under the same ID.
  */
 export async function branches<Message = any>(
   client: Fastpaca,
   id: string,
   { media }: Pick<ShowOptions, "media"> = {},
 ): Promise<Branches<Message>> {
-  const messages: Branches<Message>["messages"] = [];
-  const ids = new Set<string>();
+  const nodes = new Map<string, Node>();
+  /** The parent of each version that was found, by its seq. A `Map` also iterates over entries that are added meanwhile. */
+  const unread = new Map<number, string | null>();
   const seqs = new Set<number>();
+  const isKnown = (event?: Event) => {
+    const node = event && nodes.get(event.message.id);
+    return node !== undefined && originOf(node.event) === originOf(event!);
+  };
 
   /** Adds the transcript, or the branch from an event on. Returns the ID of its last message. */
   const add = async (parentId: string | null, branch?: number): Promise<string | null> => {
     const read = await readEvents(client, id, branch ?? 1, { media, branch, versions: true });
     // A switch may have given the parent a later seq than that of the branch.
     const events = read.events.slice(read.events.findIndex(({ message }) => message.id === parentId) + 1);
-    const repeated = events.findIndex(({ message }) => ids.has(message.id));
-    const line = repeated < 0 ? events : events.slice(0, repeated);
-    const shown = new Set(
-      line.filter(
-        (event) => isShown(event) && event.message.id && !ids.has(event.message.id) && ids.add(event.message.id),
-      ),
-    );
-    for (const event of line) {
-      const { seq: own, versions = [] } = event;
-      const isUnread = (seq: number) => seq !== own && !seqs.has(seq);
-      const older = versions.slice(0, versions.indexOf(own)).filter(isUnread);
-      const newer = versions.slice(versions.indexOf(own)).filter(isUnread);
-      for (const seq of versions) seqs.add(seq);
-      const parent = parentId;
-      for (const seq of older) await add(parent, seq);
-      if (shown.has(event)) {
-        messages.push({ parentId, message: asShown(event) as Message });
-        parentId = event.message.id;
-      }
-      for (const seq of newer) await add(parent, seq);
+    for (const [at, event] of events.entries()) {
+      const isRepeated = nodes.has(event.message.id);
+      if (isRepeated && branch === undefined) continue;
+      // An edit in place has kept the messages after the old text, but their other versions are still on this branch.
+      if (isRepeated && !isKnown(event) && !isKnown(events[at + 1])) return parentId;
+      seqs.add(event.seq);
+      for (const seq of event.versions ?? []) if (!seqs.has(seq)) unread.set(seq, parentId);
+      if (!isShown(event) || !event.message.id) continue;
+      if (!isRepeated) nodes.set(event.message.id, { parentId, event });
+      parentId = event.message.id;
     }
     // A regenerate has rewound these replies. If it has failed, the newest is better than none.
-    const { message, next_versions = [] } = line.at(-1) ?? {};
+    const { message, next_versions = [] } = events.at(-1) ?? {};
     if (message?.role !== "user" || next_versions.length === 0) return parentId;
-    let newest = parentId;
-    for (const seq of next_versions) seqs.add(seq);
-    for (const seq of next_versions) newest = await add(parentId, seq);
+    for (const seq of next_versions) if (!seqs.has(seq)) unread.set(seq, parentId);
+    if (branch !== undefined) return parentId;
     const { replies } = await client.http.json<{ replies: unknown[] }>("GET", path(id, "/replies"));
-    return replies.length > 0 ? parentId : newest;
+    return replies.length > 0 ? parentId : add(parentId, next_versions.at(-1));
   };
 
   try {
-    const version = await versionOf(client, id);
-    return { messages, headId: await add(null), version };
+    const { version } = await stateOf(client, id);
+    const headId = await add(null);
+    for (const [seq, parentId] of unread) if (!seqs.has(seq)) await add(parentId, seq);
+    const messages = inOrder(nodes.values()).map(({ parentId, event }) => ({
+      parentId,
+      message: asShown(event) as Message,
+    }));
+    return { messages, headId, version };
   } catch (error) {
     if (isRefused(error, "not_found")) return { messages: [], headId: null, version: 0 };
     throw error;
   }
+}
+
+function originOf({ seq, copy_of }: Event): number {
+  return copy_of ?? seq;
+}
+
+/** Depth first, and older versions before newer ones. */
+function inOrder(nodes: Iterable<Node>): Node[] {
+  const children = new Map<string | null, Node[]>();
+  for (const node of [...nodes].sort((a, b) => originOf(b.event) - originOf(a.event))) {
+    children.set(node.parentId, [...(children.get(node.parentId) ?? []), node]);
+  }
+  const ordered: Node[] = [];
+  const stack = children.get(null) ?? [];
+  for (let node = stack.pop(); node !== undefined; node = stack.pop()) {
+    ordered.push(node);
+    stack.push(...(children.get(node.event.message.id) ?? []));
+  }
+  return ordered;
 }

@@ -72,6 +72,10 @@ export function callsOf(parts: Part[]): Part[] {
   return parts.filter((part) => part?.toolCallId !== undefined && part.state !== "input-streaming");
 }
 
+export function toolNameOf({ type, toolName }: Part): string {
+  return (toolName as string | undefined) ?? type.slice("tool-".length);
+}
+
 /** The stored message with the browser's approvals and results. Any other change is ignored. */
 export function withResponses(stored: UIMessage, sent: UIMessage): UIMessage {
   const calls = callsOf(stored.parts);

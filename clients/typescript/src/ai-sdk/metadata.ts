@@ -1,5 +1,6 @@
 // The fields of `metadata.window` steer the server's windows. A page neither sets nor sees them.
 
+import { withoutModelOutput } from "./outputs.js";
 import type { Chunk } from "./stream.js";
 
 export interface WindowFields {
@@ -40,7 +41,7 @@ export async function* withWindow(
 export async function* forPage(chunks: AsyncIterable<Chunk>): AsyncGenerator<Chunk> {
   for await (const chunk of chunks) {
     const messageMetadata = withoutWindow(chunk.messageMetadata);
-    if (messageMetadata === chunk.messageMetadata) yield chunk;
+    if (messageMetadata === chunk.messageMetadata) yield withoutModelOutput(chunk);
     else if (messageMetadata || chunk.type !== "message-metadata") yield { ...chunk, messageMetadata };
   }
 }

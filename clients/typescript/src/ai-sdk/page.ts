@@ -5,9 +5,10 @@ import type { Fastpaca } from "../client.js";
 import { isRefused, path } from "../http.js";
 import { hasSignedLinks } from "../links.js";
 import { readable } from "../streams.js";
-import type { FormattedEvent, Metadata, Part, ShowOptions } from "../types.js";
+import type { FormattedEvent, Metadata, Part, QueueState, ShowOptions } from "../types.js";
 import { isConverted, UIMessage } from "./message.js";
 import { forPage, withoutWindow } from "./metadata.js";
+import { withoutModelOutput } from "./outputs.js";
 import { Chunk, followed, withoutAutoSend } from "./stream.js";
 
 /** How many of the newest events `resume` searches for the page's last message. Notes may follow that. */
@@ -21,6 +22,10 @@ export interface History<Message> {
   messages: Message[];
   /** For `resume`. */
   version: number;
+  /** The user messages that wait for the current turn to end, if there are any. `queued` is their number for `withdraw`. */
+  queued?: { queued: number; message: Message }[];
+  /** Queued messages have joined the transcript, and no reply to them has begun. */
+  due?: true;
   /** With `limit`, if there are older messages. */
   cursor?: number;
   /** What the server knows about each message, by its ID. `metadata` has the patched keys. */
@@ -51,14 +56,18 @@ export async function history<Message = any>(
   options: HistoryOptions = {},
 ): Promise<History<Message>> {
   try {
-    const version = await versionOf(client, id);
+    const { version, queued, due } = await stateOf(client, id);
     const { events, cursor } = await readEvents(client, id, 1, options);
     const shown = events.filter(isShown);
     const details = shown.filter(({ message }) => message.id).map((event) => [event.message.id, detailsOf(event)]);
+    // A message may have joined between the two reads.
+    const waiting = queued.filter(({ message }) => !shown.some((event) => event.message.id === message.id));
     return {
       messages: shown.map(asShown) as Message[],
       version,
       details: Object.fromEntries(details),
+      ...(waiting.length > 0 && { queued: waiting as History<Message>["queued"] }),
+      ...(due && { due }),
       ...(cursor && { cursor }),
     };
   } catch (error) {
@@ -67,12 +76,26 @@ export async function history<Message = any>(
   }
 }
 
-/** Read it before the events, so that a reply that ends in between is replayed rather than missed. A share token gets 0. */
-export function versionOf(client: Fastpaca, id: string): Promise<number> {
-  return client.get(id).then(
-    ({ version }) => version,
-    (error) => (isRefused(error, "forbidden") ? 0 : Promise.reject(error)),
-  );
+interface State {
+  version: number;
+  queued: { queued: number; message: UIMessage }[];
+  due?: boolean;
+}
+
+/**
+ * The version and the queue. Read them before the events, so that a reply that ends in between is replayed rather than
+ * missed. A share token sees neither.
+ */
+export async function stateOf(client: Fastpaca, id: string): Promise<State> {
+  type Queue = { version: number; queue?: QueueState; messages: State["queued"] };
+  try {
+    const { version, queue, messages } = await client.http.json<Queue>("GET", path(id, "/queue", { format: "ai-sdk" }));
+    const queued = messages.map((waiting) => ({ queued: waiting.queued, message: asShown(waiting) }));
+    return { version, queued, due: queue === "due" };
+  } catch (error) {
+    if (isRefused(error, "forbidden")) return { version: 0, queued: [] };
+    throw error;
+  }
 }
 
 /** The newest events from a seq on, oldest first, and the cursor for those before them. */
@@ -126,11 +149,12 @@ function finishReasonOf({ role, metadata }: UIMessage): string | undefined {
   return role === "assistant" ? metadata?.reply?.finish_reason : undefined;
 }
 
-export function asShown({ message }: Event): UIMessage {
+export function asShown({ message }: Pick<Event, "message">): UIMessage {
   removeServerFields(message, Boolean(finishReasonOf(message)));
   return {
     ...message,
-    parts: message.parts?.filter((part) => !isConverted(part)) ?? textParts(Object(message).content),
+    parts:
+      message.parts?.filter((part) => !isConverted(part)).map(withoutModelOutput) ?? textParts(Object(message).content),
   };
 }
 

@@ -3,7 +3,7 @@
 
 import type { ModelMessage, ToolResultPart } from "ai";
 
-import { CHANGED } from "../receipts.js";
+import { changed } from "../receipts.js";
 import type { UIMessage } from "./message.js";
 import type { WindowFields } from "./metadata.js";
 import { partsOf } from "./parts.js";
@@ -14,6 +14,8 @@ import type { Tools } from "./tools.js";
 export interface Sent {
   /** The receipt and the bill of the first request. */
   first: WindowFields;
+  /** The receipt of the newest request, if that was a fallback. */
+  fallback?: string;
   /** The messages of the newest request. */
   messages: ModelMessage[];
   /** Those that convert the stored results. */
@@ -40,7 +42,9 @@ export class MessageReceipt {
     const sent = this.sent(chunk);
     if (type === "reasoning-start" && sent.first.receipt !== undefined)
       this.hasChanged ||= sent.hasChanged || !this.willRepeat(sent);
-    return { ...(this.continued ? {} : sent.first), ...(this.hasChanged && { receipt: CHANGED }) };
+    // The stored receipt makes a fallback last, also one that a later step has needed.
+    if (sent.fallback && (this.continued || sent.fallback !== sent.first.receipt)) this.hasChanged = true;
+    return { ...(this.continued ? {} : sent.first), ...(this.hasChanged && { receipt: changed(sent.fallback) }) };
   }
 
   /** Whether the stored message yields its earlier steps as the model has read them. */

@@ -4,8 +4,10 @@ import type { Fastpaca } from "../client.js";
 import { normalised, withInstructions } from "../instructions.js";
 import { copy } from "../json.js";
 import type { FormattedEvent, Instructions, NextRequest, Part, RequestOptions } from "../types.js";
+import { explainDenials, restoreApproved } from "./approvals.js";
 import { checkWindow } from "./check.js";
-import { callsOf, UIMessage } from "./message.js";
+import { callsOf, toolNameOf, UIMessage } from "./message.js";
+import { converting } from "./outputs.js";
 import { cutOutput } from "./shorten.js";
 import type { Stored } from "./store.js";
 import type { Tools } from "./tools.js";
@@ -25,17 +27,18 @@ export interface Prompt {
 export async function readWindow(
   client: Fastpaca,
   id: string,
-  query: RequestOptions,
+  options: RequestOptions,
   newest: Stored,
   tools?: Tools,
 ): Promise<NextRequest> {
+  const query = { ...options, ...converting(tools) };
   const window = await readChanges(client, id, query);
   await checkWindow(window, newest, () =>
     client.window(id, { ...query, format: "ai-sdk", at_version: window.version, explain: true }),
   );
   const parts: any[] = window.request.messages.flatMap(({ content }: any) => (Array.isArray(content) ? content : []));
   if (tools) await applyToModelOutput(client, id, parts, tools, query.context_tokens !== undefined);
-  if (newest.continues) await restoreApprovedIds(parts, storedCalls(client, id, newest.seq));
+  if (newest.continues) restoreApproved(window.request.messages, newest.message);
   explainDenials(parts);
   return window;
 }
@@ -71,10 +74,10 @@ export function shortenedUserMessages({ request }: NextRequest): number {
     .length;
 }
 
-/** The tool calls of the transcript, or of one event, newest first. */
-async function* storedCalls(client: Fastpaca, id: string, seq?: number): AsyncGenerator<Part> {
+/** The tool calls of the transcript, newest first. */
+async function* storedCalls(client: Fastpaca, id: string): AsyncGenerator<Part> {
   // Small pages, since the window usually has only the end of the log.
-  for (let to_seq = seq, limit = seq ? 1 : 16; to_seq !== 0; limit *= 2) {
+  for (let to_seq: number | undefined, limit = 16; to_seq !== 0; limit *= 2) {
     const query = { format: "ai-sdk", order: "desc", include_taken_back: false, limit } as const;
     let count = 0;
     for await (const event of client.events<FormattedEvent<UIMessage>>(id, 1, to_seq, query)) {
@@ -82,18 +85,14 @@ async function* storedCalls(client: Fastpaca, id: string, seq?: number): AsyncGe
       to_seq = event.seq - 1;
       count++;
     }
-    if (seq || count < limit) return;
+    if (count < limit) return;
   }
 }
 
 /** Whether a result in the request may be that of a stored call. The server adds a number to an ID that recurs. */
 function isResultOf({ toolName, toolCallId }: any, call: Part): boolean {
   const id = call.toolCallId as string;
-  return (
-    toolName === (call.toolName ?? call.type.slice("tool-".length)) &&
-    toolCallId.startsWith(id) &&
-    /^(_\d+)*$/.test(toolCallId.slice(id.length))
-  );
+  return toolName === toolNameOf(call) && toolCallId.startsWith(id) && /^(_\d+)*$/.test(toolCallId.slice(id.length));
 }
 
 /** The window may have only a part of an output, so the whole comes from the log. */
@@ -188,31 +187,4 @@ function cutTo(length: number, output: any): any {
   return text.length > length
     ? { ...output, type: output.type.replace("json", "text"), value: cut(text, length) }
     : output;
-}
-
-/** The SDK reports the result of an approved call under its ID in the request. So the older call gets the new name. */
-async function restoreApprovedIds(parts: any[], calls: AsyncGenerator<Part>): Promise<void> {
-  const approvals = parts.filter((part) => part.type === "tool-approval-request" && /_\d+$/.test(part.toolCallId));
-  if (approvals.length === 0) return;
-  for await (const { toolCallId: own, approval } of calls) {
-    const given = approvals.find(({ approvalId }) => approvalId === Object(approval).id)?.toolCallId;
-    if (given === undefined) continue;
-    for (const part of parts) {
-      if (part.toolCallId === given || part.toolCallId === own) part.toolCallId = part.toolCallId === own ? given : own;
-    }
-  }
-}
-
-/** If a user message follows a denial, the SDK never processes that. The model must still learn the reason. */
-function explainDenials(parts: any[]): void {
-  const approvalOf = new Map(
-    parts.filter(({ type }) => type === "tool-approval-request").map((part) => [part.toolCallId, part.approvalId]),
-  );
-  const responses = new Map(
-    parts.filter(({ type }) => type === "tool-approval-response").map((part) => [part.approvalId, part]),
-  );
-  for (const result of parts.filter(({ type }) => type === "tool-result")) {
-    const response = responses.get(approvalOf.get(result.toolCallId));
-    if (response?.approved === false) result.output = { type: "execution-denied", reason: response.reason };
-  }
 }

@@ -5,6 +5,7 @@ import type { ModelMessage } from "ai";
 import type { Room } from "../types.js";
 import { hasMark, Holder } from "./breakpoints.js";
 import { partsOf } from "./parts.js";
+import { loadedTools, Step } from "./sdk.js";
 import type { Tools } from "./tools.js";
 
 /** The settings of `streamText` that take room in the context. */
@@ -20,12 +21,15 @@ export interface Call {
   experimental_sandbox?: unknown;
   output?: any;
   maxOutputTokens?: number;
+  steps?: Step["steps"];
 }
 
 /** `added` are the application's own messages, which the log does not have. */
 export async function roomOf(call: Call, added: ModelMessage[] = []): Promise<Room> {
   const { model, instructions = [], activeTools, toolsContext, experimental_sandbox } = call;
-  const active = Object.entries(call.tools ?? {}).filter(([name]) => activeTools?.includes(name) ?? true);
+  const active = Object.entries(loadedTools(call.tools, call.steps)).filter(
+    ([name]) => activeTools?.includes(name) ?? true,
+  );
   const settingOf = (name: string) => toolsContext && { context: toolsContext[name], experimental_sandbox };
   const tools = await Promise.all(active.map(async ([name, tool]) => [name, await describe(tool, settingOf(name))]));
   const blocks = [instructions, added].flat().flatMap(blocksOf);
@@ -83,6 +87,8 @@ async function describe(
     inputSchema: await jsonSchemaOf(inputSchema),
     inputExamples,
     providerOptions,
+    // The provider gets such a tool, but keeps it out of the context.
+    defer_loading: Object.values(providerOptions ?? {}).some((options: any) => options?.deferLoading) || undefined,
   };
 }
 

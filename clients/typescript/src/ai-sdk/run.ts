@@ -7,16 +7,17 @@ import type { Fastpaca } from "../client.js";
 import { isRefused } from "../http.js";
 import { marked } from "../instructions.js";
 import { digest } from "../json.js";
-import { reportOverflow } from "../overflow.js";
-import { CHANGED } from "../receipts.js";
+import { changed } from "../receipts.js";
+import { Attempt, Recovery } from "../recovery.js";
 import type { NextRequest, RequestOptions, Room } from "../types.js";
 import { withBreakpoints } from "./breakpoints.js";
 import { checkSteps } from "./check.js";
 import type { WindowFields } from "./metadata.js";
-import { withRetry } from "./model.js";
+import { withRecovery } from "./model.js";
 import type { Sent } from "./receipt.js";
 import { Prompt, promptOf, shortenedUserMessages } from "./request.js";
 import { Call, contentOf, roomOf } from "./room.js";
+import { inCallOrder, resolved, Step } from "./sdk.js";
 import { shortenTo, withoutReasoning } from "./shorten.js";
 import type { Tools } from "./tools.js";
 
@@ -41,6 +42,7 @@ export interface RunContext {
     context_tokens: number;
     output_tokens?: number;
     agent?: object;
+    fallback?: boolean;
     prepareStep?: PrepareStepFunction<ToolSet>;
     onStart?: (call: object) => unknown;
   };
@@ -50,13 +52,14 @@ export interface RunContext {
 
 /** The application's own messages before and after the window. */
 export type Added = [before: ModelMessage[], after: ModelMessage[]];
-export type Step = Parameters<PrepareStepFunction<ToolSet>>[0];
 
 export class Run {
   /** The instructions as the application gave them, and as they were last sent. */
   private instructions: { given?: Step["instructions"]; sent?: Step["instructions"] } = {};
-  /** The messages of this run as they were last sent, their count, and how many of the SDK's they stand for. */
-  private tail = { messages: [] as ModelMessage[], tokens: 0, taken: 0 };
+  /** The messages of this run as they were last sent, and their count. */
+  private tail = { messages: [] as ModelMessage[], tokens: 0 };
+  /** Which of the SDK's messages they stand for. A step that the user has interrupted gets its steering messages again. */
+  private readonly taken = { responses: 0, steering: new Set<ModelMessage>() };
   /** The newest of them, which that count lacks. */
   private uncounted: ModelMessage[] = [];
   /** How many of them the previous request lacked. */
@@ -65,6 +68,10 @@ export class Run {
   private scale = { ratio: 1, unseen: 0 };
   /** What the provider has turned out to accept, as we count. */
   private limit = Infinity;
+  /** What made a retry succeed. The server learns of it only with the reply, so this run's reads repeat it. */
+  private retry: Recovery["query"] = {};
+  /** That of the newest step. */
+  private recovery?: Recovery;
   private first: WindowFields = {};
   private hasChanged = false;
   private checked = 0;
@@ -89,6 +96,7 @@ export class Run {
     // In a later request, the reply will not follow what the application has put after the window.
     return {
       first,
+      fallback: this.window.fallback && this.window.receipt,
       tools: this.tools,
       messages: [...this.window.request.messages, ...this.tail.messages],
       hasChanged: this.hasChanged || this.added?.[1].length !== 0,
@@ -96,69 +104,82 @@ export class Run {
   }
 
   async prepare(step: Step): Promise<object | undefined> {
-    const responses = [...step.responseMessages, ...(step.experimental_steeringMessages ?? [])];
+    const fresh = this.take(step);
     // Earlier steps were checked before, and a cut may have dropped them since.
-    if (this.added) checkSteps(responses.slice(this.tail.taken), this.results.slice(this.checked));
+    if (this.added) checkSteps(fresh, this.results.slice(this.checked));
     this.checked = this.results.length;
-    // The SDK carries the last step's instructions forward, with our breakpoint.
-    const instructions = step.instructions === this.instructions.sent ? this.instructions.given : step.instructions;
+    // Version 7 carries the last step's instructions forward, with our breakpoint.
+    const current = "instructions" in step ? step.instructions : this.call.instructions;
+    const instructions = current === this.instructions.sent ? this.instructions.given : current;
     const own = await this.context.options.prepareStep?.({ ...step, instructions });
     if (own?.messages) this.added = undefined;
     if (this.added === undefined) {
-      if (this.results.length === 0) this.first = { receipt: this.window.receipt && CHANGED };
+      if (this.results.length === 0) this.first = { receipt: this.window.receipt && changed(this.window.receipt) };
       return own;
     }
     const overrides = Object.fromEntries(Object.entries(own ?? {}).filter(([, value]) => value != null));
     const call = { ...this.call, ...step, instructions: own?.system ?? instructions, ...overrides };
     const { context_tokens, output_tokens = call.maxOutputTokens } = this.context.options;
     const room = { ...(await roomOf(call, this.added.flat())), context_tokens, output_tokens };
-    await this.fit(room, responses);
+    await this.fit(room, fresh);
 
     const { system, messages } = this.prompt(call.instructions);
     this.instructions = { given: call.instructions, sent: system };
-    const recovery = {
-      report: (error: unknown) => this.report(error),
-      refit: () => this.refit().then(() => this.prompt(call.instructions)),
-    };
-    return { ...own, instructions: system, messages, model: call.model && (await withRetry(call.model, recovery)) };
+    const { client, id, options } = this.context;
+    const caller = { http: client.http, id, room: () => this.room, fallback: options.fallback };
+    const recovery = new Recovery(caller, () => this.attempt());
+    this.recovery = recovery;
+    const refit = () => this.refit(recovery).then(() => this.prompt(call.instructions));
+    const model = withRecovery(await resolved(call.model, step.model), recovery, refit);
+    return { ...own, instructions: system, system, messages, model };
+  }
+
+  /** The messages that are new since the previous step. */
+  private take({ responseMessages, experimental_steeringMessages = [] }: Step): ModelMessage[] {
+    const { taken } = this;
+    const steering = experimental_steeringMessages.filter((message) => !taken.steering.has(message));
+    const fresh = [...inCallOrder(responseMessages.slice(taken.responses)), ...steering];
+    taken.responses = responseMessages.length;
+    for (const message of steering) taken.steering.add(message);
+    return fresh;
+  }
+
+  private get hasTail(): boolean {
+    return this.tail.messages.length > 0;
   }
 
   private prompt(instructions: Step["instructions"]): Prompt {
     const [before, after] = this.added ?? [[], []];
     const { window, tail } = this;
     if (this.results.length === 0)
-      this.first = { receipt: window.receipt, reserved_tokens: tail.taken === 0 ? window.reserved_tokens : undefined };
-    const system = instructions && marked("ai-sdk", instructions, window.instructions_breakpoint);
-    const head = [...before, ...promptOf(window).messages];
+      this.first = { receipt: window.receipt, reserved_tokens: this.hasTail ? undefined : window.reserved_tokens };
+    // Some models accept only one system message, so their summaries go into the instructions.
+    const joined = window.roles && instructions ? promptOf(window, instructions) : undefined;
+    const system = joined?.system ?? (instructions && marked("ai-sdk", instructions, window.instructions_breakpoint));
+    const head = [...before, ...(joined ?? promptOf(window)).messages];
     const messages = [...head, ...after, ...tail.messages];
-    if (tail.taken === 0) return { system, messages };
+    if (!this.hasTail) return { system, messages };
     const previousEnd = tail.messages.length > this.fresh ? messages.length - 1 - this.fresh : head.length - 1;
     const others = [typeof system === "object" ? system : [], Object.values(this.room.tools ?? {})].flat();
     return { system, messages: withBreakpoints(messages, head.length - 1, previousEnd, others) };
   }
 
-  private async fit(room: Room, responses: ModelMessage[]): Promise<void> {
+  private async fit(room: Room, fresh: ModelMessage[]): Promise<void> {
+    this.limit = this.recovery?.overflow?.max_tokens ?? this.limit;
     const isFirst = this.results.length === 0;
     const bill = billed(this.results.at(-1));
-    const fresh = responses.slice(this.tail.taken);
     const isSameRoom = JSON.stringify(room) === JSON.stringify(this.room);
     if (!isSameRoom || !this.surelyFits(fresh, bill)) await this.countTail();
     if (this.uncounted.length === 0) this.learn(bill);
-    this.tail = { ...this.tail, messages: [...this.tail.messages, ...fresh], taken: responses.length };
-    if (!isSameRoom) {
-      const before = !isFirst && this.prefix();
-      // Nothing may come between the window and this run's messages.
-      this.window = await this.read({ ...room, at_version: responses.length > 0 ? this.window.version : undefined });
-      this.room = room;
-      if (!isFirst && this.prefix() !== before) this.notePrefixChanged();
-    }
+    this.tail = { ...this.tail, messages: [...this.tail.messages, ...fresh] };
+    if (!isSameRoom) await this.readAgain(room);
     if (isFirst) this.learn(this.window.input_tokens);
     this.fresh = fresh.length;
     const fits = this.surelyFits(fresh);
     this.uncounted = [...this.uncounted, ...fresh];
     if (fits) return;
     await this.countTail();
-    if (responses.length > 0 && this.window.used_tokens + this.tail.tokens > this.available()) await this.cut();
+    if (this.hasTail && this.window.used_tokens + this.tail.tokens > this.available()) await this.cut();
   }
 
   /** A count takes a request. No text has more tokens than bytes, so most runs need none. */
@@ -180,11 +201,11 @@ export class Run {
   }
 
   private read(query: RequestOptions): Promise<NextRequest> {
-    return this.context.read(query, this.tools);
+    return this.context.read({ ...query, ...this.retry }, this.tools);
   }
 
   /** A tool that writes to the stream is made inside it, so only the call has it. */
-  private get tools(): Tools {
+  get tools(): Tools {
     return { ...this.context.options.tools, ...this.call.tools };
   }
 
@@ -199,26 +220,26 @@ export class Run {
     if (this.window.binds_reasoning) this.tail.messages = withoutReasoning(this.tail.messages);
   }
 
-  private async report(error: unknown): Promise<boolean> {
-    const {
-      client,
-      id,
-      options: { context_tokens },
-    } = this.context;
+  private async attempt(): Promise<Attempt> {
     await this.countTail();
-    const rejected = {
-      receipt: this.window.receipt,
-      added_tokens: Math.ceil(this.tail.tokens) || undefined,
-      context_tokens,
-    };
-    const overflow = await reportOverflow(client.http, id, rejected, error);
-    if (overflow) this.limit = overflow.max_tokens;
-    return overflow !== undefined;
+    return { receipt: this.window.receipt, added_tokens: Math.ceil(this.tail.tokens) || undefined };
   }
 
-  private async refit(): Promise<void> {
-    if (this.tail.taken > 0) await this.cut();
-    else this.window = await this.read(this.room);
+  private async refit({ query, overflow }: Recovery): Promise<void> {
+    this.retry = query;
+    if (overflow) this.limit = overflow.max_tokens;
+    await this.readAgain(this.room);
+    // A receipt in place of the token repeats exactly its step.
+    if (query.retry) this.retry = { retry: this.window.receipt };
+    if (overflow && this.hasTail) await this.cut();
+  }
+
+  private async readAgain(room: Room): Promise<void> {
+    const before = this.results.length > 0 && this.prefix();
+    // Nothing may come between the window and this run's messages.
+    this.window = await this.read({ ...room, at_version: this.hasTail ? this.window.version : undefined });
+    this.room = room;
+    if (before && this.prefix() !== before) this.notePrefixChanged();
   }
 
   /** A bill above the context cannot be that of one request, and one below our count may lack the cached tokens. */

@@ -26,7 +26,8 @@ export class Shortcut {
     const sent = messagesOf(body);
     const last = sent.at(-1);
     if (end?.settings !== JSON.stringify(create) || !isMessage(last) || last.role !== "user") return undefined;
-    if (body.trigger === "regenerate-message" || body.messageId === last.id) return undefined;
+    if ((body.trigger ?? "submit-message") !== "submit-message" || body.messageId === last.id) return undefined;
+    if (body.seen !== undefined && !(Array.isArray(body.seen) && body.seen.includes(end.replyId))) return undefined;
     if (!body.message && (sent.at(-2)?.id !== end.replyId || (rewind && end.page !== digest(this.ids.slice(0, -1)))))
       return undefined;
 

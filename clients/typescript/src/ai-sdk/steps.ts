@@ -10,11 +10,15 @@ import type { NextRequest, Room } from "../types.js";
 import type { Sent } from "./receipt.js";
 import { Prompt, promptOf } from "./request.js";
 import { Call, roomOf } from "./room.js";
-import { Added, Run, RunContext, Step } from "./run.js";
+import { Added, Run, RunContext } from "./run.js";
+import { callOf, Step, stepOf } from "./sdk.js";
 import type { Chunk } from "./stream.js";
+import type { Tools } from "./tools.js";
 
 export interface Callbacks {
   onStart?: (call: any) => any;
+  /** The name of `onStart` in AI SDK 6. */
+  experimental_onStart?: (call: any) => any;
   prepareStep?: (step: any) => any;
 }
 
@@ -26,6 +30,7 @@ export interface Calls {
   sentBefore(chunk: Chunk): Sent;
   /** That of the reply's last step. Summaries are planned for it. */
   room: Room;
+  tools?: Tools;
 }
 
 /** Without a context size, the request has no callbacks of ours, so nothing more is learnt about the call. */
@@ -37,16 +42,17 @@ export async function unfitted(
   // The call is not posted, so that the budget stays for the messages alone.
   const preamble_id = digest([instructions, staysApart(normalised("ai-sdk", call.instructions), cache_ttl), tools]);
   const window = await read({ model, preamble_id, recall: Object.hasOwn(tools ?? {}, RECALL_TOOL) || undefined });
-  const callbacks = { ...(prepareStep && { prepareStep }), ...(onStart && { onStart }) };
+  const callbacks = { ...(prepareStep && { prepareStep }), ...(onStart && { onStart, experimental_onStart: onStart }) };
   return {
     prompt: { ...promptOf(window, call.instructions), ...callbacks },
     sentBefore: () => sentWith(window, call),
     room: {},
+    tools: call.tools,
   };
 }
 
-function sentWith({ receipt, request }: NextRequest, { tools }: Call): Sent {
-  return { first: { receipt }, messages: request.messages, tools, hasChanged: false };
+function sentWith({ receipt, fallback, request }: NextRequest, { tools }: Call): Sent {
+  return { first: { receipt }, fallback: fallback && receipt, messages: request.messages, tools, hasChanged: false };
 }
 
 export class Steps implements Calls {
@@ -79,15 +85,21 @@ export class Steps implements Calls {
   get prompt(): Prompt & Callbacks {
     const { instructions: system } = this.context.options;
     const messages = [...promptOf(this.window).messages];
-    const callbacks: Callbacks = {
-      onStart: (call) => this.start(call),
-      prepareStep: (step) => this.runOf(step).prepare(step),
+    const onStart = (event: Started) => this.start(event);
+    const prepareStep = (given: Step) => {
+      const step = stepOf(given);
+      return this.runOf(step).prepare(step);
     };
+    const callbacks: Callbacks = { onStart, experimental_onStart: onStart, prepareStep };
     return { ...(system && { system }), messages, allowSystemInMessages: true, ...callbacks };
   }
 
   get room(): Room {
     return this.streams.at(-1)?.room ?? this.firstRoom;
+  }
+
+  get tools(): Tools | undefined {
+    return this.streams.at(-1)?.tools ?? this.context.options.tools;
   }
 
   sentBefore({ type }: Chunk): Sent {
@@ -106,7 +118,8 @@ export class Steps implements Calls {
     return [...this.runs.values()].filter(({ call }) => call.operationId !== "ai.generateText");
   }
 
-  private start(call: Started): unknown {
+  private start(event: Started): unknown {
+    const call = callOf(event);
     this.started.push(call);
     const { agent, prepareStep, onStart, instructions } = this.context.options;
     // An agent's settings give way to those of the request, and only its header tells that there is one.
@@ -121,7 +134,7 @@ export class Steps implements Calls {
     if (!textOf(call.instructions).includes(textOf(instructions))) {
       this.warn("the `instructions` of the call or of its agent replace those of `turn`. Give them in only one place.");
     }
-    return onStart?.(call);
+    return onStart?.(event);
   }
 
   private warn(message: string): void {
@@ -131,10 +144,12 @@ export class Steps implements Calls {
   private runOf({ steps, initialMessages }: Step): Run {
     let run = this.runs.get(steps);
     if (run === undefined) {
-      const at = this.started.findIndex(({ messages = initialMessages }) => messages === initialMessages);
+      const isItsStart = ({ messages = initialMessages }: Started) =>
+        messages.length === initialMessages.length && messages.every((message, at) => message === initialMessages[at]);
+      const at = this.started.findIndex(isItsStart);
       if (at < 0)
         this.warn(
-          "an `onStart` has replaced that of `request`, so only what `turn` was given is counted. Give yours to `turn`.",
+          "an `onStart` has replaced that of `request`, or this AI SDK has none, so only what `turn` was given is counted. Give yours to `turn`.",
         );
       const call = at < 0 ? this.context.options : this.started.splice(at, 1)[0];
       run = new Run(this.context, call, this.firstRoom, this.window, this.addedIn(initialMessages), steps);

@@ -16,8 +16,11 @@ export interface TurnBody {
   id: string;
   messages?: unknown[];
   message?: unknown;
+  /** That of `useChat`, or `reply-to-queue` for a request without messages. */
   trigger?: string;
   messageId?: string;
+  /** The IDs of all messages that the page has ever shown. They tell a page that has dropped messages from a stale one. */
+  seen?: string[];
 }
 
 export interface StoreOptions {
@@ -57,6 +60,7 @@ export class Store {
       sent,
       body: { trigger },
     } = this;
+    if (trigger === "reply-to-queue") return this.joined();
     const last = sent.at(-1);
     if (!isMessage(last)) throw invalid("the last message needs an id and parts");
     if (last.role !== "user" && last.role !== "assistant") throw invalid("a new message must have the role user");
@@ -64,6 +68,8 @@ export class Store {
     const known = event?.taken_back ? undefined : event;
     // A sync would rewind to the message, and leave the model nothing to reply to.
     if (known?.erased) throw movedOn("the message was redacted");
+    // To continue a message of the transcript rewinds nothing.
+    if (!known || last.role === "user" || trigger === "regenerate-message") await this.checkSeen();
     // An edit under the same ID would be lost by a return to that ID's branch.
     if (
       event?.taken_back &&
@@ -71,11 +77,35 @@ export class Store {
       this.options.rewind &&
       (last.role === "assistant" || trigger === "regenerate-message")
     )
-      await this.returnTo(event);
+      return this.returnTo(event);
     if (last.role === "user") return known ? this.repeat(known, last) : this.addWhatFits(sent);
     if (known === undefined) return this.retry(sent, last, event);
     if (trigger !== "regenerate-message") return this.continue(known, last);
     return { ...(await this.syncFrom(known, [known.message], { rewind: true })), replaces: true };
+  }
+
+  /** A page may rewind only what it has shown. */
+  private async checkSeen(): Promise<void> {
+    const { seen } = this.body;
+    if (seen === undefined) return;
+    if (!Array.isArray(seen)) throw invalid("`seen` must be a list of message IDs");
+    // Most transcripts end with such a message.
+    for (const limit of [1, LOOKUPS_MAX]) {
+      const newest = await this.read({ order: "desc", limit, include_taken_back: false, media: "link" });
+      const id = newest.find((event) => fitsList(event) && isOnEveryPage(event.message))?.message.id;
+      if (id === undefined) continue;
+      if (seen.includes(id) || this.sent.some((message) => message?.id === id)) return;
+      throw movedOn("the page has not seen the newest message");
+    }
+  }
+
+  /** The queued messages that await a reply. */
+  private async joined(): Promise<Stored> {
+    type Taken = { version: number; seqs: number[] };
+    const { version, seqs } = await this.client.http.json<Taken>("POST", path(this.body.id, "/queue/take"), {});
+    const [newest] = seqs.length > 0 ? await this.read({ cursor: seqs[seqs.length - 1] - 1, limit: 1 }) : [];
+    if (newest === undefined) throw movedOn("no queued message awaits a reply");
+    return { version, seq: newest.seq, message: { ...newest.message, parts: newest.message.parts ?? [] } };
   }
 
   /** A stored user message: an edit, a regenerate, or the same request again. */
@@ -121,8 +151,7 @@ export class Store {
         return this.syncFrom(event, [withResponses(event.message, message), ...later, ...rest], { rewind });
       } else if (event) {
         if (!rewind) throw movedOn("the page has a message that was rewound");
-        await this.returnTo(event);
-        rest.unshift(event.message);
+        return this.returnTo(event);
       } else if (message.role === "user" && isNew) {
         // Its own request was lost.
         lost.push(message);
@@ -143,14 +172,14 @@ export class Store {
 
   /**
    * The page has returned to an earlier branch. Unlike a new append, a switch keeps its messages' dates and patched
-   * metadata. Returns only if a compaction has removed the event from all branches.
+   * metadata. The turn then starts again.
    */
-  private async returnTo({ seq }: Event): Promise<void> {
+  private async returnTo({ seq }: Event): Promise<never> {
     const options = { if_version: this.conversation?.version, if_replying: this.options.if_replying };
-    const switched = await this.client
-      .switch(this.body.id, seq, options)
-      .catch((error) => (isRefused(error, "invalid_range") ? undefined : Promise.reject(error)));
-    if (switched?.changed) throw changed();
+    await this.client.switch(this.body.id, seq, options).catch((error) => {
+      throw isRefused(error, "invalid_range") ? movedOn("the page has a message that was removed") : error;
+    });
+    throw changed();
   }
 
   /** A reply that failed before its first token is on the page, but not in the log. */
@@ -196,9 +225,7 @@ export class Store {
         ? await this.read({ cursor: seq, limit: LOOKUPS_MAX, include_taken_back: false })
         : [];
     if (later.length === 0 || later.some(({ message }) => message.role !== "user")) return undefined;
-    const { queue } = await this.client.http
-      .json<{ queue?: string }>("GET", path(this.body.id, "/queue"))
-      .catch((error) => (isRefused(error, "not_found") ? { queue: undefined } : Promise.reject(error)));
+    const { queue } = await this.client.http.json<{ queue?: string }>("GET", path(this.body.id, "/queue"));
     return queue === "due" ? this.conversation?.version : undefined;
   }
 
@@ -278,6 +305,9 @@ export class Store {
       ...options,
       format: "ai-sdk",
     });
+    if (rewound && this.options.rewind && this.body.seen === undefined) {
+      this.client.http.warnOnce("with `rewind`, a stale tab can rewind newer messages. Let the page send `seen`.");
+    }
     // The server checks `if_version` only if there is something to write, but the checks here relied on it.
     if (appended.length === 0 && !rewound && version !== if_version) throw changed();
     return { version, seq, message: list[list.length - 1], appended };

@@ -12,7 +12,10 @@ export interface Chunk {
   type: string;
   messageId?: string;
   toolCallId?: string;
+  toolName?: string;
+  toolMetadata?: { modelOutput?: string };
   messageMetadata?: unknown;
+  input?: unknown;
   output?: unknown;
   preliminary?: boolean;
   errorText?: string;

@@ -2,12 +2,20 @@
 
 import type { Fastpaca } from "../client.js";
 import type { RecallOptions } from "../recall.js";
+import { converting } from "./outputs.js";
+import { unsupported } from "./sdk.js";
 
 export type Tools = Record<string, unknown>;
 
+/** Under this key, a tool's call learns of the other tools of its turn. */
+const TOOLS = Symbol.for("fastpaca.tools");
+
 /** Lets the model find what has left its window. Name it `recall_conversation`, so that placeholders point to it. */
 export function recallTool(client: Fastpaca, id: string, options: RecallOptions = {}): any {
-  return client.conversation(id).recallTool({ ...options, format: "ai-sdk" });
+  const chat = client.conversation(id, { format: "ai-sdk" });
+  const execute = (input: unknown, call?: { [TOOLS]?: Tools }) =>
+    chat.recall(input, { converted: converting(call?.[TOOLS]).converted?.split(","), ...options });
+  return { ...chat.recallTool(), execute };
 }
 
 /**
@@ -22,8 +30,9 @@ export function guarded<T extends Tools>(
   const guard = (tool: any) => {
     if (typeof tool?.execute !== "function") return tool;
     const start = async (input: unknown, options: { toolCallId: string }) => {
+      if (typeof options?.toolCallId !== "string") throw unsupported("a tool is not told the ID of its call");
       await isStored(options.toolCallId);
-      return tool.execute(input, options);
+      return tool.execute(input, { ...options, [TOOLS]: tools });
     };
     // The SDK decides by the returned value whether a tool reports progress, so that must be known before it runs.
     const reportsProgress = tool.execute[Symbol.toStringTag] === "AsyncGeneratorFunction";

@@ -2,31 +2,24 @@
 
 import type { Chat, ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
-import { isRefused, sleep } from "../http.js";
-import type { Reply } from "../reply.js";
+import { isRefused } from "../http.js";
 import { estimatorFor } from "../room.js";
 import { differences, missingMetadata, withDefaults } from "../settings.js";
-import { readable } from "../streams.js";
 import type { Conversation, Instructions, RequestOptions, Room, Settings } from "../types.js";
 import { ConvertDataPart, invalid } from "./message.js";
-import { forPage, withWindow } from "./metadata.js";
-import { closesCall, Pace } from "./pace.js";
-import { MessageReceipt } from "./receipt.js";
+import { converting } from "./outputs.js";
+import { Pace } from "./pace.js";
 import { Prompt, readWindow } from "./request.js";
 import { nameOf } from "./room.js";
 import { Shortcut } from "./shortcut.js";
 import { Callbacks, Steps, unfitted } from "./steps.js";
 import { Store, Stored, TurnBody } from "./store.js";
-import { Chunk, drain, framed, withoutAutoSend, written } from "./stream.js";
+import type { Chunk } from "./stream.js";
 import { guarded, Tools } from "./tools.js";
+import { Streamed, Writer } from "./writer.js";
 
-/** A route that has not called `save` by then has failed. */
-const SAVE_MAX_MS = 120_000;
 /** How often a turn starts again because another write came first. */
 const ATTEMPTS_MAX = 8;
-/** How long a tool waits for its call to appear in a stream that is silent. That of a sub-agent never does. */
-const CALL_MAX_MS = 1_000;
-const CALL_POLL_MS = 2;
 
 /** The settings also apply to a conversation that exists. Of `metadata`, that gets the keys that it lacks. */
 export interface TurnOptions<T extends Tools | undefined = undefined> extends Omit<ChatOptions, "format" | keyof Room> {
@@ -36,8 +29,17 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
   output_tokens?: number;
   /** The call's model. If `turn` knows all of the call, the window is not read again when that begins. */
   model?: string | { modelId: string };
+  /** The model's family, if its name does not tell. */
+  family?: Room["family"];
   /** The `ToolLoopAgent` that gets the request. It supplies the defaults of `model`, `tools` and `prepareStep`. */
-  agent?: { settings: { model?: string | { modelId: string }; tools?: Tools; prepareStep?: Callbacks["prepareStep"] } };
+  agent?: {
+    settings: {
+      instructions?: unknown;
+      model?: string | { modelId: string };
+      tools?: Tools;
+      prepareStep?: Callbacks["prepareStep"];
+    };
+  };
   /** Your own `prepareStep`. Give it here, because with `context_tokens` the request has one too. */
   prepareStep?: Callbacks["prepareStep"];
   /** Your own `onStart`. Give it here, because with `context_tokens` the request has one too. */
@@ -48,7 +50,7 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
   tools?: T;
   /** What a new turn does to a reply that is still being written. The default is `stop`. */
   if_replying?: "reject" | "stop";
-  /** Rewinds the stored messages that a page with a new user message lacks, although a stale tab looks the same. */
+  /** Rewinds the stored messages that a page with a new user message lacks. Let the page send `seen` too. */
   rewind?: boolean;
   /** What the model gets for a data part of a user message. It is applied once, when the message is stored. */
   convertDataPart?: ConvertDataPart;
@@ -59,8 +61,6 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
   /** Writes text at most this often: every 200 ms by default. Raise it for a host that limits outgoing requests. */
   batch_ms?: number;
 }
-
-type Streamed<C> = ReadableStream<C> | (() => ReadableStream<C> | PromiseLike<ReadableStream<C>>);
 
 export interface Turn<T extends Tools | undefined = undefined> {
   /** Spread this into `streamText`, or pass it to an agent. Its signal is aborted when the reply is stopped. */
@@ -96,7 +96,8 @@ export async function turn<T extends Tools | undefined = undefined>(
   body: TurnBody,
   options: TurnOptions<T> = {},
 ): Promise<Turn<T>> {
-  const { agent, context_tokens, output_tokens, instructions, cache_ttl, onStart, ...given } = options;
+  const { agent, context_tokens, output_tokens, instructions, cache_ttl, family, fallback, onStart, ...given } =
+    options;
   const {
     model = agent?.settings.model,
     prepareStep = agent?.settings.prepareStep,
@@ -117,6 +118,8 @@ export async function turn<T extends Tools | undefined = undefined>(
   const create = withDefaults(settings, context_tokens);
   const estimator = estimatorFor(nameOf(model));
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
+  if (String(if_replying) === "queue") throw new TypeError("a turn cannot wait: store the message with `enqueue`");
+  const warn = (message: string) => client.http.warnOnce(message);
   const chat = client.conversation(body.id, { format: "ai-sdk", summarise });
   const storing = { create, if_replying, rewind, estimator, convertDataPart };
   const shortcut = new Shortcut(client, body, storing);
@@ -133,22 +136,16 @@ export async function turn<T extends Tools | undefined = undefined>(
       const continued = stored.continues ? stored : undefined;
       mayStop = stored.replaces === true && if_replying === "stop";
       const read = (query: RequestOptions, ofCall?: Tools) =>
-        readWindow(client, chat.id, { ...query, cache_ttl }, stored, ofCall ?? tools);
+        readWindow(client, chat.id, { ...query, cache_ttl, family }, stored, ofCall ?? tools);
       const steps = await (context_tokens === undefined
         ? unfitted({ ...call, cache_ttl }, read)
-        : Steps.read({ client, id: chat.id, options: { ...call, context_tokens, agent }, read }));
+        : Steps.read({ client, id: chat.id, options: { ...call, context_tokens, agent, fallback }, read }));
       const { prompt } = steps;
       const pace = new Pace(batch_ms);
-      const output = new Output(
-        messageId,
-        continued !== undefined,
-        prompt,
-        new MessageReceipt((chunk) => steps.sentBefore(chunk), continued?.message),
-        pace,
-      );
+      const writer = new Writer(messageId, continued?.message, steps, pace, warn);
       const batches = { batch_ms: pace.batchMs, isUrgent: (chunk: Chunk) => pace.isUrgent(chunk) };
       // This is the lock: of several equal requests, only one begins its reply and gets to call the model.
-      const reply = await chat.reply((signal) => output.chunks(signal), {
+      const reply = await chat.reply((signal) => writer.chunks(signal), {
         if_version,
         continues: continued?.seq,
         idle_seconds,
@@ -156,20 +153,18 @@ export async function turn<T extends Tools | undefined = undefined>(
         ...batches,
       });
       reply.outcome.then(
-        (outcome) => shortcut.remember(stored, outcome, output.closedId),
+        (outcome) => shortcut.remember(stored, outcome, writer.closedId),
         () => {},
       );
-      const done = reply.settled.then(() => output.drained).then(() => chat.summariseOrWarn(steps.room));
+      const done = reply.settled
+        .then(() => writer.drained)
+        .then(() => chat.summariseOrWarn({ ...steps.room, ...converting(steps.tools) }));
       client.track(`turn ${reply.id}`, done);
-      const waiting =
-        tools &&
-        guarded(
-          tools,
-          (id) => output.isStored(reply, id),
-          (message) => client.http.warnOnce(message),
-        );
-      const request = { ...prompt, abortSignal: reply.signal, ...(waiting && { tools: waiting }) };
-      return { request: request as Turn<T>["request"], save: (stream) => output.save(reply, stream), done };
+      const waiting = tools && guarded(tools, (id) => writer.isStored(reply, id), warn);
+      // An agent of AI SDK 6 ignores `system`.
+      const forAgent = agent && !agent.settings.instructions && { instructions: prompt.system };
+      const request = { ...prompt, ...forAgent, abortSignal: reply.signal, ...(waiting && { tools: waiting }) };
+      return { request: request as Turn<T>["request"], save: (stream) => writer.save(reply, stream), done };
     } catch (error) {
       const isInTheWay = mayStop && isRefused(error, "replying");
       if (attempt === ATTEMPTS_MAX || !(isInTheWay || isRefused(error, "conflict"))) throw error;
@@ -190,67 +185,4 @@ async function withSettings(chat: Chat, settings: Settings): Promise<Conversatio
     ...(metadata.length > 0 && { metadata: Object.fromEntries(metadata) }),
   };
   return Object.keys(changes).length > 0 ? chat.update(changes) : conversation;
-}
-
-/** Connects the reply, which has begun already, with the stream that the route saves later. */
-class Output {
-  private provide!: (stream: Streamed<Chunk>) => void;
-  private readonly provided = new Promise<Streamed<Chunk>>((resolve) => (this.provide = resolve));
-  /** The calls that the reply has, and whose tools have not started. */
-  private readonly calls = new Set<string | undefined>();
-  /** The calls that have no result. */
-  private readonly open = new Set<string | undefined>();
-  private readAt = 0;
-  drained?: Promise<void>;
-
-  constructor(
-    private messageId: string | undefined,
-    private readonly continues: boolean,
-    { messages }: Prompt,
-    private readonly receipt: MessageReceipt,
-    private readonly pace: Pace,
-  ) {
-    for (const part of messages.flatMap(({ content }) => content))
-      if (part.type === "tool-approval-request") this.calls.add(part.toolCallId);
-  }
-
-  /** The message's ID, unless it has open calls. */
-  get closedId(): string | undefined {
-    return this.open.size === 0 ? this.messageId : undefined;
-  }
-
-  async chunks(signal: AbortSignal): Promise<AsyncIterable<Chunk>> {
-    const timer = setTimeout(
-      () => this.provide(() => Promise.reject(new Error("the route did not call `save`"))),
-      SAVE_MAX_MS,
-    );
-    signal.addEventListener("abort", () => clearTimeout(timer));
-    const stream = await this.provided.finally(() => clearTimeout(timer));
-    const reader = (typeof stream === "function" ? await stream() : stream).getReader();
-    const onAbort = () => void (this.drained = drain(reader));
-    if (signal.aborted) onAbort();
-    signal.addEventListener("abort", onAbort);
-    const chunks = framed(reader, this.messageId, (chunk, messageId) => {
-      this.readAt = Date.now();
-      this.messageId = messageId;
-      if (chunk.type === "tool-input-available")
-        for (const calls of [this.calls, this.open]) calls.add(chunk.toolCallId);
-      if (closesCall(chunk)) this.open.delete(chunk.toolCallId);
-    });
-    return withWindow(chunks, (chunk) => this.receipt.fieldsBefore(chunk));
-  }
-
-  save<C extends Chunk>(reply: Reply<Chunk>, stream: Streamed<C>): ReadableStream<C> {
-    this.provide(stream);
-    const chunks = forPage(this.pace.smoothed(written(reply), reply.settled));
-    return readable(withoutAutoSend(chunks, this.continues ? this.messageId : undefined)) as ReadableStream<C>;
-  }
-
-  async isStored(reply: Reply<Chunk>, toolCallId: string): Promise<void> {
-    const calledAt = Date.now();
-    // A transform such as `smoothStream` may still be passing on the text before the call.
-    const mayCome = () => !reply.signal.aborted && Date.now() < Math.max(calledAt, this.readAt) + CALL_MAX_MS;
-    while (!this.calls.delete(toolCallId) && mayCome()) await sleep(CALL_POLL_MS);
-    await reply.flush();
-  }
 }

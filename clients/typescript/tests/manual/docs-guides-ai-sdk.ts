@@ -25,9 +25,11 @@ const said = (id: string, role: string) => ({ id, role, parts: [{ type: "text", 
 const seeded = new Fastpaca().conversation(id, { format: "ai-sdk" });
 await seeded.append(said("question", "user"), said("first", "assistant"));
 await seeded.append([said("second", "assistant")], { rewind_to: 1 });
+await new Fastpaca().put("chat-2");
 
 // The page's examples.
 
+assert.deepEqual([queued, (await history(fp, "chat-2")).messages], [undefined, [message]]);
 assert.deepEqual(
   [messages.map(({ id }) => id), details.first.versions],
   [

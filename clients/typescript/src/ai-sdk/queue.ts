@@ -1,0 +1,28 @@
+// User messages that wait for the current turn to end.
+
+import type { Fastpaca } from "../client.js";
+import { estimatorFor } from "../room.js";
+import { invalid, userMessage } from "./message.js";
+import { nameOf } from "./room.js";
+import { checkLinks, isMessage, messagesOf, TurnBody } from "./store.js";
+import type { TurnOptions } from "./turn.js";
+
+/**
+ * Stores the browser's last message, which joins the transcript once the open reply has ended and no call awaits a
+ * result. `queued` is the number for `withdraw`. It is absent if there was nothing to wait for. Check first that the
+ * user owns `body.id`.
+ */
+export async function enqueue(
+  client: Fastpaca,
+  body: TurnBody,
+  { convertDataPart, model }: Pick<TurnOptions, "convertDataPart" | "model"> = {},
+): Promise<{ queued?: number }> {
+  if (typeof body?.id !== "string") throw invalid("the body has no chat id");
+  const last = messagesOf(body).at(-1);
+  if (!isMessage(last) || last.role !== "user") throw invalid("only a user message with an id and parts can wait");
+  const message = userMessage(last, convertDataPart);
+  checkLinks([message], body.id);
+  const options = { format: "ai-sdk", if_replying: "queue", estimator: estimatorFor(nameOf(model)) } as const;
+  const stored = await client.append(body.id, message, options);
+  return "queued" in stored ? { queued: stored.queued } : {};
+}

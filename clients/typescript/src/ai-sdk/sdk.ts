@@ -1,0 +1,139 @@
+// What the adapter assumes about the AI SDK beyond its messages, and how versions 6 and 7 differ. Each assumption is
+// checked where it is used, so an untested version either works or gets an error that names the supported ones.
+
+import type { LanguageModel, ModelMessage, PrepareStepFunction, ToolSet } from "ai";
+
+import { partsOf } from "./parts.js";
+import type { Call } from "./room.js";
+import type { Tools } from "./tools.js";
+
+export type Model = Extract<LanguageModel, { specificationVersion: "v4" }>;
+export type ModelCall = Parameters<Model["doStream"]>[0];
+/** What `prepareStep` gets in version 7. */
+export type Step = Parameters<PrepareStepFunction<ToolSet>>[0];
+
+/** The chunks that the server assembles, apart from `data-*`. The tests compare them with the SDK's types. */
+export const CHUNK_TYPES = [
+  "start",
+  "finish",
+  "abort",
+  "error",
+  "message-metadata",
+  "start-step",
+  "finish-step",
+  "reset-step",
+  "text-start",
+  "text-delta",
+  "text-end",
+  "reasoning-start",
+  "reasoning-delta",
+  "reasoning-end",
+  "reasoning-file",
+  "file",
+  "source-url",
+  "source-document",
+  "custom",
+  "steering-message",
+  "tool-input-start",
+  "tool-input-delta",
+  "tool-input-available",
+  "tool-input-error",
+  "tool-approval-request",
+  "tool-approval-response",
+  "tool-output-available",
+  "tool-output-error",
+  "tool-output-denied",
+] as const;
+
+/** A step's messages are replaced, so those in any other field would be lost. */
+const MESSAGE_FIELDS = ["messages", "initialMessages", "responseMessages", "experimental_steeringMessages"];
+
+export function unsupported(why: string): Error {
+  return new Error(`fastpaca/ai-sdk works with AI SDK 6.0 to 7.1, but not with this version: ${why}`);
+}
+
+export function isKnownChunk(type: string): boolean {
+  return (CHUNK_TYPES as readonly string[]).includes(type) || type.startsWith("data-");
+}
+
+/** The call that `onStart` reports. Version 6 has its instructions in `system`. */
+export function callOf<Started extends Call>(event: Started & { system?: unknown }): Started {
+  return { ...event, instructions: event.instructions ?? event.system };
+}
+
+/** How many messages a call of version 6 began with, by its list of finished steps. */
+const initialCounts = new WeakMap<object, number>();
+
+/** The argument of `prepareStep`, with the lists of messages that version 6 lacks. It also lacks `instructions`. */
+export function stepOf(step: Step): Step {
+  const { steps, messages, model } = step;
+  if (!Array.isArray(steps) || !Array.isArray(messages)) throw unsupported("`prepareStep` gets no steps or messages");
+  if (Object(model).specificationVersion === "v2") throw unsupported("with AI SDK 5, omit `context_tokens`");
+  const unknown = Object.keys(step).find((name) => /messages$/i.test(name) && !MESSAGE_FIELDS.includes(name));
+  if (unknown) throw unsupported(`the model would not get the step's \`${unknown}\``);
+  if (step.initialMessages && step.responseMessages) return step;
+  if (Object(model).specificationVersion !== "v3") throw unsupported("`prepareStep` does not tell the new messages");
+  // Before the first step, the SDK has only added the results of approved calls, after the message that approves them.
+  const hasResults = messages.at(-1)?.role === "tool" && messages.at(-2)?.role === "tool";
+  const count = initialCounts.get(steps) ?? messages.length - Number(hasResults);
+  initialCounts.set(steps, count);
+  const responseMessages = messages.slice(count) as Step["responseMessages"];
+  return { ...step, initialMessages: messages.slice(0, count), responseMessages };
+}
+
+/** Older versions list results as they came. Later requests have the order of the calls, and the prefix must not change. */
+export function inCallOrder(messages: ModelMessage[]): ModelMessage[] {
+  return messages.map((message, at) => {
+    if (message.role !== "tool" || at === 0) return message;
+    const calls = partsOf(messages[at - 1]).flatMap((part) => (part.type === "tool-call" ? [part.toolCallId] : []));
+    const positionOf = (part: object) => calls.indexOf(Object(part).toolCallId);
+    return { ...message, content: [...message.content].sort((a, b) => positionOf(a) - positionOf(b)) };
+  });
+}
+
+/** The approvals on which the SDK acts before the first step: it runs their calls with the input in the request. */
+export function pendingApprovals(messages: ModelMessage[]): string[] {
+  const last = messages.at(-1);
+  if (last?.role !== "tool") return [];
+  return last.content.flatMap((part) => (part.type === "tool-approval-response" ? [part.approvalId] : []));
+}
+
+/** The SDK sends a tool with `deferLoading` only once a `toolSearch` of the same call has found it. */
+export function loadedTools(tools: Tools = {}, steps: Step["steps"] = []): Tools {
+  const outputs = steps.flatMap(({ content }) => content).map((part) => Object(part).output?.tools);
+  const found = new Set(outputs.flatMap((list) => (Array.isArray(list) ? list.map((tool) => tool?.name) : [])));
+  return Object.fromEntries(
+    Object.entries(tools).filter(([name, tool]) => !Object(tool).deferLoading || found.has(name)),
+  );
+}
+
+/** The model that an application's `prepareStep` has chosen, with the interface of the call's own model. */
+export async function resolved(chosen: LanguageModel, own: LanguageModel): Promise<Model> {
+  const { specificationVersion } = Object(own);
+  if (typeof chosen !== "string" && chosen.specificationVersion === specificationVersion) return chosen as Model;
+  const { gateway, wrapLanguageModel } = await import("ai");
+  const provider = globalThis.AI_SDK_DEFAULT_PROVIDER ?? gateway;
+  const model = typeof chosen === "string" ? provider.languageModel(chosen) : chosen;
+  // Version 6 sends the same prompt to older models.
+  return (specificationVersion === "v3" ? model : wrapLanguageModel({ model, middleware: {} })) as Model;
+}
+
+/** Messages as a model gets them, for a retry. This is the only use of the SDK's internals. */
+export async function modelPrompt(
+  model: Model,
+  { system, messages }: { system?: Step["instructions"]; messages: ModelMessage[] },
+  abortSignal?: AbortSignal,
+): Promise<ModelCall["prompt"]> {
+  const internal = await import("ai/internal").catch(() => undefined);
+  if (!internal?.convertToLanguageModelPrompt) throw unsupported("a rejected request cannot be converted again");
+  const prompt = { instructions: system, system, messages };
+  const converted = await internal.convertToLanguageModelPrompt({
+    prompt,
+    supportedUrls: await model.supportedUrls,
+    download: undefined,
+    abortSignal,
+    provider: model.provider.split(".")[0],
+  });
+  if (system && converted[0]?.role !== "system") throw unsupported("a retry would lack the instructions");
+  return converted;
+}

@@ -1,0 +1,90 @@
+// Connects the reply, which has begun already, with the stream that the route saves later.
+
+import { sleep } from "../http.js";
+import type { Reply } from "../reply.js";
+import { readable } from "../streams.js";
+import type { UIMessage } from "./message.js";
+import { forPage, withWindow } from "./metadata.js";
+import { withModelOutputs } from "./outputs.js";
+import { closesCall, Pace } from "./pace.js";
+import { MessageReceipt } from "./receipt.js";
+import { isKnownChunk } from "./sdk.js";
+import type { Calls } from "./steps.js";
+import { Chunk, drain, framed, withoutAutoSend, written } from "./stream.js";
+
+/** A route that has not called `save` by then has failed. */
+const SAVE_MAX_MS = 120_000;
+/** How long a tool waits for its call to appear in a stream that is silent. That of a sub-agent never does. */
+const CALL_MAX_MS = 1_000;
+const CALL_POLL_MS = 2;
+
+export type Streamed<C> = ReadableStream<C> | (() => ReadableStream<C> | PromiseLike<ReadableStream<C>>);
+
+export class Writer {
+  private provide!: (stream: Streamed<Chunk>) => void;
+  private readonly provided = new Promise<Streamed<Chunk>>((resolve) => (this.provide = resolve));
+  /** The calls that the reply has, and whose tools have not started. */
+  private readonly calls = new Set<string | undefined>();
+  /** The calls that have no result. */
+  private readonly open = new Set<string | undefined>();
+  private readAt = 0;
+  drained?: Promise<void>;
+
+  constructor(
+    private messageId: string | undefined,
+    private readonly continued: UIMessage | undefined,
+    private readonly steps: Calls,
+    private readonly pace: Pace,
+    private readonly warn: (message: string) => void,
+  ) {
+    for (const part of steps.prompt.messages.flatMap(({ content }) => content))
+      if (part.type === "tool-approval-request") this.calls.add(part.toolCallId);
+  }
+
+  /** The message's ID, unless it has open calls. */
+  get closedId(): string | undefined {
+    return this.open.size === 0 ? this.messageId : undefined;
+  }
+
+  async chunks(signal: AbortSignal): Promise<AsyncIterable<Chunk>> {
+    const timer = setTimeout(
+      () => this.provide(() => Promise.reject(new Error("the route did not call `save`"))),
+      SAVE_MAX_MS,
+    );
+    signal.addEventListener("abort", () => clearTimeout(timer));
+    const stream = await this.provided.finally(() => clearTimeout(timer));
+    const reader = (typeof stream === "function" ? await stream() : stream).getReader();
+    const onAbort = () => void (this.drained = drain(reader));
+    if (signal.aborted) onAbort();
+    signal.addEventListener("abort", onAbort);
+    const chunks = framed(reader, this.messageId, (chunk, messageId) => {
+      this.readAt = Date.now();
+      this.messageId = messageId;
+      if (chunk.type === "tool-input-available")
+        for (const calls of [this.calls, this.open]) calls.add(chunk.toolCallId);
+      if (closesCall(chunk)) this.open.delete(chunk.toolCallId);
+      if (!isKnownChunk(chunk.type))
+        this.warn(
+          `a chunk of the unknown type ${chunk.type} is stored as a part \`data-unknown-chunk\`, which no model reads.`,
+        );
+    });
+    const sentBefore = (chunk: Chunk) => this.steps.sentBefore(chunk);
+    const receipt = new MessageReceipt(sentBefore, this.continued);
+    const converted = withModelOutputs(chunks, (chunk) => sentBefore(chunk).tools, this.continued);
+    return withWindow(converted, (chunk) => receipt.fieldsBefore(chunk));
+  }
+
+  save<C extends Chunk>(reply: Reply<Chunk>, stream: Streamed<C>): ReadableStream<C> {
+    this.provide(stream);
+    const chunks = forPage(this.pace.smoothed(written(reply), reply.settled));
+    return readable(withoutAutoSend(chunks, this.continued ? this.messageId : undefined)) as ReadableStream<C>;
+  }
+
+  async isStored(reply: Reply<Chunk>, toolCallId: string): Promise<void> {
+    const calledAt = Date.now();
+    // A transform such as `smoothStream` may still be passing on the text before the call.
+    const mayCome = () => !reply.signal.aborted && Date.now() < Math.max(calledAt, this.readAt) + CALL_MAX_MS;
+    while (!this.calls.delete(toolCallId) && mayCome()) await sleep(CALL_POLL_MS);
+    await reply.flush();
+  }
+}
