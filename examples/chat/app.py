@@ -133,9 +133,12 @@ async def send(
         raise HTTPException(400, "The photo must be a data URL or a link to a stored file.")
     content: list[dict[str, Any]] = [{"type": "image_url", "image_url": {"url": photo}}] if photo else []
     content += [{"type": "text", "text": text}] if text else []
+    # With the version, the seq before the message is taken literally, even if an edit has moved the one that had it.
+    switched = await chat.switch(replaces, if_replying="stop") if replaces else None
     appended = await chat.append(
         {"role": "user", "content": content},
-        rewind_to=replaces and await switch(chat, replaces) - 1,
+        rewind_to=switched["seq"] - 1 if switched else None,
+        if_version=switched["version"] if switched else None,
         metadata={"title": title} if title else None,
         if_replying="stop" if replaces else "queue",
     )

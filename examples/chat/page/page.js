@@ -6,7 +6,7 @@ import { Fastpaca } from "fastpaca";
 import { backend } from "./backend.js";
 import { listChats } from "./list.js";
 import { reason } from "./reasons.js";
-import { $, button, content, copy, message, shrink } from "./view.js";
+import { $, button, content, copy, message, replaceMessages, shrink } from "./view.js";
 
 const { url, user } = await backend("/session");
 const fp = new Fastpaca(url, async () => (await backend("/session")).token);
@@ -37,8 +37,16 @@ async function watch(seq, found) {
   branch = seq;
   watching.abort();
   watching = new AbortController();
+  $("offline").hidden = true;
   if (!name()) return;
-  for await (const next of chat().watch({ branch, versions: true, media: "link", signal: watching.signal })) {
+  const onConnection = (isConnected) => ($("offline").hidden = isConnected);
+  for await (const next of chat().watch({
+    branch,
+    versions: true,
+    media: "link",
+    signal: watching.signal,
+    onConnection,
+  })) {
     if (next.status === "erased") return void (location.hash = "");
     if (next.events !== transcript.events) void listChats(fp, user);
     show(next);
@@ -109,10 +117,7 @@ function show(next) {
     );
   }
 
-  // Messages that have not changed stay in place, with their selection and focus.
-  const list = $("messages");
-  for (const old of [...list.children].filter((child) => !nodes.includes(child))) old.remove();
-  nodes.forEach((node, at) => list.children[at] === node || list.insertBefore(node, list.children[at]));
+  replaceMessages(nodes);
   $("stop").hidden = isIdle;
   $("looking").hidden = !otherBranch();
 }
@@ -199,6 +204,7 @@ addEventListener("click", () => ($("problem").textContent = ""));
 addEventListener("unhandledrejection", ({ reason }) => {
   // The address names a chat that was erased, or another user's.
   if (reason.code === "not_found") location.hash = "";
-  else $("problem").textContent = reason.message;
+  // That is how `fetch` reports a lost connection.
+  else $("problem").textContent = reason instanceof TypeError ? "The server cannot be reached." : reason.message;
 });
 openChat();

@@ -49,6 +49,20 @@ export function message(key, shown) {
   );
 }
 
+/** Messages that have not changed stay in place, with their selection. The focus moves to the button that replaces its own. */
+export function replaceMessages(nodes) {
+  const list = $("messages");
+  const focused = document.activeElement;
+  const position = [...list.children].findIndex((child) => child.contains(focused));
+  for (const old of [...list.children].filter((child) => !nodes.includes(child))) old.remove();
+  nodes.forEach((node, at) => list.children[at] === node || list.insertBefore(node, list.children[at]));
+  if (position < 0 || focused.isConnected) return;
+  const buttons = [...(nodes[position]?.querySelectorAll("button:enabled") ?? [])];
+  // At the first or last version, only the other arrow is enabled.
+  const same = buttons.find(({ textContent }) => textContent === focused.textContent);
+  (same ?? (focused.ariaLabel ? buttons.at(-1) : undefined) ?? $("text")).focus();
+}
+
 /** A photo as a data URL, no larger than models look at it. */
 export async function shrink(file) {
   const image = await createImageBitmap(file);

@@ -48,6 +48,27 @@ def test_a_reply_survives_a_reload_and_is_stopped_from_a_second_tab(page, model)
         expect(tab.locator("#chats a")).to_have_count(0)
 
 
+def test_the_focus_survives_ratings_and_arrows_and_an_outage_is_shown(page, model):
+    send(page, "Pick a name")
+    model.next_call().end("Ada")
+    click(page, "Regenerate")
+    model.next_call().end("Ben")
+    shows(page, "Pick a name", "Ben")
+    focused = page.locator(":focus")
+    click(page, "Good")
+    expect(focused).to_have_attribute("aria-pressed", "true")
+    click(page, "Previous version")
+    shows(page, "Pick a name", "Ada")
+    expect(focused).to_have_accessible_name("Next version")
+
+    page.route("**/stream?*", lambda route: route.abort())
+    page.keyboard.press("Enter")
+    expect(page.get_by_text("The connection is lost")).to_be_visible()
+    page.unroute_all()
+    expect(page.get_by_text("The connection is lost")).to_be_hidden()
+    shows(page, "Pick a name", "Ben")
+
+
 def test_versions_ratings_and_an_edit_with_a_photo(page, model):
     photo = {"name": "photo.png", "mimeType": "image/png", "buffer": page.screenshot()}
     page.locator("#file").set_input_files(photo)

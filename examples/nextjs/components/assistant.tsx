@@ -8,13 +8,18 @@ import { AssistantRuntimeProvider } from "@assistant-ui/react";
 import { DefaultChatTransport, lastAssistantMessageIsCompleteWithApprovalResponses, type UIMessage } from "ai";
 import type { Branches } from "fastpaca/ai-sdk";
 import { useRouter } from "next/navigation";
-import { type ReactNode, useEffect, useState, useTransition } from "react";
+import { type ReactNode, useEffect, useMemo, useState, useTransition } from "react";
 
 import { eraseChat } from "@/app/actions";
 import type { Listed } from "@/lib/chats";
+import { inWords } from "@/lib/errors";
+import { Known } from "@/lib/known";
 
 import { Sidebar } from "./sidebar";
 import { Thread } from "./thread";
+
+/** How often an idle page looks for changes from other tabs. */
+const POLL_MS = 2_000;
 
 export function Assistant({
   id,
@@ -27,16 +32,21 @@ export function Assistant({
 }): ReactNode {
   const router = useRouter();
   const [loaded] = useState(stored);
+  const [known] = useState(() => new Known(stored));
   const api = `/api/chat/${id}/stream`;
   const chat = useChat({
     id,
     sendAutomaticallyWhen: lastAssistantMessageIsCompleteWithApprovalResponses,
     transport: new DefaultChatTransport({
+      body: () => ({ seen: known.seen }),
       prepareReconnectToStreamRequest: () => ({
-        api: `${api}?version=${loaded.version}&last=${encodeURIComponent(loaded.headId ?? "")}`,
+        api: `${api}?version=${known.tree.version}&last=${encodeURIComponent(known.tree.headId ?? "")}`,
       }),
     }),
   });
+
+  useEffect(() => known.show(chat.messages), [known, chat.messages]);
+  const error = useMemo(() => chat.error && inWords(chat.error), [chat.error]);
 
   // A page that loads during a regenerate must count as running, or assistant-ui drops the earlier replies.
   const [isRegenerating, setRegenerating] = useState(
@@ -60,7 +70,7 @@ export function Assistant({
   };
 
   const runtime = useAISDKRuntime(
-    { ...chat, status, stop },
+    { ...chat, status, error, stop },
     {
       messageRepository: loaded,
       isSendDisabled: isStopping,
@@ -71,6 +81,7 @@ export function Assistant({
           onSwitchToNewThread: () => router.push("/"),
           onSwitchToThread: (other) => router.push(`/chat/${other}`),
           async onDelete(erased) {
+            if (!confirm("Erase this chat for good?")) return;
             await eraseChat(erased);
             if (erased === id) router.replace("/");
           },
@@ -78,6 +89,28 @@ export function Assistant({
       },
     },
   );
+
+  // Shows what other tabs have written, and follows their replies.
+  const isIdle = status === "ready" || status === "error";
+  const last = chat.messages.at(-1);
+  useEffect(() => {
+    if (!isIdle) return;
+    let isWanted = true;
+    const timer = setInterval(async () => {
+      const tree = document.hidden ? undefined : await known.fetchNewer(id);
+      if (!tree || !isWanted || !known.update(tree)) return;
+      // The text of a rejected message returns to the composer.
+      if (status === "error" && last?.role === "user" && !tree.messages.some(({ message }) => message.id === last.id))
+        runtime.thread.composer.setText(last.parts.map((part) => (part.type === "text" ? part.text : "")).join(""));
+      runtime.thread.importExternalState(tree);
+      router.refresh();
+      await resumeStream();
+    }, POLL_MS);
+    return () => {
+      isWanted = false;
+      clearInterval(timer);
+    };
+  }, [id, isIdle, status, last, known, runtime, router, resumeStream]);
 
   return (
     <AssistantRuntimeProvider runtime={runtime}>

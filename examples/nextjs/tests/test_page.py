@@ -99,6 +99,9 @@ def test_the_list_has_a_users_chats_and_erases_them(page, browser, server):
         load(other, lambda: other.goto(page.url))
         expect(other.locator(".message, .chat")).to_have_count(0)
 
+    page.once("dialog", lambda dialog: dialog.dismiss())
+    button(page, "Erase").last.click()
+    page.once("dialog", lambda dialog: dialog.accept())
     load(page, button(page, "Erase").first.click)
     expect(page.locator(".chat")).to_have_text(["A day in Rome"])
     shows(page)
@@ -118,6 +121,28 @@ def test_edits_and_regenerates_are_branches_and_any_of_them_continues(page):
     send(page, "And the weather?")
     # The scripted model takes the city from what it is sent.
     keeps(page, "Kyoto", "Kyoto", "weather", "city: Kyoto.*Sunny.*good day", versions=["1 / 2", "1 / 2"])
+
+
+def test_a_second_tab_follows_and_a_stale_one_rewinds_nothing(page):
+    send(page, "A day in Rome")
+    shows(page, "Rome", "Evening")
+    second = page.context.new_page()
+    load(second, lambda: second.goto(page.url))
+    send(page, "Book a hotel")
+    shows(second, "Rome", "Evening", "Book", "Approve")
+
+    second.route(re.compile(r"/api/chat/[^/]+\?version"), lambda route: route.abort())
+    button(page, "Approve").click()
+    shows(page, "Rome", "Evening", "Book", "is booked")
+    send(page, "And the weather?")
+    shows(page, "Rome", "Evening", "Book", "is booked", "weather", "good day")
+    send(second, "Never mind")
+    expect(second.locator(".error")).to_contain_text("changed in another tab")
+    second.unroute_all()
+    shows(second, "Rome", "Evening", "Book", "is booked", "weather", "good day")
+    expect(second.get_by_label("Message", exact=True)).to_have_value("Never mind")
+    button(second, "Send").click()
+    shows(page, "Rome", "Evening", "Book", "is booked", "weather", "good day", "Never mind", "Evening")
 
 
 def test_an_approval_waits_through_a_reload(page):

@@ -16,6 +16,7 @@ export async function POST(req: Request): Promise<Response> {
         agent,
         context_tokens: 128_000,
         // assistant-ui edits and changes branches by dropping messages. Those stay in the log, as a branch.
+        // The page's `seen` keeps a stale tab from doing the same.
         rewind: true,
         // A chat that has a title keeps it.
         metadata: { title: String(body.messages?.[0]?.parts?.[0]?.text ?? "New chat").slice(0, 80) },
@@ -24,7 +25,7 @@ export async function POST(req: Request): Promise<Response> {
     after(done);
     return createUIMessageStreamResponse({ stream: save(async () => toUIMessageStream(await agent.stream(request))) });
   } catch (error) {
-    if (error instanceof Refused) return new Response(error.message, { status: error.status });
+    if (error instanceof Refused) return new Response(error.code, { status: error.status });
     throw error;
   }
 }

@@ -1,0 +1,14 @@
+// Says in words why a request has failed. The route responds with the code of Fastpaca's error.
+
+const WORDS: Record<string, string> = {
+  moved_on: "This chat has changed in another tab. Please send your message again.",
+  replying: "Another tab is still getting a reply. Please send your message again when it has ended.",
+  over_budget: "This message is too long for the model.",
+  too_large: "This message is too large to store.",
+};
+
+export function inWords(error: Error): Error {
+  // That is how `fetch` reports a lost connection.
+  if (error instanceof TypeError) return new Error("The server cannot be reached. Please try again.");
+  return new Error(WORDS[error.message] ?? "Something went wrong. Please try again.");
+}
