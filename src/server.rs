@@ -362,6 +362,7 @@ fn start_archive(
         connections: config.postgres_pool_size,
         migrate: config.migrate,
         tail_keep: config.tail_keep,
+        is_compact: config.archive_compact,
         erase_within: config.erase_within,
     };
     let cluster = Arc::new(ArchivedCluster(cluster.clone()));

@@ -35,6 +35,8 @@ pub(super) struct Context {
     pub(super) metrics: Metrics,
     pub(super) cluster: u128,
     pub(super) batch_rows: usize,
+    /// Whether the rows of copies leave their bodies to those of the originals.
+    pub(super) is_compact: bool,
 }
 
 /// The result of a batch.
@@ -203,6 +205,9 @@ async fn write_all(
                 unreadable.insert(share.id.as_str().to_owned());
             }
         }
+        if context.is_compact {
+            rows.events.compact();
+        }
         let (out, outcome) = if !unreadable.is_empty() {
             (unreadable, SendOutcome::Conflict)
         } else if shares.is_empty() {
@@ -334,6 +339,7 @@ mod tests {
             metrics: Metrics::new(),
             cluster: 1,
             batch_rows: 1,
+            is_compact: false,
         };
         let failure = Failure { kind: FailureKind::Log, why: "damaged".to_owned() };
         let mut report = Report { outcomes: Vec::new(), failure: Some(failure) };

@@ -177,9 +177,9 @@ impl Eraser {
             self.progress.update(group, |progress| progress.deleted = upto);
             return Ok(false);
         };
-        // A repeated message changed nothing. If the archive knew of it, it would reject everything that is
-        // read of the conversation as older than that entry.
-        found.retain(|(_, record)| !record.is_repeated_event());
+        // The others changed nothing here. If the archive knew of them, it would reject everything that is
+        // read of the conversation as older than their entries.
+        found.retain(|(_, record)| record.was_erased_here());
         let doomed = self.postgres.note_erased(cluster, group, &found).await?;
         let rows = self.postgres.delete_erased(cluster, &doomed).await?;
         for event in doomed.iter().filter(|doomed| doomed.erased.seq > 0) {
@@ -206,7 +206,7 @@ impl Eraser {
         let settled = self.shards.look_for_erased(group, after, ERASURES_AT_A_TIME).await?;
         let Some(SettledErasures { erasures: mut found, upto }) = settled else { return Ok(false) };
         let last = found.last().map_or(upto, |(at, _)| *at).min(deleted);
-        found.retain(|(at, record)| *at <= last && !record.is_repeated_event());
+        found.retain(|(at, record)| *at <= last && record.was_erased_here());
         let copy = if found.is_empty() { None } else { self.postgres.first_copy(cluster, &found).await? };
         self.progress.update(group, |progress| {
             progress.clear = copy.map_or(last, |copy| copy.index - 1);

@@ -14,6 +14,7 @@ use super::plan::Planner;
 use super::postgres::{FailureKind, Postgres, WriteError};
 use super::service::{ArchiveSettings, ClusterView};
 use crate::clock::now_ms;
+use crate::conversation::PROTOCOL_15;
 use crate::metrics::Metrics;
 use crate::shards::{Lagging, Shards};
 
@@ -165,6 +166,8 @@ impl Flusher {
                 metrics: self.metrics.clone(),
                 cluster,
                 batch_rows: self.settings.batch_rows,
+                // Older nodes could not read such rows back.
+                is_compact: self.settings.is_compact && self.shards.requires_protocol(PROTOCOL_15),
             };
             self.tasks.spawn(async move { Done::Batch(batch::paced(context, ids).await) });
         }

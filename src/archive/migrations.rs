@@ -43,6 +43,7 @@ const COMPATIBLE: Series = Series {
         (3, "taken_back", include_str!("../../migrations/compatible/0003_taken_back.sql")),
         (4, "event_metadata", include_str!("../../migrations/compatible/0004_event_metadata.sql")),
         (5, "queue", include_str!("../../migrations/compatible/0005_queue.sql")),
+        (6, "copies", include_str!("../../migrations/compatible/0006_copies.sql")),
     ],
     allows_newer: true,
 };
@@ -193,6 +194,7 @@ mod tests {
             "3 taken_back c753c9d1291c067d",
             "4 event_metadata df46afb8e447cb60",
             "5 queue dd0b86ed79a40ddb",
+            "6 copies 6d2aa2c58d1958b5",
         ];
         assert_eq!(sums, released);
     }

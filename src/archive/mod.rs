@@ -50,6 +50,7 @@ use self::backoff::Backoff;
 pub use self::copies::retire;
 pub use self::migrations::SchemaError;
 use self::postgres::WriteError;
+pub use self::read::ArchivedErasure;
 pub use self::restore::{RestoreError, Restored, Target, restore};
 pub use self::service::{Archive, ArchiveSettings, ClusterView, InvalidUrl};
 pub use self::verify::{Findings, Log, verify};

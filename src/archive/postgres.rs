@@ -419,10 +419,16 @@ async fn instance(connection: &mut PgConnection) -> Result<String, sqlx::Error> 
     row.try_get(0)
 }
 
-const BODIES: &str = "SELECT r.seq, e.body FROM unnest($3::bigint[]) AS r (seq)
+/// The row of a copy may leave its body to that of the original.
+const BODIES: &str = "SELECT r.seq, coalesce(original.body, e.body) FROM unnest($3::bigint[]) AS r (seq)
     CROSS JOIN LATERAL (
-        SELECT body FROM fastpaca.events WHERE cluster_id = $1 AND conversation_id = $2 AND seq = r.seq LIMIT 1
-    ) AS e";
+        SELECT body, copy_of FROM fastpaca.events
+        WHERE cluster_id = $1 AND conversation_id = $2 AND seq = r.seq LIMIT 1
+    ) AS e
+    LEFT JOIN LATERAL (
+        SELECT body FROM fastpaca.events
+        WHERE e.body = '' AND cluster_id = $1 AND conversation_id = $2 AND seq = e.copy_of LIMIT 1
+    ) AS original ON true";
 
 async fn bodies(
     connection: &mut PgConnection,

@@ -15,6 +15,7 @@ use crate::conversation::{
     ChangeKind, ConversationId, EventId, Expiry, IdDigest, Patches, Policy, Queued, Relation, RelationKind,
     Settings, ToolLinks,
 };
+use crate::formats::redacted::is_erased;
 use crate::shards::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 
 /// Conversations read in one query.
@@ -81,41 +82,48 @@ pub(super) async fn cluster(connection: &mut PgConnection, wanted: Option<u128>)
     }
 }
 
-const ERASING: &str = "SELECT digest, seq, below_version FROM fastpaca.erased
-    WHERE cluster_id = $1 AND NOT rows_gone";
+const ERASURES: &str =
+    "SELECT digest, seq, below_version, log_group, rows_gone FROM fastpaca.erased WHERE cluster_id = $1";
 
-/// Something that was erased in the cluster, and whose rows are not gone yet.
-pub(super) struct PendingErasure {
-    pub(super) id: IdDigest,
+/// Something that was erased in the cluster.
+pub struct ArchivedErasure {
+    pub group: u16,
+    pub id: IdDigest,
     /// The redacted event, or 0 if the whole conversation was erased.
-    pub(super) seq: u64,
-    /// Rows of lower versions still have it.
-    pub(super) below_version: u64,
+    pub seq: u64,
+    pub below_version: u64,
+    /// Whether rows of lower versions may still have it.
+    pub is_pending: bool,
 }
 
-/// Everything that was erased in the cluster, and whose rows are not gone yet.
-pub(super) async fn erasing(
+/// The erasures of the cluster that the archive remembers.
+pub(super) async fn erasures(
     connection: &mut PgConnection,
     cluster: u128,
-) -> Result<Vec<PendingErasure>, ReadError> {
+) -> Result<Vec<ArchivedErasure>, ReadError> {
     let mut transaction = transaction::read(connection).await?;
     // Archives of older versions have no such table.
     let knows = sqlx::query("SELECT to_regclass('fastpaca.erased') IS NOT NULL").persistent(false);
     let rows = if knows.fetch_one(&mut *transaction).await?.try_get::<bool, _>(0)? {
-        let query = sqlx::query(ERASING).persistent(false).bind(Uuid::from_u128(cluster));
+        let query = sqlx::query(ERASURES).persistent(false).bind(Uuid::from_u128(cluster));
         query.fetch_all(&mut *transaction).await?
     } else {
         Vec::new()
     };
     transaction.rollback().await?;
-    let mut erasing = Vec::new();
+    let mut erasures = Vec::new();
     for row in rows {
         if let Ok(id) = IdDigest::try_from(row.try_get::<Vec<u8>, _>(0)?) {
-            let [seq, below_version] = [row.try_get::<i64, _>(1)?, row.try_get(2)?].map(i64::unsigned_abs);
-            erasing.push(PendingErasure { id, seq, below_version });
+            erasures.push(ArchivedErasure {
+                id,
+                seq: row.try_get::<i64, _>(1)?.unsigned_abs(),
+                below_version: row.try_get::<i64, _>(2)?.unsigned_abs(),
+                group: row.try_get::<i32, _>(3)? as u16,
+                is_pending: !row.try_get::<bool, _>(4)?,
+            });
         }
     }
-    Ok(erasing)
+    Ok(erasures)
 }
 
 /// Archives of older versions lack the columns that are read by way of `jsonb`.
@@ -164,17 +172,22 @@ fn archived(row: &PgRow) -> Result<Archived, ReadError> {
 
 /// Each table is read with its own limit, so that Postgres reads neither of them to the end.
 ///
-/// Archives of older versions lack the columns `event_id` and `tool_links`. Then Postgres takes those of
-/// `older`, which is the next table around.
-const VERSIONS: &str = "(SELECT found.*, NULL AS kind, NULL AS payload
-        FROM (SELECT NULL::bytea AS event_id, NULL::bytea AS tool_links) AS older CROSS JOIN LATERAL (
+/// Archives of older versions lack the columns `event_id`, `tool_links` and `copy_of`. Then Postgres takes
+/// those of `older`, which is the next table around.
+const VERSIONS: &str = "(SELECT found.*, original.body AS original_body, NULL AS kind, NULL AS payload
+        FROM (SELECT NULL::bytea AS event_id, NULL::bytea AS tool_links, NULL::bigint AS copy_of) AS older
+        CROSS JOIN LATERAL (
             SELECT version, digest, seq, body, token_count,
                 (extract(epoch FROM inserted_at) * 1000)::bigint AS inserted_at, part_tokens, marker_tokens,
-                event_id, tool_links
+                event_id, tool_links, copy_of
             FROM fastpaca.events WHERE cluster_id = $1 AND conversation_id = $2 AND version >= $3 AND seq >= $4
-            ORDER BY seq LIMIT $5) AS found)
+            ORDER BY seq LIMIT $5) AS found
+        LEFT JOIN LATERAL (
+            SELECT body FROM fastpaca.events
+            WHERE found.body = '' AND cluster_id = $1 AND conversation_id = $2 AND seq = found.copy_of LIMIT 1
+        ) AS original ON true)
     UNION ALL
-    (SELECT version, digest, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, kind, payload_text
+    (SELECT version, digest, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, kind, payload_text
         FROM fastpaca.changes WHERE cluster_id = $1 AND conversation_id = $2 AND version >= $3
         ORDER BY version LIMIT $5)
     ORDER BY version LIMIT $5";
@@ -211,7 +224,11 @@ fn version_of(id: &ConversationId, row: &PgRow) -> Result<ArchivedVersion, ReadE
         }
     };
     let version = StoredVersion { version: version.unsigned_abs(), kind };
-    Ok(ArchivedVersion { version, digest: u128::from_be_bytes(digest) })
+    // A redaction can reach the row of an original before that of its copy, whose digest is then outdated.
+    let original = row.try_get::<Option<&str>, _>("original_body")?;
+    let is_outdated = original.is_some_and(|body| is_erased(body.as_bytes()));
+    let digest = if is_outdated { version.digest() } else { u128::from_be_bytes(digest) };
+    Ok(ArchivedVersion { version, digest })
 }
 
 fn event_of(row: &PgRow) -> Result<StoredKind, sqlx::Error> {
@@ -224,11 +241,15 @@ fn event_of(row: &PgRow) -> Result<StoredKind, sqlx::Error> {
     // One that is damaged is found by the digest of the version.
     let event_id: Option<Vec<u8>> = row.try_get("event_id")?;
     let event_id = event_id.and_then(|own| <[u8; 16]>::try_from(own).ok());
+    let original: Option<String> = row.try_get("original_body")?;
+    let body = Bytes::from(original.map_or_else(|| row.try_get("body"), Ok)?);
+    let copy_of = row.try_get::<Option<i64>, _>("copy_of")?.filter(|_| !is_erased(&body));
     Ok(StoredKind::Event {
+        copy_of: copy_of.map(i64::unsigned_abs),
         seq: row.try_get::<i64, _>("seq")?.unsigned_abs(),
         event_id: event_id.map(EventId::from_bytes),
         message: StoredMessage {
-            body: row.try_get::<String, _>("body")?.into(),
+            body,
             token_count: row.try_get::<i64, _>("token_count")? as u32,
             inserted_at_ms: row.try_get::<i64, _>("inserted_at")?.unsigned_abs(),
             part_tokens,

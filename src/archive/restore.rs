@@ -2,14 +2,12 @@
 //! that write them again as they were. A conversation that cannot be restored does not stop the others.
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use sqlx::postgres::PgConnection;
 
 use super::postgres::Postgres;
-use super::read::{self, Archived, PendingErasure};
-use crate::conversation::{
-    Action, ChangeKind, Command, ConversationId, Expiry, IdDigest, Lookahead, RestoreEnd,
-};
+use super::read::{self, Archived, ArchivedErasure};
+use crate::conversation::{Action, ChangeKind, Command, ConversationId, Expiry, Lookahead, RestoreEnd};
 use crate::shards::{Piece, Pieces, StoredKind};
 
 /// Versions read in one query.
@@ -37,9 +35,8 @@ pub trait Target: Send + Sync {
     /// Replicates an encoded command. Returns the resulting version, or the current one if the conversation
     /// is already further.
     fn restore(&self, command: Bytes) -> BoxFuture<'_, Result<u64, RestoreError>>;
-    /// Names something that was erased and that the archive still has in lower versions: a conversation or,
-    /// if `seq` is not 0, that event's content. It must not come back.
-    fn leave_out(&mut self, id: IdDigest, seq: u64, below_version: u64);
+    /// Takes over what was erased. What the archive still has of it must not come back.
+    fn take_erasures(&mut self, erasures: Vec<ArchivedErasure>) -> LocalBoxFuture<'_, Result<(), String>>;
     /// Whether the conversation that was created at this version was erased. Then it is not restored.
     fn is_erased(&self, id: &ConversationId, first_version: u64) -> bool;
     /// The expiry that a conversation gets in the cluster. `None` if it has expired. Then it is not restored.
@@ -75,10 +72,8 @@ pub async fn restore(
     let postgres = Postgres::new(url, 1).map_err(|error| error.to_string())?;
     let mut connection = postgres.connection().await.map_err(|error| error.to_string())?;
     let cluster = read::cluster(&mut connection, cluster).await.map_err(|error| error.to_string())?;
-    let erasing = read::erasing(&mut connection, cluster).await.map_err(|error| error.to_string())?;
-    for PendingErasure { id, seq, below_version } in erasing {
-        target.leave_out(id, seq, below_version);
-    }
+    let erasures = read::erasures(&mut connection, cluster).await.map_err(|error| error.to_string())?;
+    target.take_erasures(erasures).await?;
     let mut sum = Restored::default();
     let mut after = String::new();
     loop {

@@ -52,6 +52,7 @@ pub(super) struct EventRows {
     pub(super) event_id: Vec<Option<Vec<u8>>>,
     /// `None` for a single text part.
     pub(super) tool_links: Vec<Option<Vec<u8>>>,
+    pub(super) copy_of: Vec<Option<i64>>,
 }
 
 /// Rows of table `changes`, by column.
@@ -201,7 +202,7 @@ impl Rows {
 
 impl EventRows {
     fn add(&mut self, id: &ConversationId, version: &StoredVersion, digest: Vec<u8>) -> Result<(), String> {
-        let StoredKind::Event { seq, event_id, message, links } = &version.kind else {
+        let StoredKind::Event { seq, event_id, message, links, copy_of } = &version.kind else {
             return Err("it is no event".to_owned());
         };
         let body = text(&message.body)?;
@@ -230,7 +231,16 @@ impl EventRows {
         self.digest.push(digest);
         self.event_id.push(event_id.map(|own| own.to_bytes().to_vec()));
         self.tool_links.push(links.as_ref().map(|links| links.0.to_vec()));
+        self.copy_of.push(copy_of.map(number));
         Ok(())
+    }
+
+    /// Empties the body and the parts of each copy. Readers take them from the row of its original.
+    pub(super) fn compact(&mut self) {
+        for at in (0..self.seq.len()).filter(|at| self.copy_of[*at].is_some()) {
+            self.body[at] = String::new();
+            self.parts[at] = "[]".to_owned();
+        }
     }
 }
 

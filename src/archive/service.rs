@@ -33,6 +33,8 @@ pub struct ArchiveSettings {
     /// Number of newest messages that stay in a conversation's log after they are archived. `None` keeps all
     /// of them.
     pub tail_keep: Option<u64>,
+    /// Whether the rows of copies leave their bodies to those of the originals.
+    pub is_compact: bool,
     /// The time after which nothing that was erased may be left.
     pub erase_within: Duration,
 }

@@ -89,6 +89,8 @@ impl Trimmer {
             metrics: self.metrics.clone(),
             cluster,
             batch_rows: self.batch_rows,
+            // What is sent again must not depend on other rows, which may be lost too.
+            is_compact: false,
         };
         let mut pass = Pass { context, moved: 0, rejected: 0, writable: true };
         for group in self.shards.led_groups() {

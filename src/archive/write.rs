@@ -71,16 +71,16 @@ pub(super) async fn batch(
 
 const INSERT_EVENTS: &str = "INSERT INTO fastpaca.events (cluster_id, conversation_id, seq, version, inserted_at,
         token_count, escaped, role, parts, metadata, part_tokens, marker_tokens, body, digest, created_at,
-        event_id, tool_links)
+        event_id, tool_links, copy_of)
     SELECT $1, r.conversation_id, r.seq, r.version, timestamptz 'epoch' + r.inserted_at * interval '1 millisecond',
         r.token_count, r.escaped, r.role, r.parts::jsonb, r.metadata::jsonb, r.part_tokens::bigint[],
         r.marker_tokens::bigint[], r.body, r.digest, timestamptz 'epoch' + r.created_at * interval '1 millisecond',
-        r.event_id, r.tool_links
+        r.event_id, r.tool_links, r.copy_of
     FROM unnest($2::text[], $3::bigint[], $4::bigint[], $5::bigint[], $6::bigint[], $7::boolean[], $8::text[],
         $9::text[], $10::text[], $11::text[], $12::text[], $13::text[], $14::bytea[], $15::bigint[], $16::bytea[],
-        $17::bytea[])
+        $17::bytea[], $18::bigint[])
         AS r (conversation_id, seq, version, inserted_at, token_count, escaped, role, parts, metadata, part_tokens,
-            marker_tokens, body, digest, created_at, event_id, tool_links)
+            marker_tokens, body, digest, created_at, event_id, tool_links, copy_of)
     ON CONFLICT (cluster_id, conversation_id, seq) DO NOTHING";
 
 async fn insert_events(
@@ -96,7 +96,7 @@ async fn insert_events(
     let query = query.bind(&rows.token_count).bind(&rows.escaped).bind(&rows.role).bind(&rows.parts);
     let query = query.bind(&rows.metadata).bind(&rows.part_tokens).bind(&rows.marker_tokens);
     let query = query.bind(&rows.body).bind(&rows.digest).bind(&rows.created_at_ms).bind(&rows.event_id);
-    Ok(query.bind(&rows.tool_links).execute(connection).await?.rows_affected())
+    Ok(query.bind(&rows.tool_links).bind(&rows.copy_of).execute(connection).await?.rows_affected())
 }
 
 const REPLACE_ERASED: &str = "UPDATE fastpaca.events AS e

@@ -195,6 +195,7 @@ pub struct Config {
     pub flush_batch_size: usize,
     /// `None`: all.
     pub tail_keep: Option<u64>,
+    pub archive_compact: bool,
     pub migrate: bool,
 
     /// The node that commands ask. `None`: the node at `listen`.
@@ -268,6 +269,7 @@ impl Config {
             flush_interval: Duration::ZERO,
             flush_batch_size: 0,
             tail_keep: None,
+            archive_compact: false,
             migrate: true,
             url: None,
         }

@@ -603,6 +603,15 @@ pub(super) static SETTINGS: &[Setting] = &[
     },
     Setting {
         section: ARCHIVE,
+        key: "archive_compact",
+        default: Some("false"),
+        example: "",
+        doc: "Whether the archive stores a copy of a message as a reference to its original. Edits and \
+              switches then take little space there, but queries must follow `copy_of` to the content.",
+        field: |c| Field::Flag(&mut c.archive_compact),
+    },
+    Setting {
+        section: ARCHIVE,
         key: "migrate",
         default: Some("true"),
         example: "",

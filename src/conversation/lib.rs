@@ -115,6 +115,7 @@ pub use retention::done_erasures::{DoneErasures, DonePortion};
 pub use retention::due::Due;
 pub use retention::erasure::{Erasure, ErasureRecord, Erasures, ErasuresDone, MAX_LEFT_WITH};
 pub use retention::overdue::{MAX_OVERDUE, OverdueConversation, OverdueConversations};
+pub use retention::restored_erasures::{MAX_RESTORED_ERASURES, RestoredErasure, RestoredErasures};
 pub use retention::trims::{MAX_TRIMS, Trim, Trims};
 pub use retention::watermarks::{MAX_WATERMARKS, Watermark, Watermarks};
 pub use window::render::render_edited;

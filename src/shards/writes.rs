@@ -12,7 +12,7 @@ use super::types::errors::{Unavailable, WriteError};
 use crate::clock::now_ms;
 use crate::conversation::{
     Action, Command, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Guard, Outcome,
-    OverdueConversations, Rejection, Trims, Watermarks, Write,
+    OverdueConversations, Rejection, RestoredErasures, Trims, Watermarks, Write,
 };
 use crate::metrics::Metrics;
 use crate::peer::PROTOCOLS;
@@ -113,6 +113,11 @@ impl Shards {
             return Err(WriteError::Draining);
         }
         self.replicate(group_of(&command.id), command.encode()).await
+    }
+
+    /// Replicates erasures that a restore brings along. Safe to repeat after any error.
+    pub async fn restore_erasures(&self, erasures: &RestoredErasures) -> Result<(), WriteError> {
+        self.replicate(erasures.group.into(), erasures.encode()).await.map(|_| ())
     }
 
     /// Checks that replicas can store a command and read it back. A committed entry that they cannot would

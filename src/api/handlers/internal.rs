@@ -15,7 +15,9 @@ use crate::api::scope::Scope;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query, whole_number};
 use crate::api::wire::response;
-use crate::conversation::{Action, CheckpointCursor, Command, ConversationId, FrameLocation, Outcome};
+use crate::conversation::{
+    Action, CheckpointCursor, ConversationId, FrameLocation, GroupCommand, Outcome, PROTOCOL_15,
+};
 use crate::shards::placement::GROUPS;
 use crate::shards::{Consistency, Cursor, DigestPage, Erased, ErasurePage, ErasuresQuery, ReadOptions};
 
@@ -56,6 +58,9 @@ pub(crate) async fn history(
     Params(HistoryFrom { cursor, id }): Params<HistoryFrom>,
     Params(options): Params<ReadOptions>,
 ) -> Result<Response, ApiError> {
+    // Until the upgrade is final, the release before it must be able to restore the backup.
+    let takes_copies = cursor.takes_copies && scope.app.shards.requires_protocol(PROTOCOL_15);
+    let cursor = Cursor { takes_copies, ..cursor };
     let excerpt = scope.app.shards.excerpt(&id, cursor, options).await?.ok_or(ApiError::NotFound)?;
     let media = HeaderValue::from_static("application/vnd.msgpack");
     Ok(([(header::CONTENT_TYPE, media)], excerpt.encode()).into_response())
@@ -101,15 +106,20 @@ pub(crate) async fn erasures(
     Ok(response::respond(StatusCode::OK, json))
 }
 
-/// Applies an encoded command that restores a piece of a conversation. Other commands are rejected.
+/// Applies an encoded command that restores a piece of a conversation, or erasures. Other commands are
+/// rejected.
 pub(crate) async fn restore(
     State(scope): State<Scope>,
     PieceBody(body): PieceBody,
 ) -> Result<Response, ApiError> {
-    let (command, _) = Command::decode(body.bytes.clone(), FrameLocation::default())
-        .map_err(|error| ApiError::InvalidRequest(error.to_string()))?;
-    let Action::Restore(_) = &command.action else {
-        return Err(ApiError::InvalidRequest("the command restores nothing".into()));
+    let entry = GroupCommand::decode(body.bytes.clone(), FrameLocation::default());
+    let command = match entry.map_err(|error| ApiError::InvalidRequest(error.to_string()))? {
+        GroupCommand::Command(command, _) if matches!(command.action, Action::Restore(_)) => command,
+        GroupCommand::RestoredErasures(erasures) => {
+            scope.app.shards.restore_erasures(&erasures).await?;
+            return Ok(StatusCode::NO_CONTENT.into_response());
+        }
+        _ => return Err(ApiError::InvalidRequest("the command restores nothing".into())),
     };
     match scope.app.shards.restore(command).await? {
         Outcome::Restored { version } => Ok(response::json(StatusCode::OK, &json!({"version": version}))),
@@ -132,7 +142,7 @@ impl FromQuery for VersionRange {
     }
 }
 
-/// `?id=&version=&key=&keys=&epoch=&entry=`: where an excerpt starts.
+/// `?id=&version=&key=&keys=&epoch=&entry=&copies=`: where an excerpt starts.
 pub(crate) struct HistoryFrom {
     cursor: Cursor,
     id: ConversationId,
@@ -145,7 +155,8 @@ impl FromQuery for HistoryFrom {
         let keys = number(params, "keys")?;
         let seen = CheckpointCursor { epoch: number(params, "epoch")?, number: number(params, "entry")? };
         let checkpoints = (seen.epoch > 0).then_some(seen);
-        Ok(HistoryFrom { cursor: Cursor { version, key, keys, checkpoints }, id: id(params)? })
+        let takes_copies = params.flag("copies", false)?;
+        Ok(HistoryFrom { cursor: Cursor { version, key, keys, checkpoints, takes_copies }, id: id(params)? })
     }
 }
 

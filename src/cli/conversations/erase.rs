@@ -18,7 +18,7 @@ use crate::cli::missing::Missing;
 use crate::cli::operator::backup::erased;
 use crate::cli::rescue::Rescue;
 use crate::cli::responses::parse;
-use crate::cli::{Failed, remark, show};
+use crate::cli::{EXIT_INCOMPLETE, Failed, remark, show};
 use crate::config::Config;
 
 /// How often to ask whether an erasure is done. That can take hours.
@@ -201,10 +201,15 @@ pub(crate) async fn erasures(args: &ErasuresArgs, config: &Config) -> Result<Str
     let client = args.node.client(config)?;
     let Some(number) = args.number else {
         let rescue = Rescue::begin(&client).await?;
-        let (erasures, _) = erased::since(&rescue, args.since.unwrap_or_default()).await?;
+        let since = args.since.unwrap_or_default();
+        let remembered = erased::since(&rescue, since).await?;
         let missing = Missing::of_groups(rescue.lost(|_| true));
-        show::put(erased::file_of(&erasures, missing.clone()).as_bytes())?;
-        return missing.check("the list").map(|()| String::new());
+        let forgotten = remembered.forgotten_after(since);
+        show::put(erased::file_of(&remembered.erasures, missing.clone(), forgotten.clone()).as_bytes())?;
+        missing.check("the list")?;
+        let Some(until) = forgotten else { return Ok(String::new()) };
+        let why = format!("the list is incomplete: {}", erased::why_forgotten(&until));
+        return Err(Failed { why, code: EXIT_INCOMPLETE });
     };
     if args.wait {
         return Ok(done(&client, number).await?);

@@ -3,19 +3,20 @@
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use http::Method;
 
 use super::backup::erased::Erased;
+use super::backup::inherited::Inherited;
 use super::digests;
 use super::restoring;
 use super::restoring::{Expiries, Omitted};
-use crate::archive::{self, Log, RestoreError, Restored, Target};
+use crate::archive::{self, ArchivedErasure, Log, RestoreError, Restored, Target};
 use crate::cli::client::{Client, NodeArgs};
 use crate::cli::listing::Listing;
 use crate::cli::{Failed, progress};
 use crate::config::Config;
-use crate::conversation::{ConversationId, Expiry, IdDigest};
+use crate::conversation::{ConversationId, Expiry};
 use crate::shards::DigestPage;
 
 const NO_URL: &str = "FASTPACA_POSTGRES_URL is not set";
@@ -83,12 +84,13 @@ pub(crate) async fn restore(
     client: Client,
     cluster: Option<u128>,
     erased: Erased,
+    inherited: Inherited,
     expiries: Expiries,
     config: &Config,
 ) -> Result<String, String> {
     let bar = progress::counting("restoring", None);
     let mut progress = |restored: &Restored| bar.set_position(restored.versions);
-    let mut target = Filled { node: Node(client), erased, expiries };
+    let mut target = Filled { node: Node(client), erased, inherited, expiries };
     let restored = archive::restore(postgres(config)?, cluster, &mut target, &mut progress).await?;
     bar.finish_and_clear();
     let Restored { conversations, versions, erased, expired, failed } = restored;
@@ -141,6 +143,7 @@ impl Log for Node {
 struct Filled {
     node: Node,
     erased: Erased,
+    inherited: Inherited,
     expiries: Expiries,
 }
 
@@ -149,8 +152,17 @@ impl Target for Filled {
         Box::pin(async { Ok(self.node.ids_after(None).await?.is_empty()) })
     }
 
-    fn leave_out(&mut self, id: IdDigest, seq: u64, below_version: u64) {
-        self.erased.leave_out(id, seq, below_version);
+    fn take_erasures(&mut self, erasures: Vec<ArchivedErasure>) -> LocalBoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            for pending in erasures.iter().filter(|erasure| erasure.is_pending) {
+                self.erased.leave_out(pending.id, pending.seq, pending.below_version);
+            }
+            let erased_there = Erased::of_cluster(&self.node.0).await?;
+            self.inherited.add_archive(&erasures);
+            std::mem::take(&mut self.inherited).send(&self.node.0, &erased_there).await?;
+            self.erased.extend(erased_there);
+            Ok(())
+        })
     }
 
     fn is_erased(&self, id: &ConversationId, first_version: u64) -> bool {

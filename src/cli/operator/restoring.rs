@@ -16,7 +16,7 @@ use crate::cli::show::on_one_line;
 use crate::clock::now_ms;
 use crate::conversation::Expiry;
 
-const PATH: &str = "/internal/restore";
+pub(super) const PATH: &str = "/internal/restore";
 
 /// The server cannot tell such a token or base from one that was made after the restore.
 const VERSIONS_RECUR: &str = "note: lost versions will be given to new messages, also in conversations that were erased \

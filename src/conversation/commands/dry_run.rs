@@ -40,6 +40,9 @@ impl DryRun {
         if let Some(conversation) = &self.conversation {
             Conversation::decode(conversation.encode()).map_err(|error| error.to_string())?;
         }
+        self.stored
+            .events
+            .extend(effects.sealed_events.into_iter().map(|run| (run.first_seq(), Arc::new(run))));
         self.stored.changes.extend(effects.sealed_changes.into_iter().map(Arc::new));
         self.stored.keys.extend(effects.idempotency_put.into_iter().map(|(_, key, record)| (key, record)));
         Ok(version)
@@ -51,9 +54,10 @@ impl DryRun {
     }
 }
 
-/// What a restore reads other than the record: sealed changes, and keys by their digest.
+/// What a restore reads other than the record: sealed events and changes, and keys by their digest.
 #[derive(Default)]
 struct Stored {
+    events: BTreeMap<u64, Arc<EventRun>>,
     changes: Vec<Arc<ChangeRun>>,
     keys: BTreeMap<[u8; 16], IdempotencyRecord>,
 }
@@ -63,8 +67,8 @@ fn not_kept<T>() -> Result<T, HistoryError> {
 }
 
 impl History for Stored {
-    fn event_run(&self, _: &ConversationId, _: u64) -> Result<Arc<EventRun>, HistoryError> {
-        not_kept()
+    fn event_run(&self, _: &ConversationId, first_seq: u64) -> Result<Arc<EventRun>, HistoryError> {
+        self.events.get(&first_seq).cloned().map_or_else(not_kept, Ok)
     }
 
     fn change_run(&self, _: &ConversationId, number: u64) -> Result<Arc<ChangeRun>, HistoryError> {

@@ -25,7 +25,8 @@ pub(crate) fn erase(
 ) -> Result<Effects, Stopped> {
     let before = entry.outside.erasure(&entry.command.id)?;
     let Some(conversation) = conversation else {
-        let Erasure { index, .. } = before.ok_or(Rejection::NotFound)?;
+        // An erasure that a restore has brought has no number in this cluster.
+        let Erasure { index, .. } = before.filter(|before| before.index > 0).ok_or(Rejection::NotFound)?;
         return Ok(Effects::of(Outcome::Erased { index }));
     };
     // A conversation that was restored may have lower versions than one that was erased before.

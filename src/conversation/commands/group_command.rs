@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 
-use super::command::{Action, Command, OLDEST_PROTOCOL};
+use super::command::{Action, Command, OLDEST_PROTOCOL, PROTOCOL_15};
 use crate::codec::CodecError;
 use crate::messages::codec::FrameLocation;
 use crate::messages::message::Location;
 use crate::replies::chunks::{self, ChunkWrite};
 use crate::retention::erasure::{self, ErasuresDone};
 use crate::retention::overdue::{self, OverdueConversations};
+use crate::retention::restored_erasures::{self, RestoredErasures};
 use crate::retention::trims::{self, Trims};
 use crate::retention::watermarks::{self, Watermarks};
 
@@ -22,6 +23,7 @@ pub enum GroupCommand {
     Trims(Trims),
     Overdue(OverdueConversations),
     ErasuresDone(ErasuresDone),
+    RestoredErasures(RestoredErasures),
     /// Writes to replies, each with the location of its chunks.
     Chunks(Vec<(ChunkWrite, Location)>),
 }
@@ -32,6 +34,7 @@ impl GroupCommand {
     pub fn required_protocol(&self) -> u16 {
         match self {
             GroupCommand::Command(command, _) => command.required_protocol(),
+            GroupCommand::RestoredErasures(_) => PROTOCOL_15,
             GroupCommand::Watermarks(_)
             | GroupCommand::Trims(_)
             | GroupCommand::Overdue(_)
@@ -60,6 +63,9 @@ impl GroupCommand {
                 OverdueConversations::decode(bytes).map(GroupCommand::Overdue)
             }
             Some(&erasure::FORMAT_DONE) => ErasuresDone::decode(bytes).map(GroupCommand::ErasuresDone),
+            Some(&restored_erasures::FORMAT) => {
+                RestoredErasures::decode(bytes).map(GroupCommand::RestoredErasures)
+            }
             Some(&chunks::FORMAT) => ChunkWrite::decode(bytes, base).map(GroupCommand::Chunks),
             _ => Command::decode(bytes, base)
                 .map(|(command, locations)| GroupCommand::Command(command, locations)),

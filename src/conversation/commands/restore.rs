@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::apply::{ApplyContext, Applying, ChangeTo, Effects};
 use super::outcome::Outcome;
 use super::rewind::RewindPlan;
-use crate::messages::message::Location;
+use crate::messages::message::{Location, NewMessage};
 use crate::record::annotations::{MAX_PATCHES_BYTES, Patches};
 use crate::record::description::Status;
 use crate::record::event_ids::EventId;
@@ -161,17 +161,20 @@ fn is_any_known(
 
 /// The history of a conversation in the middle of a piece. Runs that the piece has filled are not stored yet.
 struct WithSealed<'a> {
-    sealed: &'a [ChangeRun],
+    piece: &'a Effects,
     stored: &'a dyn ApplyContext,
 }
 
 impl History for WithSealed<'_> {
     fn event_run(&self, id: &ConversationId, first_seq: u64) -> Result<Arc<EventRun>, HistoryError> {
-        self.stored.event_run(id, first_seq)
+        match self.piece.sealed_events.iter().find(|run| run.first_seq() == first_seq) {
+            Some(run) => Ok(Arc::new(run.clone())),
+            None => self.stored.event_run(id, first_seq),
+        }
     }
 
     fn change_run(&self, id: &ConversationId, number: u64) -> Result<Arc<ChangeRun>, HistoryError> {
-        match self.sealed.iter().find(|run| run.number() == number) {
+        match self.piece.sealed_changes.iter().find(|run| run.number() == number) {
             Some(run) => Ok(Arc::new(run.clone())),
             None => self.stored.change_run(id, number),
         }
@@ -194,13 +197,20 @@ impl ChangeTo<'_> {
         let change = match version {
             RestoredVersion::Events { inserted_at_ms, messages } => {
                 self.at_ms = *inserted_at_ms;
-                let locations = take(messages.len());
-                effects.sealed_events.extend(match recorded {
-                    None => self.append_messages(messages, locations),
-                    Some(recorded) => self.append_linked(messages, locations, |calls, seq, message| {
-                        recorded.link(calls, seq, message)
-                    }),
-                });
+                effects.sealed_events.extend(self.restore_events(messages, take(messages.len()), recorded));
+                return Ok(());
+            }
+            RestoredVersion::Copy { of_seq, inserted_at_ms, message } => {
+                self.has_event(*of_seq)?;
+                // The location of its empty body is not needed.
+                take(1);
+                let history = WithSealed { piece: effects, stored: self.entry.outside };
+                let original = Log { history: &history, ..self.log() }.events().get(*of_seq)?.location;
+                self.at_ms = *inserted_at_ms;
+                // Snapshots look for shared bodies only then, and the relation may come in a later piece.
+                self.conversation.annotations.get_or_insert_default().has_relations = true;
+                let sealed = self.restore_events(std::slice::from_ref(message), &[original], recorded);
+                effects.sealed_events.extend(sealed);
                 return Ok(());
             }
             RestoredVersion::Change(change) => change,
@@ -231,7 +241,7 @@ impl ChangeTo<'_> {
             }
             ChangeKind::Rewound { from_seq, to_seq } => {
                 let entry = self.entry;
-                let history = WithSealed { sealed: &effects.sealed_changes, stored: entry.outside };
+                let history = WithSealed { piece: effects, stored: entry.outside };
                 let counted = recorded.map_or(Counted::AlsoRewinds, |recorded| recorded.counted);
                 let upto_seq = from_seq.saturating_sub(1);
                 let rewound = RewindPlan::plan(upto_seq, counted, Log { history: &history, ..self.log() })?;
@@ -258,6 +268,19 @@ impl ChangeTo<'_> {
         };
         effects.sealed_changes.extend(sealed);
         Ok(())
+    }
+
+    fn restore_events(
+        &mut self,
+        messages: &[NewMessage],
+        locations: &[Location],
+        recorded: Option<&Recorded>,
+    ) -> Vec<EventRun> {
+        match recorded {
+            None => self.append_messages(messages, locations),
+            Some(recorded) => self
+                .append_linked(messages, locations, |calls, seq, message| recorded.link(calls, seq, message)),
+        }
     }
 
     /// The range of a summary as it was recorded. Unlike a client's, it is neither widened nor counted
@@ -497,6 +520,31 @@ mod tests {
             inserted_at_ms: 1,
             replacement: vec![text(1)],
         }))
+    }
+
+    /// The originals are in a stored run, in a run that the same piece fills, and in the open one.
+    #[test]
+    fn a_copy_gets_the_body_of_its_original() {
+        let mut restored = Harness::new();
+        let copy = |of_seq| RestoredVersion::Copy {
+            of_seq,
+            inserted_at_ms: 1,
+            message: NewMessage { body: Bytes::new(), ..text(1) },
+        };
+        let mut apply = |after, versions| {
+            restored.apply(Action::Restore(Restore { after, versions, ..Restore::default() }))
+        };
+        apply(None, vec![RestoredVersion::Change(ChangeKind::Created(Arc::default())), events(130)]);
+        let rejected = apply(Some(130), vec![copy(131)]);
+        assert!(matches!(rejected, Outcome::Rejected(Rejection::InvalidRange { .. })), "{rejected:?}");
+        let originals = [5, 140, 260];
+        let versions = [events(130)].into_iter().chain(originals.map(copy)).collect();
+        assert_eq!(apply(Some(130), versions), Outcome::Restored { version: 263 });
+        let mut events = restored.log().events();
+        for (seq, original) in (261..).zip(originals) {
+            let location = events.get(original).unwrap().location;
+            assert_eq!(events.get(seq).unwrap().location, location);
+        }
     }
 
     #[test]

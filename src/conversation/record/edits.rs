@@ -2,12 +2,11 @@
 //!
 //! Summaries that are no longer in force are left out: they may repeat what was redacted since.
 
-use super::history::{Events, Log};
+use super::history::Log;
 use super::in_force::InForce;
 use super::log::StreamedVersion;
 use super::runs::{Change, ChangeKind, History, HistoryError, Summary};
 use super::transcript::ChangedRange;
-use crate::messages::side::Side;
 use crate::{Conversation, ConversationId};
 
 /// A change other than an append, after the seq of the event that it followed.
@@ -26,7 +25,6 @@ impl Conversation {
         at_version: u64,
     ) -> Result<(Vec<LogEdit>, Vec<SummaryAt>), HistoryError> {
         let log = Log::new(self, id, history);
-        let mut old_fork = OldFork::of(log)?;
         let mut edits = Vec::new();
         let mut summaries = Vec::new();
         let mut in_force = InForce::upto(u64::MAX);
@@ -40,14 +38,7 @@ impl Conversation {
                     summaries.extend(is_in_force.then(|| (version, summary.clone())));
                     is_in_force
                 }
-                (Some(ChangedRange::Removed((from_seq, to_seq))), _) => {
-                    if let Some(fork) = &mut old_fork
-                        && fork.was_rewound_in_source(to_seq, after_seq)?
-                    {
-                        edits.push((to_seq, StreamedVersion::Rewound { version, from_seq, to_seq }));
-                    }
-                    true
-                }
+                (Some(ChangedRange::Removed(_)), _) => true,
                 (_, ChangeKind::Settings(_)) => !std::mem::replace(&mut has_settings, true),
                 (_, kind) => matches!(
                     kind,
@@ -59,43 +50,8 @@ impl Conversation {
             }
             in_force.read(&kind);
         }
-        edits.sort_by_key(|(after_seq, edit)| {
-            (*after_seq, edit.version(), matches!(edit, StreamedVersion::Compaction { .. }))
-        });
+        edits.reverse();
         summaries.reverse();
         Ok((edits, summaries))
-    }
-}
-
-/// A fork without a lineage has the rewinds of its source as removals. Only the times of its events tell
-/// them apart: inherited events are older than their conversation.
-struct OldFork<'a> {
-    events: Events<'a>,
-    created_at_ms: u64,
-}
-
-impl<'a> OldFork<'a> {
-    /// `None` if the conversation has a lineage: an inherited event follows its first rewind.
-    fn of(log: Log<'a>) -> Result<Option<OldFork<'a>>, HistoryError> {
-        let mut fork = OldFork { events: log.events(), created_at_ms: log.conversation.created_at_ms };
-        for change in log.changes(..)? {
-            let (after_seq, change) = change?;
-            if matches!(change.kind, ChangeKind::Rewound { .. }) && after_seq < log.conversation.last_seq {
-                return Ok((!fork.is_inherited(after_seq + 1)?).then_some(fork));
-            }
-        }
-        Ok(Some(fork))
-    }
-
-    fn is_inherited(&mut self, seq: u64) -> Result<bool, HistoryError> {
-        Ok(self.events.get(seq)?.inserted_at_ms < self.created_at_ms)
-    }
-
-    /// Whether the removal up to `to_seq` stands for a rewind. If a tool result follows directly, the range
-    /// may hold its call, so it was more likely removed.
-    fn was_rewound_in_source(&mut self, to_seq: u64, after_seq: u64) -> Result<bool, HistoryError> {
-        Ok(self.is_inherited(to_seq)?
-            && self.events.get(after_seq)?.inserted_at_ms <= self.created_at_ms
-            && (to_seq == after_seq || self.events.get(to_seq + 1)?.side() != Some(Side::Results)))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{Recorded, Restore, RestoreEnd, RestoredKeys, RestoredSummary, RestoredVersion, ToolLinks};
 use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
-use crate::messages::codec::{FrameLocation, read_messages, write_messages};
+use crate::messages::codec::{FrameLocation, read_messages, read_one_message, write_messages};
 use crate::messages::message::Location;
 use crate::policy::{read_settings, write_settings};
 use crate::record::event_ids::EventId;
@@ -24,6 +24,7 @@ const REDACTED: u8 = 7;
 const RELATED: u8 = 8;
 const PATCHED: u8 = 9;
 const OVERFLOW: u8 = 10;
+const COPY: u8 = 11;
 const QUEUE: u8 = 72;
 
 impl Restore {
@@ -42,6 +43,13 @@ impl Restore {
                     out.u8(EVENTS);
                     out.varint(*inserted_at_ms);
                     write_messages(out, messages);
+                    continue;
+                }
+                RestoredVersion::Copy { of_seq, inserted_at_ms, message } => {
+                    out.u8(COPY);
+                    out.varint(*of_seq);
+                    out.varint(*inserted_at_ms);
+                    write_messages(out, std::slice::from_ref(message));
                     continue;
                 }
                 RestoredVersion::Change(change) => change,
@@ -163,6 +171,14 @@ impl Restore {
                 let inserted_at_ms = input.varint()?;
                 let messages = read_messages(input, base, locations)?;
                 versions.push(RestoredVersion::Events { inserted_at_ms, messages });
+                continue;
+            }
+            if tag == COPY {
+                versions.push(RestoredVersion::Copy {
+                    of_seq: input.varint()?,
+                    inserted_at_ms: input.varint()?,
+                    message: read_one_message(input, base, locations)?,
+                });
                 continue;
             }
             versions.push(RestoredVersion::Change(match tag {

@@ -6,8 +6,10 @@
 //! no idempotency keys. Only the newest metadata can be restored, because no older one is kept anywhere.
 //!
 //! `replay` makes the pieces that are sent from those that are stored. `commands::restore` applies them.
+//! `originals` finds the events that a piece can restore without their bodies.
 
 mod codec;
+mod originals;
 mod replay;
 
 use bytes::Bytes;
@@ -55,6 +57,12 @@ pub enum RestoredVersion {
         inserted_at_ms: u64,
         messages: Vec<NewMessage>,
     },
+    /// An event with the body of the earlier event `of_seq`. The body of its own `message` is empty.
+    Copy {
+        of_seq: u64,
+        inserted_at_ms: u64,
+        message: NewMessage,
+    },
     /// The time of the creation is that of the command. The message of a redacted event is its placeholder.
     Change(ChangeKind<RestoredSummary>),
 }
@@ -98,11 +106,17 @@ impl Restore {
     pub fn messages(&self) -> impl Iterator<Item = &NewMessage> {
         self.versions.iter().flat_map(|version| match version {
             RestoredVersion::Events { messages, .. } => messages.as_slice(),
+            RestoredVersion::Copy { message, .. } => std::slice::from_ref(message),
             RestoredVersion::Change(ChangeKind::Compaction(RestoredSummary { replacement, .. })) => {
                 replacement
             }
             _ => &[],
         })
+    }
+
+    /// Whether the piece refers to the bodies of earlier events, which came with protocol 15.
+    pub(crate) fn has_copies(&self) -> bool {
+        self.versions.iter().any(|version| matches!(version, RestoredVersion::Copy { .. }))
     }
 
     /// Whether it lacks all that was added to the first release's pieces without a new ordinal.

@@ -141,6 +141,7 @@ impl Replay {
         for version in &piece.versions {
             match version {
                 RestoredVersion::Events { messages, .. } => self.last_seq += messages.len() as u64,
+                RestoredVersion::Copy { .. } => self.last_seq += 1,
                 RestoredVersion::Change(ChangeKind::Compaction(_) | ChangeKind::Rewound { .. }) => {
                     self.ranges += 1
                 }

@@ -60,6 +60,11 @@ impl DoneErasures {
         self.forgotten_ms
     }
 
+    /// Notes that erasures up to this time may be unknown, because another cluster made them.
+    pub fn lack_until(&mut self, at_ms: u64) {
+        self.forgotten_ms = self.forgotten_ms.max(at_ms);
+    }
+
     /// Erasures up to this Raft index are done.
     pub fn upto(&self) -> u64 {
         self.portions.last().map_or(self.forgotten, |newest| newest.upto_index)

@@ -12,7 +12,7 @@ use crate::record::runs::HistoryError;
 pub struct Erasure {
     /// The first version of the id's next generation. All versions of earlier generations are below it.
     pub next_version: u64,
-    /// The Raft index of the entry that erased the conversation.
+    /// The Raft index of the entry that erased the conversation. 0 if another cluster did.
     pub index: u64,
     pub at_ms: u64,
     /// Its time was over: no client asked for the erasure.
@@ -56,7 +56,12 @@ impl ErasureRecord {
 
     /// Whether the entry redacted nothing, and only wrote a redacted message to the log again.
     pub fn is_repeated_event(&self) -> bool {
-        self.erasure.index == 0
+        !self.was_erased_here() && self.erasure.next_version == 0
+    }
+
+    /// `false` for a repeated event, and for an erasure that a restore has brought from another cluster.
+    pub fn was_erased_here(&self) -> bool {
+        self.erasure.index > 0
     }
 
     pub fn encode(&self) -> Bytes {

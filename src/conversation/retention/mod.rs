@@ -4,5 +4,6 @@ pub(crate) mod done_erasures;
 pub(crate) mod due;
 pub(crate) mod erasure;
 pub(crate) mod overdue;
+pub(crate) mod restored_erasures;
 pub(crate) mod trims;
 pub(crate) mod watermarks;

@@ -30,7 +30,10 @@ pub(in crate::shards) async fn read_excerpt(
     let planned = bodies.store.read(id, |conversation, context| {
         let first_version = conversation.first_version();
         let from = Cursor { version: from.version.max(first_version), ..from };
-        let versions = Planned::new(conversation, id, context, from.version, LIMITS)?;
+        let mut versions = Planned::new(conversation, id, context, from.version, LIMITS)?;
+        if !from.takes_copies {
+            versions.originals.clear();
+        }
         let tail = Tail::of(conversation, id, context, from, versions.len() as u64)?;
         let pieces = Pieces::new(first_version, from.version);
         let queued = if tail.end.is_some() { conversation.queued().to_vec() } else { Vec::new() };

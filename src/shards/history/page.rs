@@ -11,6 +11,7 @@ use crate::conversation::{
     MessageMeta, Patches, Queued, Summary, ToolLinks, Version, VersionKind, version_after_event,
     versions_from,
 };
+use crate::formats::redacted::is_erased;
 use crate::shards::bodies::BodyReader;
 use crate::shards::{DigestPage, ReadError};
 
@@ -144,6 +145,8 @@ pub(super) struct Planned {
     versions: Vec<Version>,
     /// The ids that events among them brought, by seq.
     event_ids: BTreeMap<u64, EventId>,
+    /// The originals of the copies among them, by seq.
+    pub(super) originals: BTreeMap<u64, u64>,
 }
 
 impl Planned {
@@ -160,11 +163,12 @@ impl Planned {
             VersionKind::Event { seq, .. } => Some(*seq),
             VersionKind::Change(_) => None,
         });
+        let originals = conversation.originals(id, context, seqs.clone())?;
         let event_ids = match (seqs.next(), conversation.events_with_id()) {
             (None, _) | (_, 0) => Vec::new(),
             (Some(first), _) => context.event_ids(id, first..seqs.next_back().unwrap_or(first) + 1)?,
         };
-        Ok(Planned { versions, event_ids: event_ids.into_iter().collect() })
+        Ok(Planned { versions, event_ids: event_ids.into_iter().collect(), originals })
     }
 
     pub(super) fn len(&self) -> usize {
@@ -199,7 +203,7 @@ impl Planned {
         version: u64,
     ) -> Result<(), HistoryError> {
         let alone = HistoryLimits { versions: 1, bytes: u64::MAX };
-        let Planned { versions, event_ids } = Planned::new(conversation, id, context, version, alone)?;
+        let Planned { versions, event_ids, .. } = Planned::new(conversation, id, context, version, alone)?;
         self.versions.extend(versions);
         self.event_ids.extend(event_ids);
         Ok(())
@@ -211,9 +215,9 @@ pub(super) async fn with_bodies(
     bodies: BodyReader<'_>,
     planned: Planned,
 ) -> Result<Vec<StoredVersion>, ReadError> {
-    let Planned { versions, event_ids } = planned;
+    let Planned { versions, event_ids, originals } = planned;
     let mut bodies = bodies.try_read(&messages(&versions)).await?.into_iter();
-    Ok(versions.into_iter().map(|version| stored(version, &event_ids, &mut bodies)).collect())
+    Ok(versions.into_iter().map(|version| stored(version, &event_ids, &originals, &mut bodies)).collect())
 }
 
 /// The seqs and locations of all messages, in order.
@@ -236,6 +240,7 @@ fn messages(versions: &[Version]) -> Vec<(u64, Location)> {
 fn stored(
     version: Version,
     event_ids: &BTreeMap<u64, EventId>,
+    originals: &BTreeMap<u64, u64>,
     bodies: &mut impl Iterator<Item = Option<Bytes>>,
 ) -> StoredVersion {
     let mut message = |meta: &MessageMeta| {
@@ -243,12 +248,13 @@ fn stored(
         StoredMessage::new(meta, body.unwrap_or(NOT_THERE))
     };
     let kind = match version.kind {
-        VersionKind::Event { seq, meta } => StoredKind::Event {
-            seq,
-            event_id: event_ids.get(&seq).copied(),
-            message: message(&meta),
-            links: ToolLinks::of(&meta),
-        },
+        VersionKind::Event { seq, meta } => {
+            let message = message(&meta);
+            // An earlier page may have the original as it was before the redaction.
+            let copy_of = originals.get(&seq).copied().filter(|_| !is_erased(&message.body));
+            let event_id = event_ids.get(&seq).copied();
+            StoredKind::Event { seq, event_id, message, links: ToolLinks::of(&meta), copy_of }
+        }
         VersionKind::Change(change) => {
             let Ok(change) = change.try_map(|Summary { from_seq, to_seq, replacement }| {
                 let replacement = replacement.iter().map(message).collect();

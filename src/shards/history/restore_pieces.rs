@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -178,7 +179,13 @@ pub fn digest_of_digests(digests: impl IntoIterator<Item = u128>) -> u128 {
 /// Returns a version in the form that a command writes, and about how many bytes it takes.
 fn restored(kind: StoredKind) -> Result<(RestoredVersion, usize), String> {
     let change = match kind {
-        StoredKind::Event { message, .. } => {
+        StoredKind::Event { message, copy_of: Some(of_seq), .. } => {
+            let inserted_at_ms = message.inserted_at_ms;
+            let message = NewMessage { body: Bytes::new(), ..new_message(message)? };
+            let bytes = messages_bytes(std::slice::from_ref(&message));
+            return Ok((RestoredVersion::Copy { of_seq, inserted_at_ms, message }, bytes));
+        }
+        StoredKind::Event { message, copy_of: None, .. } => {
             let inserted_at_ms = message.inserted_at_ms;
             let messages = vec![new_message(message)?];
             let bytes = messages_bytes(&messages);
@@ -278,8 +285,6 @@ fn facts(body: &Body<'_>, tokens: &[(u32, u32)]) -> Result<Vec<PartFacts>, Strin
 mod tests {
     use std::sync::Arc;
 
-    use bytes::Bytes;
-
     use super::*;
     use crate::conversation::{
         Action, Command, ConversationId, MAX_POLICY_BYTES, Policy, Settings, tool_digest,
@@ -294,7 +299,7 @@ mod tests {
             StoredMessage { body: body.into(), token_count: 5, inserted_at_ms: at, part_tokens: None };
         StoredVersion {
             version,
-            kind: StoredKind::Event { seq: version, event_id: None, message, links: None },
+            kind: StoredKind::Event { seq: version, event_id: None, message, links: None, copy_of: None },
         }
     }
 
@@ -391,6 +396,7 @@ mod tests {
                         event_id,
                         message: message.clone(),
                         links: None,
+                        copy_of: None,
                     }
                 }
             };

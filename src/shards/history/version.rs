@@ -50,6 +50,8 @@ pub enum StoredKind {
         message: StoredMessage,
         /// `None` for a single text part, and in rows that older versions archived.
         links: Option<ToolLinks>,
+        /// The earlier event that has the same body, if this one is a copy and is not redacted.
+        copy_of: Option<u64>,
     },
     /// Old metadata is not kept. The conversation has the newest.
     Change(ChangeKind<StoredSummary>),
@@ -172,13 +174,20 @@ mod tests {
         let plain = StoredMessage { part_tokens: None, ..message.clone() };
         let kinds = [
             StoredKind::Change(ChangeKind::Created(Arc::default())),
-            StoredKind::Event { seq: 1, event_id: None, message: message.clone(), links: None },
-            StoredKind::Event { seq: 1, event_id: None, message: plain.clone(), links: None },
+            StoredKind::Event {
+                seq: 1,
+                event_id: None,
+                message: message.clone(),
+                links: None,
+                copy_of: None,
+            },
+            StoredKind::Event { seq: 1, event_id: None, message: plain.clone(), links: None, copy_of: None },
             StoredKind::Event {
                 seq: 1,
                 event_id: Some(EventId { id: 1, content: 2 }),
                 message: plain,
                 links: None,
+                copy_of: None,
             },
             StoredKind::Change(ChangeKind::Settings(Arc::default())),
             StoredKind::Change(ChangeKind::Metadata),

@@ -244,6 +244,7 @@ fn check(group: u16, entry: GroupCommand) -> Result<(), String> {
             overdue.as_slice().iter().all(|conversation| belongs(&conversation.id))
         }
         GroupCommand::ErasuresDone(_) => true,
+        GroupCommand::RestoredErasures(restored) => group == u16::from(restored.group),
         // Only the leader joins writes.
         GroupCommand::Chunks(writes) => matches!(&writes[..], [(write, _)] if belongs(&write.id)),
     };

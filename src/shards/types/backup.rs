@@ -51,6 +51,9 @@ pub struct Cursor {
     /// Set once some checkpoints of a graph were read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoints: Option<CheckpointCursor>,
+    /// Whether the reader takes copies without their bodies. Release 0.3.0 cannot restore those.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub takes_copies: bool,
 }
 
 /// The digests of consecutive versions.

@@ -63,6 +63,7 @@ impl GroupStore {
             GroupCommand::Watermarks(watermarks) => self.apply_watermarks(at, &watermarks).map(Some),
             GroupCommand::Trims(trims) => self.apply_trims(at, &trims).map(Some),
             GroupCommand::ErasuresDone(done) => self.apply_done(at, &done).map(Some),
+            GroupCommand::RestoredErasures(restored) => self.restore_erasures(at, &restored).map(Some),
             GroupCommand::Overdue(overdue) => self.apply_overdue(at, &overdue).map(Some),
             GroupCommand::Chunks(writes) => self.apply_chunks(at, &writes).map(Some),
         }

@@ -7,14 +7,15 @@ use bytes::Bytes;
 use super::GroupStore;
 use crate::conversation::{
     ChunkWrite, Command, Conversation, ConversationId, DoneErasures, DonePortion, Erasure, ErasureRecord,
-    FrameLocation, MAX_CHUNK_WRITES, MAX_OVERDUE, MAX_TRIMS, MAX_WATERMARKS, Outcome, Rejection,
+    ErasuresDone, FrameLocation, MAX_CHUNK_WRITES, MAX_OVERDUE, MAX_RESTORED_ERASURES, MAX_TRIMS,
+    MAX_WATERMARKS, Outcome, Rejection, RestoredErasures,
 };
-use crate::store::StoreError;
 use crate::store::index::group_index::GroupIndex;
 use crate::store::index::runs::RunCounts;
 use crate::store::state::GroupState;
 use crate::store::state::erasures::ErasureLog;
 use crate::store::state::records::LiveRecord;
+use crate::store::{Applied, StoreError};
 
 /// Erasure records read while the group's lock is held once.
 const RECORDS_PER_LOCK: usize = 1_000;
@@ -127,6 +128,38 @@ impl GroupStore {
         self.shared.wipes.schedule(record.named_ms, self.group(), at);
     }
 
+    /// Applies an entry with erasures of another cluster. They need no wipe, so they are done immediately,
+    /// unless older ones are open: erasures are done in order.
+    pub(super) fn restore_erasures(
+        &self,
+        at: Applied,
+        restored: &RestoredErasures,
+    ) -> Result<Outcome, StoreError> {
+        let mut state = self.begin_entry([])?;
+        let log = &mut state.erasures;
+        let must_wait = log.open().next().is_some_and(|(oldest, _)| oldest < at.index);
+        for record in restored.records() {
+            let is_outdated = |(known_at, known): (u64, ErasureRecord)| {
+                known_at > at.index || known.erasure.next_version >= record.erasure.next_version
+            };
+            if record.seq == 0 && log.newest_of_digest(&record.id, &self.index)?.is_some_and(is_outdated) {
+                continue;
+            }
+            if must_wait {
+                self.note_erasure(log, at.index, record);
+            } else {
+                log.add(at.index, record);
+            }
+        }
+        log.lack_until(restored.forgotten_ms);
+        let upto_index = if must_wait { 0 } else { at.index };
+        let erasures =
+            log.finish(at.index, &ErasuresDone { upto_index, at_ms: restored.now_ms, left_with: Vec::new() });
+        self.may_have_erased.store(log.has_records(), Ordering::Relaxed);
+        self.end_entry(&mut state, at);
+        Ok(Outcome::ErasuresDone { erasures })
+    }
+
     /// Reads from the index what was erased, at the start or after a snapshot.
     pub(super) fn load_erasures(&self) -> Result<ErasureLog, StoreError> {
         let erasures = ErasureLog::load(&self.index)?;
@@ -228,7 +261,7 @@ impl GroupStore {
     ) -> Result<Vec<(u64, ErasureRecord)>, StoreError> {
         let state = self.lock_readable()?;
         // More than one entry can be about.
-        let surplus = MAX_OVERDUE + MAX_WATERMARKS + MAX_TRIMS + MAX_CHUNK_WRITES;
+        let surplus = MAX_OVERDUE + MAX_WATERMARKS + MAX_TRIMS + MAX_CHUNK_WRITES + MAX_RESTORED_ERASURES;
         let mut records = state.erasures.records_from(from, limit.saturating_add(surplus), &self.index)?;
         if let Some((last, _)) = records.get(limit.saturating_sub(1)).copied() {
             records.truncate(records.partition_point(|(at, _)| *at <= last));

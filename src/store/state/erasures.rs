@@ -138,6 +138,11 @@ impl ErasureLog {
         finished as u32
     }
 
+    /// See [`DoneErasures::lack_until`]. Call [`Self::finish`] afterwards, which saves it.
+    pub(in crate::store) fn lack_until(&mut self, at_ms: u64) {
+        self.done.lack_until(at_ms);
+    }
+
     fn not_in_index(&self) -> impl Iterator<Item = &NewErasures> {
         [Some(&self.unsaved), self.writing.as_deref()].into_iter().flatten()
     }

@@ -102,7 +102,10 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
     },
     GroupCommand::Chunks(_) => Some(Step::Reply),
     GroupCommand::Overdue(_) => Some(Step::Expire),
-    GroupCommand::Watermarks(_) | GroupCommand::Trims(_) | GroupCommand::ErasuresDone(_) => None,
+    GroupCommand::Watermarks(_)
+    | GroupCommand::Trims(_)
+    | GroupCommand::ErasuresDone(_)
+    | GroupCommand::RestoredErasures(_) => None,
 };
 
 pub(super) fn checkpoint_key(number: usize) -> String {

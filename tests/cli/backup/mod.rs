@@ -510,30 +510,93 @@ async fn a_restore_brings_back_nothing_that_was_erased() {
     assert!(said.contains("erasures: it is cut off"), "{said}");
 }
 
-/// The conversation is so long that the backup has read only a part of it when it is erased.
+/// The cluster is lost and restored from Tuesday's backup. Later, Monday's is needed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_goes_on_while_conversations_are_erased() {
-    let dirs = [(); 2].map(|()| test_dir());
-    let [old, new] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
-    let client = Client::of(&old);
+async fn a_restored_cluster_remembers_the_erasures() {
+    let dirs = [(); 3].map(|()| test_dir());
+    let second_node = small_node(&dirs[1]);
+    let first = small_node(&dirs[0]).start().unwrap();
+    let client = Client::of(&first);
+    for id in ["anna", "bert"] {
+        client.create(id).await;
+        client.append(id, "my passport").await.expect(201);
+        client.append(id, "my address").await.expect(201);
+    }
+    let [monday, tuesday, later] = ["monday", "tuesday", "later"].map(|name| dirs[0].path().join(name));
+    succeeds(&mut back_up(&first, &monday));
+    for path in ["anna?erase=true", "bert/events/1", "bert/events/2"] {
+        erase(&client, path).await;
+    }
+    succeeds(&mut back_up(&first, &tuesday));
+    let list = |server: &Process| succeeds(&mut asking(server, &["erasures", "--since", "2026-01-01"]));
+
+    let mut second = second_node.start().unwrap();
+    for _ in 0..2 {
+        succeeds(&mut restore(&second, &tuesday));
+    }
+    second.kill();
+    let second = second_node.start().unwrap();
+    let sorted = |list: String| std::collections::BTreeSet::from_iter(list.lines().map(str::to_owned));
+    assert_eq!(sorted(list(&second)), sorted(list(&first)));
+    let again = Client::of(&second).put("/v1/conversations/anna", &json!({})).await.expect(201);
+    assert_eq!(again.json["version"], 3, "the versions of the ID continue");
+
+    fs::write(&later, list(&second)).unwrap();
+    let third = small_node(&dirs[2]).start().unwrap();
+    succeeds(restore(&third, &monday).arg("--erasures").arg(&later));
+    assert_eq!(Client::of(&third).get("/v1/conversations/anna").await.status, 404);
+    assert!(Client::of(&third).log("bert").await.iter().all(|event| event["erased"] == true));
+}
+
+/// Takes a backup of two conversations, and does something once it has read the beginning of the first.
+/// Returns their IDs, and the summary.
+async fn back_up_around(
+    old: &Process,
+    path: &Path,
+    meanwhile: impl AsyncFnOnce(&str),
+) -> (Vec<String>, Value) {
+    let client = Client::of(old);
     let ids = fill_much(&client, 2).await;
     let long = text_of(&client.log(&ids[0]).await[0]).to_owned();
     for _ in 0..150 {
         client.append(&ids[0], &long).await.expect(201);
     }
-    let path = dirs[0].path().join("b");
-    let size = || fs::metadata(dirs[0].path().join("b.partial")).map_or(0, |metadata| metadata.len());
-    let mut child = back_up(&old, &path).arg("--json").stdout(Stdio::piped()).spawn().unwrap();
+    let size = || fs::metadata(path.with_extension("partial")).map_or(0, |metadata| metadata.len());
+    let mut child = back_up(old, path).arg("--json").stdout(Stdio::piped()).spawn().unwrap();
     wait_until(&mut child, || size() > 50_000);
     let process = Pid::from_child(&child);
     kill_process(process, Signal::STOP).unwrap();
-    erase(&client, &format!("{}?erase=true", ids[0])).await;
-    // A new generation does not pass for the rest of the old one.
-    client.create(&ids[0]).await;
+    meanwhile(&ids[0]).await;
     kill_process(process, Signal::CONT).unwrap();
     let output = tokio::task::spawn_blocking(move || child.wait_with_output().unwrap()).await.unwrap();
     assert!(output.status.success());
-    let summary: Value = serde_json::from_slice(&output.stdout).unwrap();
+    (ids, serde_json::from_slice(&output.stdout).unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_is_redacted_after_the_backup_has_read_it_is_not_restored() {
+    let dirs = [(); 2].map(|()| test_dir());
+    let [old, new] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
+    let path = dirs[0].path().join("b");
+    let redact = async |id: &str| erase(&Client::of(&old), &format!("{id}/events/1")).await;
+    let (ids, _) = back_up_around(&old, &path, redact).await;
+    succeeds(&mut restore(&new, &path));
+    let event = Client::of(&new).get(&format!("/v1/conversations/{}/events/1", ids[0])).await;
+    assert_eq!(event.json["erased"], true);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_goes_on_while_conversations_are_erased() {
+    let dirs = [(); 2].map(|()| test_dir());
+    let [old, new] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
+    let client = Client::of(&old);
+    let path = dirs[0].path().join("b");
+    let start_over = async |id: &str| {
+        erase(&client, &format!("{id}?erase=true")).await;
+        // A new generation does not pass for the rest of the old one.
+        client.create(id).await;
+    };
+    let (ids, summary) = back_up_around(&old, &path, start_over).await;
     assert_eq!((&summary["conversations"], &summary["erasures"]), (&json!(2), &json!(1)));
     assert!(
         summary["versions"].as_u64().unwrap() < 150,

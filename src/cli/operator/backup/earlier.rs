@@ -17,7 +17,7 @@ pub(super) struct Earlier {
     pub(super) groups: BTreeSet<u16>,
     /// How far the groups were applied when it ended.
     pub(super) applied: Applied,
-    /// What was erased while that backup was taken. A restore must still leave it out.
+    /// The erasures that it ends with. A restore must still leave it out.
     pub(super) erasures: Vec<Erasure>,
     waiting: Option<Excerpt>,
 }

@@ -1,15 +1,16 @@
 //! What was erased after it had been saved: a restore must leave it out.
 //!
-//! A backup ends with the erasures since it began, and `fastpaca erasures --since` writes later ones to a
-//! file. Both are lines of JSON. They have digests instead of ids, so they do not tell who was erased:
+//! A backup ends with all erasures that its cluster remembers, and `fastpaca erasures --since` writes later
+//! ones to a file. Both are lines of JSON. They have digests instead of IDs, so they do not tell who was
+//! erased:
 //!
 //! ```text
-//! {"digest":"ba7816bf8f01cfea414140de5dae2223","below_version":85,"erased_at":"2026-11-21T08:00:00.000Z"}
+//! {"digest":"ba7816bf8f01cfea414140de5dae2223","below_version":85,"erased_at":"2026-11-21T08:00:00Z","group":7}
 //! {"erasures":1}
 //! ```
 //!
 //! Only files have the last line. Without it, a file that was cut off would bring people back. It also names
-//! the groups that could not be read, if there were any.
+//! the groups that could not be read, and the time up to which the cluster may lack erasures.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -22,18 +23,21 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::inherited::Inherited;
+use super::walk::Walk;
 use crate::cli::client::{Client, ClientError, path_of};
 use crate::cli::missing::Missing;
 use crate::cli::rescue::Rescue;
+use crate::cli::show::on_one_line;
 use crate::cli::{remark, responses};
-use crate::conversation::{ConversationId, IdDigest};
-use crate::shards::placement::GROUPS;
+use crate::conversation::{ConversationId, IdDigest, RestoredErasure};
+use crate::shards::placement::{GROUPS, group_of};
 use crate::text;
 
 /// Number of groups that are queried concurrently.
 const CONCURRENCY: usize = 16;
 /// Clocks may differ by so much. An erasure that a backup knows of already does no harm in the list.
-const CLOCKS_DIFFER_MS: u64 = 3_600_000;
+pub(super) const CLOCKS_DIFFER_MS: u64 = 3_600_000;
 
 /// An erased conversation or a redacted message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +50,48 @@ pub(in crate::cli) struct Erasure {
     /// What is saved of a lower version still has it.
     below_version: u64,
     erased_at: String,
+    /// The group of the conversation. Backups and lists of release 0.3.0 lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) group: Option<u16>,
+}
+
+impl Erasure {
+    pub(super) fn is_redaction(&self) -> bool {
+        self.seq.is_some()
+    }
+
+    pub(super) fn id(&self) -> Result<IdDigest, String> {
+        let digest = u128::from_str_radix(&self.digest, 16);
+        Ok(digest.map_err(|_| format!("{:?} is no digest", self.digest))?.to_be_bytes())
+    }
+
+    /// Makes a restore repeat a redaction that came while its conversation was being read. The backup then
+    /// has the version that redacted the message, but an earlier excerpt may have its content.
+    pub(super) fn repeat_if_overtaken(&mut self, walk: &Walk, begun_at: Timestamp) -> Result<(), String> {
+        let RestoredErasure { id, at_ms, .. } = self.restored()?;
+        let is_recent = self.is_redaction() && at_ms + CLOCKS_DIFFER_MS >= milliseconds(begun_at);
+        if let Some(read) =
+            walk.versions_of_long(&id).filter(|read| is_recent && read.contains(&self.below_version))
+        {
+            self.below_version = read.end() + 1;
+        }
+        Ok(())
+    }
+
+    pub(super) fn restored(&self) -> Result<RestoredErasure, String> {
+        let at: Timestamp = self.erased_at.parse().map_err(|_| format!("{:?} is no time", self.erased_at))?;
+        let seq = self.seq.unwrap_or(0);
+        Ok(RestoredErasure {
+            id: self.id()?,
+            seq,
+            below_version: self.below_version,
+            at_ms: milliseconds(at),
+        })
+    }
+}
+
+pub(super) fn milliseconds(time: Timestamp) -> u64 {
+    time.as_millisecond().max(0).unsigned_abs()
 }
 
 /// The last line of a file.
@@ -54,6 +100,8 @@ struct End {
     erasures: usize,
     #[serde(default, skip_serializing_if = "Missing::is_empty")]
     missing: Missing,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    forgotten_until: Option<String>,
 }
 
 /// A part of what a group of the cluster remembers.
@@ -70,37 +118,44 @@ struct Page {
 /// For each group, how many entries of its log were applied.
 pub(in crate::cli) type Applied = BTreeMap<u16, u64>;
 
-/// Returns everything that was erased since then, in the groups that have a leader, and how far these were
-/// applied. Groups that cannot be read are given up.
-///
-/// # Errors
-/// Also if the cluster has forgotten some of it.
-pub(in crate::cli) async fn since(
-    rescue: &Rescue<'_>,
-    since: Timestamp,
-) -> Result<(Vec<Erasure>, Applied), String> {
-    let since_ms = since.as_millisecond().max(0) as u64;
+/// What the groups that have a leader remember of erasures.
+pub(in crate::cli) struct Remembered {
+    pub(in crate::cli) erasures: Vec<Erasure>,
+    pub(super) applied: Applied,
+    /// What was erased up to this time may be missing.
+    pub(super) forgotten_ms: u64,
+}
+
+impl Remembered {
+    /// The time up to which erasures may be missing, if that is after `since`.
+    pub(in crate::cli) fn forgotten_after(&self, since: Timestamp) -> Option<String> {
+        let forgotten =
+            Timestamp::from_millisecond(self.forgotten_ms.cast_signed()).unwrap_or(Timestamp::MAX);
+        // Backups note their time in whole seconds.
+        (self.forgotten_ms / 1_000 > milliseconds(since) / 1_000).then(|| format!("{forgotten:.0}"))
+    }
+}
+
+pub(in crate::cli) fn why_forgotten(until: &str) -> String {
+    format!("the cluster has forgotten erasures until {until}, or was restored without them")
+}
+
+/// Returns everything that was erased since then. Groups that cannot be read are given up.
+pub(in crate::cli) async fn since(rescue: &Rescue<'_>, since: Timestamp) -> Result<Remembered, String> {
+    let since_ms = milliseconds(since).saturating_sub(CLOCKS_DIFFER_MS);
     let groups = rescue.groups().0;
     let pages = stream::iter(groups.clone()).map(async |group| {
-        match of_group(async |path| rescue.get(path).await, group, since_ms.saturating_sub(CLOCKS_DIFFER_MS))
-            .await
-        {
+        match of_group(async |path| rescue.get(path).await, group, 0, since_ms).await {
             Err(error) => rescue.lose([group], &rescue.reason(error).await?).map(|()| Default::default()),
             found => found,
         }
     });
     let pages: Vec<Page> = pages.buffered(CONCURRENCY).try_collect().await?;
     let forgotten_ms = pages.iter().map(|page| page.forgotten_ms).max().unwrap_or(0);
-    if forgotten_ms > since_ms {
-        let forgotten =
-            Timestamp::from_millisecond(forgotten_ms as i64).map_err(|error| error.to_string())?;
-        return Err(format!(
-            "the cluster has forgotten erasures until {forgotten:.0}, and knows only later ones"
-        ));
-    }
     let applied = groups.into_iter().zip(&pages);
     let applied = applied.filter_map(|(group, page)| Some((group, page.applied_entries?))).collect();
-    Ok((pages.into_iter().flat_map(|page| page.erasures).collect(), applied))
+    let erasures = pages.into_iter().flat_map(|page| page.erasures).collect();
+    Ok(Remembered { erasures, applied, forgotten_ms })
 }
 
 /// How many entries of its log a replica of this group has applied. Needs no leader.
@@ -110,21 +165,22 @@ pub(super) async fn applied_locally(rescue: &Rescue<'_>, group: u16) -> Result<O
     Ok(page.applied_entries)
 }
 
-/// Returns what a group remembers of erasures since then, as one page.
+/// Returns what a group remembers of erasures since then, as one page. It begins after the position `after`,
+/// and its `next` is the position after which later erasures will follow.
 async fn of_group(
     get: impl AsyncFn(&str) -> Result<Bytes, ClientError>,
     group: u16,
+    mut after: u64,
     since_ms: u64,
 ) -> Result<Page, ClientError> {
     let mut all = Vec::new();
-    let mut after = 0;
     loop {
         let path = format!("/internal/erasures?group={group}&after={after}&since_ms={since_ms}");
         let mut page: Page = responses::parse(&get(&path).await?, &path)?;
-        all.append(&mut page.erasures);
+        all.extend(page.erasures.drain(..).map(|erasure| Erasure { group: Some(group), ..erasure }));
         match page.next {
             Some(next) => after = next,
-            None => return Ok(Page { erasures: all, ..page }),
+            None => return Ok(Page { erasures: all, next: Some(after), ..page }),
         }
     }
 }
@@ -143,8 +199,12 @@ pub(super) fn parse(lines: &str) -> Result<Vec<Erasure>, String> {
 }
 
 /// The text of a file.
-pub(in crate::cli) fn file_of(erasures: &[Erasure], missing: Missing) -> String {
-    let end = End { erasures: erasures.len(), missing };
+pub(in crate::cli) fn file_of(
+    erasures: &[Erasure],
+    missing: Missing,
+    forgotten_until: Option<String>,
+) -> String {
+    let end = End { erasures: erasures.len(), missing, forgotten_until };
     format!("{}{}\n", lines(erasures), serde_json::to_string(&end).expect("plain values become JSON"))
 }
 
@@ -163,6 +223,9 @@ fn read(path: &Path) -> Result<Vec<Erasure>, String> {
     if !end.missing.is_empty() {
         remark(&format!("warning: {} is incomplete: {}", path.display(), end.missing));
     }
+    if let Some(until) = &end.forgotten_until {
+        remark(&format!("warning: {} may lack what was erased until {until}", path.display()));
+    }
     Ok(erasures)
 }
 
@@ -176,41 +239,74 @@ async fn queued_numbers(client: &Client, path: &str) -> Result<Vec<u64>, ClientE
     Ok(messages.filter_map(|message| message["queued"].as_u64()).collect())
 }
 
-/// What a restore leaves out.
+/// What a restore or an import leaves out.
 #[derive(Debug, Clone, Default)]
 pub(in crate::cli) struct Erased {
     /// Conversations that were created at lower versions.
     below: HashMap<IdDigest, u64>,
     /// Events, each with the version that redacted it.
     events: HashMap<IdDigest, BTreeMap<u64, u64>>,
+    /// For each group of the target cluster, the position up to which its erasures are known.
+    read_upto: HashMap<u16, u64>,
 }
 
 impl Erased {
-    /// Collects the erasures in these files and those of the target cluster.
-    pub(in crate::cli) async fn gather(
-        client: &Client,
-        files: &[impl AsRef<Path>],
-    ) -> Result<Erased, String> {
+    /// Collects the erasures in these files. Also returns what a restored cluster inherits from them.
+    pub(in crate::cli) fn of_files(files: &[impl AsRef<Path>]) -> Result<(Erased, Inherited), String> {
         let mut erased = Erased::default();
+        let mut inherited = Inherited::default();
         for file in files {
             let file = file.as_ref();
-            let read = read(file).and_then(|erasures| erased.add(&erasures));
-            read.map_err(|error| format!("{}: {error}", file.display()))?;
+            let added = read(file).and_then(|erasures| {
+                erased.add(&erasures)?;
+                // The restore repeats the redactions, so the cluster gets records of its own for them.
+                inherited.add(erasures.iter().filter(|erasure| !erasure.is_redaction()))
+            });
+            added.map_err(|error| format!("{}: {error}", file.display()))?;
         }
+        Ok((erased, inherited))
+    }
+
+    /// Collects all erasures of a cluster.
+    pub(in crate::cli) async fn of_cluster(client: &Client) -> Result<Erased, String> {
+        let mut erased = Erased::default();
         let get = async |path: &str| client.patiently(Method::GET, path, Bytes::new()).await;
-        let mut groups = stream::iter(0..GROUPS).map(|group| of_group(&get, group, 0)).buffered(CONCURRENCY);
+        let mut groups =
+            stream::iter(0..GROUPS).map(|group| of_group(&get, group, 0, 0)).buffered(CONCURRENCY);
         while let Some(page) = groups.try_next().await? {
             erased.add(&page.erasures)?;
         }
         Ok(erased)
     }
 
+    /// Adds what the group of this conversation has erased since the last call.
+    pub(in crate::cli) async fn catch_up(
+        &mut self,
+        client: &Client,
+        id: &ConversationId,
+    ) -> Result<(), ClientError> {
+        let group = group_of(id);
+        let get = async |path: &str| client.patiently(Method::GET, path, Bytes::new()).await;
+        let page = of_group(get, group, self.read_upto.get(&group).copied().unwrap_or(0), 0).await?;
+        self.read_upto.extend(page.next.map(|next| (group, next)));
+        self.add(&page.erasures)
+            .map_err(|why| ClientError::Unreadable { what: "/internal/erasures".to_owned(), why })
+    }
+
     pub(super) fn add(&mut self, erasures: &[Erasure]) -> Result<(), String> {
-        for Erasure { digest, seq, below_version, .. } in erasures {
-            let digest = u128::from_str_radix(digest, 16).map_err(|_| format!("{digest:?} is no digest"))?;
-            self.leave_out(digest.to_be_bytes(), seq.unwrap_or(0), *below_version);
+        for erasure in erasures {
+            self.leave_out(erasure.id()?, erasure.seq.unwrap_or(0), erasure.below_version);
         }
         Ok(())
+    }
+
+    /// Whether this erasure is known, or a later one of the same conversation or event.
+    pub(super) fn covers(&self, erasure: &RestoredErasure) -> bool {
+        let below = match erasure.seq {
+            0 => self.below.get(&erasure.id),
+            seq => self.events.get(&erasure.id).and_then(|events| events.get(&seq)),
+        };
+        below.is_some_and(|below| *below >= erasure.below_version)
     }
 
     /// Adds a conversation, or the content of its event `seq`, unless that is 0. What is saved of lower
@@ -223,7 +319,7 @@ impl Erased {
         *below = (*below).max(below_version);
     }
 
-    pub(super) fn extend(&mut self, other: Erased) {
+    pub(in crate::cli) fn extend(&mut self, other: Erased) {
         let later = |below: &mut u64, other: u64| *below = (*below).max(other);
         for (digest, below) in other.below {
             later(self.below.entry(digest).or_default(), below);
@@ -275,6 +371,12 @@ impl Erased {
                  that were erased: look at them, and erase them by hand"
             ));
         }
+        if !queued.is_empty() {
+            remark(&on_one_line(&format!(
+                "{id}: its {} queued messages are withdrawn, because one of them may have been redacted later",
+                queued.len()
+            )));
+        }
         let withdrawals = queued.iter().map(|number| format!("{path}/queue/{number}"));
         for path in withdrawals.chain(left.iter().map(|seq| format!("{path}/events/{seq}"))) {
             let erased = client.patiently(Method::DELETE, &path, Bytes::new()).await;
@@ -296,7 +398,13 @@ mod tests {
 
     fn erasure(id: &str, seq: Option<u64>, below_version: u64) -> Erasure {
         let digest = u128::from_be_bytes(ConversationId::parse(id).unwrap().digest());
-        Erasure { digest: format!("{digest:032x}"), seq, below_version, erased_at: "then".to_owned() }
+        Erasure {
+            digest: format!("{digest:032x}"),
+            seq,
+            below_version,
+            erased_at: "then".to_owned(),
+            group: None,
+        }
     }
 
     #[test]
@@ -304,7 +412,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("erasures");
         let erasures = [erasure("abc", None, 85), erasure("b", Some(7), 9)];
-        let text = file_of(&erasures, Missing::default());
+        let text = file_of(&erasures, Missing::default(), None);
         assert!(text.starts_with(
             "{\"digest\":\"ba7816bf8f01cfea414140de5dae2223\",\"below_version\":85,\"erased_at\":\"then\"}\n"
         ));
@@ -313,7 +421,7 @@ mod tests {
         let from_windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         fs::write(&path, from_windows.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
         assert_eq!(read(&path).unwrap(), erasures);
-        fs::write(&path, file_of(&[], Missing::default())).unwrap();
+        fs::write(&path, file_of(&[], Missing::default(), None)).unwrap();
         assert_eq!(read(&path), Ok(Vec::new()));
         let (first, rest) = text.split_once('\n').unwrap();
         for wrong in ["", "[]", first, rest, &text[..text.len() - 3]] {

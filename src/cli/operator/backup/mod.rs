@@ -2,7 +2,8 @@
 //! cluster from it.
 //!
 //! Reading order: `file` is the format on disk, `walk` checks that the contents are complete and in order,
-//! `take` writes a backup, `restore` reads one. `erased` keeps a restore from bringing back what was erased.
+//! `take` writes a backup, `restore` reads one. `erased` keeps a restore from bringing back what was erased,
+//! and `inherited` passes that knowledge on to the restored cluster.
 //! An incremental backup compares an `inventory` with the previous one, and is read as part of a `chain`.
 //! `local` writes a backup of a cluster that has lost its quorum, with the help of an `earlier` one.
 
@@ -10,6 +11,7 @@ mod chain;
 mod earlier;
 pub(crate) mod erased;
 mod file;
+pub(crate) mod inherited;
 mod inventory;
 mod local;
 mod restore;
@@ -113,11 +115,11 @@ pub(crate) async fn run(args: &BackupArgs, config: &Config) -> Result<String, Fa
 /// Returns the text to print.
 pub(crate) async fn restore(args: &RestoreArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
-    let erased = Erased::gather(&client, &args.erasures).await?;
+    let (erased, inherited) = Erased::of_files(&args.erasures)?;
     let expiries = Expiries { restart: args.restart_expiry };
     Ok(match &args.from_backup[..] {
-        [] => super::archive::restore(client, args.cluster, erased, expiries, config).await?,
-        paths => restore::run(client, paths, erased, expiries).await?,
+        [] => super::archive::restore(client, args.cluster, erased, inherited, expiries, config).await?,
+        paths => restore::run(client, paths, erased, inherited, expiries).await?,
     })
 }
 

@@ -14,6 +14,7 @@ use tokio::task::{JoinError, JoinSet};
 use super::chain::Chain;
 use super::erased::Erased;
 use super::file::Reader;
+use super::inherited::Inherited;
 use super::survey::{Survey, edited};
 use super::walk::Sum;
 use crate::archive::RestoreError;
@@ -80,14 +81,20 @@ pub(super) async fn run(
     client: Client,
     paths: &[PathBuf],
     mut erased: Erased,
+    mut inherited: Inherited,
     expiries: Expiries,
 ) -> Result<String, String> {
     let chain = Chain::open(paths)?;
-    erased.extend(Reader::open(chain.path())?.erased());
+    let last = chain.path().to_owned();
+    let erased_there = Erased::of_cluster(&client).await?;
+    erased.extend(erased_there.clone());
+    erased.extend(Reader::open(&last)?.erased());
     let target = Arc::new(Target { client, erased });
     // A damaged backup, or a cluster with other contents, is rejected before anything is written.
     let mut survey = Survey::new(expiries);
     let (is_empty, missing) = check_contents(&target, chain, &mut survey).await?;
+    inherited.add_backup(&last)?;
+    inherited.send(&target.client, &erased_there).await?;
     let mut senders = Vec::new();
     let mut workers = JoinSet::new();
     for _ in 0..WORKERS {

@@ -12,7 +12,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 
 use super::earlier::Earlier;
-use super::erased;
+use super::erased::{self, Erasure, Remembered};
 use super::file::{End, Header, Reader, Writer};
 use super::inventory::Inventory;
 use super::summary;
@@ -24,6 +24,7 @@ use crate::cli::quorum::STATUS_PATH;
 use crate::cli::rescue::Rescue;
 use crate::cli::{Failed, progress, show};
 use crate::files;
+use crate::shards::placement::GROUPS;
 use crate::shards::{Cursor, Excerpt};
 
 /// Number of conversations whose first excerpts are fetched concurrently. Each excerpt is held in memory.
@@ -112,11 +113,20 @@ impl<'a> Backup<'a> {
         self.fetch(only).await?;
         let begun_at = self.writer.begun_at().parse().map_err(|error: jiff::Error| error.to_string())?;
         // After all else was read, so that the backup has nothing beyond `applied`.
-        let (mut erasures, applied) = erased::since(self.rescue, begun_at).await?;
+        let remembered = erased::since(self.rescue, jiff::Timestamp::UNIX_EPOCH).await?;
+        if let Some(until) = remembered.forgotten_after(begun_at) {
+            return Err(erased::why_forgotten(&until));
+        }
+        let Remembered { mut erasures, applied, forgotten_ms } = remembered;
+        erasures.iter_mut().try_for_each(|erasure| erasure.repeat_if_overtaken(&self.walk, begun_at))?;
+        let forgotten_ms = (applied.len() == usize::from(GROUPS)).then_some(forgotten_ms);
         self.note_lost_groups()?;
         if let Some(earlier) = self.earlier.take() {
             self.note_missing(earlier.missing())?;
-            erasures.extend(earlier.erasures);
+            // The other groups may have forgotten an erasure since, and begun its ID at version 0 again.
+            let is_filled =
+                |erasure: &Erasure| erasure.group.is_none_or(|group| earlier.groups.contains(&group));
+            erasures.extend(earlier.erasures.into_iter().filter(is_filled));
         }
         self.walk.take_erased(&erasures)?;
         // Only a leader lists erasures, and the group of such a conversation has none.
@@ -126,7 +136,7 @@ impl<'a> Backup<'a> {
         let Backup { partial, walk, mut writer, .. } = self;
         writer.add_erased(&erasures)?;
         walk.check_end(walk.sum())?;
-        let bytes = writer.finish(End { sum: walk.sum(), applied })?;
+        let bytes = writer.finish(End { sum: walk.sum(), applied, forgotten_ms })?;
         files::rename(&partial, path).map_err(|error| format!("{}: {error}", path.display()))?;
         Ok((walk, bytes))
     }
@@ -237,12 +247,12 @@ enum Fetched {
 }
 
 async fn excerpt(rescue: &Rescue<'_>, id: &str, from: Cursor) -> Result<Fetched, ClientError> {
-    let Cursor { version, key, keys, checkpoints } = from;
+    let Cursor { version, key, keys, checkpoints, .. } = from;
     let checkpoints =
         checkpoints.map_or(String::new(), |seen| format!("&epoch={}&entry={}", seen.epoch, seen.number));
     let local = if rescue.is_stale(id) { "&consistency=local" } else { "" };
     let path = format!(
-        "/internal/history?id={}&version={version}&key={key}&keys={keys}{checkpoints}{local}",
+        "/internal/history?id={}&version={version}&key={key}&keys={keys}&copies=true{checkpoints}{local}",
         encoded(id)
     );
     let response = match rescue.check_group_of(id) {

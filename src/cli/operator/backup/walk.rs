@@ -7,14 +7,14 @@
 //! - A conversation may break off if it was erased or became unreadable while it was read. Then the backup
 //!   says so.
 
-use std::collections::HashSet;
-use std::ops::AddAssign;
+use std::collections::{HashMap, HashSet};
+use std::ops::{AddAssign, RangeInclusive};
 
 use serde::{Deserialize, Serialize};
 
 use super::erased::{Erased, Erasure};
 use crate::cli::missing::Missing;
-use crate::conversation::{Action, Command, ConversationId, FrameLocation};
+use crate::conversation::{Action, Command, ConversationId, FrameLocation, IdDigest};
 use crate::shards::{Cursor, Excerpt, RestoringCommand};
 
 /// Totals of a backup.
@@ -24,7 +24,7 @@ pub(super) struct Sum {
     /// Includes the creation of each conversation.
     pub(super) versions: u64,
     pub(super) keys: u64,
-    /// What was erased while the backup was taken.
+    /// The erasures that the cluster remembered when the backup ended.
     #[serde(default)]
     pub(super) erasures: u64,
 }
@@ -64,6 +64,8 @@ pub(super) struct Walk {
     first_version: u64,
     /// Conversations that broke off, each with the version of its creation.
     broken_off: Vec<(String, u64)>,
+    /// The versions of each conversation that has several excerpts.
+    long: HashMap<IdDigest, RangeInclusive<u64>>,
     erased: Erased,
     missing: Missing,
     sum: Sum,
@@ -122,6 +124,9 @@ impl Walk {
             }
             self.upto = Some(restoring.upto);
         }
+        if let (Some(_), Some(upto), Ok(id)) = (self.next, self.upto, ConversationId::parse(id)) {
+            self.long.insert(id.digest(), self.first_version..=upto);
+        }
         self.sum += Sum::of(excerpt);
         self.next = excerpt.next;
         self.id = Some(id.clone());
@@ -140,7 +145,12 @@ impl Walk {
         self.next.is_some_and(|next| next.keys > 0)
     }
 
-    /// Adds what was erased while the backup was taken.
+    /// The versions of a conversation, if they were not all read at the same moment.
+    pub(super) fn versions_of_long(&self, id: &IdDigest) -> Option<&RangeInclusive<u64>> {
+        self.long.get(id)
+    }
+
+    /// Adds erasures. Those since the backup began explain why conversations broke off.
     pub(super) fn take_erased(&mut self, erasures: &[Erasure]) -> Result<(), String> {
         self.sum.erasures += erasures.len() as u64;
         self.erased.add(erasures)

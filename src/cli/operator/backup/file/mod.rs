@@ -6,7 +6,7 @@
 //! data block*     the inventory, if the header has its length: entries in a skippable frame of zstd
 //! data block*     length-prefixed excerpts, compressed
 //! missing block*  what could not be read, as JSON; among the other blocks, before the data that lacks it
-//! erased block*   what was erased since the backup began, as lines of JSON
+//! erased block*   the erasures that the cluster remembers, as lines of JSON
 //! end block       what the backup holds and how far the groups were applied, as JSON; nothing follows
 //!
 //! block: kind u8, 3 zeros, stored u32, raw u32, 4 zeros, digest u128, payload (stored bytes, zstd);
@@ -128,6 +128,9 @@ pub(super) struct End {
     /// all groups in backups of older versions.
     #[serde(default)]
     pub(super) applied: Applied,
+    /// The backup has all erasures after this time. Without it, it has only those since it began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) forgotten_ms: Option<u64>,
 }
 
 /// Writes a backup.
@@ -203,7 +206,7 @@ impl Writer {
         &self.begun_at
     }
 
-    /// Adds what was erased meanwhile.
+    /// Adds what was erased, before the backup began or since.
     pub(super) fn add_erased(&mut self, erasures: &[Erasure]) -> Result<(), String> {
         self.flush()?;
         let mut blocks = erasures.chunks(ERASURES_PER_BLOCK);
@@ -415,8 +418,8 @@ impl Reader {
         self.size
     }
 
-    /// Reads what was erased while the backup was taken, and nothing else. Damage ends this early, and is
-    /// reported when the rest is read.
+    /// Reads what was erased, and nothing else. Damage ends this early, and is reported
+    /// when the rest is read.
     pub(super) fn erased(mut self) -> Erased {
         let mut erased = Erased::default();
         while let Ok(Some(erasures)) = self.next_erased() {

@@ -1,0 +1,103 @@
+//! The erasures of another cluster, which a restore brings along. The restored cluster then lists them for
+//! restores of older backups, and continues the versions of their IDs.
+//!
+//! Their content was never here, so nothing has to be wiped, and the archive is not concerned.
+
+use bytes::Bytes;
+
+use super::erasure::{Erasure, ErasureRecord};
+use crate::codec::{CodecError, Reader, Writer, read_list, write_list};
+use crate::id::IdDigest;
+use crate::record::runs::MAX_COUNT;
+
+/// First byte of an encoded [`RestoredErasures`].
+pub(crate) const FORMAT: u8 = 0x88;
+
+/// Most erasures of one entry.
+pub const MAX_RESTORED_ERASURES: usize = 512;
+
+/// Some erasures of one group.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RestoredErasures {
+    /// Digests do not tell it. The groups of conversations are numbered from 0 to 255.
+    pub group: u8,
+    pub now_ms: u64,
+    /// What was erased up to this time may be missing.
+    pub forgotten_ms: u64,
+    /// Sorted by ID. A group keeps one record for each entry and ID, so no ID occurs twice.
+    pub erasures: Vec<RestoredErasure>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RestoredErasure {
+    pub id: IdDigest,
+    /// The event that was redacted, or 0 for the whole conversation.
+    pub seq: u64,
+    /// See [`Erasure::next_version`].
+    pub below_version: u64,
+    pub at_ms: u64,
+}
+
+impl RestoredErasures {
+    pub fn records(&self) -> impl Iterator<Item = ErasureRecord> {
+        self.erasures.iter().map(|&RestoredErasure { id, seq, below_version, at_ms }| {
+            // Lists do not say who asked for an erasure. So no write is rejected because of it.
+            let erasure = Erasure { next_version: below_version, index: 0, at_ms, expired: true };
+            ErasureRecord { id, seq, erasure, named_ms: self.now_ms, is_archived: false }
+        })
+    }
+
+    pub fn encode(&self) -> Bytes {
+        let mut out = Writer::new(FORMAT, 24 + 32 * self.erasures.len());
+        out.u8(self.group);
+        out.varint(self.now_ms);
+        out.varint(self.forgotten_ms);
+        write_list(&mut out, &self.erasures, |out, erasure| {
+            out.raw(&erasure.id);
+            out.varint(erasure.seq);
+            out.varint(erasure.below_version);
+            out.varint(erasure.at_ms);
+        });
+        out.finish()
+    }
+
+    pub fn decode(bytes: Bytes) -> Result<RestoredErasures, CodecError> {
+        let mut input = Reader::new(bytes, FORMAT)?;
+        let group = input.u8()?;
+        let now_ms = input.varint()?;
+        let forgotten_ms = input.varint()?;
+        let erasures = read_list(&mut input, |input| {
+            Ok(RestoredErasure {
+                id: input.digest()?,
+                seq: input.varint()?,
+                below_version: input.varint()?,
+                at_ms: input.varint()?,
+            })
+        })?;
+        input.expect_end()?;
+        let is_valid = erasures.len() <= MAX_RESTORED_ERASURES
+            && erasures.is_sorted_by(|one, next| one.id < next.id)
+            && erasures.iter().all(|erasure| (1..=MAX_COUNT).contains(&erasure.below_version));
+        if !is_valid {
+            return Err(CodecError::Invalid("restored erasures"));
+        }
+        Ok(RestoredErasures { group, now_ms, forgotten_ms, erasures })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_bytes() {
+        let erasure = RestoredErasure { id: [5; 16], seq: 2, below_version: 300, at_ms: 7 };
+        let restored = RestoredErasures { group: 3, now_ms: 9, forgotten_ms: 4, erasures: vec![erasure] };
+        let encoded = restored.encode();
+        assert_eq!(encoded, [&b"\x88\x03\x09\x04\x01"[..], &[5; 16], b"\x02\xac\x02\x07"].concat());
+        assert_eq!(RestoredErasures::decode(encoded.clone()).as_ref(), Ok(&restored));
+        assert!((0..encoded.len()).all(|len| RestoredErasures::decode(encoded.slice(..len)).is_err()));
+        let twice = RestoredErasures { erasures: vec![erasure; 2], ..restored };
+        assert!(RestoredErasures::decode(twice.encode()).is_err());
+    }
+}
