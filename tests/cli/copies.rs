@@ -233,6 +233,58 @@ async fn copies_are_imported_as_copies() {
     assert!(succeeds(&mut asking(&to, &["export", "changed-a"])).contains("medlar"));
 }
 
+/// Each edit of the system prompt copies five photos.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_costs_a_reference_in_backups_and_compact_exports() {
+    const PHOTO_BYTES: usize = 100_000;
+    let dirs = [(); 3].map(|()| test_dir());
+    let nodes = [0, 1, 2].map(|at| small_node(&dirs[at]));
+    let [from, restored, imported] = [0, 1, 2].map(|at| nodes[at].start().unwrap());
+    let client = Client::of(&from);
+    let mut rng = Rng::new(1);
+    let prompt = |day| json!({"role": "system", "content": format!("Day {day}.")});
+    client.post("/v1/conversations/a/events", &json!({"create": {}, "event": prompt(0)})).await.expect(201);
+    for _ in 0..5 {
+        let data = String::from_iter((0..PHOTO_BYTES).map(|_| char::from(b'a' + rng.below(26) as u8)));
+        let photo =
+            json!({"type": "image_url", "image_url": {"url": format!("data:image/jpeg;base64,/9j/{data}")}});
+        let event = json!({"event": {"role": "user", "content": [photo]}});
+        client.post("/v1/conversations/a/events", &event).await.expect(201);
+    }
+    let backup = |name: &str| {
+        let path = dirs[0].path().join(name);
+        succeeds(asking(&from, &["backup"]).arg(&path));
+        path
+    };
+    let export = || succeeds(&mut asking(&from, &["export", "a", "--compact"]));
+    let sizes = |name| [std::fs::metadata(backup(name)).unwrap().len() as usize, export().len()];
+    let before = sizes("before");
+    let mut seq = json!(1);
+    for day in 1..=20 {
+        let edit = json!({"event": prompt(day)});
+        seq = client.put(&format!("/v1/conversations/a/events/{seq}"), &edit).await.expect(200).json["seq"]
+            .take();
+    }
+    let after = sizes("after");
+    assert!(
+        before.iter().zip(after).all(|(before, after)| after < before * 11 / 10),
+        "{before:?}, then {after:?}"
+    );
+
+    succeeds(asking(&restored, &["restore", "--from-backup"]).arg(dirs[0].path().join("after")));
+    for _ in 0..2 {
+        fed(asking(&imported, &["import"]), export());
+    }
+    let original = behaviour(&client).await;
+    for (node, server) in nodes[1..].iter().zip([restored, imported]) {
+        let segments = std::fs::read_dir(node.data_dir().join("journal")).unwrap();
+        let journal =
+            Vec::from_iter(segments.flat_map(|segment| std::fs::read(segment.unwrap().path()).unwrap()));
+        assert_eq!(memchr::memmem::find_iter(&journal, "base64,/9j/").count(), 5);
+        assert!(behaviour(&Client::of(&server)).await == original);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_largest_messages_and_summaries_are_imported() {
     const LIMIT: usize = 256 << 10;

@@ -306,7 +306,6 @@ fn an_import_checks_its_whole_file_first() {
         ("{}", "`id`"),
         (r#"{"id":7}"#, "`id`"),
         (r#"{"id":"a\nb"}"#, "id"),
-        (r#"{"id":"a\u200bb"}"#, "a conversation id must not contain U+200B"),
         ("[]", "object"),
         (r#"["a"]"#, "object"),
         ("1", "object"),
@@ -318,6 +317,17 @@ fn an_import_checks_its_whole_file_first() {
     let fault = format!("{{\"conversation\":{{\"id\":\"good\"}}}}\n{}\n{{\"content\":\"b\"}}\n", event("a"));
     assert!(desk.rejects(&["import"], fault).contains("line 3: role must be"));
     assert_eq!(succeeds(&mut desk.run(&["list"])), "");
+}
+
+#[test]
+fn a_conversation_that_is_rejected_keeps_no_other_out() {
+    let desk = Desk::new();
+    let heads = [json!({"id": "a\u{200b}b"}), json!({"id": "c", "token_budget": 0}), json!({"id": "good"})];
+    let lines = heads.map(|head| format!("{}\n{}\n", json!({"conversation": head}), event("a")));
+    let output = given(desk.run(&["import"]), lines.concat().as_bytes());
+    let said = text(&output.stderr);
+    assert!(said.contains("must not contain U+200B") && said.contains("line 3: c is not imported"), "{said}");
+    assert_eq!((output.status.code(), desk.texts("good")), (Some(3), vec!["a".to_owned()]));
 }
 
 /// The server forgets idempotency keys after some time. An import compares the log instead, which stays.

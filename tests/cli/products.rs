@@ -6,6 +6,7 @@ use std::io::{Cursor, Write};
 use std::path::PathBuf;
 use std::process::Output;
 
+use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Client;
 use support::process::Process;
@@ -63,6 +64,13 @@ impl Desk {
         assert!(response.status < 300, "{}", response.json);
     }
 
+    /// Without what imports note for each other.
+    async fn metadata(&self, id: &str) -> Value {
+        let mut metadata = self.get(id).await["metadata"].take();
+        metadata.as_object_mut().unwrap().remove("imported");
+        metadata
+    }
+
     async fn transcript(&self, id: &str) -> Vec<Value> {
         let page = self.get(&format!("{id}/events?include_taken_back=false&versions=true&limit=1000")).await;
         page["events"].as_array().unwrap().clone()
@@ -91,6 +99,7 @@ impl Desk {
                 "dynamic-tool" => format!("{}{} = {}", plain("toolName"), part["input"], plain("output")),
                 "file" => format!("{} {}", plain("filename"), plain("url")),
                 "source-url" => format!("<{}>", plain("url")),
+                "steering-message" => format!("user: {}", part["parts"][0]["text"]),
                 other => other.to_owned(),
             }
         };
@@ -203,7 +212,7 @@ async fn a_zip_of_chatgpt_reads_as_its_owner_saw_it() {
     assert_eq!(desk.parts("bees").await, parts);
     let described = desk.get("bees").await;
     let reply = desk.transcript("bees").await.remove(1);
-    assert_eq!(described["metadata"], json!({"imported_from": "ChatGPT", "title": "Bees"}));
+    assert_eq!(desk.metadata("bees").await, json!({"imported_from": "ChatGPT", "title": "Bees"}));
     let dates = [&described["created_at"], &reply["created_at"], &described["updated_at"]];
     assert_eq!(dates, ["2001-09-09T01:46:40.000Z", "2001-09-09T01:46:47.000Z", "2001-09-09T01:46:52.000Z"]);
     assert_eq!(reply["metadata"], json!({"model": "o3"}));
@@ -245,7 +254,7 @@ async fn a_chat_of_claude_has_its_newest_branch_and_can_be_continued() {
     let left_out = json!({"attachments that the export lacks": 1, "halves of characters": 1, "parts of an unknown type": 1});
     assert_eq!(desk.import(file)["left_out"], left_out);
     assert_eq!(desk.page("c").await, "q1(q1,q2) a1 q3");
-    assert_eq!(desk.parts("c").await[0], "a.txt data:text/plain;base64,SGk= | [file: b.png] | q1");
+    assert_eq!(desk.parts("c").await[0], "[file: a.txt]\nHi | [file: b.png] | q1");
     assert_eq!(desk.get("c").await["metadata"]["title"], "Rain \u{fffd}");
     let request = desk.get("c/window?format=openai-chat").await["request"]["messages"].take();
     let roles = Vec::from_iter(request.as_array().unwrap().iter().map(|message| message["role"].clone()));
@@ -301,7 +310,7 @@ async fn a_chat_of_open_webui_has_parts_instead_of_markup() {
     desk.import(json!([{"id": "w", "user_id": "u", "chat": chat("a2")}, chat("a0")]).to_string());
     assert_eq!(desk.page("w").await, "q1 a1(a1,a0) q2 a2");
     let parts = [
-        &format!(" {PNG_URL} | a.pdf data:text/plain;base64,SGk= | Sum?"),
+        &format!(" {PNG_URL} | [file: a.pdf]\nHi | Sum?"),
         r#"(1 < 2) | sum{"a":1} = 1 | step-start | One. <details type="hint">Mine</details>"#,
         "More?",
         "(Hm.) | Two.",
@@ -370,11 +379,11 @@ async fn a_repeated_import_undoes_nothing_and_finishes_an_interrupted_one() {
     let good = chatgpt("good", "q", &nodes[..1]);
     let output = desk.attempt(json!([chatgpt("d", "a1", &nodes), {"title": "Odd"}, good]).to_string(), &[]);
     let said = text(&output.stderr);
-    assert!(said.contains(r#"the chat "Bees" is not imported"#) && said.contains(r#""Odd""#), "{said}");
+    assert!(said.contains(r#"the chat "Bees" (d) is not imported"#) && said.contains(r#""Odd""#), "{said}");
     assert_eq!((output.status.code(), desk.page("good").await), (Some(3), "q".to_owned()));
     desk.import(chatgpt("d", "a1", &nodes[..3]).to_string());
     assert_eq!(desk.page("d").await, "q a1(a1,a2)");
-    assert_eq!(desk.get("d").await["metadata"], json!({"imported_from": "ChatGPT", "title": "Bees"}));
+    assert_eq!(desk.metadata("d").await, json!({"imported_from": "ChatGPT", "title": "Bees"}));
 }
 
 #[tokio::test]
@@ -401,6 +410,220 @@ async fn a_newer_export_keeps_or_names_what_was_changed_here() {
         assert_eq!(desk.get(id).await["metadata"].get("importing"), None, "{id}");
     }
     assert!(desk.get("summarised/window").await.to_string().contains("Asked."));
+}
+
+/// A chat of Open WebUI that was last changed on this day. Each message has its ID, parent and text.
+fn open_webui(id: &str, day: u64, leaf: &str, messages: &[(&str, &str, &str)]) -> Value {
+    let message = |(id, parent, text): &(&str, &str, &str)| {
+        let role = if id.starts_with('q') { "user" } else { "assistant" };
+        (id.to_string(), json!({"parentId": parent, "role": role, "content": text}))
+    };
+    let history = json!({"currentId": leaf, "messages": Value::from_iter(messages.iter().map(message))});
+    json!({"id": id, "title": "Trip", "updated_at": 1_700_000_000 + day * 86_400, "chat": {"history": history}})
+}
+
+const TRIP: [(&str, &str, &str); 7] = [
+    ("q1", "", "When?"),
+    ("a0", "q1", "Soon."),
+    ("a1", "q1", "At nine."),
+    ("q2", "a1", "My passport is X123."),
+    ("a2", "q2", "Noted."),
+    ("q3", "a2", "Where?"),
+    ("a3", "q3", "Pier 4."),
+];
+
+/// Two replies are edited, and a turn and the last reply are deleted.
+const CHANGED_TRIP: [(&str, &str, &str); 4] =
+    [("q1", "", "When?"), ("a0", "q1", "Later."), ("a1", "q1", "At ten."), ("q3", "a1", "Where?")];
+
+#[tokio::test]
+async fn only_a_newer_export_edits_and_removes_messages() {
+    let desk = Desk::new();
+    // Release 0.3.0 left no marker, and a rename hides when the chat had last changed.
+    for (id, change) in
+        [("new", json!({})), ("old", json!({"imported": null})), ("renamed", json!({"imported": null}))]
+    {
+        desk.import(open_webui(id, 1, "a3", &TRIP).to_string());
+        let path = format!("/v1/conversations/{id}/metadata?touch={}", id == "renamed");
+        desk.client.request(Method::PATCH, &path, Some(&change)).await.unwrap().expect(200);
+
+        let summary = desk.import(open_webui(id, 2, "q3", &CHANGED_TRIP).to_string());
+        assert_eq!([&summary["edited"], &summary["removed"]], [2, 3], "{id}: {summary}");
+        assert_eq!(desk.parts(id).await, ["When?", "At ten.", "Where?"], "{id}");
+        for (word, hits) in [("X123", 0), ("nine", 1), ("Later", 1)] {
+            let found = desk.get(&format!("{id}/events?q={word}&q_versions=all")).await;
+            assert_eq!(found["events"].as_array().unwrap().len(), hits, "{id}: {word}");
+        }
+        assert_eq!(desk.get(&format!("{id}/events/4")).await.get("erased"), None, "it is not redacted");
+
+        let described = desk.get(id).await;
+        for file in [
+            open_webui(id, 1, "a3", &TRIP),
+            open_webui(id, 2, "a3", &TRIP[..3]),
+            open_webui(id, 2, "q3", &CHANGED_TRIP),
+        ] {
+            desk.import(file.to_string());
+            assert_eq!(desk.get(id).await, described, "{id}");
+        }
+        // It has only the open branch, and edits a reply again.
+        let file = open_webui(
+            id,
+            3,
+            "a4",
+            &[TRIP[0], ("a1", "q1", "At six."), CHANGED_TRIP[3], ("a4", "q3", "Here.")],
+        );
+        assert_eq!(desk.import(file.to_string()).get("removed"), None, "{id}");
+        assert_eq!(desk.parts(id).await, ["When?", "At six.", "Where?", "Here."], "{id}");
+        assert!(desk.page(id).await.contains("a0"), "{id}");
+    }
+}
+
+#[tokio::test]
+async fn where_both_sides_have_changed_ours_stays() {
+    let desk = Desk::new();
+    let own = json!({"event": {"role": "assistant", "content": "Mine."}});
+    let before = TRIP.map(|(.., text)| text);
+    for (id, method, route, transcript) in [
+        ("continued", Method::POST, "events", [&before[..1], &before[2..], &["Mine."]].concat()),
+        ("edited", Method::PUT, "events/3", vec!["When?", "Mine.", "Where?"]),
+        ("redacted", Method::DELETE, "events/3", vec!["When?", "data-erased", "Where?"]),
+    ] {
+        desk.import(open_webui(id, 1, "a3", &TRIP).to_string());
+        let body = Some(&own).filter(|_| method != Method::DELETE);
+        let changed = desk.client.request(method, &format!("/v1/conversations/{id}/{route}"), body).await;
+        assert!(changed.unwrap().status < 300, "{id}");
+        let output = desk.attempt(open_webui(id, 2, "q3", &CHANGED_TRIP).to_string(), &[]);
+        let said = text(&output.stderr);
+        assert!(
+            output.status.success() && said.contains("changed here too") == (id != "redacted"),
+            "{id}: {said}"
+        );
+        assert_eq!(desk.parts(id).await, transcript, "{id}");
+    }
+}
+
+#[tokio::test]
+async fn metadata_follows_the_side_that_has_changed_it() {
+    let desk = Desk::new();
+    let file = |day, fields: Value| {
+        let mut chat = open_webui("c", day, "q1", &TRIP[..1]);
+        chat.as_object_mut().unwrap().extend(fields.as_object().cloned().unwrap());
+        chat.to_string()
+    };
+    desk.import(file(
+        1,
+        json!({"archived": true, "pinned": true, "folder_id": "f", "meta": {"tags": ["sea"]}}),
+    ));
+    for (filter, count) in [("metadata.tags=sea", 1), ("not.metadata.archived=true", 0)] {
+        let listing = desk.client.get(&format!("/v1/conversations?{filter}")).await.json;
+        assert_eq!(listing["conversations"].as_array().unwrap().len(), count, "{filter}");
+    }
+    let patch = json!({"title": "Visa", "pinned": null, "folder": "mine"});
+    desk.client
+        .request(Method::PATCH, "/v1/conversations/c/metadata", Some(&patch))
+        .await
+        .unwrap()
+        .expect(200);
+    let output =
+        desk.attempt(file(2, json!({"pinned": true, "folder_id": "g", "meta": {"tags": ["air"]}})), &[]);
+    let said = text(&output.stderr);
+    assert!(said.contains("keeps its own `folder`") && said.lines().count() == 1, "{said}");
+    let merged = json!({"imported_from": "Open WebUI", "title": "Visa", "folder": "mine", "tags": ["air"]});
+    assert_eq!(desk.metadata("c").await, merged);
+}
+
+#[tokio::test]
+async fn an_erased_chat_is_imported_again_only_on_request() {
+    let [desk, elsewhere] = [Desk::new(), Desk::new()];
+    let file = open_webui("c", 1, "a3", &TRIP).to_string();
+    desk.import(&file);
+    let export = succeeds(&mut asking(&desk.server, &["export", "c"]));
+    succeeds(&mut asking(&desk.server, &["erase", "c"]));
+    // The other server stands for one that has forgotten the erasure.
+    let list = desk.dir.path().join("list");
+    fs::write(&list, succeeds(&mut asking(&desk.server, &["erasures", "--since", "2026-01-01"]))).unwrap();
+    for (desk, options) in [(&desk, &[][..]), (&elsewhere, &["--erasures", list.to_str().unwrap()])] {
+        for file in [&file, &export] {
+            let output = desk.attempt(file, options);
+            assert!(
+                output.status.success() && text(&output.stderr).contains("was erased here"),
+                "{output:?}"
+            );
+            assert_eq!(desk.client.get("/v1/conversations/c").await.status, 404);
+        }
+    }
+    assert!(desk.attempt(&file, &["--include-erased"]).status.success());
+    assert_eq!(desk.import(&file)["deduped"], 7);
+}
+
+#[tokio::test]
+async fn imported_chats_get_the_policy_auto_unless_an_option_names_another() {
+    let desk = Desk::new();
+    let file = open_webui("c", 1, "a3", &TRIP).to_string();
+    desk.import(&file);
+    let described = desk.get("c").await;
+    assert_eq!(described["policy"]["strategy"], "auto");
+    assert!(desk.attempt(&file, &["--policy", "manual", "--token-budget", "500"]).status.success());
+    desk.import(&file);
+    let changed = desk.get("c").await;
+    assert_eq!((&changed["policy"]["strategy"], &changed["token_budget"]), (&json!("manual"), &json!(500)));
+    assert_eq!(changed["updated_at"], described["updated_at"]);
+}
+
+#[tokio::test]
+async fn what_the_owner_saw_arrives_without_markup() {
+    let call = |tool: &str| json!({"recipient": tool});
+    let thoughts =
+        json!({"author": {"role": "tool", "name": "a8km123"}, "metadata": {"finished_text": "Thought"}});
+    let draft =
+        ":::writing{subject=\"Hi\"}\nDear【{\"image_fetch\": \"bee\"}】 Noor\n:::\n```\n:::writing\n```";
+    let mut upload = saying(json!(["Read them."]));
+    upload["metadata"] =
+        json!({"attachments": [{"id": "file_1", "name": "a.csv"}, {"id": "file_2", "name": "b.docx"}]});
+    let nodes = [
+        ("q1", "root", "user", upload),
+        ("searched", "q1", "assistant", call("web.run")),
+        ("stopped", "q1", "assistant", call("python")),
+        ("q2", "stopped", "user", Value::Null),
+        ("q3", "q2", "user", Value::Null),
+        ("hm", "q3", "tool", thoughts),
+        ("draw", "hm", "assistant", call("dalle.text2im")),
+        ("failed", "draw", "tool", Value::Null),
+        ("a3", "failed", "assistant", saying(json!([draft]))),
+    ];
+    let steered = json!([{"type": "text", "text": "Booking."}, {"type": "steer", "steer": "Not Friday!"}]);
+    let librechat = json!({"conversationId": "l", "messages": [{"messageId": "a", "content": steered}]});
+    let mut webui = open_webui("w", 1, "a0", &TRIP[..2]);
+    let reply = &mut webui["chat"]["history"]["messages"]["a0"];
+    reply["merged"] = json!({"content": "Both agree."});
+    reply["code_executions"] = json!([{"code": "2+2", "result": {"output": "4"}}]);
+    let chats = json!([chatgpt("g", "a3", &nodes), librechat, webui]).to_string();
+    let library = json!([{"file_id": "file_3", "image_gen_generation_id": "i", "origination_message_id": "omitted", "origination_thread_id": "g"}]);
+    let desk = Desk::new();
+    desk.import(zipped(&[
+        ("conversations.json", chats.as_bytes()),
+        ("library_files.json", library.to_string().as_bytes()),
+        ("file_1.dat", b"a,b"),
+        ("file_2.dat", b"PK\x03\x04\0"),
+        ("file_3.dat", PNG),
+    ]));
+    assert_eq!(desk.page("g").await, "q1 stopped(searched,stopped) q2 omitted q3 a3");
+    let parts = [
+        "[file: a.csv]\na,b | [file: b.docx] | data-file | Read them.",
+        r#"python{"input":"stopped"} = "#,
+        "q2",
+        &format!(" {PNG_URL}"),
+        "q3",
+        "(hm) | dalle_text2im{\"input\":\"draw\"} = failed | step-start | **Hi**\n\nDear Noor\n```\n:::writing\n```",
+    ];
+    assert_eq!(desk.parts("g").await, parts);
+    let request = desk.get("g/window?format=ai-sdk").await["request"].to_string();
+    assert!(request.contains("a,b") && !request.contains("application/"), "{request}");
+    assert_eq!(desk.parts("l").await, [r#"Booking. | user: "Not Friday!""#]);
+    assert_eq!(
+        desk.parts("w").await[1],
+        r#"code_interpreter{"input":"2+2"} = 4 | step-start | Soon. | Both agree."#
+    );
 }
 
 #[tokio::test]

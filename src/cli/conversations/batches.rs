@@ -176,6 +176,11 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
+    /// Whether the batch that has failed may be stored, because the server has not rejected it.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.lost.is_some()
+    }
+
     /// Notes a version that the caller has written between two batches.
     pub(crate) fn saw_version(&mut self, version: u64) {
         self.generation.iter_mut().for_each(|generation| generation.version = version);

@@ -18,6 +18,7 @@ use tempfile::SpooledTempFile;
 use super::edits::Edits;
 use super::events::{NDJSON, RANGE_PATIENCE};
 use super::queue::Exported;
+use super::references::References;
 use crate::cli::client::{Client, ClientError, NodeArgs, path_of};
 use crate::cli::listing::{Amount, Listing};
 use crate::cli::missing::Missing;
@@ -46,6 +47,10 @@ pub(crate) struct ExportArgs {
     /// Every conversation with this ID prefix.
     #[arg(long, conflicts_with = "ids")]
     prefix: Option<String>,
+    /// Write each copy of a message as a reference to its original, which makes edited conversations much
+    /// smaller. Release 0.3.0 cannot import that.
+    #[arg(long)]
+    compact: bool,
     /// Write to this file instead of standard output.
     #[arg(short, long, value_name = "PATH")]
     output: Option<PathBuf>,
@@ -66,6 +71,7 @@ pub(crate) async fn run(args: &ExportArgs, config: &Config) -> Result<String, Fa
         out: Out::to(args.output.as_deref())?,
         bar: progress::counting("exporting", total),
         is_single: args.ids.len() == 1,
+        is_compact: args.compact,
         missing: Missing::default(),
     };
     if is_listed {
@@ -102,6 +108,7 @@ struct Export<'a> {
     bar: ProgressBar,
     /// Whether there is only one conversation, so that nothing else is to be saved if it fails.
     is_single: bool,
+    is_compact: bool,
     missing: Missing,
 }
 
@@ -113,7 +120,7 @@ impl Export<'_> {
             true => self.out.write(line),
             false => held.write_all(line).map_err(temporary),
         };
-        if let Err(stopped) = one(self.rescue, described, &mut write, &self.bar).await {
+        if let Err(stopped) = one(self.rescue, described, self.is_compact, &mut write, &self.bar).await {
             return self.leave_out(&described.conversation.id, stopped).await;
         }
         held.rewind().map_err(temporary)?;
@@ -162,6 +169,7 @@ impl From<ClientError> for Stopped {
 async fn one(
     rescue: &Rescue<'_>,
     described: &Described,
+    is_compact: bool,
     write: &mut impl FnMut(&[u8]) -> Result<(), String>,
     bar: &ProgressBar,
 ) -> Result<(), Stopped> {
@@ -173,13 +181,15 @@ async fn one(
     let begun = beginning(described, &edits, &queue.field)
         .and_then(|line| write(show::line(line.as_bytes()).as_bytes()));
     begun.map_err(|error| Stopped::At(FailedAt::Here(error)))?;
+    let mut references = References::of(if is_compact { &edits.edits } else { &[] });
     let mut next = 1;
     let mut to_seq = *last_seq;
     let mut retries = rescue.retries();
     while next <= *last_seq {
         let before = next;
         let mut write_event = |line: &[u8]| {
-            write(&[line, b"\n"].concat())?;
+            let reference = references.next(line);
+            write(&[reference.as_ref().map_or(line, String::as_bytes), b"\n"].concat())?;
             next += 1;
             bar.inc(1);
             Ok(())
@@ -303,7 +313,7 @@ mod tests {
         let described = r#"{"id":"a","status":"active","version":3,"last_seq":3,"token_budget":1,
             "policy":{"strategy":"manual"},"created_at":"1","updated_at":"2"}"#;
         let described = serde_json::from_str(described).expect("a conversation");
-        let exported = one(&rescue, &described, &mut |_| Ok(()), &ProgressBar::hidden()).await;
+        let exported = one(&rescue, &described, false, &mut |_| Ok(()), &ProgressBar::hidden()).await;
         assert!(matches!(exported, Err(Stopped::Erased)));
         let asked = asked.lock();
         assert!(

@@ -15,6 +15,7 @@ pub(crate) mod list;
 pub(crate) mod put;
 mod queue;
 pub(crate) mod recognise;
+mod references;
 pub(crate) mod reply;
 pub(crate) mod rewind;
 mod summarise;

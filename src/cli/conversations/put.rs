@@ -15,15 +15,8 @@ pub(crate) struct PutArgs {
     node: NodeArgs,
     /// ID of the conversation.
     id: String,
-    /// Token budget of its windows.
-    #[arg(long, value_name = "TOKENS", value_parser = number)]
-    token_budget: Option<u64>,
-    /// How full the window gets before it asks for compaction, from 0 to 1.
-    #[arg(long, value_name = "RATIO")]
-    trigger_ratio: Option<f64>,
-    /// What the window keeps: a strategy such as auto, or {"strategy": ..., "config": {...}}.
-    #[arg(long, value_name = "NAME|JSON", value_parser = policy)]
-    policy: Option<String>,
+    #[command(flatten)]
+    settings: SettingsArgs,
     #[command(flatten)]
     metadata: MetadataArgs,
     /// Erase the conversation this long after its last write: seconds, or such as 15min, 12h, 30d. `never`
@@ -41,18 +34,40 @@ pub(crate) struct PutArgs {
     json: bool,
 }
 
+#[derive(Debug, Args)]
+pub(super) struct SettingsArgs {
+    /// Token budget of its windows.
+    #[arg(long, value_name = "TOKENS", value_parser = number)]
+    token_budget: Option<u64>,
+    /// How full the window gets before it asks for compaction, from 0 to 1.
+    #[arg(long, value_name = "RATIO")]
+    trigger_ratio: Option<f64>,
+    /// What the window keeps: a strategy such as auto, or {"strategy": ..., "config": {...}}.
+    #[arg(long, value_name = "NAME|JSON", value_parser = policy)]
+    policy: Option<String>,
+}
+
+impl SettingsArgs {
+    /// The name of each setting in a request, and its JSON if it was given.
+    pub(super) fn fields(&self) -> [(&'static str, Option<String>); 3] {
+        [
+            ("token_budget", self.token_budget.map(|tokens| tokens.to_string())),
+            ("trigger_ratio", self.trigger_ratio.map(|ratio| ratio.to_string())),
+            ("policy", self.policy.clone()),
+        ]
+    }
+}
+
 pub(crate) async fn run(args: &PutArgs, config: &Config) -> Result<String, Failed> {
     // Built as text, so that JSON from the user is sent exactly as it was given.
     let fields = [
-        ("token_budget", args.token_budget.map(|tokens| tokens.to_string())),
-        ("trigger_ratio", args.trigger_ratio.map(|ratio| ratio.to_string())),
-        ("policy", args.policy.clone()),
         ("metadata", args.metadata.object()),
         ("expires_in_seconds", args.expires_in.clone()),
         ("expires_at", args.expires_at.as_ref().map(|date| json!(date).to_string())),
         ("if_version", args.if_version.map(|version| version.to_string())),
     ];
-    let given = fields.into_iter().filter_map(|(name, value)| Some(format!("\"{name}\":{}", value?)));
+    let fields = args.settings.fields().into_iter().chain(fields);
+    let given = fields.filter_map(|(name, value)| Some(format!("\"{name}\":{}", value?)));
     let body = format!("{{{}}}", given.collect::<Vec<_>>().join(","));
     let client = args.node.client(config)?;
     let path = path_of(&args.id);

@@ -1,9 +1,9 @@
 //! Whatever the server accepts survives every form that it is stored in.
 //!
 //! A node gets random sequences of all commands. Then its responses are compared with those after a rebuild
-//! from local snapshots, those of a restored backup and a restored archive, and those of a node that joins
-//! and gets snapshots. `FASTPACA_SEED=N` runs other sequences, and `FASTPACA_TEST_CYCLES=N` runs N times as
-//! many.
+//! from local snapshots, those of a restored backup and a restored archive, those of an imported export,
+//! and those of a node that joins and gets snapshots. `FASTPACA_SEED=N` runs other sequences, and
+//! `FASTPACA_TEST_CYCLES=N` runs N times as many. With an even seed, the archive and the export are compact.
 
 mod chains;
 mod steps;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use reqwest::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 use support::client::Client;
 use support::postgres::Postgres;
 use support::process::Node;
@@ -30,12 +30,15 @@ type Responses = BTreeMap<String, Result<String, u16>>;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn random_commands_survive_snapshots_local_snapshots_backups_and_archives() {
-    let seed = std::env::var("FASTPACA_SEED").map_or(2, |seed| seed.parse().unwrap());
+    let seed: u64 = std::env::var("FASTPACA_SEED").map_or(2, |seed| seed.parse().unwrap());
+    let is_compact = seed.is_multiple_of(2);
     eprintln!("FASTPACA_SEED={seed} replays this run");
     let Some(postgres) = Postgres::start() else { return };
     let url = postgres.url();
-    let mut world =
-        World::over(postgres, url, |node| of_cluster(node, "first").with_env("FASTPACA_TAIL_KEEP", "20"));
+    let mut world = World::over(postgres, url, |node| {
+        let node = of_cluster(node, "first").with_env("FASTPACA_TAIL_KEEP", "20");
+        node.with_env("FASTPACA_ARCHIVE_COMPACT", is_compact.to_string())
+    });
     let client = world.client.clone();
     let families = (0..FAMILIES * cycles(1))
         .map(async |n| Family::new(&client, format!("family-{n}"), Rng::new(seed).split(n)).run(STEPS).await);
@@ -48,6 +51,10 @@ async fn random_commands_survive_snapshots_local_snapshots_backups_and_archives(
     assert!(original.len() > 100, "only {} responses", original.len());
     let entries = checkpoints(&client).await;
     assert!(entries.len() > 10, "only {} reads have checkpoints", entries.len());
+
+    let references = world.postgres.sql("SELECT count(*) > 0 FROM fastpaca.events WHERE body = ''");
+    assert_eq!(references.trim(), if is_compact { "t" } else { "f" });
+    check_import(&world, is_compact).await;
 
     rebuild_from_local_snapshots(&mut world).await;
     compare(&entries, &checkpoints(&world.client).await, "images");
@@ -80,6 +87,40 @@ async fn random_commands_survive_snapshots_local_snapshots_backups_and_archives(
 
 fn of_cluster(node: Node, name: &str) -> Node {
     node.with_env("FASTPACA_NODE_NAME", name).with_env("FASTPACA_CLUSTER_SECRET", "shared-by-both-nodes")
+}
+
+async fn check_import(world: &World, is_compact: bool) {
+    let dir = test_dir();
+    let imported = small_node(&dir).start().unwrap();
+    let file = dir.path().join("export");
+    let file = file.to_str().unwrap();
+    let from = world.process.url("");
+    let mut export = vec!["export", "--url", &from, "--all", "--output", file];
+    export.extend(is_compact.then_some("--compact"));
+    for arguments in [&export[..], &["import", "--url", &imported.url(""), file]] {
+        let output = fastpaca(arguments, &world.url);
+        assert!(output.status.success(), "{arguments:?}: {output:?}");
+    }
+    compare(&messages(&world.client).await, &messages(&Client::of(&imported)).await, "the export");
+}
+
+/// What an import keeps of each event and each queued message. Versions and times are new.
+async fn messages(client: &Client) -> Responses {
+    let fields = ["role", "parts", "metadata", "token_count", "taken_back", "erased", "versions", "copy_of"];
+    let kept = |event: &Value| Ok(json!(fields.map(|name| &event[name])).to_string());
+    let mut messages = Responses::new();
+    for (path, _) in conversations(client).await {
+        let log =
+            client.bytes(&format!("{path}/events?versions=true"), "application/x-ndjson").await.unwrap();
+        for event in serde_json::Deserializer::from_slice(&log).into_iter::<Value>().map(Result::unwrap) {
+            messages.insert(format!("{path}/events/{}", event["seq"]), kept(&event));
+        }
+        let queue = client.get(&format!("{path}/queue")).await.json["messages"].take();
+        messages.extend(
+            (0..).zip(queue.as_array().unwrap()).map(|(at, it)| (format!("{path}/queue {at}"), kept(it))),
+        );
+    }
+    messages
 }
 
 /// Has a wipe replace the logs by local snapshots, and restarts the node without its index.

@@ -1,18 +1,20 @@
 //! The line that begins a conversation in an export: its id, settings and times.
 
-use bytes::Bytes;
-use http::Method;
+use jiff::Timestamp;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::Naming;
-use crate::cli::client::{Client, ClientError, path_of};
+use super::destination::{Existing, Options};
 use crate::cli::conversations::edits::{Edit, Edits, Kind, Range};
-use crate::cli::responses::{Conversation, parse};
 use crate::formats::date::date;
 use crate::formats::json::fields_of;
+
+/// The settings of a new conversation, unless the file or the options have others. The packages choose this
+/// policy too. The budget fits the context of most models, and a read can name its own.
+const DEFAULT_SETTINGS: [(&str, &str); 2] =
+    [("policy", r#"{"strategy":"auto"}"#), ("token_budget", "100000")];
 
 /// A line that begins a conversation. It has no other field: an event may also have a field `conversation`,
 /// but always has others.
@@ -86,6 +88,10 @@ impl<'a> ConversationFields<'a> {
         id.ok_or_else(|| "the conversation has no `id` that is a string".to_owned())
     }
 
+    pub(super) fn updated(&self) -> Option<Timestamp> {
+        date(self.updated_at?.get())
+    }
+
     pub(super) fn is_deleted(&self) -> bool {
         self.status.is_some_and(|status| status.get() == "\"tombstoned\"")
     }
@@ -101,8 +107,8 @@ impl<'a> ConversationFields<'a> {
     }
 
     /// Its metadata, with the user that the options name and one more key. `None` if there is none at all.
-    pub(super) fn metadata(&self, naming: &Naming, more: Option<(&str, String)>) -> Option<String> {
-        let user = naming.user.as_deref().map(|user| ("user", Value::from(user).to_string()));
+    pub(super) fn metadata(&self, options: &Options, more: Option<(&str, String)>) -> Option<String> {
+        let user = options.user.as_deref().map(|user| ("user", Value::from(user).to_string()));
         let added = Vec::from_iter(user.into_iter().chain(more));
         let given = self.metadata.map(RawValue::get);
         // The server rejects what is no object.
@@ -118,30 +124,26 @@ impl<'a> ConversationFields<'a> {
         ))
     }
 
-    /// The body of the request that applies these settings.
-    pub(super) fn body(&self, metadata: Option<String>) -> String {
-        let fields = [
-            ("token_budget", self.token_budget),
-            ("trigger_ratio", self.trigger_ratio),
-            ("policy", self.policy),
-        ];
-        let given = fields.into_iter().filter_map(|(name, value)| Some(format!("\"{name}\":{}", value?)));
-        let created_at = written(self.created_at).map(|at| format!(r#""created_at":{at}"#));
-        let metadata = metadata.map(|metadata| format!(r#""metadata":{metadata}"#));
-        format!("{{{}}}", given.chain(metadata).chain(created_at).collect::<Vec<_>>().join(","))
+    /// The body of the request that applies these settings, and those of the options.
+    pub(super) fn body(&self, options: &Options, metadata: Option<String>, is_new: bool) -> String {
+        let in_file = [self.token_budget, self.trigger_ratio, self.policy];
+        let settings = options.settings.fields().into_iter().zip(in_file).map(|((name, given), in_file)| {
+            let default =
+                DEFAULT_SETTINGS.iter().find(|(of, _)| is_new && *of == name).map(|(_, json)| *json);
+            (name, given.or_else(|| in_file.map(RawValue::get).or(default).map(str::to_owned)))
+        });
+        let fields = settings.chain([("metadata", metadata), ("created_at", written(self.created_at))]);
+        let fields = fields.filter_map(|(name, value)| Some(format!(r#""{name}":{}"#, value?)));
+        format!("{{{}}}", Vec::from_iter(fields).join(","))
     }
 
-    /// Whether the server has this conversation, and something other than events has changed it since. An old
-    /// expiry must not end it then.
-    pub(super) async fn is_outdated(&self, client: &Client, id: &str) -> Result<bool, ClientError> {
-        let Some(exported_at) = written(self.updated_at) else { return Ok(false) };
-        let path = path_of(id);
-        let Conversation { version, last_seq, updated_at, .. } =
-            match client.patiently(Method::GET, &path, Bytes::new()).await {
-                Err(ClientError::Rejected { status: 404, .. }) => return Ok(false),
-                response => parse(&response?, &path)?,
-            };
-        Ok(version > last_seq && format!("{updated_at:?}") > exported_at)
+    /// Whether something other than events has changed the conversation since the export. The file must not
+    /// undo that, nor end the conversation by an old expiry.
+    pub(super) fn is_outdated_by(&self, existing: &Existing) -> bool {
+        let exported_at = written(self.updated_at);
+        existing.version > existing.last_seq
+            && exported_at.is_some()
+            && exported_at < written(Some(&existing.updated_at))
     }
 
     /// When the conversation expires, as a field of a request.

@@ -6,9 +6,8 @@
 use std::collections::VecDeque;
 
 use super::event::digest;
-use super::next_event;
+use super::lines::EventLines;
 use crate::cli::conversations::edits::{Edit, Kind};
-use crate::cli::input::Input;
 
 pub(super) struct CopiedLines<'a> {
     /// The relations that are still to be repeated, in order.
@@ -42,10 +41,14 @@ impl<'a> CopiedLines<'a> {
     }
 
     /// Reads the lines of the copies. `false` if somebody has changed them in the file, or their originals.
-    pub(super) fn match_originals(&self, relation: &Edit, input: &mut Input) -> Result<bool, String> {
+    pub(super) fn match_originals(
+        &self,
+        relation: &Edit,
+        lines: &mut EventLines<'_>,
+    ) -> Result<bool, String> {
         let Some(originals) = self.originals(relation) else { return Ok(false) };
         for original in originals {
-            if next_event(input)?.is_none_or(|copy| digest(&copy.text) != *original) {
+            if lines.next()?.is_none_or(|copy| digest(&copy.text) != *original) {
                 return Ok(false);
             }
         }

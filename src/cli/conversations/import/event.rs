@@ -1,5 +1,8 @@
 //! The line of an event in an export: what it becomes in the new log, and how it is recognised there.
 
+use xxhash_rust::xxh3::Xxh3;
+
+use super::products::without_directives;
 use crate::conversation::ToolRef;
 use crate::formats::date::date;
 use crate::formats::intake::{Digests, Message, Part};
@@ -22,8 +25,29 @@ pub(super) fn id_of(event: &str) -> Option<String> {
 }
 
 /// Equal for an event and its copies.
-pub(super) fn digest(event: &str) -> Option<[u8; 16]> {
+pub(in crate::cli::conversations) fn digest(event: &str) -> Option<[u8; 16]> {
     Some(Digests::of(&[Message::read(event.trim_ascii(), None).ok()?.undated()]).whole)
+}
+
+/// Tells whether the texts of a message were edited. Attachments do not count, because an export may lack
+/// their files. Nor does the markup that imports of release 0.3.0 have kept.
+pub(super) fn text_digest(texts: impl Iterator<Item = impl AsRef<str>>) -> u64 {
+    let is_attachment =
+        |text: &str| ["[file]", "[file: ", "[image]", "[image: "].iter().any(|it| text.starts_with(it));
+    let mut hasher = Xxh3::new();
+    for text in texts.filter(|text| !is_attachment(text.as_ref())) {
+        hasher.update(without_directives(text.as_ref()).trim().as_bytes());
+    }
+    hasher.digest()
+}
+
+/// The [`text_digest`] of an event in any format.
+pub(super) fn text_digest_of(event: &str) -> u64 {
+    let body = Message::read(event.trim_ascii(), None).map(|message| message.body()).unwrap_or_default();
+    let stored = format!("{{{}}}", String::from_utf8_lossy(&body));
+    let parts = items(get_field(&stored, "parts").unwrap_or_default());
+    let texts = parts.filter(|part| get_field(part, "type") != Some(r#""reasoning""#));
+    text_digest(texts.filter_map(|part| string(get_field(part, "text")?)))
 }
 
 /// Whether an event has the result of a tool call.

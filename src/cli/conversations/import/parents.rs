@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use super::beginning::ConversationFields;
 use super::event::{dated, id_of};
-use super::next_event;
+use super::lines::next_line;
 use super::tree::{Node, Tree};
 use crate::cli::conversations::recognise;
 use crate::cli::input::{Input, Line};
@@ -36,7 +36,7 @@ pub(super) fn read(
 ) -> Result<Tree<String>, String> {
     let mut nodes = Vec::<Node<String>>::new();
     let mut numbers = Vec::new();
-    while let Some(line) = next_event(input)? {
+    while let Some(line) = next_line(input)? {
         let previous = nodes.last().map(|node| node.id.as_str());
         nodes.push(node(&line.text, previous).map_err(|error| format!("line {}: {error}", line.number))?);
         numbers.push(line.number);

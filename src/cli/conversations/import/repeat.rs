@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http::Method;
 use serde::Deserialize;
 
+use super::log::Begun;
 use crate::cli::client::{Client, ClientError, path_of};
 use crate::cli::conversations::edits::{Edit, Edits, Kind};
 use crate::cli::responses::parse;
@@ -31,8 +32,8 @@ pub(super) struct Target<'a> {
 
 impl<'a> Target<'a> {
     /// Reads which of the `wanted` edits an earlier import has already made.
-    pub(super) async fn of(begun: &super::Begun<'a>, wanted: &Edits) -> Result<Target<'a>, ClientError> {
-        let super::Begun { client, id, generation, last_seq, token_budget, .. } = begun;
+    pub(super) async fn of(begun: &Begun<'a>, wanted: &Edits) -> Result<Target<'a>, ClientError> {
+        let Begun { client, id, generation, last_seq, token_budget, .. } = begun;
         let is_new = *last_seq == 0 || wanted.edits.is_empty();
         let get = async |path: &str| client.patiently(Method::GET, path, Bytes::new()).await;
         let had = if is_new { Edits::default() } else { Edits::of(get, id, generation.version).await? };
@@ -71,8 +72,13 @@ impl<'a> Target<'a> {
                 let path = format!("/events/{from_seq}?if_version={}", self.version);
                 self.send(Method::DELETE, &path, Bytes::new()).await?;
             }
+            Kind::Removed if is_at_end => match self.post(Method::POST, "/edits", &relation(edit)).await {
+                // A fork that release 0.3.0 made at a removed version has that message in its transcript.
+                Err(ClientError::Rejected { status: 400, .. }) => {}
+                done => done?,
+            },
             // A repetition changes nothing.
-            Kind::Copy | Kind::Moved | Kind::Edited | Kind::Alternative | Kind::Removed if is_at_end => {
+            Kind::Copy | Kind::Moved | Kind::Edited | Kind::Alternative if is_at_end => {
                 self.post(Method::POST, "/edits", &relation(edit)).await?;
             }
             // Keys that were patched here may be newer.

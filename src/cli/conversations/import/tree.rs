@@ -3,7 +3,7 @@
 //! That order is depth first, with the versions of a message from the oldest to the newest. So the parent of
 //! each message is in the transcript when its turn comes, and a rewind is enough to get there.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use jiff::Timestamp;
 
@@ -20,6 +20,8 @@ pub(super) struct Tree<M> {
     pub(super) messages: Vec<Placed<M>>,
     /// The position of the transcript's last message. `None` if there are no messages.
     pub(super) leaf: Option<usize>,
+    /// The parents that the file names but lacks, as one that has only the end of a chat does.
+    pub(super) absent_parents: HashSet<String>,
 }
 
 pub(super) struct Placed<M> {
@@ -69,6 +71,9 @@ impl<M> Tree<M> {
         }
         let leaf = leaf.and_then(|id| by_id.get(id)).map(|at| nearest[*at]);
 
+        let parents = nodes.iter().filter_map(|node| node.parent.as_deref());
+        let absent_parents = parents.filter(|id| !by_id.contains_key(id)).map(str::to_owned).collect();
+
         let mut messages = Vec::new();
         let mut positions = vec![None; root + 1];
         for (at, parent) in depth_first(&kept) {
@@ -78,7 +83,12 @@ impl<M> Tree<M> {
             messages.extend(nodes[at].message.take().map(|message| Placed { id, parent, message }));
         }
         let leaf = leaf.and_then(|at| positions[at]).or(messages.len().checked_sub(1));
-        Ok(Tree { messages, leaf })
+        Ok(Tree { messages, leaf, absent_parents })
+    }
+
+    /// The positions of the transcript's messages, from the last to the first.
+    pub(super) fn open_branch(&self) -> impl Iterator<Item = usize> {
+        std::iter::successors(self.leaf, |at| self.messages[*at].parent)
     }
 }
 

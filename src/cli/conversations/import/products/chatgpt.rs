@@ -1,13 +1,17 @@
 //! Reads a chat of ChatGPT's `conversations.json`.
 //!
-//! `mapping` has a node for every step of a reply. The steps that ChatGPT shows above a reply (thoughts, code
-//! and canvas documents) become its first parts. Those that it hides are left out.
+//! `mapping` has a node for every step of a reply. The steps that ChatGPT shows above a reply (thoughts, code,
+//! canvas documents, and calls of plugins and image tools) become its first parts. Those that it hides are
+//! left out.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use jiff::Timestamp;
+
 use super::archive::Archive;
 use super::json::Json;
-use super::message::{Attachment, Content, Message, Part, UNKNOWN_PARTS, without_markers};
+use super::markup::{IMAGE_FETCH, without_directives, without_markers};
+use super::message::{Attachment, Content, Message, Part, UNKNOWN_PARTS};
 use super::{Chat, LeftOut, Node};
 
 const LIBRARY_BYTES_MAX: u64 = 64 << 20;
@@ -28,11 +32,7 @@ impl Step<'_> {
     }
 }
 
-pub(super) fn read(
-    chat: Json<'_>,
-    library: &BTreeMap<String, Vec<Attachment>>,
-    left_out: &mut LeftOut,
-) -> Result<Chat, String> {
+pub(super) fn read(chat: Json<'_>, library: &Library, left_out: &mut LeftOut) -> Result<Chat, String> {
     let step = |(id, node): (std::borrow::Cow<'_, str>, _)| {
         let parent = Json::get(node, "parent").text();
         let message = Json::get(node, "message");
@@ -47,47 +47,69 @@ pub(super) fn read(
     let mut steps: Vec<Step<'_>> = chat.get("mapping").fields().map(step).collect();
     let by_id: HashMap<&str, usize> = steps.iter().enumerate().map(|(at, step)| (&*step.id, at)).collect();
     let parents = Vec::from_iter(steps.iter().map(|step| by_id.get(step.parent.as_deref()?).copied()));
+    let mut children = vec![Vec::new(); steps.len()];
     for (at, parent) in parents.iter().enumerate() {
+        parent.iter().for_each(|parent| children[*parent].push(at));
+    }
+    for (at, parent) in parents.iter().enumerate() {
+        let has_result =
+            children[at].iter().any(|child| steps[*child].message.get("author.role").word() == "tool");
         let previous = parent.map(|parent| steps[parent].message).unwrap_or_default();
         let step = &mut steps[at];
-        step.parts = parts_of(step.message, previous, left_out)?;
-        for file in library.get(&step.id).into_iter().flatten().filter(|_| !step.is_user) {
+        step.parts = parts_of(step.message, previous, has_result, left_out)?;
+        for file in library.by_message.get(&step.id).into_iter().flatten().filter(|_| !step.is_user) {
             attach(&mut step.parts, file.clone());
         }
     }
 
-    let continued: HashSet<usize> =
-        steps.iter().zip(&parents).filter(|(step, _)| !step.is_user).filter_map(|(_, at)| *at).collect();
     let node = |(at, step): (usize, &Step<'_>)| {
-        let mut parts = Vec::new();
+        let created_at = step.message.get("create_time").date();
+        let mut message = None;
         // A reply that was stopped ends with a step.
-        if step.stands_alone() || !continued.contains(&at) {
+        if step.stands_alone() || children[at].iter().all(|child| steps[*child].is_user) {
+            let ancestors = || std::iter::successors(parents[at], |at| parents[*at]).take(steps.len());
             let before =
-                std::iter::successors(parents[at], |at| parents[*at]).take(steps.len()).map(|at| &steps[at]);
-            let before = Vec::from_iter(before.take_while(|before| !step.is_user && !before.stands_alone()));
-            parts.extend(before.into_iter().rev().chain([step]).flat_map(|step| step.parts.iter().cloned()));
+                Vec::from_iter(ancestors().take_while(|at| !step.is_user && !steps[*at].stands_alone()));
+            let parts = before.iter().rev().chain([&at]).flat_map(|at| steps[*at].parts.iter().cloned());
+            let start = ancestors().nth(before.len()).filter(|start| steps[*start].is_user);
+            let is_version =
+                start.is_some_and(|start| before.iter().chain([&start]).any(|at| children[*at].len() > 1));
+            message = Message::new(
+                step.is_user,
+                parts.collect(),
+                created_at,
+                step.message.get("metadata.model_slug"),
+            )
+            .or_else(|| (is_version && !step.is_user).then(|| Message::stopped(created_at)));
         }
-        let at = step.message.get("create_time").date();
-        let model = step.message.get("metadata.model_slug");
-        Node {
-            id: step.id.clone(),
-            parent: step.parent.clone(),
-            message: Message::new(step.is_user, parts, at, model),
-        }
+        Node { id: step.id.clone(), parent: step.parent.clone(), message }
     };
-    Ok(Chat {
+    let mut read = Chat {
         id: chat.get("conversation_id").text().or_else(|| chat.get("id").text()),
         title: chat.get("title").text(),
         created_at: chat.get("create_time").date(),
         updated_at: chat.get("update_time").date(),
         nodes: steps.iter().enumerate().map(node).collect(),
         leaf: chat.get("current_node").text(),
+        is_archived: chat.get("is_archived").is_true(),
+        is_pinned: chat.get("is_starred").is_true() || !chat.get("pinned_time").is_missing(),
+        // Other IDs in this field are those of custom GPTs.
+        folder: chat.get("gizmo_id").text().filter(|id| id.starts_with("g-p-")),
         ..Chat::default()
-    })
+    };
+    let unanswered = (0..steps.len())
+        .filter(|at| steps[*at].is_user && children[*at].iter().all(|child| steps[*child].is_user));
+    library.add_omitted(&mut read, unanswered.collect(), left_out);
+    Ok(read)
 }
 
-/// What the owner saw of a message. `previous` is the one before it.
-fn parts_of(message: Json<'_>, previous: Json<'_>, left_out: &mut LeftOut) -> Result<Vec<Part>, String> {
+/// What the owner saw of a message. `previous` is the one before it. `has_result`: one of a tool follows.
+fn parts_of(
+    message: Json<'_>,
+    previous: Json<'_>,
+    has_result: bool,
+    left_out: &mut LeftOut,
+) -> Result<Vec<Part>, String> {
     let content = message.get("content");
     let metadata = message.get("metadata");
     let role = message.get("author.role").word();
@@ -99,18 +121,28 @@ fn parts_of(message: Json<'_>, previous: Json<'_>, left_out: &mut LeftOut) -> Re
     match role {
         _ if message.is_missing() => return Ok(parts),
         "" => return Err("a message has no `author.role`, as those of ChatGPT have".to_owned()),
-        // The call is shown with its result.
-        "assistant" if shown_tool(message).is_some() => return Ok(parts),
-        "tool" if shown_tool(previous).is_some() => {
-            let text = |message: Json<'_>| text_of(message).text().unwrap_or_default();
-            parts.push(Part::tool(shown_tool(previous), text_of(previous), Some(text(message))));
-            let charts = metadata.get("aggregate_result.messages").items().map(|it| it.get("image_url"));
-            parts.extend(charts.filter_map(image).map(Part::File));
+        // The call is shown with its result, unless it was stopped before that.
+        "assistant" if shown_tool(message).is_some() => {
+            parts.extend((!has_result).then(|| Part::tool(shown_tool(message), text_of(message), None)));
+            return Ok(parts);
         }
-        "tool" if !is_hidden && !is_search(message.get("author.name").word()) => {
-            parts.extend(
-                content.get("parts").items().filter_map(|it| image(it.get("asset_pointer"))).map(Part::File),
-            );
+        // The first reasoning models wrote their thoughts as a tool.
+        "tool"
+            if !is_hidden
+                && shown_tool(previous).is_none()
+                && metadata.get("finished_text").text().is_some() =>
+        {
+            parts.extend(text_of(message).text().map(Part::Reasoning));
+        }
+        "tool" => {
+            let is_shown = shown_tool(previous).is_some();
+            let output = text_of(message).text().unwrap_or_default();
+            parts.extend(is_shown.then(|| Part::tool(shown_tool(previous), text_of(previous), Some(output))));
+            if is_shown || !is_hidden && !is_hidden_tool(message.get("author.name").word()) {
+                let charts = metadata.get("aggregate_result.messages").items().map(|it| it.get("image_url"));
+                let images = content.get("parts").items().map(|it| it.get("asset_pointer"));
+                parts.extend(charts.chain(images).filter_map(image).map(Part::File));
+            }
         }
         "user" | "assistant" if !is_hidden && is_to_user => {
             return Ok(spoken(content, metadata, role == "user", left_out));
@@ -125,16 +157,18 @@ fn parts_of(message: Json<'_>, previous: Json<'_>, left_out: &mut LeftOut) -> Re
     Ok(parts)
 }
 
-/// The images in the results of these tools are pages that the model has read.
-fn is_search(tool: &str) -> bool {
-    ["browser", "web", "file_search", "myfiles_browser", "computer"]
+/// ChatGPT does not show what these tools get and return. The images in their results are pages that the
+/// model has read.
+fn is_hidden_tool(tool: &str) -> bool {
+    ["browser", "web", "file_search", "myfiles_browser", "computer", "research_kickoff_tool"]
         .contains(&tool.split('.').next().unwrap_or(tool))
 }
 
-/// The tool that a message calls, if ChatGPT shows such calls.
+/// The tool that a message calls, if ChatGPT shows such calls: code, and functions such as `dalle.text2im`.
 fn shown_tool(message: Json<'_>) -> Option<String> {
     let tool = message.get("recipient").word();
-    (tool.starts_with("python") || tool.starts_with("canmore.")).then(|| tool.replace('.', "_"))
+    (tool.starts_with("python") || tool.contains('.') && !is_hidden_tool(tool))
+        .then(|| tool.replace('.', "_"))
 }
 
 fn text_of(message: Json<'_>) -> Json<'_> {
@@ -177,11 +211,28 @@ fn spoken(content: Json<'_>, metadata: Json<'_>, is_user: bool, left_out: &mut L
         _ if content.get("text").is_missing() => left_out.add(UNKNOWN_PARTS),
         _ => parts.extend(text(content.get("text"))),
     }
+    if !is_user {
+        count_widgets(metadata, left_out);
+    }
     let older = metadata.get("citations").items().map(|citation| citation.get("metadata"));
     let newer =
         metadata.get("content_references").items().flat_map(|reference| reference.get("items").items());
     parts.extend(older.chain(newer).filter_map(|page| Part::source(page.get("url"), page.get("title"))));
     parts
+}
+
+/// Counts what a reply showed, and what has no form in Markdown.
+fn count_widgets(metadata: Json<'_>, left_out: &mut LeftOut) {
+    let references = metadata.get("content_references").items().filter(|it| it.get("alt").text().is_none());
+    for reference in references {
+        let kind = reference.get("type").word();
+        let marker = reference.get("matched_text").text().unwrap_or_default();
+        let is_citation =
+            kind == "hidden" || kind.contains("webpage") || marker.starts_with("\u{e200}entity");
+        if marker.starts_with(IMAGE_FETCH) || marker.starts_with('\u{e200}') && !is_citation {
+            left_out.add("images from the web, maps and other widgets");
+        }
+    }
 }
 
 /// An image by its pointer, such as `sediment://file_1`.
@@ -220,29 +271,65 @@ fn cited(mut text: String, metadata: Json<'_>) -> String {
             _ => kept.extend(["【", piece]),
         }
     }
-    without_markers(&kept)
+    without_directives(&without_markers(&kept)).into_owned()
 }
 
-/// The images and documents that ChatGPT has generated, by the ID of their message. Newer exports list them
-/// only in this file.
-pub(super) fn library(archive: &mut Archive) -> BTreeMap<String, Vec<Attachment>> {
-    let file = archive.find("library_files.json").filter(|file| file.size <= LIBRARY_BYTES_MAX);
-    let bytes = file.and_then(|file| archive.read(&file).ok()).unwrap_or_default();
-    let mut library = BTreeMap::<_, Vec<_>>::new();
-    for file in Json(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}')).items() {
-        let is_generated = !file.get("image_gen_generation_id").is_missing()
-            || file.get("library_artifact_type").word() == "report";
-        if let (true, Some(message), Some(id)) =
-            (is_generated, file.get("origination_message_id").text(), file.get("file_id").text())
-        {
-            let name = file.get("file_name").text();
-            let media_type = file.get("mime_type").text();
-            library.entry(message).or_default().push(Attachment {
-                name,
-                media_type,
+/// The images and documents that ChatGPT has generated. Newer exports list them only in a file of their own.
+#[derive(Default)]
+pub(super) struct Library {
+    by_message: BTreeMap<String, Vec<Attachment>>,
+    /// The IDs of these messages, each with its time, by the ID of their chat.
+    by_chat: BTreeMap<String, BTreeMap<String, Option<Timestamp>>>,
+}
+
+impl Library {
+    pub(super) fn of(archive: &mut Archive) -> Library {
+        let file = archive.find("library_files.json").filter(|file| file.size <= LIBRARY_BYTES_MAX);
+        let bytes = file.and_then(|file| archive.read(&file).ok()).unwrap_or_default();
+        let mut library = Library::default();
+        for file in Json(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}')).items() {
+            let is_generated = !file.get("image_gen_generation_id").is_missing()
+                || file.get("library_artifact_type").word() == "report";
+            let message = file.get("origination_message_id").text().filter(|_| is_generated);
+            let Some((message, id)) = message.zip(file.get("file_id").text()) else { continue };
+            if let Some(chat) = file.get("origination_thread_id").text() {
+                library
+                    .by_chat
+                    .entry(chat)
+                    .or_default()
+                    .insert(message.clone(), file.get("created_at").date());
+            }
+            library.by_message.entry(message).or_default().push(Attachment {
+                name: file.get("file_name").text(),
+                media_type: file.get("mime_type").text(),
                 content: Content::Stored(id),
             });
         }
+        library
     }
-    library
+
+    /// Adds the replies that showed generated files, and that the export omits. Each follows one of the user's
+    /// messages that have no reply: the last one before it, or else the first. `unanswered` are their nodes.
+    fn add_omitted(&self, chat: &mut Chat, mut unanswered: Vec<usize>, left_out: &mut LeftOut) {
+        let Some(messages) = chat.id.as_ref().and_then(|id| self.by_chat.get(id)) else { return };
+        let ids: HashSet<&String> = chat.nodes.iter().map(|node| &node.id).collect();
+        let mut omitted = Vec::from_iter(messages.iter().filter(|(id, _)| !ids.contains(id)));
+        omitted.sort_by_key(|(_, at)| **at);
+        let time_of =
+            |chat: &Chat, node: usize| chat.nodes[node].message.as_ref().and_then(|message| message.at);
+        unanswered.sort_by_key(|node| time_of(chat, *node));
+        for (id, at) in omitted {
+            if unanswered.is_empty() {
+                left_out.add("generated files whose messages the export lacks");
+                continue;
+            }
+            let before = unanswered.iter().rposition(|node| at.is_some() && time_of(chat, *node) <= *at);
+            let question = Some(chat.nodes[unanswered.remove(before.unwrap_or(0))].id.clone());
+            let followers = chat.nodes.iter_mut().map(|node| &mut node.parent).chain([&mut chat.leaf]);
+            followers.filter(|named| **named == question).for_each(|named| *named = Some(id.clone()));
+            let files = self.by_message[id].iter().cloned().map(Part::File).collect();
+            let message = Message::new(false, files, *at, Json::default());
+            chat.nodes.push(Node { id: id.clone(), parent: question, message });
+        }
+    }
 }

@@ -40,6 +40,8 @@ pub(super) fn read(chat: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Strin
         updated_at: chat.get("updated_at").date(),
         leaf: chat.get("current_leaf_message_uuid").text().or(newest.1.filter(|_| has_branches(&nodes))),
         nodes,
+        is_pinned: chat.get("is_starred").is_true(),
+        folder: chat.get("project_uuid").text().or_else(|| chat.get("project.uuid").text()),
         ..Chat::default()
     })
 }

@@ -3,9 +3,8 @@
 //! The file does not say which branch was open. LibreChat opens the newest version of each message.
 
 use super::json::Json;
-use super::message::{
-    Attachment, Content, ERRORS, Message, Part, SYSTEM_PROMPTS, UNKNOWN_PARTS, output_of, without_markers,
-};
+use super::markup::without_markers;
+use super::message::{Attachment, Content, ERRORS, Message, Part, SYSTEM_PROMPTS, UNKNOWN_PARTS, output_of};
 use super::{Chat, LeftOut, Node};
 use crate::formats::json::Walk;
 
@@ -15,14 +14,25 @@ pub(super) fn read(chat: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Strin
     }
     let tree = chat.get("messagesTree");
     let mut nodes = Vec::new();
+    let mut updated_at = None;
     flatten(if tree.is_array() { tree } else { chat.get("messages") }, |position, message| {
+        // An edit in place changes no other date.
+        updated_at = updated_at.max(message.get("updatedAt").date()).max(message.get("createdAt").date());
         nodes.push((position, node(message, left_out)));
     });
     nodes.sort_by_key(|(position, _)| *position);
+    // The export has the fields of the conversation in `options`.
+    let field = |name: &str| {
+        Some(chat.get(name)).filter(|it| !it.is_missing()).unwrap_or(chat.get("options").get(name))
+    };
     Ok(Chat {
         id: chat.get("conversationId").text(),
         title: chat.get("title").text(),
         nodes: nodes.into_iter().map(|(_, node)| node).collect::<Result<_, _>>()?,
+        updated_at,
+        is_archived: field("isArchived").is_true(),
+        is_pinned: field("pinned").is_true(),
+        tags: field("tags").items().filter_map(Json::text).collect(),
         ..Chat::default()
     })
 }
@@ -76,6 +86,7 @@ fn node(message: Json<'_>, left_out: &mut LeftOut) -> Result<Node<Message>, Stri
         match part.get("type").word() {
             "text" => parts.extend(text(part.get("text"))),
             "think" => parts.extend(string_or_value(part.get("think")).map(Part::Reasoning)),
+            "steer" => parts.extend(string_or_value(part.get("steer")).map(Part::Steering)),
             "tool_call" => parts.push(tool(part.get("tool_call"))),
             "image_file" => parts.push(file(part.get("image_file"))),
             "image_url" => {

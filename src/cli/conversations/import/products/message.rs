@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::LeftOut;
 use super::archive::Archive;
 use super::json::Json;
+use crate::cli::conversations::import::event::text_digest;
 use crate::formats::files::media_type_of;
 
 /// Most bytes of the attachments of one message. In base64 they fit a server's default limit, with text.
@@ -20,7 +21,10 @@ const ATTACHED_BYTES_MAX: u64 = 5 << 20;
 /// Most sources of one message. A server takes 1,024 parts.
 const SOURCES_MAX: usize = 256;
 const TOOL: &str = "dynamic-tool";
+const STEP: &str = r#"{"type":"step-start"}"#;
 const UNTYPED: &str = "application/octet-stream";
+/// The types of files that all major providers accept.
+const READ_BY_ALL: [&str; 5] = ["image/png", "image/jpeg", "image/gif", "image/webp", "application/pdf"];
 
 pub(super) const UNKNOWN_PARTS: &str = "parts of an unknown type";
 pub(super) const ERRORS: &str = "error notices";
@@ -48,6 +52,8 @@ pub(super) enum Part {
         title: Option<String>,
     },
     File(Attachment),
+    /// What the user has added while the reply was being written.
+    Steering(String),
 }
 
 #[derive(Clone)]
@@ -123,6 +129,17 @@ impl Message {
         (!parts.is_empty()).then_some(Message { role, parts, at, model })
     }
 
+    /// A reply that was stopped before it showed anything. It still counts among the versions.
+    pub(super) fn stopped(at: Option<Timestamp>) -> Message {
+        Message { role: "assistant", parts: Vec::new(), at, model: None }
+    }
+
+    pub(super) fn text_digest(&self) -> u64 {
+        text_digest(
+            self.parts.iter().filter_map(|part| if let Part::Text(text) = part { Some(text) } else { None }),
+        )
+    }
+
     /// Notes which files of the export are its attachments.
     pub(super) fn claim_files(&self, archive: &mut Archive) {
         for part in &self.parts {
@@ -141,10 +158,10 @@ impl Message {
         for (number, part) in self.parts.iter().enumerate() {
             // Otherwise the model would read the text as written before the tool's result.
             if std::mem::replace(&mut follows_tool, matches!(part, Part::Tool { .. })) && !follows_tool {
-                parts.push(r#"{"type":"step-start"}"#.to_owned());
+                parts.push(STEP.to_owned());
             }
             let json = match part {
-                Part::Text(text) => json!({"type": "text", "text": text}),
+                Part::Text(text) => text_part(text),
                 Part::Reasoning(text) => json!({"type": "reasoning", "text": text}),
                 Part::Tool { name, input, output } => {
                     let mut call = match output {
@@ -167,12 +184,22 @@ impl Message {
                     "title",
                     title.clone(),
                 ),
-                Part::File(attachment) => attachment.part(archive, &mut room).unwrap_or_else(|why| {
-                    left_out.add(why);
-                    json!({"type": "text", "text": attachment.placeholder()})
-                }),
+                Part::File(attachment) => {
+                    let attached = attachment.parts(archive, &mut room).unwrap_or_else(|why| {
+                        left_out.add(why);
+                        vec![text_part(&attachment.label())]
+                    });
+                    parts.extend(attached.iter().map(Value::to_string));
+                    continue;
+                }
+                Part::Steering(text) => {
+                    json!({"type": "steering-message", "id": format!("{id}-{number}"), "parts": [text_part(text)]})
+                }
             };
             parts.push(json.to_string());
+        }
+        if parts.is_empty() {
+            parts.push(STEP.to_owned());
         }
         let event = with_some(
             json!({"id": id, "role": self.role}),
@@ -186,50 +213,54 @@ impl Message {
 
 impl Attachment {
     /// Takes its size out of `room`. The error is the kind of attachments that are left out so.
-    fn part(&self, archive: &mut Archive, room: &mut u64) -> Result<Value, &'static str> {
+    ///
+    /// Only images and PDFs become files, because the AI SDK's providers throw at other types. A text becomes
+    /// a text, which summaries, recall and search read too. Any other file is kept for pages alone.
+    fn parts(&self, archive: &mut Archive, room: &mut u64) -> Result<Vec<Value>, &'static str> {
         const MISSING: &str = "attachments that the export lacks";
+        const UNREADABLE: &str = "attachments that cannot be read";
         let mut take = |bytes: u64| {
             *room = room.checked_sub(bytes).ok_or("attachments beyond 5 MiB in one message")?;
             Ok::<(), &'static str>(())
         };
-        let (media_type, url) = match &self.content {
+        let labelled = |text: &str| vec![text_part(&format!("{}\n{text}", self.label()))];
+        let (bytes, declared, name) = match &self.content {
             Content::Missing => return Err(MISSING),
-            Content::Text(text) => {
-                take(text.len() as u64)?;
-                ("text/plain", format!("data:text/plain;base64,{}", STANDARD.encode(text)))
-            }
+            Content::Text(text) => return take(text.len() as u64).map(|()| labelled(text)),
             Content::DataUrl(url) => {
                 take(url.len() as u64 / 4 * 3)?;
-                let in_url = url["data:".len()..].split([';', ',']).next().filter(|it| !it.is_empty());
-                (in_url.unwrap_or(UNTYPED), url.clone())
+                let (head, data) = url["data:".len()..].split_once(";base64,").ok_or(UNREADABLE)?;
+                (STANDARD.decode(data).map_err(|_| UNREADABLE)?, head.split(';').next(), String::new())
             }
             Content::Stored(id) => {
                 let file = archive.find(id).ok_or(MISSING)?;
                 take(file.size)?;
-                let base64 =
-                    STANDARD.encode(archive.read(&file).map_err(|_| "attachments that cannot be read")?);
-                let declared = self
-                    .media_type
-                    .as_deref()
-                    .filter(|declared| declared.contains('/') && !declared.ends_with('*'));
-                let media_type = media_type_of(&base64, declared, self.name.as_deref().unwrap_or(&file.name))
-                    .unwrap_or(UNTYPED);
-                (media_type, format!("data:{media_type};base64,{base64}"))
+                (archive.read(&file).map_err(|_| UNREADABLE)?, self.media_type.as_deref(), file.name)
             }
         };
-        Ok(with_some(
-            json!({"type": "file", "mediaType": media_type, "url": url}),
-            "filename",
-            self.name.clone(),
-        ))
+        let base64 = STANDARD.encode(&bytes);
+        let declared = declared.filter(|declared| declared.contains('/') && !declared.ends_with('*'));
+        let media_type =
+            media_type_of(&base64, declared, self.name.as_deref().unwrap_or(&name)).unwrap_or(UNTYPED);
+        let file = json!({"mediaType": media_type, "url": format!("data:{media_type};base64,{base64}")});
+        let file = with_some(file, "filename", self.name.clone());
+        Ok(match str::from_utf8(&bytes) {
+            _ if READ_BY_ALL.contains(&media_type) => vec![with_some(file, "type", Some("file"))],
+            Ok(text) if !text.contains('\0') => labelled(text),
+            _ => vec![text_part(&self.label()), json!({"type": "data-file", "data": file})],
+        })
     }
 
     /// Reads like the placeholders in requests.
-    fn placeholder(&self) -> String {
+    fn label(&self) -> String {
         let kind =
             if self.media_type.as_ref().is_some_and(|it| it.starts_with("image")) { "image" } else { "file" };
         self.name.as_ref().map_or_else(|| format!("[{kind}]"), |name| format!("[{kind}: {name}]"))
     }
+}
+
+fn text_part(text: &str) -> Value {
+    json!({"type": "text", "text": text})
 }
 
 fn with_some(mut object: Value, name: &str, value: Option<impl Into<Value>>) -> Value {
@@ -243,25 +274,4 @@ fn with_some(mut object: Value, name: &str, value: Option<impl Into<Value>>) -> 
 fn with_field(object: &Value, name: &str, json: &str) -> String {
     let object = object.to_string();
     format!(r#"{},"{name}":{json}}}"#, &object[..object.len() - 1])
-}
-
-/// Removes the markers that ChatGPT and LibreChat show as citations. They are made of private-use characters:
-/// U+E200 and U+E201 enclose one, U+E202 begins each of its arguments, and others enclose the cited text.
-pub(super) fn without_markers(text: &str) -> String {
-    let mut kept = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((at, mark)) = rest.char_indices().find(|(_, it)| ('\u{e200}'..='\u{e206}').contains(it)) {
-        kept += &rest[..at];
-        rest = &rest[at + mark.len_utf8()..];
-        if mark == '\u{e200}' {
-            let end = rest.find(['\u{e201}', '\n']).unwrap_or(rest.len());
-            // An entity is shown as its name: `entity`, U+E202, `["city","Rome"]`.
-            let entity = rest[..end].strip_prefix("entity\u{e202}");
-            kept.extend(entity.and_then(|list| Json(list).items().nth(1)?.text()));
-            rest = &rest[end..];
-        } else if mark == '\u{e202}' && rest.starts_with("turn") {
-            rest = rest.trim_start_matches(|it: char| it.is_ascii_alphanumeric());
-        }
-    }
-    kept + rest
 }

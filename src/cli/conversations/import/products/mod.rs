@@ -9,40 +9,30 @@ mod chatgpt;
 mod claude;
 mod json;
 mod librechat;
+mod markup;
 mod message;
 mod open_webui;
 mod split;
 
-use std::collections::BTreeMap;
-
 use jiff::Timestamp;
-use serde_json::json;
+use serde_json::{Value, json};
 
 pub(super) use self::archive::Archive;
+use self::chatgpt::Library;
 use self::json::Json;
-use self::message::{Attachment, Message};
+pub(super) use self::markup::without_directives;
+use self::message::Message;
 use self::split::Chats;
 use super::beginning::ConversationFields;
-use super::load::{Load, Stopped};
+use super::destination::Destination;
+use super::load::Load;
+use super::report::{Imported, LeftOut, Report, Stopped};
 use super::tree::{Node, Tree};
-use super::{Naming, Summary};
-use crate::cli::client::Client;
 use crate::cli::progress;
 use crate::cli::show::on_one_line;
-use crate::conversation::ConversationId;
 use crate::formats::Format;
 
 pub(super) const NAMES: &str = "ChatGPT, Claude, LibreChat and Open WebUI";
-
-/// How many things of each kind were left out.
-#[derive(Default)]
-pub(super) struct LeftOut(pub(super) BTreeMap<&'static str, u64>);
-
-impl LeftOut {
-    fn add(&mut self, kind: &'static str) {
-        *self.0.entry(kind).or_default() += 1;
-    }
-}
 
 /// What the readers find in a chat.
 #[derive(Default)]
@@ -56,6 +46,27 @@ struct Chat {
     nodes: Vec<Node<Message>>,
     /// The last message of the branch that its owner had open.
     leaf: Option<String>,
+    is_archived: bool,
+    is_pinned: bool,
+    tags: Vec<String>,
+    /// The ID of its folder or project. Exports do not have the names.
+    folder: Option<String>,
+}
+
+impl Chat {
+    /// Has only the keys that are set, so that `not.metadata.archived=true` lists the others.
+    fn metadata(&self, product: Product) -> Value {
+        let values = [
+            ("imported_from", Some(json!(product.name()))),
+            ("title", self.title.as_deref().map(Value::from)),
+            ("imported_user", self.owner.as_deref().map(Value::from)),
+            ("archived", self.is_archived.then_some(json!(true))),
+            ("pinned", self.is_pinned.then_some(json!(true))),
+            ("tags", (!self.tags.is_empty()).then(|| json!(self.tags))),
+            ("folder", self.folder.as_deref().map(Value::from)),
+        ];
+        values.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -108,64 +119,63 @@ fn chats_in(value: Json<'_>) -> impl Iterator<Item = Json<'_>> {
 
 /// Imports all chats. One that cannot be read or stored is named, and does not keep the others out.
 pub(super) async fn import(
-    client: &Client,
+    destination: &mut Destination<'_>,
     mut archive: Archive,
-    naming: &Naming,
-) -> Result<Summary, String> {
+) -> Result<Report, String> {
     let files = archive.files_with_chats()?;
     let bar = progress::bytes("importing", files.iter().map(|file| file.size).sum());
     let mut store = archive.store.clone();
-    let library = chatgpt::library(&mut archive);
-    let mut import = Import { client, naming, archive, library, summary: Summary::default() };
+    let library = Library::of(&mut archive);
+    let mut import = Import { destination, archive, library, report: Report::default() };
     for file in files {
         let at = |error: String| format!("{}: {error}", on_one_line(&file.name));
         let mut chats = Chats::of(bar.wrap_read(store.open(&file).map_err(|error| at(error.to_string()))?));
         while let Some((line, text)) =
-            chats.next(&mut import.summary.left_out).map_err(|error| import.summary.so_far(at(error)))?
+            chats.next(&mut import.report.left_out).map_err(|error| import.report.so_far(at(error)))?
         {
             let place = at(format!("line {line}"));
-            match text {
-                Ok(text) => {
-                    for chat in chats_in(Json(&text)) {
-                        match import.chat(chat).await {
-                            Ok(()) => {}
-                            Err(Stopped::Unfit(why)) => {
-                                bar.suspend(|| {
-                                    import.summary.fail(&format!("{place}: {}", named(chat)), &why)
-                                });
-                            }
-                            Err(Stopped::Failed(why)) => return Err(import.summary.so_far(why)),
-                        }
-                    }
+            let text = match text {
+                Ok(text) => text,
+                Err(why) => {
+                    bar.suspend(|| import.report.add(&format!("{place}: a chat"), Err(Stopped::Unfit(why))))?;
+                    continue;
                 }
-                Err(why) => bar.suspend(|| import.summary.fail(&format!("{place}: a chat"), &why)),
+            };
+            for chat in chats_in(Json(&text)) {
+                if let Some(result) = import.chat(chat).await.transpose() {
+                    bar.suspend(|| import.report.add(&format!("{place}: {}", named(chat)), result))?;
+                }
             }
         }
     }
     bar.finish_and_clear();
-    import.archive.count_unused(&mut import.summary.left_out);
-    Ok(import.summary)
+    import.archive.count_unused(&mut import.report.left_out);
+    Ok(import.report)
 }
 
 /// Names a chat so that its owner can find it.
 fn named(chat: Json<'_>) -> String {
-    let name = ["title", "name", "id", "uuid"].iter().find_map(|name| chat.get(name).text());
-    name.map_or_else(|| "a chat".to_owned(), |name| format!("the chat {name:?}"))
+    let first = |names: &[&str]| names.iter().find_map(|name| chat.get(name).text());
+    let id = first(&["conversation_id", "id", "uuid", "conversationId"]);
+    match (first(&["title", "name"]), id) {
+        (Some(title), Some(id)) => format!("the chat {title:?} ({id})"),
+        (Some(name), None) | (None, Some(name)) => format!("the chat {name:?}"),
+        (None, None) => "a chat".to_owned(),
+    }
 }
 
-struct Import<'a> {
-    client: &'a Client,
-    naming: &'a Naming,
+struct Import<'a, 'd> {
+    destination: &'a mut Destination<'d>,
     archive: Archive,
-    /// What ChatGPT has generated, by the ID of the message.
-    library: BTreeMap<String, Vec<Attachment>>,
-    summary: Summary,
+    library: Library,
+    report: Report,
 }
 
-impl Import<'_> {
-    async fn chat(&mut self, json: Json<'_>) -> Result<(), Stopped> {
+impl Import<'_, '_> {
+    /// `None` if the chat has no messages.
+    async fn chat(&mut self, json: Json<'_>) -> Result<Option<Imported>, Stopped> {
         let archive = &mut self.archive;
-        let left_out = &mut self.summary.left_out;
+        let left_out = &mut self.report.left_out;
         let product =
             Product::of(json).ok_or_else(|| Stopped::Unfit("it has no list of messages".to_owned()))?;
         let chat = match product {
@@ -175,34 +185,27 @@ impl Import<'_> {
             Product::OpenWebUi => open_webui::read(json, left_out),
         };
         let chat = chat.map_err(Stopped::Unfit)?;
+        let metadata = chat.metadata(product);
         let tree =
             Tree::new(chat.nodes, chat.leaf.as_deref(), |message| message.at).map_err(Stopped::Unfit)?;
         let Some(first) = tree.messages.first() else {
             left_out.add("chats without messages");
-            return Ok(());
+            return Ok(None);
         };
         tree.messages.iter().for_each(|placed| placed.message.claim_files(archive));
 
-        let id = self.naming.id(chat.id.as_deref().unwrap_or(&first.id));
-        ConversationId::parse(&id).map_err(|error| Stopped::Unfit(error.to_string()))?;
-        let mut metadata = json!({"imported_from": product.name()});
-        for (key, value) in [("title", chat.title), ("imported_user", chat.owner)] {
-            if let Some(value) = value {
-                metadata[key] = value.into();
-            }
-        }
         let dates = || tree.messages.iter().filter_map(|placed| placed.message.at);
-        let [created_at, updated_at] = [chat.created_at.or(dates().min()), chat.updated_at.or(dates().max())]
-            .map(|at| at.map(|at| at.to_string()));
+        let created_at = chat.created_at.or(dates().min()).map(|at| at.to_string());
+        let updated_at = chat.updated_at.or(dates().max()).map(|at| at.to_string());
         let described =
             json!({"metadata": metadata, "created_at": created_at, "updated_at": updated_at}).to_string();
         let fields = ConversationFields::read(&described).map_err(Stopped::Unfit)?;
 
-        let load = Load::new(self.client, &id, &tree, Some(Format::AiSdk));
-        let done = load
-            .run(&fields, self.naming, |placed| placed.message.event(&placed.id, archive, left_out))
-            .await?;
-        self.summary.add(done);
-        Ok(())
+        let id = self.destination.options.id(chat.id.as_deref().unwrap_or(&first.id));
+        let existing = self.destination.find(&id).await?;
+        let load = Load::new(self.destination, &id, &tree, Some(Format::AiSdk), Message::text_digest);
+        load.run(existing, &fields, |placed| placed.message.event(&placed.id, archive, left_out))
+            .await
+            .map(Some)
     }
 }

@@ -3,6 +3,8 @@
 //! A reply has its reasoning and tool calls as items in `output`, or in older versions only as `<details>`
 //! elements in its `content`.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::json::Json;
@@ -37,6 +39,9 @@ pub(super) fn read(record: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Str
             });
         }
     }
+    // Older versions have the tags in the chat, each as an object.
+    let tags = record.get("meta.tags").items().chain(chat.get("tags").items());
+    let tags = BTreeSet::from_iter(tags.filter_map(|tag| tag.text().or_else(|| tag.get("name").text())));
     Ok(Chat {
         id,
         title: record.get("title").text().or_else(|| chat.get("title").text()),
@@ -45,6 +50,10 @@ pub(super) fn read(record: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Str
         updated_at: record.get("updated_at").date(),
         nodes,
         leaf: history.get("currentId").text(),
+        is_archived: record.get("archived").is_true(),
+        is_pinned: record.get("pinned").is_true(),
+        tags: tags.into_iter().collect(),
+        folder: record.get("folder_id").text(),
     })
 }
 
@@ -56,6 +65,12 @@ fn read_message(message: Json<'_>, left_out: &mut LeftOut) -> Option<Message> {
         return None;
     }
     let mut parts = Vec::from_iter(message.get("files").items().map(file));
+    for execution in message.get("code_executions").items() {
+        let result = execution.get("result");
+        let output = result.get("output").text().or_else(|| result.get("error").text());
+        parts.push(Part::tool(Some("code_interpreter".to_owned()), execution.get("code"), output));
+        parts.extend(result.get("files").items().map(file));
+    }
     let content = output_of(content);
     let output = message.get("output");
     if role == "user" {
@@ -68,9 +83,19 @@ fn read_message(message: Json<'_>, left_out: &mut LeftOut) -> Option<Message> {
     if message.get("error").is_object() || message.get("error").is_true() {
         left_out.add(ERRORS);
     }
+    // The reply that Open WebUI has merged from those of several models.
+    parts.extend(message.get("merged.content").text().map(Part::Text));
+    message.get("embeds").items().for_each(|_| left_out.add("embedded pages"));
+    if message.get("annotation").is_object() {
+        left_out.add("ratings");
+    }
     let sources = message.get("sources").items().chain(message.get("citations").items());
-    let pages = sources.flat_map(|source| source.get("metadata").items());
-    parts.extend(pages.filter_map(|page| Part::source(page.get("source"), page.get("title"))));
+    for page in sources.flat_map(|source| source.get("metadata").items()) {
+        match Part::source(page.get("source"), page.get("title")) {
+            Some(source) => parts.push(source),
+            None => left_out.add("cited passages of documents"),
+        }
+    }
     Message::new(role == "user", parts, message.get("timestamp").date(), message.get("model"))
 }
 

@@ -1,0 +1,99 @@
+//! The cluster that an import writes to, and the options that say how conversations are stored there.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::report::Stopped;
+use crate::cli::client::{Client, ClientError, path_of};
+use crate::cli::conversations::put::SettingsArgs;
+use crate::cli::operator::backup::erased::Erased;
+use crate::cli::remark;
+use crate::conversation::ConversationId;
+
+#[derive(Debug, Args)]
+pub(super) struct Options {
+    /// Put this before the ID of each conversation.
+    #[arg(long)]
+    prefix: Option<String>,
+    /// Set `user` in the metadata of each conversation.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    pub(super) user: Option<String>,
+    #[command(flatten)]
+    pub(super) settings: SettingsArgs,
+    /// Also leave out the conversations in this list, which `fastpaca erasures --since` wrote. May be
+    /// repeated.
+    #[arg(long, value_name = "FILE")]
+    erasures: Vec<PathBuf>,
+    /// Import conversations again although they were erased here, or have expired.
+    #[arg(long, conflicts_with = "erasures")]
+    include_erased: bool,
+}
+
+impl Options {
+    pub(super) fn id(&self, in_file: &str) -> String {
+        format!("{}{in_file}", self.prefix.as_deref().unwrap_or_default())
+    }
+
+    /// The settings that were given, as fields of a request.
+    pub(super) fn given_settings(&self) -> Vec<String> {
+        let fields = self.settings.fields().into_iter();
+        fields.filter_map(|(name, value)| Some(format!(r#""{name}":{}"#, value?))).collect()
+    }
+}
+
+/// A conversation as it is before the import.
+#[derive(Deserialize)]
+pub(super) struct Existing {
+    pub(super) status: String,
+    pub(super) version: u64,
+    pub(super) last_seq: u64,
+    metadata: Option<Box<RawValue>>,
+    pub(super) updated_at: Box<RawValue>,
+}
+
+impl Existing {
+    pub(super) fn metadata(&self) -> &str {
+        self.metadata.as_deref().map_or("{}", RawValue::get)
+    }
+}
+
+pub(super) struct Destination<'a> {
+    pub(super) client: &'a Client,
+    pub(super) options: &'a Options,
+    erased: Erased,
+    /// Whether to ask the cluster what it has erased.
+    asks_for_erasures: bool,
+}
+
+impl<'a> Destination<'a> {
+    pub(super) fn new(client: &'a Client, options: &'a Options) -> Result<Destination<'a>, String> {
+        let (erased, _) = Erased::of_files(&options.erasures)?;
+        Ok(Destination { client, options, erased, asks_for_erasures: !options.include_erased })
+    }
+
+    /// `None` if the conversation is to be created. Fails with [`Stopped::Erased`] if it must not be.
+    pub(super) async fn find(&mut self, id: &str) -> Result<Option<Existing>, Stopped> {
+        let parsed = ConversationId::parse(id).map_err(|error| Stopped::Unfit(error.to_string()))?;
+        match self.client.read(&path_of(id)).await {
+            Err(ClientError::Rejected { status: 404, .. }) => {}
+            existing => return Ok(Some(existing.map_err(|error| error.about(id))?)),
+        }
+        // Asked for each conversation, because users go on erasing while a long import runs.
+        if self.asks_for_erasures {
+            match self.erased.catch_up(self.client, &parsed).await {
+                Err(ClientError::Rejected { status: 403, .. }) => {
+                    remark(
+                        "warning: the key lacks the right `backup`, so erased conversations may be imported again",
+                    );
+                    self.asks_for_erasures = false;
+                }
+                caught_up => caught_up?,
+            }
+        }
+        if self.erased.has(&parsed, 0) { Err(Stopped::Erased) } else { Ok(None) }
+    }
+}

@@ -1,0 +1,190 @@
+//! Reads a file of JSON lines: each line that [begins](super::beginning) a conversation, and its events.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use super::beginning::{Beginning, ConversationFields};
+use super::destination::{Destination, Options};
+use super::event::text_digest_of;
+use super::load::Load;
+use super::log::Begun;
+use super::parents::{self, Child};
+use super::products;
+use super::report::{Imported, Report, Stopped};
+use crate::cli::conversations::recognise;
+use crate::cli::input::{Input, InputPosition, Line};
+use crate::cli::show::on_one_line;
+use crate::cli::{progress, remark};
+use crate::conversation::ConversationId;
+
+pub(super) async fn import(destination: &mut Destination<'_>, input: &mut Input) -> Result<Report, String> {
+    let checked = check(input, destination.options).map_err(|error| explained(error, input))?;
+    let bar = progress::bytes("importing", input.bytes());
+    input.go_to_begin()?;
+    let mut report = Report::default();
+    while let Some(line) = input.next()? {
+        let fields = fields_in(&line)?;
+        let id = destination.options.id(&fields.id()?);
+        let result = if checked.trees.contains_key(&line.number) {
+            import_tree(destination, &id, &line, input).await
+        } else {
+            async { Begun::from(destination, &id, fields).await?.import(input, &bar).await }.await
+        };
+        if let (Err(Stopped::Unfit(why)), 1) = (&result, checked.conversations) {
+            return Err(format!("{}: {why}", on_one_line(&id)));
+        }
+        bar.suspend(|| report.add(&format!("line {}: {id}", line.number), result))?;
+        // It may have stopped before its last event.
+        while next_line(input)?.is_some() {}
+        bar.set_position(input.read_bytes());
+    }
+    bar.finish_and_clear();
+    if checked.conversations == 0 {
+        remark("warning: the input is empty");
+    }
+    Ok(report)
+}
+
+async fn import_tree(
+    destination: &mut Destination<'_>,
+    id: &str,
+    first: &Line,
+    input: &mut Input,
+) -> Result<Imported, Stopped> {
+    let fields = fields_in(first)?;
+    let tree = parents::read(first, &fields, input)?;
+    let existing = destination.find(id).await?;
+    let load = Load::new(destination, id, &tree, None, |event| text_digest_of(event));
+    load.run(existing, &fields, |placed| placed.message.clone()).await
+}
+
+/// Reads a line that was found to begin a conversation.
+fn fields_in(line: &Line) -> Result<ConversationFields<'_>, String> {
+    ConversationFields::read(Beginning::read(&line.text).ok_or("the input has changed while it was read")?)
+}
+
+#[derive(Default)]
+struct Checked {
+    conversations: u64,
+    /// The conversations whose lines name their parents: the number of the first line, and where it begins.
+    trees: BTreeMap<u64, InputPosition>,
+}
+
+/// Checks every line before anything is sent.
+fn check(input: &mut Input, options: &Options) -> Result<Checked, String> {
+    input.go_to_begin()?;
+    let mut checked = Checked::default();
+    let mut begun = None;
+    // For each event of the current conversation, whether its line has the message.
+    let mut is_whole = Vec::new();
+    let mut before = input.position();
+    while let Some(line) = input.next()? {
+        let at = |error| format!("line {}: {error}", line.number);
+        if let Some(described) = Beginning::read(&line.text) {
+            let fields = ConversationFields::read(described).map_err(at)?;
+            let id = options.id(&fields.id().map_err(at)?);
+            ConversationId::parse(&id).map_err(|error| at(error.to_string()))?;
+            begun = Some((line.number, before));
+            checked.conversations += 1;
+            checked.trees.extend(begun.filter(|_| fields.leaf.is_some()));
+            is_whole.clear();
+        } else if begun.is_none() {
+            recognise::json(&line.text).map_err(at)?;
+            return Err(at("no conversation was begun".to_owned()));
+        } else if Child::read(&line.text).is_some() {
+            checked.trees.extend(begun);
+        } else if let Some(original) = original_of(&line.text) {
+            if is_whole.get(original) != Some(&true) {
+                return Err(at("`copy_of` must be the seq of an earlier message".to_owned()));
+            }
+            is_whole.push(false);
+        } else {
+            recognise::check_event(&line.text).map_err(at)?;
+            is_whole.push(true);
+        }
+        before = input.position();
+    }
+    for position in checked.trees.values() {
+        input.go_to(*position)?;
+        if let Some(first) = input.next()? {
+            parents::read(&first, &fields_in(&first)?, input)?;
+        }
+    }
+    Ok(checked)
+}
+
+/// Explains why nothing was imported. If the file is not an export, names the kind of file that it seems to
+/// be.
+fn explained(error: String, input: &mut Input) -> String {
+    let beginning = input.beginning().unwrap_or_default();
+    if Beginning::read(recognise::first_line(&beginning)).is_some() {
+        return format!("{error}. Nothing was imported");
+    }
+    if beginning.split_whitespace().collect::<String>() == "[]" {
+        return "the file is an empty list: the export has no chats".to_owned();
+    }
+    format!(
+        "{error}{}. Nothing was imported: it takes what `fastpaca export` writes, and the exports of {}; \
+         docs/guides/import.md says how to convert other files",
+        recognise::seems(&beginning),
+        products::NAMES
+    )
+}
+
+/// Returns the next line of the same conversation; `None` at the next conversation or the end.
+pub(super) fn next_line(input: &mut Input) -> Result<Option<Line>, String> {
+    let before = input.position();
+    let line = input.next()?.filter(|line| Beginning::read(&line.text).is_none());
+    if line.is_none() {
+        input.go_to(before)?;
+    }
+    Ok(line)
+}
+
+/// For the line of a copy in a compact export, the index of its original among the events.
+fn original_of(line: &str) -> Option<usize> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Reference {
+        #[serde(rename = "seq")]
+        _seq: u64,
+        copy_of: usize,
+    }
+    let object = line.trim_start().starts_with('{').then_some(line)?;
+    serde_json::from_str::<Reference>(object).ok()?.copy_of.checked_sub(1)
+}
+
+/// Reads the events of one conversation. A reference to an original reads as that original.
+pub(super) struct EventLines<'a> {
+    pub(super) input: &'a mut Input,
+    /// Where each event begins, as far as they were read.
+    positions: Vec<InputPosition>,
+    /// The number of the last line among them.
+    last_number: u64,
+}
+
+impl EventLines<'_> {
+    /// The next line of `input` is the first event.
+    pub(super) fn of(input: &mut Input) -> EventLines<'_> {
+        EventLines { input, positions: Vec::new(), last_number: 0 }
+    }
+
+    pub(super) fn next(&mut self) -> Result<Option<Line>, String> {
+        let before = self.input.position();
+        let Some(line) = next_line(self.input)? else { return Ok(None) };
+        // Callers go back, and read lines again.
+        if line.number > self.last_number {
+            self.last_number = line.number;
+            self.positions.push(before);
+        }
+        let Some(original) = original_of(&line.text).and_then(|at| self.positions.get(at)) else {
+            return Ok(Some(line));
+        };
+        let after = self.input.position();
+        self.input.go_to(*original)?;
+        let original = self.input.next()?;
+        self.input.go_to(after)?;
+        Ok(original.map(|original| Line { number: line.number, text: original.text }))
+    }
+}

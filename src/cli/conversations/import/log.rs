@@ -1,0 +1,284 @@
+//! Appends the log of an exported conversation, with its edits between the events.
+//!
+//! The events get seqs of the new log. The time at which an event was stored before becomes its own date,
+//! `created_at`. If a conversation has an expiry, it is set after its last event.
+
+use bytes::Bytes;
+use http::Method;
+use indicatif::ProgressBar;
+use tokio::time::sleep;
+
+use super::beginning::{ConversationFields, written};
+use super::copies::CopiedLines;
+use super::destination::Destination;
+use super::event::{dated, is_logged_as, is_result};
+use super::lines::EventLines;
+use super::repeat::Target;
+use super::report::{Imported, Stopped};
+use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, path_of};
+use crate::cli::conversations::batches::{Appended, Batch, Batches, Generation, Run};
+use crate::cli::conversations::edits::{Edit, Edits, Kind};
+use crate::cli::conversations::events::{NDJSON, RANGE_PATIENCE};
+use crate::cli::conversations::export::FailedAt;
+use crate::cli::conversations::queue;
+use crate::cli::input::{Input, Line};
+use crate::cli::responses::{Conversation, parse};
+
+/// A conversation that exists and is ready for its events.
+pub(super) struct Begun<'a> {
+    pub(super) client: &'a Client,
+    pub(super) id: String,
+    pub(super) generation: Generation,
+    /// The last event that it had before the import.
+    pub(super) last_seq: u64,
+    pub(super) token_budget: u64,
+    edits: Edits,
+    /// What to set after the import, as fields of a request: when it was last changed before it was
+    /// exported, and when it ends.
+    times: Vec<String>,
+    /// Whether to delete it after the import, because it was exported as deleted.
+    is_deleted: bool,
+    /// The list of its queued messages.
+    queued: Option<String>,
+    /// See [`Imported::kept`].
+    kept: Vec<String>,
+}
+
+impl<'a> Begun<'a> {
+    /// Creates the conversation, or applies the settings to an existing one that has not changed since.
+    pub(super) async fn from(
+        destination: &mut Destination<'a>,
+        id: &str,
+        mut settings: ConversationFields<'_>,
+    ) -> Result<Begun<'a>, Stopped> {
+        let existing = destination.find(id).await?;
+        let Destination { client, options, .. } = *destination;
+        let is_deleted = settings.is_deleted();
+        let path = path_of(id);
+        let metadata = settings.metadata(options, None);
+        let newer = existing.as_ref().filter(|existing| settings.is_outdated_by(existing));
+        let mut kept = Vec::new();
+        if let Some(newer) = newer {
+            let differs = metadata.as_ref().is_some_and(|metadata| metadata != newer.metadata());
+            let own = [("metadata", differs), ("expiry", settings.expiry().is_some())];
+            let own = own.into_iter().filter(|(_, differs)| *differs);
+            kept.extend(
+                own.map(|(what, _)| format!("its own {what}, because it was changed after the export")),
+            );
+        }
+        let body = match newer {
+            Some(_) => format!("{{{}}}", options.given_settings().join(",")),
+            None => settings.body(options, metadata, existing.is_none()),
+        };
+        let response = match client.patiently(Method::PUT, &path, body.into()).await {
+            // An earlier attempt has already deleted it at the end. If events are missing, appending them is
+            // rejected as well.
+            Err(ClientError::Rejected { status: 409, .. }) if is_deleted => {
+                client.patiently(Method::GET, &path, Bytes::new()).await
+            }
+            response => response,
+        };
+        let Conversation { version, last_seq, token_budget, created_at, .. } = parse(&response?, &path)?;
+        let updated_at = written(settings.updated_at).filter(|_| !is_deleted);
+        let updated_at = updated_at.map(|at| format!(r#""updated_at":{at}"#));
+        let times = updated_at.into_iter().chain(settings.expiry()).filter(|_| newer.is_none()).collect();
+        let generation = Generation { created_at, version };
+        Ok(Begun {
+            client,
+            id: id.to_owned(),
+            generation,
+            last_seq,
+            token_budget,
+            edits: settings.take_edits(),
+            times,
+            is_deleted,
+            queued: settings.queued.map(|list| list.get().to_owned()),
+            kept,
+        })
+    }
+
+    /// Appends the events that follow in the input, up to the next conversation.
+    pub(super) async fn import(&self, input: &mut Input, bar: &ProgressBar) -> Result<Imported, Stopped> {
+        let lines = &mut EventLines::of(input);
+        let known = self.known(lines).await?;
+        let mut kept = self.kept.clone();
+        let mut edits = self.edits.edits.as_slice();
+        if known == 0 && self.last_seq > 0 {
+            if edits.iter().any(Edit::rewinds) {
+                let why = "it has other events, so the file's `taken_back` does not fit: change the id";
+                return Err(Stopped::Unfit(why.to_owned()));
+            }
+            if edits.iter().any(|edit| edit.is_summary() || edit.kind == Kind::Metadata) {
+                kept.push(
+                    "other events, so the file's summaries and patched metadata are left out".to_owned(),
+                );
+            }
+            edits = &[];
+        }
+        let appended = self.append(lines, known, edits, bar).await?;
+        Ok(Imported { appended, kept, ..Imported::default() })
+    }
+
+    /// Appends the events after the first `known` ones, and repeats the edits.
+    async fn append(
+        &self,
+        lines: &mut EventLines<'_>,
+        known: u64,
+        edits: &[Edit],
+        bar: &ProgressBar,
+    ) -> Result<Appended, Stopped> {
+        let unfinished = |error: ClientError| match Stopped::from(error) {
+            Stopped::Failed(why) => Stopped::Failed(format!(
+                "{why}. The rewinds or summaries of {} may be missing: import it again",
+                self.id
+            )),
+            stopped => stopped,
+        };
+        let mut target = Target::of(self, &self.edits).await.map_err(unfinished)?;
+        let mut run = Run::first(self.client, &self.id).only_in(self.generation.clone());
+        run.done = Appended { events: known, known };
+        run.keeps_ids = self.edits.has_ids;
+        run.is_copy = true;
+        let mut batches = Batches::after(known);
+        let mut copied = CopiedLines::of(edits);
+        for _ in 0..known {
+            lines.next()?.inspect(|event| copied.pass(&event.text));
+        }
+        let mut edits = edits.iter().peekable();
+        let mut last_seq = known;
+        loop {
+            let before = lines.input.position();
+            let next = lines.next()?;
+            while let Some(edit) = edits.next_if(|edit| edit.after_seq <= last_seq) {
+                send(&mut run, batches.end()).await?;
+                let before_result = next.as_ref().is_some_and(|next| is_result(&next.text));
+                target.repeat(edit, before_result).await.map_err(unfinished)?;
+                run.saw_version(target.version);
+            }
+            let Some(Line { number, text }) = next else { break };
+            if let Some((copy, earlier)) = copied.upcoming()
+                && edits.peek().is_none_or(|edit| edit.after_seq >= copy.to_seq)
+            {
+                send(&mut run, batches.end()).await?;
+                for relation in earlier {
+                    target.repeat(relation, false).await.map_err(unfinished)?;
+                    run.saw_version(target.version);
+                }
+                let after = lines.input.position();
+                lines.input.go_to(before)?;
+                if copied.match_originals(copy, lines)?
+                    && target.append_copies(copy).await.map_err(unfinished)?
+                {
+                    copied.pass_copies();
+                    run.saw_version(target.version);
+                    run.done.events += copy.to_seq - last_seq;
+                    last_seq = copy.to_seq;
+                    batches = Batches::after(copy.to_seq);
+                    continue;
+                }
+                lines.input.go_to(after)?;
+            }
+            copied.pass(&text);
+            last_seq += 1;
+            target.version += 1;
+            let event = Line { number, text: dated(text) };
+            send(&mut run, batches.add(&event)).await?;
+            bar.set_position(lines.input.read_bytes());
+        }
+        send(&mut run, batches.end()).await?;
+        if let Some(edit) = edits.find(|edit| edit.rewinds() || edit.is_summary()) {
+            let seq = edit.after_seq;
+            return Err(Stopped::Unfit(format!(
+                "the file ends before event #{seq}, which a rewind or a summary follows"
+            )));
+        }
+        if known < self.last_seq {
+            // It has events of its own, so its times and its end are its own too.
+            return Ok(run.done);
+        }
+        if let Some(list) = &self.queued {
+            target.version = match queue::import(self.client, &self.id, list, self.edits.has_ids).await {
+                Err(ClientError::Rejected { status: 409, .. }) if self.is_deleted => target.version,
+                sent => sent?,
+            };
+        }
+        if !self.times.is_empty() {
+            self.set_times(target.version).await?;
+        }
+        if self.is_deleted {
+            match self.client.patiently(Method::DELETE, &path_of(&self.id), Bytes::new()).await {
+                // With 404, its time was over already.
+                Ok(_) | Err(ClientError::Rejected { status: 404, .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(run.done)
+    }
+
+    /// Sets the time of the last change to that of before the export, so that lists keep their order, and
+    /// when the conversation ends. If another client has changed it since `version`, its times stay.
+    async fn set_times(&self, version: u64) -> Result<(), ClientError> {
+        let body = format!(r#"{{{},"if_version":{version}}}"#, self.times.join(","));
+        match self.client.patiently(Method::PUT, &path_of(&self.id), body.into()).await {
+            Ok(_) | Err(ClientError::Rejected { status: 409, .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns how many of the events an earlier import has already appended: the log then begins with them.
+    /// If the log begins with other events, the result is 0 and all events are appended.
+    async fn known(&self, lines: &mut EventLines<'_>) -> Result<u64, Stopped> {
+        let first = lines.input.position();
+        let mut attempts = 0;
+        loop {
+            let known = match self.last_seq {
+                0 => Ok(0),
+                _ => self.compare(lines).await,
+            };
+            lines.input.go_to(first)?;
+            match known {
+                Err(FailedAt::Node(error)) if attempts < ATTEMPTS_MAX && self.client.may_pass(&error) => {
+                    attempts += 1;
+                    sleep(ATTEMPTS_APART).await;
+                }
+                Err(FailedAt::Node(error)) => return Err(error.into()),
+                Err(FailedAt::Here(why)) => return Err(Stopped::Unfit(why)),
+                Ok(known) => return Ok(known),
+            }
+        }
+    }
+
+    /// Rejects a file that has most events of the log at the same positions, but not all. It is a corrected
+    /// copy, and would double the conversation. A few equal events are chance: "hello", or a system prompt.
+    async fn compare(&self, lines: &mut EventLines<'_>) -> Result<u64, FailedAt> {
+        let range = format!("{}/events?copy=true&from_seq=1&to_seq={}", path_of(&self.id), self.last_seq);
+        let mut log = self.client.lines(&range, NDJSON).await.map_err(FailedAt::Node)?;
+        let mut compared = 0;
+        let mut equal = 0;
+        let mut first_different = None;
+        while let Some(event) = lines.next().map_err(FailedAt::Here)? {
+            let Some(logged) = log.next(RANGE_PATIENCE).await.map_err(FailedAt::Node)? else { break };
+            compared += 1;
+            if is_logged_as(&event.text, &logged) {
+                equal += 1;
+            } else {
+                first_different.get_or_insert((event.number, compared));
+            }
+        }
+        match first_different {
+            None => Ok(equal),
+            Some((line, seq)) if equal * 2 > compared => Err(FailedAt::Here(format!(
+                "it has {equal} of these events already, but line {line} differs from its event #{seq}. A log \
+                 cannot be changed: change the id, or erase the conversation and pass --include-erased"
+            ))),
+            Some(_) => Ok(0),
+        }
+    }
+}
+
+async fn send(run: &mut Run<'_>, batch: Option<Batch>) -> Result<(), Stopped> {
+    let Some(batch) = batch else { return Ok(()) };
+    run.send(&batch)
+        .await
+        .map_err(|why| if run.is_in_doubt() { Stopped::Failed(why) } else { Stopped::Unfit(why) })
+}
