@@ -24,7 +24,7 @@ pub(crate) struct Id(pub ConversationId);
 pub(crate) enum EventName {
     /// Digits are always a seq.
     Seq(u64),
-    /// The id that its client gave it.
+    /// The id that its client gave it. An ID of digits is given as `by-id?id=ID`.
     Id(String),
 }
 
@@ -86,6 +86,11 @@ impl FromRequestParts<Scope> for EventName {
         let Some(name) = scope.param(head.uri.path(), "seq") else {
             return Err(ApiError::InvalidId("Ids must be UTF-8 once percent-decoded".into()));
         };
+        if name == "by-id"
+            && let Some(id) = Query::new(head.uri.query()).text("id")?
+        {
+            return Ok(EventName::Id(id.to_owned()));
+        }
         if name.bytes().all(|byte| byte.is_ascii_digit()) {
             // No event has a seq that is too large for a number.
             return Ok(EventName::Seq(name.parse().unwrap_or(u64::MAX)));

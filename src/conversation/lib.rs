@@ -92,6 +92,7 @@ pub use record::replies::{
     CHUNK_PAGE_BYTES, RepliesPage, RepliesPlan, RepliesQuery, ReplyNeed, ReplyOptions,
 };
 pub use record::rewound::RewoundSet;
+pub use record::rewrite::{Rewrite, Upcoming};
 pub use record::runs::{
     Change, ChangeKind, ChangeRun, CompactRange, EVENT_RUN, EventRun, History, HistoryError, Summary, run_of,
 };

@@ -1,6 +1,7 @@
 //! What a message keeps when it is edited in place.
 //!
-//! - It keeps its ID, date and metadata, unless the edit has its own date or metadata.
+//! - It keeps its ID, date and metadata, unless the edit has its own date or metadata. A pin stays even
+//!   then, unless that metadata has `window.pinned`.
 //! - It keeps its role, and its tool calls and results. Arguments and results may change, but a call that
 //!   waits in a `UIMessage` and an approval may not: the tool could run again, or without approval.
 
@@ -10,6 +11,8 @@ use fastpaca_conversation::{Speaker, ToolRef};
 
 use super::Format;
 use super::event_id::own_id;
+use super::fields::with_field;
+use super::hints::is_pinned;
 use super::intake::Message;
 use super::json::{fields_of, get_field};
 use super::json_digest::digest;
@@ -27,17 +30,28 @@ pub fn completed<'a>(sent: &'a str, format: Option<Format>, old: &Stored<'_>) ->
     let is_absent = |name| get_field(sent, name).is_none_or(|value| value == "null");
     let metadata = fields_of(old.metadata).filter(|key| !RESERVED_KEYS.contains(&&*key.name));
     let metadata = metadata.map(|key| key.text).collect::<Vec<_>>().join(",");
+    let metadata = match get_field(sent, "metadata").filter(|_| !is_absent("metadata")) {
+        Some(own) => with_pin(own, old.metadata),
+        None => (!metadata.is_empty()).then(|| format!("{{{metadata}}}")),
+    };
     let id = own_id(old).filter(|_| id_of(&message).is_none());
     let kept = [
         ("id", id.map(|id| serde_json::Value::from(id).to_string())),
         ("created_at", old.created_at.filter(|_| is_absent("created_at")).map(str::to_owned)),
-        ("metadata", (is_absent("metadata") && !metadata.is_empty()).then(|| format!("{{{metadata}}}"))),
+        ("metadata", metadata),
     ];
     let kept = Vec::from_iter(kept.into_iter().filter_map(|(name, value)| Some((name, value?))));
     let own = fields_of(sent).filter(|field| kept.iter().all(|(name, _)| field.name != *name));
     let added = kept.iter().map(|(name, value)| Cow::Owned(format!(r#""{name}":{value}"#)));
     let fields = Vec::from_iter(own.map(|field| Cow::Borrowed(field.text)).chain(added));
     format!("{{{}}}", fields.join(",")).into()
+}
+
+/// The metadata of an edit with the pin of the `old` metadata. `None` if it needs none, or has its own.
+fn with_pin(own: &str, old: &str) -> Option<String> {
+    let decides = get_field(own, "window").is_some_and(|window| get_field(window, "pinned").is_some());
+    let inherits = is_pinned(old) && own.starts_with('{') && !decides;
+    inherits.then(|| with_field(own, &["window", "pinned"], Some("true")))
 }
 
 /// What an edit from `old` to `new` would change, although it must not.

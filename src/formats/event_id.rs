@@ -21,6 +21,11 @@ pub(super) fn event_id(stored: &Stored<'_>) -> Option<EventId> {
     own_id(stored).map(|id| EventId::new(&id, content(stored)))
 }
 
+/// The digest of a stored message's ID, if it has one.
+pub fn id_digest(body: &[u8]) -> Option<u64> {
+    own_id(&Stored::read(str::from_utf8(body).ok()?)?).map(|id| EventId::digest(&id))
+}
+
 pub(super) fn own_id<'a>(stored: &Stored<'a>) -> Option<Cow<'a, str>> {
     let id = match (stored.sent_as, stored.parts.as_slice()) {
         // A reference has the id of another item.

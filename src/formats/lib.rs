@@ -38,15 +38,17 @@
 //! - [`fallback`] makes plainer requests after a provider has rejected one.
 //! - [`converted`] hides the outputs of tools that the application keeps from its model.
 //! - [`edit`] says what a message keeps when it is edited in place.
+//! - [`approvals`] takes the approvals of tool calls out of a message that somebody else continues.
 //! - [`recall`] writes what a model gets back of the messages that have left its window.
 //! - [`tokens`] counts what a message costs in a model's context window.
 //! - `providers` has a folder for each format, with all that is particular to it.
 
+pub mod approvals;
 mod bare;
 pub mod converted;
 pub mod date;
 pub mod edit;
-mod event_id;
+pub mod event_id;
 pub mod fallback;
 pub mod family;
 mod fields;

@@ -4,6 +4,7 @@ use crate::api::dialect::Dialect;
 use crate::api::frames::Frame;
 use crate::api::transport::response_budget::StreamMemory;
 use crate::api::wire::viewed::Viewer;
+use crate::conversation::Rewrite;
 use crate::formats::view::View;
 use crate::shards::StreamedVersion;
 
@@ -19,6 +20,8 @@ pub(crate) struct FramedChange {
 pub(crate) enum Kind {
     /// The window may show something else. There is no frame if the client does not want or see the change.
     Content(Option<Frame>),
+    /// Like `Content`, for all versions since the change before it.
+    Rewrite(Frame),
     /// Settings, metadata or a relation. The frame says how full the window is, which needs a lookup.
     Settings,
     Tombstoned,
@@ -67,13 +70,21 @@ impl FramedChange {
         FramedChange { version, seq, kind }
     }
 
+    pub(crate) fn rewrite(rewrite: Rewrite) -> FramedChange {
+        FramedChange { version: rewrite.version, seq: None, kind: Kind::Rewrite(Frame::rewrite(rewrite)) }
+    }
+
     pub(crate) fn is_large(&self) -> bool {
-        matches!(&self.kind, Kind::Content(Some(frame)) if frame.is_large())
+        matches!(&self.kind, Kind::Content(Some(frame)) | Kind::Rewrite(frame) if frame.is_large())
     }
 
     /// See [`StreamMemory::hold`].
     pub(crate) fn held(self, memory: &mut StreamMemory) -> Option<FramedChange> {
-        let Kind::Content(Some(frame)) = self.kind else { return Some(self) };
-        Some(FramedChange { kind: Kind::Content(Some(frame.held(memory)?)), ..self })
+        let kind = match self.kind {
+            Kind::Content(Some(frame)) => Kind::Content(Some(frame.held(memory)?)),
+            Kind::Rewrite(frame) => Kind::Rewrite(frame.held(memory)?),
+            kind => kind,
+        };
+        Some(FramedChange { kind, ..self })
     }
 }

@@ -9,7 +9,7 @@ use crate::api::dialect::Dialect;
 use crate::api::transport::response_budget::{SMALL_BYTES_MAX, StreamMemory};
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::viewed::Viewed;
-use crate::conversation::{QueueChange, ReplyId, ReplyInfo};
+use crate::conversation::{QueueChange, ReplyId, ReplyInfo, Rewrite};
 use crate::formats::reply::ReplyFormat;
 use crate::shards::Usage;
 
@@ -50,6 +50,20 @@ impl Frame {
     pub(crate) fn rewind(version: u64, from_seq: u64, to_seq: u64) -> Frame {
         Frame::new("rewind", version, 128, |json| {
             json.raw(r#","range":{"#).range(from_seq..=to_seq).raw("}");
+        })
+    }
+
+    /// Stands for all frames of an edit, a switch or a sync with copies. The client gives the events that it has
+    /// their new seqs, and reads those that it lacks.
+    pub(crate) fn rewrite(Rewrite { version, rewound, appended, kept }: Rewrite) -> Frame {
+        Frame::new("rewrite", version, 256, |json| {
+            if let Some((from_seq, to_seq)) = rewound {
+                json.raw(r#","rewound":{"#).range(from_seq..=to_seq).raw("}");
+            }
+            json.raw(r#","appended":{"#).range(appended.0..=appended.1).raw("}");
+            json.raw(r#","kept":"#).list(kept, |json, ((from_seq, to_seq), was_seq)| {
+                json.raw("{").range(from_seq..=to_seq).raw(r#","was_seq":"#).number(was_seq).raw("}");
+            });
         })
     }
 

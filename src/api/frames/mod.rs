@@ -9,4 +9,4 @@ mod waves;
 
 pub(super) use self::change::{FramedChange, Kind};
 pub(super) use self::frame::Frame;
-pub(super) use self::newest::{Followed, Newest};
+pub(super) use self::newest::{Followed, Newest, Wanted};

@@ -24,9 +24,16 @@ use crate::conversation::ConversationId;
 /// Most `window` frames that are kept.
 const WINDOWS_MAX: usize = 16;
 
-/// Streams share frames if they follow the same conversation, in the same dialect, see it alike, and all or
-/// none of them include events.
-pub(crate) type Audience = (ConversationId, Dialect, Viewer, bool);
+/// Streams share frames if they follow the same conversation, in the same dialect, see it alike, and want the
+/// same frames.
+pub(crate) type Audience = (ConversationId, Dialect, Viewer, Wanted);
+
+/// Which of the optional frames a stream sends.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct Wanted {
+    pub events: bool,
+    pub rewrites: bool,
+}
 
 /// What the streams of this node share. Has an entry for each audience, which goes with its last stream.
 #[derive(Clone, Default)]
@@ -122,7 +129,12 @@ mod tests {
     use crate::shards::Usage;
 
     fn audience(id: &str) -> Audience {
-        (ConversationId::parse(id).unwrap(), Dialect::Conversations, Viewer::ALL, true)
+        (
+            ConversationId::parse(id).unwrap(),
+            Dialect::Conversations,
+            Viewer::ALL,
+            Wanted { events: true, rewrites: false },
+        )
     }
 
     fn change(version: u64) -> FramedChange {

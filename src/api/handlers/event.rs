@@ -2,6 +2,8 @@
 //!
 //! Ids are looked up by their digests. So an event is also found after it was redacted.
 
+use std::collections::BTreeSet;
+
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
@@ -65,8 +67,8 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .fails(&[400, 404])
 }
 
-/// Redacts an event. By id, also every other event with that id, such as the copies that `replace` has left.
-/// Erasures of a conversation finish in order, so the response names the last one.
+/// Redacts an event with its copies, and the other texts that its message has had. By id, also every other
+/// event with that id. Erasures of a conversation finish in order, so the response names the last one.
 pub(crate) async fn redact(
     State(scope): State<Scope>,
     name: EventName,
@@ -81,7 +83,7 @@ pub(crate) async fn redact(
         return Err(ApiError::unexpected(first));
     };
     // From now on `replace` adds no copy, so this finds all of them.
-    for seq in copies(&scope, &id, &name, version).await?.into_iter().filter(|seq| *seq != event.seq) {
+    for seq in others(&scope, &id, &name, event.seq, version).await? {
         let (copy, _) = named(&scope, &id, EventName::Seq(seq), at_least(version), false).await?;
         if is_erased(&copy.body) {
             continue;
@@ -110,16 +112,23 @@ fn redaction(StoredEvent { seq, body, .. }: &StoredEvent, version: u64) -> Resul
     Ok(Action::Redact { seq: *seq, stand_in, at_version: Some(version) })
 }
 
-/// The seqs of all events that have this name at `version` or later.
-async fn copies(
+/// The other events that a redaction of `seq` under this name reaches, at `version` or later.
+async fn others(
     scope: &Scope,
     id: &ConversationId,
     name: &EventName,
+    seq: u64,
     version: u64,
-) -> Result<Vec<u64>, ApiError> {
-    let EventName::Id(event_id) = name else { return Ok(Vec::new()) };
-    let found = scope.app.shards.find_event(id, event_id, at_least(version)).await?;
-    Ok(found.into_iter().flat_map(|found| found.earlier.into_iter().chain(found.seq)).collect())
+) -> Result<BTreeSet<u64>, ApiError> {
+    let query = EventsQuery { with_other_texts: true, ..EventsQuery::only(seq) };
+    let page = scope.events(id, query, at_least(version)).await?;
+    let mut others = BTreeSet::from_iter(page.events.into_iter().flat_map(|event| event.other_texts));
+    if let EventName::Id(event_id) = name {
+        let found = scope.app.shards.find_event(id, event_id, at_least(version)).await?;
+        others.extend(found.into_iter().flat_map(|found| found.earlier.into_iter().chain(found.seq)));
+    }
+    others.remove(&seq);
+    Ok(others)
 }
 
 /// Reads from any replica that has this version.

@@ -350,6 +350,8 @@ impl FromRequestParts<Scope> for EventsRequest {
             from_seq: params.number("from_seq", i64::MIN..=i64::MAX)?,
             to_seq: params.number("to_seq", 0..=u64::MAX)?,
             cursor: params.number("cursor", 0..=u64::MAX)?,
+            // A long poll follows the log, so it gets the copies too.
+            cursor_follows_copies: params.text("wait")?.is_none(),
             descending: params
                 .choice("order", &[("asc", false), ("desc", true)])?
                 .unwrap_or(search.is_some()),
@@ -360,6 +362,7 @@ impl FromRequestParts<Scope> for EventsRequest {
             limit_bytes: page_bytes(scope, links),
             selection: branch.or(searched),
             with_versions: params.flag("versions", false)?,
+            with_other_texts: false,
             search,
         };
         let wait = params.number("wait", 0..=WAIT_SECONDS_MAX)?.map(Duration::from_secs);

@@ -13,6 +13,7 @@ use crate::api::scope::Scope;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::request::{self, Message, SharedVersion};
 use crate::conversation::{Action, ConversationId, Outcome, Put, Rejection, Write, Written};
+use crate::formats::approvals::without_approvals;
 use crate::formats::json::{get_field, items};
 use crate::formats::receipt::without_request;
 use crate::shards::{EventsQuery, ReadOptions, Selection};
@@ -90,6 +91,7 @@ async fn shown(scope: &Scope, shared: &SharedVersion) -> Result<Bytes, ApiError>
             else {
                 continue;
             };
+            let Some(body) = without_approvals(&body) else { continue };
             let mut json = Json::with_capacity(body.len() + 96);
             // The stamp marks it as the stored form.
             json.raw(r#"{"seq":0,"#);

@@ -24,7 +24,9 @@ use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
 use crate::api::wire::request::{self, Batch, SyncRequest};
 use crate::api::wire::response;
-use crate::conversation::{Action, ConversationId, IfReplying, Outcome, ReplyId, Write, Written};
+use crate::conversation::{
+    Action, ConversationId, IfReplying, Outcome, Rejection, ReplyId, TakeQueued, Write, Written,
+};
 use crate::formats::sync;
 use crate::shards::{COMPARED_MAX, ComparedLog, ComparedQuery, ReadError, ReplyError};
 
@@ -79,6 +81,8 @@ struct Syncing<'a> {
     query: ComparedQuery,
     conditions: Preconditions,
     if_version: Option<u64>,
+    /// What earlier attempts have appended.
+    appended: Vec<u64>,
 }
 
 pub(crate) async fn sync(
@@ -94,9 +98,19 @@ pub(crate) async fn sync(
     let if_version = conditions.take_version(request.if_version)?;
     let query = request.query;
     let request = Arc::new(request);
-    let mut syncing = Syncing { scope: &scope, id: &id, body: &body, request, query, conditions, if_version };
+    let mut syncing = Syncing {
+        scope: &scope,
+        id: &id,
+        body: &body,
+        request,
+        query,
+        conditions,
+        if_version,
+        appended: Vec::new(),
+    };
     for _ in 0..ATTEMPTS_MAX {
         if let Some(mut synced) = syncing.attempt().await? {
+            synced.appended.splice(..0, syncing.appended.drain(..));
             if syncing.request.wants_fingerprint {
                 // The sync is applied, so a failure here must not become its response.
                 let read = scope.app.shards.fingerprint(&id, synced.version, at_least(synced.version)).await;
@@ -128,17 +142,22 @@ impl Syncing<'_> {
     async fn attempt(&mut self) -> Result<Option<Synced>, ApiError> {
         let log = self.read().await?;
         let version = log.as_ref().map(|log| log.version);
+        let has_queued = log.as_ref().is_some_and(|log| log.has_queued);
         let planned = match self.plan(log).await {
             Err(error @ (ApiError::MovedOn { .. } | ApiError::Conflict { .. })) => {
                 return self.first_response(version).await?.map(Some).ok_or(error);
             }
             planned => planned?,
         };
+        let turn = planned.writes.first().filter(|_| has_queued).and_then(Write::first_turn_without_id);
         // Only the last write has the key, and a retry must not get as far as the first.
-        if planned.writes.len() > 1
+        if (planned.writes.len() > 1 || turn.is_some())
             && let Some(first) = self.first_response(version).await?
         {
             return Ok(Some(first));
+        }
+        if let Some(turn) = turn {
+            return self.join_before(&planned.writes[0], turn, version).await.map(|()| None);
         }
         // The list may have its own copy of an open reply. So that is stopped first, and then compared too.
         let stops_first =
@@ -146,15 +165,53 @@ impl Syncing<'_> {
         match self.write(planned, version, stops_first).await {
             Err(ApiError::Replying(replies)) if stops_first => {
                 self.stop(&replies).await?;
-                self.query.base_version = self.query.base_version.or(version);
-                self.if_version = None;
-                self.conditions.forget_revisions();
+                self.go_on_from(version);
                 Ok(None)
             }
             Err(ApiError::Conflict { .. }) => Ok(None),
             Err(ApiError::PreconditionFailed { current: Some(_) }) if version.is_none() => Ok(None),
             written => written.map(Some),
         }
+    }
+
+    /// The user message at the position `turn` of a write may be one that waits in the queue. So the queue joins
+    /// first, and the next attempt compares it too. Results before that message must reach their calls, and may
+    /// let it join by themselves.
+    async fn join_before(
+        &mut self,
+        write: &Write,
+        turn: usize,
+        version: Option<u64>,
+    ) -> Result<(), ApiError> {
+        let action = if turn == 0 {
+            Action::TakeQueued(TakeQueued { by: None, interrupts: true })
+        } else {
+            let messages = write.messages[..turn].to_vec();
+            self.scope.app.uploads.admit(&messages).await?;
+            let event_ids = write.event_ids.iter().copied().take(turn).collect();
+            Action::Write(Box::new(Write {
+                messages,
+                event_ids,
+                keep_ids: write.keep_ids,
+                ..Write::default()
+            }))
+        };
+        match self.conditions.clone().without_stop().propose(self.scope, self.id, version, action).await? {
+            Outcome::Written(written) => {
+                self.appended.extend(written.seqs.into_iter().filter(|_| turn > 0));
+                self.go_on_from(version);
+                Ok(())
+            }
+            Outcome::Rejected(Rejection::Conflict { .. } | Rejection::Replying { .. }) => Ok(()),
+            other => Err(ApiError::unexpected(other)),
+        }
+    }
+
+    /// Prepares the next attempt, after a step of this request has changed the log at `version`.
+    fn go_on_from(&mut self, version: Option<u64>) {
+        self.query.base_version = self.query.base_version.or(version);
+        self.if_version = None;
+        self.conditions.forget_revisions();
     }
 
     async fn read(&self) -> Result<Option<ComparedLog>, ApiError> {

@@ -74,7 +74,11 @@ impl OperationDraft {
     /// The path parameter that names an event. `event` is what the dialect calls it.
     pub(crate) fn seq(self, event: &str) -> OperationDraft {
         let text = format!("The seq of the {event}, or its own id, percent-encoded. Digits are a seq.");
-        self.path("seq", Kind::Text, &text)
+        self.path("seq", Kind::Text, &text).query(
+            "id",
+            Kind::Text,
+            "With `by-id` as `seq`: any id, also digits.",
+        )
     }
 
     pub(crate) fn reply(self) -> OperationDraft {

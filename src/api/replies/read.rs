@@ -29,12 +29,12 @@ const WAIT_SECONDS_MAX: u32 = 60;
 #[derive(Default, Deserialize, Serialize, ToSchema)]
 pub(crate) struct ReplyState {
     /// Only in a list.
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<String>,
     /// `open`, `completed`, `stopped`, `failed`, `abandoned` or `too_large`.
-    #[serde(skip_deserializing)]
+    #[serde(default)]
     #[schema(required = true)]
-    status: &'static str,
+    status: String,
     /// While it is open: the number of its next chunk.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<u64>,
@@ -45,11 +45,11 @@ pub(crate) struct ReplyState {
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
     /// Once it has ended: what the conversation's queue needs now, if anything.
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::api::openapi::schema::QueueState>, nullable = false)]
     queue: Option<QueueState>,
     /// If the queue is `due`: begin the next reply with this as `if_version`.
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     due_version: Option<u64>,
     /// Why the model's output ended, in the same words for all formats.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,7 +77,10 @@ impl ReplyState {
         let reported = report.and_then(|report| serde_json::from_str(&view.report(report)).ok());
         let end = reply.end.as_ref();
         ReplyState {
-            status: status_of(reply),
+            id: None,
+            status: status_of(reply).to_owned(),
+            queue: None,
+            due_version: None,
             next: end.is_none().then_some(reply.next),
             seqs: end.map(|end| end.seqs.clone()),
             version: end.map(|end| end.version),

@@ -19,6 +19,7 @@ use self::source::Source;
 use super::dialect::Dialect;
 use super::error::ApiError;
 use super::extract::Id;
+use super::frames::Wanted;
 use super::openapi::{Kind, Operation, describe};
 use super::replies::Lens;
 use super::scope::{Scope, StreamPermit};
@@ -37,7 +38,10 @@ pub(super) async fn open(
     if scope.dialect == Dialect::Conversations && params.text(Dialect::Mixed.include_flag())?.is_some() {
         scope.dialect = Dialect::Mixed;
     }
-    let include_events = params.flag(scope.dialect.include_flag(), true)?;
+    let wanted = Wanted {
+        events: params.flag(scope.dialect.include_flag(), true)?,
+        rewrites: params.flag("rewrites", false)?,
+    };
     let lens =
         params.flag("replies", false)?.then(|| Lens::new(scope.principal.view(), &params)).transpose()?;
     let from_query = params.number("cursor", 0..=u64::MAX)?;
@@ -51,7 +55,7 @@ pub(super) async fn open(
     let permit = StreamPermit::take(&scope)?;
     let replies = lens.map(|lens| Replies::new(&scope, id.clone(), lens)).transpose()?;
     let viewer = scope.viewer(&id, params.wants_links()?);
-    let source = Source::open(&scope, id, cursor, viewer, include_events, replies).await?;
+    let source = Source::open(&scope, id, cursor, viewer, wanted, replies).await?;
     match transport {
         // This response makes an `EventSource` stop reconnecting.
         Transport::Sse if source.is_spent() => Ok(StatusCode::NO_CONTENT.into_response()),
@@ -72,6 +76,11 @@ pub(super) fn open_doc(dialect: Dialect) -> Operation {
         "The last version that you have processed. 0: from the beginning. Omitted: from now on.",
     )
     .query("replies", Kind::Flag, "`true`: also the frames `replies`, `chunks` and `reply_ended`.")
+    .query(
+        "rewrites",
+        Kind::Flag,
+        "`true`: one `rewrite` frame stands for an edit or a switch with its copies.",
+    )
     .query("as", Kind::OneOf(&["text"]), "With `replies`: only the text of each chunk, or `null`.")
     .query(
         dialect.include_flag(),

@@ -22,7 +22,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use super::replies::Replies;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
-use crate::api::frames::{Frame, FramedChange, Kind, Newest};
+use crate::api::frames::{Frame, FramedChange, Kind, Newest, Wanted};
 use crate::api::scope::Scope;
 use crate::api::transport::response_budget::StreamMemory;
 use crate::api::wire::viewed::Viewer;
@@ -47,7 +47,7 @@ pub(super) struct Source {
     watcher: Watcher,
     /// The version at which the conversation began. If the id gets a new generation, that has another one.
     first_version: u64,
-    include_events: bool,
+    wanted: Wanted,
     /// Set if the client wants frames about replies.
     replies: Option<Box<Replies>>,
     /// The version of the last change that was turned into frames.
@@ -87,7 +87,7 @@ impl Source {
         id: ConversationId,
         cursor: Option<u64>,
         viewer: Viewer,
-        include_events: bool,
+        wanted: Wanted,
         replies: Option<Replies>,
     ) -> Result<Source, ApiError> {
         let shards = scope.app.shards.clone();
@@ -98,7 +98,7 @@ impl Source {
         let first_version = described.first_version;
         let current = described.version;
         let position = cursor.unwrap_or(current).clamp(first_version, current);
-        let newest = scope.app.followed.join((id.clone(), scope.dialect, viewer.clone(), include_events));
+        let newest = scope.app.followed.join((id.clone(), scope.dialect, viewer.clone(), wanted));
         let mut source = Source {
             shards,
             id,
@@ -106,7 +106,7 @@ impl Source {
             viewer,
             watcher,
             first_version,
-            include_events,
+            wanted,
             replies: replies.map(Box::new),
             position,
             delivered: position,
@@ -249,12 +249,16 @@ impl Source {
             self.is_last_page = true;
             return Ok(());
         }
-        let page = self.shards.changes(&self.id, self.position, PAGE_BYTES).await?;
-        let Some(ChangePage { changes, version: current, status, .. }) = self.of_this_generation(page) else {
+        let page =
+            self.shards.changes_or_rewrite(&self.id, self.position, PAGE_BYTES, self.wanted.rewrites).await?;
+        let Some(ChangePage { changes, rewrite, version: current, status, .. }) =
+            self.of_this_generation(page)
+        else {
             return Ok(());
         };
-        let encode = |change| FramedChange::new(change, self.dialect, &self.viewer, self.include_events);
-        let changes = changes.into_iter().map(encode).map(|change| change.held(&mut self.memory));
+        let encode = |change| FramedChange::new(change, self.dialect, &self.viewer, self.wanted.events);
+        let changes = changes.into_iter().map(encode).chain(rewrite.map(FramedChange::rewrite));
+        let changes = changes.map(|change| change.held(&mut self.memory));
         let Some(changes) = changes.collect::<Option<Vec<_>>>() else { return Ok(()) };
         let Some(last) = changes.last() else {
             self.on_no_changes(current, status);
@@ -300,6 +304,11 @@ impl Source {
                 Kind::Content(frame) => {
                     self.advance(version);
                     self.ready.extend(frame);
+                    self.is_window_pending |= self.is_live && self.viewer.view == View::All;
+                }
+                Kind::Rewrite(frame) => {
+                    self.position = version;
+                    self.ready.push_back(frame);
                     self.is_window_pending |= self.is_live && self.viewer.view == View::All;
                 }
                 Kind::Tombstoned => {

@@ -204,8 +204,13 @@ fn write(
     }
     let messages = shown(&window);
     let rebound = window.cut.map_or(u64::MAX, |cut| cut.rebound);
-    let input =
-        RequestInput { messages: &messages, rebound, cut_to: window.cut_to, changed: &window.changed };
+    let input = RequestInput {
+        messages: &messages,
+        rebound,
+        cut_to: window.cut_to,
+        changed: &window.changed,
+        has_closed_calls: window.has_closed_calls,
+    };
     let mut request = if gaps.is_empty() {
         request::request(input, target).map_err(unready)?
     } else {

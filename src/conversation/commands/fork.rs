@@ -1,6 +1,7 @@
 //! Creates a fork, and fills in what it lacks.
 
 use std::collections::BTreeMap;
+use std::iter;
 
 use bytes::Bytes;
 
@@ -162,11 +163,16 @@ impl ChangeTo<'_> {
     fn body_locations(&self, first_seq: u64) -> Result<BTreeMap<u64, Location>, HistoryError> {
         let mut located: BTreeMap<_, _> = (first_seq..).zip(self.entry.locations.iter().copied()).collect();
         let shared: Vec<u64> = located.iter().filter(|(_, at)| at.len == 0).map(|(seq, _)| *seq).collect();
+        if shared.is_empty() {
+            return Ok(located);
+        }
+        let relations = self.log().relations()?;
         let mut events = self.log().events();
-        for seq in shared {
+        for (&seq, newest) in shared.iter().zip(relations.newest_instances(&shared, u64::MAX)) {
             let own = events.get(seq)?.location;
-            let instances = self.log().relations()?.instances(seq);
-            for newer in instances.into_iter().rev().take_while(|instance| *instance > seq) {
+            // The newest has the body, unless a client has wrongly declared it a copy.
+            let others = iter::once_with(|| relations.instances(seq).into_iter().rev()).flatten();
+            for newer in iter::once(newest).chain(others).take_while(|instance| *instance > seq) {
                 let at = located
                     .get(&newer)
                     .copied()

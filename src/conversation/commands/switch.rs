@@ -3,7 +3,7 @@
 //! A switch rewinds to where the two part, and appends [copies](super::copies) of the rest of the branch. So
 //! readers need to know only rewinds and appends.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::apply::{Applying, ChangeTo, Effects};
@@ -17,7 +17,7 @@ use crate::record::rejection::{Rejection, Stopped};
 use crate::record::relations::{Relation, RelationKind, Relations};
 use crate::record::runs::ChangeKind;
 use crate::record::transcript::Transcript;
-use crate::record::tree::{Span, Tree, spans};
+use crate::record::tree::{Span, spans};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Switch {
@@ -113,12 +113,13 @@ impl ChangeTo<'_> {
             return Err(Rejection::InvalidRange { message, covering: None }.into());
         };
 
+        let has_revisions =
+            switch.knows_revisions && common < target.len && conversation.events_with_id() > 0;
+        let later_revisions = if has_revisions { tree.later_revisions()? } else { BTreeMap::new() };
         let mut plan = Plan::new(conversation);
         while let Some(span) = target.span_from(common + (plan.next_seq() - first_copy)) {
             let seqs = span.seq..span.seq + span.len;
-            if switch.knows_revisions {
-                self.check_revisions(&tree, seqs.clone())?;
-            }
+            self.check_revisions(&later_revisions, seqs.clone())?;
             copier.copy(&mut plan, seqs, |seq| (RelationKind::Copy, relations.node(seq)), moved)?;
         }
         let keeps = common.checked_sub(1).and_then(|last| current.span_from(last)).map_or(0, |last| last.seq);
@@ -138,21 +139,23 @@ impl ChangeTo<'_> {
 
     /// Rejects if a message with tool calls was stored again since, on any branch. Its old revision may wait
     /// for an approval that was given, and the tool would run twice.
-    fn check_revisions(&self, tree: &Tree<'_>, seqs: Range<u64>) -> Result<(), Stopped> {
+    fn check_revisions(&self, later_revisions: &BTreeMap<u64, u64>, seqs: Range<u64>) -> Result<(), Stopped> {
         let relations = self.log().relations()?;
         let mut events = self.log().events();
         for seq in seqs {
-            let parts = events.get(seq)?.parts.listed().unwrap_or_default();
-            if !parts.iter().any(|part| part.tool == ToolLink::Call) {
-                continue;
-            }
-            for node in relations.nodes(seq) {
-                if let Some(later) = tree.later_revision(node)? {
-                    let message = format!(
-                        "this branch has event {seq}, whose tool calls have gone further since: switch to {later}"
-                    );
-                    return Err(Rejection::InvalidRange { message, covering: None }.into());
-                }
+            if let Some(later) = later_revisions.get(&relations.original(seq))
+                && events
+                    .get(seq)?
+                    .parts
+                    .listed()
+                    .unwrap_or_default()
+                    .iter()
+                    .any(|part| part.tool == ToolLink::Call)
+            {
+                let message = format!(
+                    "this branch has event {seq}, whose tool calls have gone further since: switch to {later}"
+                );
+                return Err(Rejection::InvalidRange { message, covering: None }.into());
             }
         }
         Ok(())

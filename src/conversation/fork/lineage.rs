@@ -1,9 +1,11 @@
 //! Selects the changes that give a fork the same [tree](crate::record::tree) as its source.
 //!
 //! A fork at a rewound event gets that event's branch: it inherits the source as it was before that rewind.
+//! But it inherits every removal, also a later one, and one that named a later copy.
 
 use crate::record::history::Log;
-use crate::record::relations::Relation;
+use crate::record::relations::{Relation, RelationKind, Relations};
+use crate::record::removals::Removals;
 use crate::record::rewound::RewoundSet;
 use crate::record::runs::{Change, ChangeKind, HistoryError, Summary};
 use crate::record::transcript::ChangedRange;
@@ -12,6 +14,8 @@ use crate::record::transcript::ChangedRange;
 pub(super) struct Lineage {
     /// The version of the source that rewound the fork's last event, if one did.
     pub(super) rewound_at: Option<u64>,
+    /// The ranges of the fork's transcript whose messages the source has removed in another place or later.
+    pub(super) removed: Vec<(u64, u64)>,
     /// See [`Fork::lineage`](super::Fork::lineage).
     pub(super) changes: Vec<Change>,
 }
@@ -19,11 +23,20 @@ pub(super) struct Lineage {
 impl Lineage {
     pub(super) fn of(source: Log<'_>, at_seq: u64) -> Result<Lineage, HistoryError> {
         let mut lineage = Lineage::default();
-        let mut rewound = RewoundSet::default();
+        let relations = source.relations()?;
+        let mut of_source = Removals::new(relations);
+        let mut of_fork = Removals::new(relations);
         for change in source.changes(..)? {
             let (after_seq, change) = change?;
+            of_source.read(after_seq, &change.kind);
             let after_seq = after_seq.min(at_seq);
             let kind = match (&change.kind, change.kind.range()) {
+                // The fork may have these events in its transcript.
+                (ChangeKind::Related(Relation { kind: RelationKind::Removed, .. }), _)
+                    if lineage.rewound_at.is_some() =>
+                {
+                    continue;
+                }
                 (ChangeKind::Related(relation), _) if relation.from_seq <= at_seq => {
                     ChangeKind::Related(Relation { to_seq: relation.to_seq.min(at_seq), ..*relation })
                 }
@@ -34,8 +47,8 @@ impl Lineage {
                 (_, Some(ChangedRange::Rewound((from_seq, _)))) if from_seq <= at_seq => {
                     // Without the summaries that once separated them, rewound ranges are joined. A restore
                     // checks each rewind against those.
-                    let from_seq = rewound.at_or_after(from_seq);
-                    let to_seq = rewound.at_or_before(after_seq);
+                    let from_seq = of_fork.gaps.at_or_after(from_seq);
+                    let to_seq = of_fork.gaps.at_or_before(after_seq);
                     if to_seq == at_seq {
                         lineage.rewound_at = Some(change.version);
                     }
@@ -46,14 +59,43 @@ impl Lineage {
                 }
                 _ => continue,
             };
-            kind.gap().into_iter().for_each(|range| rewound.insert(range));
-            lineage.changes.push(Change { version: after_seq + lineage.changes.len() as u64 + 1, kind });
+            of_fork.read(after_seq, &kind);
+            lineage.push(after_seq, kind);
         }
+        lineage.remove(&of_source.nodes(), of_fork, relations, at_seq);
         // Removals alone make no tree, and the summaries of the fork have them.
         if lineage.changes.iter().all(|change| matches!(change.kind, ChangeKind::Compaction(_))) {
             lineage.changes.clear();
         }
         Ok(lineage)
+    }
+
+    /// Removes those of the source's `removed` nodes that the changes so far, which `of_fork` has read, leave.
+    fn remove(
+        &mut self,
+        removed: &RewoundSet,
+        mut of_fork: Removals<'_>,
+        relations: &Relations,
+        at_seq: u64,
+    ) {
+        let inherited = |(from_seq, to_seq): (u64, u64)| (from_seq, to_seq.min(at_seq));
+        for events in relations.events_of(removed) {
+            self.removed.extend(of_fork.gaps.outside(inherited(events)));
+        }
+        for (from_seq, to_seq) in self.removed.clone() {
+            let removal = ChangeKind::Compaction(Summary::rewound(from_seq, to_seq));
+            of_fork.read(at_seq, &removal);
+            self.push(at_seq, removal);
+        }
+        let known = of_fork.nodes();
+        for (from_seq, to_seq) in removed.ranges().iter().flat_map(|nodes| known.outside(inherited(*nodes))) {
+            let removal = Relation { kind: RelationKind::Removed, from_seq, to_seq, of_seq: from_seq };
+            self.push(at_seq, ChangeKind::Related(removal));
+        }
+    }
+
+    fn push(&mut self, after_seq: u64, kind: ChangeKind) {
+        self.changes.push(Change { version: after_seq + self.changes.len() as u64 + 1, kind });
     }
 }
 

@@ -1,5 +1,6 @@
 //! Reads what a fork gets, on a node that has the source: first the command that creates it.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -70,9 +71,9 @@ impl Conversation {
         let first_seq = run_of(at_seq.saturating_sub(INITIAL_EVENTS - 1).max(1));
         let log = Log::new(self, id, outside);
         let is_straight = self.summaries.is_empty() && self.annotations.is_none();
-        let Lineage { rewound_at, changes: lineage } =
+        let Lineage { rewound_at, removed, changes: lineage } =
             if is_straight { Lineage::default() } else { Lineage::of(log, at_seq)? };
-        let Inherited { rewound, superseded, summaries } = Inherited::of(log, at_seq, rewound_at)?;
+        let Inherited { rewound, superseded, summaries } = Inherited::of(log, at_seq, rewound_at, &removed)?;
         let mut calls = Vec::new();
         let recent = if at_seq == self.last_seq && rewound_at.is_none() {
             self.calls.clone()
@@ -144,21 +145,27 @@ impl Conversation {
         seqs.into_iter().map(|seq| events.get(seq).cloned()).collect()
     }
 
-    /// Whether a fork with the first `at_seq` events gets this body with a newer instance of its message.
-    pub fn has_newer_copy(
+    /// The seqs of those events whose bodies a fork with the first `at_seq` events gets with a newer instance of
+    /// their messages.
+    pub fn with_newer_copy(
         &self,
         id: &ConversationId,
         history: &dyn History,
-        event: &EventRef,
+        events: &[EventRef],
         at_seq: u64,
-    ) -> Result<bool, HistoryError> {
-        let instances = self.relations(id, history)?.instances(event.seq);
-        let Some(newest) = instances.into_iter().rfind(|seq| (event.seq + 1..=at_seq).contains(seq)) else {
-            return Ok(false);
-        };
-        // A client that copies a log may have declared any event a copy.
-        let Location { len, crc, .. } = Events::new(self, id, history).get(newest)?.location;
-        Ok((len, crc) == (event.location.len, event.location.crc))
+    ) -> Result<BTreeSet<u64>, HistoryError> {
+        let seqs = Vec::from_iter(events.iter().map(|event| event.seq));
+        let newest = self.relations(id, history)?.newest_instances(&seqs, at_seq);
+        let mut stored = Events::new(self, id, history);
+        let mut shared = BTreeSet::new();
+        for (event, newest) in events.iter().zip(newest).filter(|(event, newest)| event.seq < *newest) {
+            // A client that copies a log may have declared any event a copy.
+            let Location { len, crc, .. } = stored.get(newest)?.location;
+            if (len, crc) == (event.location.len, event.location.crc) {
+                shared.insert(event.seq);
+            }
+        }
+        Ok(shared)
     }
 
     /// The first event up to `upto_seq` that was redacted after a version. Also returns the version of the

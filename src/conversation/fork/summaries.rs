@@ -9,7 +9,6 @@ use crate::messages::message::{StoredPart, ToolLink, metas_encoded_len};
 use crate::messages::part::REDACTED_PART;
 use crate::record::history::Log;
 use crate::record::in_force::InForce;
-use crate::record::origin::{ForkSource, Origin};
 use crate::record::runs::{Change, ChangeKind, HistoryError, Summary};
 use crate::record::transcript::ChangedRange;
 
@@ -27,16 +26,26 @@ pub(super) struct Inherited {
 
 impl Inherited {
     /// What a fork with the first `at_seq` events of a log inherits. If the last of them was rewound at a
-    /// version, only the changes before it count.
-    pub(super) fn of(log: Log<'_>, at_seq: u64, rewound_at: Option<u64>) -> Result<Inherited, HistoryError> {
+    /// version, only the changes before it count. The fork lacks the `removed` ranges in any case.
+    pub(super) fn of(
+        log: Log<'_>,
+        at_seq: u64,
+        rewound_at: Option<u64>,
+        removed: &[(u64, u64)],
+    ) -> Result<Inherited, HistoryError> {
         let source = log.conversation;
         let is_plain = |summary: &Summary| summary.is_rewound() || summary.from_seq > at_seq;
-        if rewound_at.is_none() && source.summaries.iter().all(is_plain) {
+        if rewound_at.is_none() && removed.is_empty() && source.summaries.iter().all(is_plain) {
             let summaries = cut_off(source.summaries.clone(), at_seq);
             return Ok(Inherited { summaries, ..Inherited::default() });
         }
         let mut in_force = InForce::upto(at_seq);
         let mut rewound = InForce::upto(0);
+        for (from_seq, to_seq) in removed {
+            let removal = ChangeKind::Compaction(Summary::rewound(*from_seq, *to_seq));
+            in_force.read(&removal);
+            rewound.read(&removal);
+        }
         let mut superseded = Vec::new();
         let mut bytes = 0;
         let mut redacted = inherited_placeholders(log, at_seq)?;
@@ -53,7 +62,7 @@ impl Inherited {
                 if rewound_at.is_some() && is_redacted(&redacted, summary) {
                     continue;
                 }
-                // A summary inside a rewound range never returns.
+                // A summary never returns if any of its events was rewound or removed since.
                 if in_force.has_replaced(summary) && !rewound.covers(summary) {
                     bytes += bytes_of(summary);
                     if bytes <= SUPERSEDED_BYTES_MAX {
@@ -76,12 +85,7 @@ impl Inherited {
 /// The events up to `upto_seq` that may have been redacted before the log was forked. Its changes do not name
 /// those. The placeholder of a tool result has the record of any other result, so all results count.
 fn inherited_placeholders(log: Log<'_>, upto_seq: u64) -> Result<BTreeSet<u64>, HistoryError> {
-    let inherited = match log.conversation.generation.origin.as_deref() {
-        Some(Origin::Known { source: ForkSource { at_seq, .. }, .. } | Origin::Forgotten { at_seq, .. }) => {
-            *at_seq
-        }
-        None => 0,
-    };
+    let inherited = log.conversation.forked_at().unwrap_or(0);
     let may_be_placeholder =
         |part: &StoredPart| part.kind.as_str() == REDACTED_PART || matches!(part.tool, ToolLink::Result(_));
     let mut seqs = BTreeSet::new();

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::event_ids::EventIds;
 use super::history::{Events, Log};
+use super::identity::Places;
 use super::relations::Relations;
 use super::rewound::RewoundSet;
 use super::runs::{History, HistoryError};
@@ -39,6 +40,12 @@ pub struct Compared<E> {
     /// If it is on another branch, the original of the message that it follows there. 0 if it is the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follows: Option<u64>,
+    /// It was appended since, as a copy or an edit of an event of the base.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub repeats_base: bool,
+    /// If it is the text that the base had, the seq of the edit that is listed in its place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub edited_to: Option<u64>,
     /// Only the archive has its body.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_trimmed: bool,
@@ -61,14 +68,17 @@ impl Conversation {
     }
 
     /// The events of the base from `start` on, and all later ones, in order. `None` if there are more than
-    /// `limit`. The base of an erased conversation is empty. If a switch has brought an event of the base
-    /// back, its copy is listed in its place.
+    /// `limit`. The base of an erased conversation is empty.
+    ///
+    /// If an event of the base has a new seq since, its copy is listed in its place. With `maps_edits` so is
+    /// an edit of it, and the text that it had comes before all other events.
     pub fn compared_events(
         &self,
         id: &ConversationId,
         history: &dyn History,
         base_version: u64,
         start: BaseStart<'_>,
+        maps_edits: bool,
         limit: usize,
     ) -> Result<Option<Vec<Compared<EventRef>>>, HistoryError> {
         let log = Log::new(self, id, history);
@@ -76,22 +86,35 @@ impl Conversation {
         let now = log.transcript()?;
         let base_end = log.last_seq_at(version)?;
         let relations = self.relations(id, history)?;
+        let has_copies = !relations.since(base_end + 1).is_empty();
         // An earlier transcript takes every change to find.
-        let needs_base = !matches!(start, BaseStart::End) || !relations.since(base_end + 1).is_empty();
+        let needs_base = !matches!(start, BaseStart::End) || has_copies;
         let then = if needs_base { Transcript::at(log, version)? } else { Transcript::default() };
         let first = match start {
             BaseStart::OneOf(seqs) => seqs.iter().copied().find(|seq| !then.skipped.contains(*seq)),
             BaseStart::End => Some(base_end + 1),
         };
-        let base = then.after(first.map_or(0, |seq| seq - 1)).map(|seq| (seq, Age::Base));
-        let in_base = |seq: u64| {
-            relations.at(seq)?;
-            relations.of_node(seq).find(|it| then.contains(*it))
+        let places = if has_copies { relations.places(&then) } else { Places::of(Vec::new()) };
+        let in_base = |seq: u64| relations.texts(seq).find_map(|text| places.get(text));
+
+        // The listed events must stay in the order of the transcript.
+        let mut copies = BTreeMap::new();
+        for seq in now.after(base_end) {
+            let old = if maps_edits { in_base(seq) } else { places.get(relations.original(seq)) };
+            let last_old = copies.last_key_value().map_or(0, |(last, _)| *last);
+            let Some(old) = old.filter(|old| *old > last_old) else { break };
+            copies.insert(old, seq);
+        }
+        let last_copy = copies.last_key_value().map_or(0, |(_, seq)| *seq);
+        let is_new = |seq: &u64| {
+            let original = relations.original(*seq);
+            match now.contains(*seq) {
+                true => *seq > last_copy,
+                // A rewound copy adds nothing if its message is listed.
+                false => original == *seq || original <= base_end && places.get(original).is_none(),
+            }
         };
-        let copies = now.after(base_end).map_while(|seq| Some((in_base(seq)?, seq)));
-        let copies: BTreeMap<u64, u64> = copies.collect();
-        let last_copy = copies.values().copied().max().unwrap_or(0);
-        let is_new = |seq: &u64| *seq > last_copy && now.contains(*seq) || in_base(*seq).is_none();
+        let base = then.after(first.map_or(0, |seq| seq - 1)).map(|seq| (seq, Age::Base));
         let later = (base_end + 1..=self.last_seq).filter(is_new).map(|seq| (seq, Age::Later));
         let mut seqs: Vec<_> = base.chain(later).take(limit + 1).collect();
         if self.events_with_id() > 0 {
@@ -104,14 +127,22 @@ impl Conversation {
             return Ok(None);
         }
         let mut events = log.events();
-        let compared = |(seq, age)| {
-            let seq = if age == Age::Base { copies.get(&seq).copied().unwrap_or(seq) } else { seq };
-            Ok(Compared {
+        let mut old_texts = Vec::new();
+        let mut listed = Vec::with_capacity(seqs.len());
+        for (old, age) in seqs {
+            let seq = copies.get(&old).copied().filter(|_| age == Age::Base).unwrap_or(old);
+            if relations.original(seq) != relations.original(old) {
+                let text = Compared::of(events.get(old)?.event(old), Age::Earlier, relations);
+                old_texts.push(Compared { edited_to: Some(seq), ..text });
+            }
+            listed.push(Compared {
                 is_rewound: !now.contains(seq),
+                repeats_base: age == Age::Later && now.contains(seq) && in_base(seq).is_some(),
                 ..Compared::of(events.get(seq)?.event(seq), age, relations)
-            })
-        };
-        seqs.into_iter().map(compared).collect::<Result<_, _>>().map(Some)
+            });
+        }
+        listed.splice(..0, old_texts);
+        Ok(Some(listed))
     }
 
     /// The messages of other branches than the base, if they are newer than its first `compared` event. The
@@ -130,9 +161,10 @@ impl Conversation {
         let tree = self.tree(id, context)?;
         let relations = self.relations(id, context)?;
         let then = self.transcript_at(id, context, base_version)?;
-        let listed = || compared.iter().filter(|event| event.age != Age::Earlier);
+        let listed =
+            || compared.iter().filter(|event| event.age != Age::Earlier || event.edited_to.is_some());
         let in_base: BTreeSet<u64> =
-            listed().filter(|event| event.age == Age::Base).filter_map(|event| event.original).collect();
+            listed().filter(|event| event.age != Age::Later).filter_map(|event| event.original).collect();
         // A copy has the branches of its original. Those that part directly before that event count too.
         let first =
             listed().filter_map(|event| event.original).min().map_or(0, |seq| then.last_upto(seq - 1));
@@ -169,6 +201,8 @@ impl Compared<EventRef> {
             is_rewound: true,
             original: Some(relations.original(seq)),
             follows: None,
+            repeats_base: false,
+            edited_to: None,
             is_trimmed,
             message,
         }
@@ -178,7 +212,8 @@ impl Compared<EventRef> {
 impl<E> Compared<E> {
     /// The same event with its message in another form.
     pub fn with<T>(&self, message: T) -> Compared<T> {
-        let Compared { seq, age, is_rewound, original, follows, is_trimmed, .. } = *self;
-        Compared { seq, age, is_rewound, original, follows, is_trimmed, message }
+        let Compared { seq, age, is_rewound, original, follows, repeats_base, edited_to, is_trimmed, .. } =
+            *self;
+        Compared { seq, age, is_rewound, original, follows, repeats_base, edited_to, is_trimmed, message }
     }
 }

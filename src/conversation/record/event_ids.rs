@@ -8,9 +8,11 @@ use std::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::history::Events;
+use super::rewound::RewoundSet;
 use super::runs::{History, HistoryError};
 use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
-use crate::{Conversation, ConversationId};
+use crate::{Conversation, ConversationId, EventRef};
 
 /// A message's own id. Sent again with the same content, it is the same event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -87,5 +89,36 @@ impl Conversation {
     /// Number of events with an id of their own.
     pub fn events_with_id(&self) -> u64 {
         self.generation.events_with_id
+    }
+
+    /// The newest originals without a recorded ID, up to a number of originals and of bytes. A message that was
+    /// appended without its format has its ID only in its body.
+    pub fn events_without_id(
+        &self,
+        id: &ConversationId,
+        outside: &dyn EventIds,
+        limit: usize,
+        mut limit_bytes: u64,
+    ) -> Result<Vec<EventRef>, HistoryError> {
+        let mut found = Vec::new();
+        if self.events_with_id() == self.last_seq {
+            return Ok(found);
+        }
+        let copies = self.relations(id, outside)?.0.iter().filter(|relation| relation.is_copy());
+        let copies: RewoundSet = copies.map(|copy| (copy.from_seq, copy.to_seq)).collect();
+        let mut events = Events::new(self, id, outside);
+        let first_seq = copies.before_newest(limit as u64, self.last_seq) + 1;
+        for (from_seq, to_seq) in Vec::from_iter(copies.outside((first_seq, self.last_seq))).into_iter().rev()
+        {
+            let has_ids = self.events_with_id() > 0;
+            let mut named = if has_ids { outside.event_ids(id, from_seq..to_seq + 1)? } else { Vec::new() };
+            for seq in (from_seq..=to_seq).rev().filter(|seq| named.pop_if(|(of, _)| of == seq).is_none()) {
+                let event = events.get(seq)?.event(seq);
+                let Some(left) = limit_bytes.checked_sub(event.location.len.into()) else { return Ok(found) };
+                limit_bytes = left;
+                found.push(event);
+            }
+        }
+        Ok(found)
     }
 }

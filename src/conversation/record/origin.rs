@@ -115,6 +115,14 @@ impl Conversation {
         }
     }
 
+    /// The last event that it has from its source, if it is a fork. A restore does not keep this.
+    pub(crate) fn forked_at(&self) -> Option<u64> {
+        self.generation.origin.as_deref().map(|origin| match origin {
+            Origin::Known { source, .. } => source.at_seq,
+            Origin::Forgotten { at_seq, .. } => *at_seq,
+        })
+    }
+
     /// If the conversation is a fork that knows its source by a pin: the source's group, and the pin.
     pub(crate) fn source_pin(&self) -> Option<(u16, u64)> {
         match self.generation.origin.as_deref() {

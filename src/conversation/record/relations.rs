@@ -84,6 +84,11 @@ impl Relation {
         matches!(self.kind, RelationKind::Copy | RelationKind::Moved)
     }
 
+    /// Whether the events are new [forms](super::identity) of earlier messages: copies or an edit.
+    pub(crate) fn repeats(&self) -> bool {
+        self.is_copy() || self.kind == RelationKind::Edited
+    }
+
     pub(crate) fn is_alternative(&self) -> bool {
         self.kind == RelationKind::Alternative
     }
@@ -142,16 +147,12 @@ impl Relations {
         std::iter::once(seq).chain(copies)
     }
 
-    /// The copies of this kind of the events in a set, as ranges.
-    pub(crate) fn copies_of(&self, kind: RelationKind, set: &RewoundSet) -> Vec<(u64, u64)> {
-        let mut ranges = Vec::new();
-        for copy in self.0.iter().filter(|relation| relation.kind == kind) {
-            let first = copy.of_seq;
-            let last = copy.last_named();
-            let offset = copy.from_seq - copy.of_seq;
-            let overlapping = set.since(first).iter().take_while(|(from, _)| *from <= last);
-            ranges.extend(overlapping.map(|(from, to)| (first.max(*from) + offset, last.min(*to) + offset)));
-        }
+    /// These nodes, and all events that are copies of them.
+    pub(crate) fn events_of(&self, nodes: &RewoundSet) -> Vec<(u64, u64)> {
+        let copies = self.0.iter().filter(|relation| relation.kind == RelationKind::Copy);
+        let copies = copies.flat_map(|copy| copied_ranges(copy, nodes));
+        let mut ranges = Vec::from_iter(copies.chain(nodes.ranges().iter().copied()));
+        ranges.sort_unstable();
         ranges
     }
 
@@ -195,13 +196,15 @@ impl Relations {
     pub(crate) fn newest_of_node(&self, seq: u64) -> u64 {
         self.of_node(seq).next_back().unwrap_or(seq)
     }
+}
 
-    /// All instances of an event's message, oldest first.
-    pub fn instances(&self, seq: u64) -> Vec<u64> {
-        let mut instances: Vec<u64> = self.nodes(seq).flat_map(|node| self.of_node(node)).collect();
-        instances.sort_unstable();
-        instances
-    }
+/// The copies that a relation makes of the events in a set.
+pub(super) fn copied_ranges(copy: &Relation, set: &RewoundSet) -> impl Iterator<Item = (u64, u64)> {
+    let first = copy.of_seq;
+    let last = copy.last_named();
+    let offset = copy.from_seq - copy.of_seq;
+    let overlapping = set.since(first).iter().take_while(move |(from, _)| *from <= last);
+    overlapping.map(move |(from, to)| (first.max(*from) + offset, last.min(*to) + offset))
 }
 
 impl<'a> Log<'a> {

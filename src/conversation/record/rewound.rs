@@ -56,6 +56,15 @@ impl RewoundSet {
         &self.ranges[self.ranges.partition_point(|(_, to_seq)| *to_seq < seq)..]
     }
 
+    /// The parts of a range that are not in the set.
+    pub(crate) fn outside(&self, (from_seq, to_seq): (u64, u64)) -> impl Iterator<Item = (u64, u64)> {
+        let part_from = move |seq: u64| {
+            let first = Some(self.at_or_after(seq)).filter(|first| *first <= to_seq)?;
+            Some((first, self.since(first).first().map_or(to_seq, |(next, _)| to_seq.min(next - 1))))
+        };
+        std::iter::successors(part_from(from_seq), move |(_, last)| part_from(last + 1))
+    }
+
     /// Adds a range, and joins it with those that it touches.
     pub fn insert(&mut self, (from_seq, to_seq): (u64, u64)) {
         let start = self.ranges.partition_point(|(_, to)| to.saturating_add(1) < from_seq);

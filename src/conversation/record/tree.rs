@@ -15,15 +15,16 @@
 //! A *removed* message belongs to no branch, and its children take its place.
 
 use std::borrow::Cow;
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::event_ids::EventIds;
 use super::history::Log;
 use super::relations::{Relation, RelationKind, Relations};
+use super::removals::Removals;
 use super::rewound::RewoundSet;
-use super::runs::{ChangeKind, EVENT_RUN, HistoryError, run_of};
+use super::runs::{EVENT_RUN, HistoryError, run_of};
 use super::transcript::{ChangedRange, Transcript};
 use crate::messages::message::StoredPart;
 use crate::{Conversation, ConversationId, RoleKind};
@@ -71,6 +72,10 @@ pub struct Tree<'a> {
     removed: RewoundSet,
     /// The nodes that may not be children of the event before them, by parent.
     children: OnceCell<BTreeMap<u64, BTreeSet<u64>>>,
+    /// The nodes that an edit has replaced in place.
+    edited: OnceCell<BTreeSet<u64>>,
+    /// The parents of removed nodes, as far as they were needed.
+    above_removed: RefCell<BTreeMap<u64, u64>>,
 }
 
 impl Conversation {
@@ -82,48 +87,35 @@ impl Conversation {
     ) -> Result<Tree<'a>, HistoryError> {
         let log = Log::new(self, id, ids);
         let relations = self.relations(id, ids)?;
-        let (cuts, parents, removed, children) = Default::default();
-        let mut tree = Tree { log, ids, relations, cuts, parents, removed, children };
-        if self.summaries.is_empty() {
-            return Ok(tree);
-        }
-        let mut rewound = RewoundSet::default();
-        for change in log.changes(..)? {
-            let (after_seq, change) = change?;
-            let (range, is_removal) = match (change.kind.range(), &change.kind) {
-                (Some(ChangedRange::Rewound(range)), _) => (range, false),
-                (Some(ChangedRange::Removed(range)), _) => (range, true),
-                (_, ChangeKind::Related(removal)) if removal.kind == RelationKind::Removed => {
-                    tree.remove((removal.from_seq, removal.to_seq), &RewoundSet::NONE, after_seq);
-                    continue;
+        let mut cuts = Vec::new();
+        let mut parents = BTreeMap::new();
+        let mut removals = Removals::new(relations);
+        if !self.summaries.is_empty() {
+            for change in log.changes(..)? {
+                let (after_seq, change) = change?;
+                removals.read(after_seq, &change.kind);
+                if let Some(range) = change.kind.gap() {
+                    let is_removal = matches!(change.kind.range(), Some(ChangedRange::Removed(_)));
+                    cuts.push(Cut { after_seq, range, is_removal });
+                    parents.insert(after_seq + 1, removals.gaps.at_or_before(after_seq));
                 }
-                _ => continue,
-            };
-            if is_removal {
-                tree.remove(range, &rewound, after_seq);
             }
-            rewound.insert(range);
-            tree.cuts.push(Cut { after_seq, range, is_removal });
-            tree.parents.insert(after_seq + 1, rewound.at_or_before(after_seq));
         }
-        Ok(tree)
+        Ok(Tree {
+            log,
+            ids,
+            relations,
+            cuts,
+            parents,
+            removed: removals.nodes(),
+            children: OnceCell::new(),
+            edited: OnceCell::new(),
+            above_removed: RefCell::default(),
+        })
     }
 }
 
 impl Tree<'_> {
-    /// Removes the messages of a range without the `skipped` events, in all their nodes up to `last_seq`. A
-    /// later node is from a sync that has brought the message back.
-    fn remove(&mut self, (from_seq, to_seq): (u64, u64), skipped: &RewoundSet, last_seq: u64) {
-        let nodes = spans(from_seq, to_seq, skipped, self.relations).into_iter();
-        let originals =
-            nodes.flat_map(|span| span.node..span.node + span.len).map(|node| self.relations.original(node));
-        let originals: RewoundSet = originals.map(|seq| (seq, seq)).collect();
-        let moved = self.relations.copies_of(RelationKind::Moved, &originals);
-        for range in originals.ranges().iter().chain(&moved).filter(|(from_seq, _)| *from_seq <= last_seq) {
-            self.removed.insert(*range);
-        }
-    }
-
     /// Whether the message of an event was removed from every branch.
     pub fn is_removed(&self, seq: u64) -> bool {
         self.removed.contains(self.relations.node(seq))
@@ -144,8 +136,7 @@ impl Tree<'_> {
 
         let mut nodes = self.removed.clone();
         self.other_replies(self.relations.node(seq)).for_each(|range| nodes.insert(range));
-        ranges.extend(nodes.ranges());
-        ranges.extend(self.relations.copies_of(RelationKind::Copy, &nodes));
+        ranges.extend(self.relations.events_of(&nodes));
         ranges.sort_unstable();
         Transcript { last_seq, skipped: Cow::Owned(ranges.into_iter().collect()) }
     }
@@ -153,26 +144,19 @@ impl Tree<'_> {
     /// Every message of every branch, once: as its event in the transcript, or else as its newest one.
     pub fn all_versions(&self) -> Result<Transcript<'static>, HistoryError> {
         let current = self.log.transcript()?;
-        let mut nodes = self.removed.clone();
-        for parent in self.listed_children().keys() {
-            let versions = self.versions_after(*parent)?;
-            for (child, _) in self.revisions_after(*parent)? {
-                if versions.binary_search(&child).is_err() {
-                    nodes.insert((child, child));
-                }
-            }
-        }
-        let mut in_no_branch = self.relations.copies_of(RelationKind::Copy, &nodes);
-        in_no_branch.extend(nodes.ranges());
-        in_no_branch.sort_unstable();
+        let mut nodes = Vec::from_iter(self.superseded()?.into_iter().map(|(node, _)| (node, node)));
+        nodes.extend(self.removed.ranges());
+        nodes.sort_unstable();
+        let in_no_branch = self.relations.events_of(&nodes.into_iter().collect()).into_iter().collect();
 
         let mut chosen = Vec::new();
-        let mut originals = RewoundSet::default();
-        let others = self.by_original(&in_no_branch.into_iter().collect()).into_iter().rev();
-        for (seq, (first, last)) in self.by_original(&current.skipped).into_iter().chain(others) {
-            let unseen = spans(first, last, &originals, &Relations::default());
-            chosen.extend(unseen.into_iter().map(|span| (seq + (span.seq - first), span.len)));
-            originals.insert((first, last));
+        let mut seen = RewoundSet::default();
+        let runs = |skipped: &RewoundSet| self.relations.runs(1, current.last_seq, skipped).into_iter();
+        for run in runs(&current.skipped).chain(runs(&in_no_branch).rev()) {
+            let originals = (run.original, run.original + run.len - 1);
+            let unseen = seen.outside(originals);
+            chosen.extend(unseen.map(|(first, last)| (run.seq + (first - run.original), last + 1 - first)));
+            seen.insert(originals);
         }
         chosen.sort_unstable();
         let ends = std::iter::once(1).chain(chosen.iter().map(|(seq, len)| seq + len));
@@ -182,62 +166,147 @@ impl Tree<'_> {
         Ok(Transcript { last_seq: current.last_seq, skipped: Cow::Owned(skipped.collect()) })
     }
 
-    /// The events that are not `skipped`, in runs: the first seq of each, and the range of its originals.
-    fn by_original(&self, skipped: &RewoundSet) -> Vec<(u64, (u64, u64))> {
-        let mut runs = Vec::new();
-        for events in spans(1, self.log.conversation.last_seq, skipped, self.relations) {
-            for nodes in spans(events.node, events.node + events.len - 1, &RewoundSet::NONE, self.relations) {
-                let first = self.relations.original(nodes.seq);
-                runs.push((events.seq + (nodes.seq - events.node), (first, first + nodes.len - 1)));
+    /// The nodes that are no versions, each with the later revision that has replaced it.
+    fn superseded(&self) -> Result<Vec<(u64, u64)>, HistoryError> {
+        let mut superseded = Vec::new();
+        for parent in self.listed_children().keys() {
+            for (child, newest) in self.revisions_after(*parent)? {
+                if !self.is_version(child, newest)? {
+                    superseded.push((child, newest));
+                }
             }
         }
-        runs
+        Ok(superseded)
+    }
+
+    /// The originals of the other texts that an event's message has had, through edits in place and revisions.
+    /// A message of the transcript has all of them. Any other is one version, and has only those that it has
+    /// replaced.
+    pub fn other_texts(&self, seq: u64) -> Result<BTreeSet<u64>, HistoryError> {
+        let original = self.relations.original(seq);
+        self.other_texts_of(&RewoundSet::from_iter([(original, original)]))
+    }
+
+    /// Like [`Self::other_texts`], for the messages with these originals.
+    pub(crate) fn other_texts_of(&self, originals: &RewoundSet) -> Result<BTreeSet<u64>, HistoryError> {
+        let edits = self.relations.0.iter().filter(|relation| relation.kind == RelationKind::Edited);
+        let mut older = BTreeSet::new();
+        let mut newer = BTreeSet::new();
+        for (old, new) in edits.map(|edit| (edit.of_seq, edit.from_seq)).chain(self.superseded()?) {
+            older.insert((self.relations.original(new), self.relations.original(old)));
+            newer.insert((self.relations.original(old), self.relations.original(new)));
+        }
+        let shown = self.relations.places(&self.log.transcript()?);
+        let own = older.iter().chain(&newer).map(|(text, _)| *text).filter(|text| originals.contains(*text));
+        let own = BTreeSet::from_iter(own).into_iter();
+        let mut unvisited = Vec::from_iter(own.map(|text| (text, shown.get(text).is_some())));
+        let mut found = BTreeSet::new();
+        while let Some((text, is_shown)) = unvisited.pop() {
+            let of_text = (text, 0)..=(text, u64::MAX);
+            for (_, other) in older.range(of_text.clone()).chain(newer.range(of_text).filter(|_| is_shown)) {
+                // A text that the transcript has must stay, such as the one that the user has switched back to.
+                if !originals.contains(*other) && shown.get(*other).is_none() && found.insert(*other) {
+                    unvisited.push((*other, is_shown));
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// For each of these events, the seqs of its versions: the oldest first, itself included. Empty if there
     /// is no other.
     pub fn versions(&self, seqs: impl Iterator<Item = u64>) -> Result<Vec<Vec<u64>>, HistoryError> {
-        let mut events = self.log.events();
         let mut by_parent = BTreeMap::new();
         let versions_of = |seq: u64| {
             let node = self.relations.node(seq);
-            let siblings = match by_parent.entry(self.parent(node)) {
+            let parent = self.parent(node);
+            let siblings = match by_parent.entry(parent) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(unknown) => unknown.insert(self.versions_after(self.parent(node))?),
+                Entry::Vacant(unknown) => unknown.insert(self.versions_after(parent)?),
             };
-            let mut versions = Vec::new();
-            let mut role = |seq| events.get(seq).map(|meta| meta.role);
-            for other in siblings.iter().copied() {
-                // The user message that takes the place of a removed reply is no version of the other
-                // replies.
-                if self.predecessor(other) == self.predecessor(node) || role(other)? == role(node)? {
-                    versions.push(if other == node { seq } else { other });
-                }
+            if siblings.len() < 2 || siblings.binary_search(&node).is_err() {
+                return Ok(Vec::new());
             }
-            Ok(if versions.len() > 1 && versions.contains(&seq) { versions } else { Vec::new() })
+            let mut versions = self.alike(node, siblings)?;
+            // If what lay between them was removed, one message may have several nodes here. The newest one
+            // stands for all, at the place of the oldest.
+            let mut places = BTreeMap::new();
+            for (place, other) in versions.drain(..).enumerate() {
+                places.entry(self.relations.original(other)).or_insert((place, other)).1 = other;
+            }
+            places.entry(self.relations.original(node)).and_modify(|(_, own)| *own = seq);
+            versions.extend(BTreeMap::from_iter(places.into_values()).into_values());
+            Ok(if versions.len() > 1 { versions } else { Vec::new() })
         };
         seqs.map(versions_of).collect()
     }
 
-    /// The versions of the message that follows an event, oldest first. 0 stands for the beginning.
-    ///
-    /// A revision that a later one has replaced is not a version. But some SDKs keep the ID of an edited user
-    /// message, so one that was followed by anything stays.
-    pub fn versions_after(&self, seq: u64) -> Result<Vec<u64>, HistoryError> {
-        let was_followed = |seq: u64| {
-            seq < self.log.conversation.last_seq && self.parents.get(&(seq + 1)).is_none_or(|it| *it == seq)
-        };
+    /// The siblings that a user would step through from a node. The user message that takes the place of a
+    /// removed reply is no version of the other replies. So siblings belong together if they were appended
+    /// after the same node or have the same role, also by way of a third one.
+    fn alike(&self, node: u64, siblings: &[u64]) -> Result<Vec<u64>, HistoryError> {
         let mut events = self.log.events();
+        let mut traits = Vec::new();
+        for sibling in siblings.iter().copied() {
+            traits.push((sibling, self.predecessor(sibling), events.get(sibling)?.role.ordinal()));
+        }
+        let mut predecessors = BTreeSet::from([self.predecessor(node)]);
+        let mut roles = BTreeSet::new();
+        loop {
+            let known = (predecessors.len(), roles.len());
+            let mut alike = Vec::new();
+            for (sibling, predecessor, role) in &traits {
+                if predecessors.contains(predecessor) || roles.contains(role) {
+                    predecessors.insert(*predecessor);
+                    roles.insert(*role);
+                    alike.push(*sibling);
+                }
+            }
+            if known == (predecessors.len(), roles.len()) {
+                return Ok(alike);
+            }
+        }
+    }
+
+    /// The versions of the message that follows an event, oldest first. 0 stands for the beginning.
+    pub fn versions_after(&self, seq: u64) -> Result<Vec<u64>, HistoryError> {
         let mut versions = Vec::new();
         for (child, newest) in self.revisions_after(self.relations.node(seq))? {
-            if child == newest
-                || events.get(child)?.role == RoleKind::User
-                    && self.relations.of_node(child).any(was_followed)
-            {
+            if self.is_version(child, newest)? {
                 versions.push(child);
             }
         }
         Ok(versions)
+    }
+
+    /// A revision that a later one has replaced is not a version. But some SDKs keep the ID of an edited user
+    /// message, so one that was followed by anything stays.
+    fn is_version(&self, node: u64, newest_revision: u64) -> Result<bool, HistoryError> {
+        let was_followed = |seq: u64| {
+            seq < self.log.conversation.last_seq && self.parents.get(&(seq + 1)).is_none_or(|it| *it == seq)
+        };
+        Ok(node == newest_revision
+            || self.log.events().get(node)?.role == RoleKind::User
+                && self.relations.of_node(node).any(was_followed))
+    }
+
+    /// For each original with a node that has a [later revision](Self::later_revision), the revision of the
+    /// oldest such node.
+    pub(crate) fn later_revisions(&self) -> Result<BTreeMap<u64, u64>, HistoryError> {
+        let mut events = self.log.events();
+        let mut replaced = BTreeMap::new();
+        for parent in self.listed_children().keys() {
+            for (child, newest) in self.revisions_after(*parent)? {
+                if child != newest && events.get(child)?.role != RoleKind::User {
+                    replaced.insert(child, newest);
+                }
+            }
+        }
+        let mut by_original = BTreeMap::new();
+        for (node, newest) in replaced {
+            by_original.entry(self.relations.original(node)).or_insert(newest);
+        }
+        Ok(by_original)
     }
 
     /// The revision that has replaced a reply at the same place, if there is one.
@@ -277,9 +346,12 @@ impl Tree<'_> {
     }
 
     fn stays_as_edited(&self, node: u64) -> Result<bool, HistoryError> {
-        let is_its_edit = |later: &Relation| (later.kind, later.of_seq) == (RelationKind::Edited, node);
+        let edited = self.edited.get_or_init(|| {
+            let edits = self.relations.0.iter().filter(|relation| relation.kind == RelationKind::Edited);
+            edits.map(|edit| edit.of_seq).collect()
+        });
         let waits = |part: &StoredPart| part.kind.decides_a_call();
-        Ok(self.relations.since(node).iter().any(is_its_edit)
+        Ok(edited.contains(&node)
             && !self.log.events().get(node)?.parts.listed().unwrap_or_default().iter().any(waits))
     }
 
@@ -316,10 +388,19 @@ impl Tree<'_> {
     }
 
     fn parent(&self, node: u64) -> u64 {
+        let mut above_removed = self.above_removed.borrow_mut();
+        let mut passed = Vec::new();
         let mut parent = self.predecessor(node);
-        while self.removed.contains(parent) {
-            parent = self.predecessor(parent);
+        while let Some((from_seq, _)) = self.removed.around(parent) {
+            // Back to this one, each node follows the event before it.
+            let after_cut = self.parents.range(..=parent).next_back().map_or(0, |(seq, _)| *seq);
+            let earlier = self.relations.0.len() - self.relations.since(parent).len();
+            let related = self.relations.at(parent).or(self.relations.0[..earlier].last());
+            let first = from_seq.max(after_cut).max(related.map_or(0, |relation| relation.from_seq));
+            passed.push(first);
+            parent = above_removed.get(&first).copied().unwrap_or_else(|| self.predecessor(first));
         }
+        above_removed.extend(passed.into_iter().map(|first| (first, parent)));
         parent
     }
 

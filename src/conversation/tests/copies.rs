@@ -290,11 +290,10 @@ fn a_fork_gets_each_body_once() {
     let mut fork = Chat { real: Harness::new(), names: source.names.clone() };
     fork.real.apply(Action::Fork(Box::new(begun.clone())));
 
+    let events = Vec::from_iter((1..=at_seq).map(|seq| source.meta(seq).event(seq)));
+    let shared = conversation.with_newer_copy(id, store, &events, at_seq).unwrap();
     let body =
-        |seq| match conversation.has_newer_copy(id, store, &source.meta(seq).event(seq), at_seq).unwrap() {
-            true => Bytes::new(),
-            false => Bytes::from(source.name(seq).to_owned()),
-        };
+        |seq| if shared.contains(&seq) { Bytes::new() } else { Bytes::from(source.name(seq).to_owned()) };
     for seqs in [300..=at_seq, 1..=299] {
         let part = FillPart::Bodies { first_seq: *seqs.start(), bodies: seqs.map(body).collect() };
         fork.real.apply(Action::Fill(Fill { source: begun.source.clone(), part }));

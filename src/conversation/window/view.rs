@@ -124,14 +124,22 @@ impl<'a> View<'a> {
         Ok(Changed { version: newest, last_seq: 0 })
     }
 
-    /// The newest overflow that was reported since the message at `since_seq`.
+    /// The newest overflow that was reported since the message at `since_seq`. A report follows its message to
+    /// that message's newest copy.
     pub(super) fn overflow(&self, since_seq: u64) -> Result<Option<Overflow>, HistoryError> {
+        let mut oldest_seq = since_seq;
         for change in self.log.changes(..=self.version)?.rev() {
             let (after_seq, change) = change?;
-            if after_seq < since_seq {
-                break;
-            } else if let ChangeKind::Overflow { max_tokens } = change.kind {
-                return Ok(Some(Overflow { after_seq, max_tokens }));
+            match change.kind {
+                _ if after_seq < oldest_seq => break,
+                ChangeKind::Related(related) if related.repeats() => {
+                    oldest_seq = oldest_seq.min(related.of_seq)
+                }
+                ChangeKind::Overflow { max_tokens } => {
+                    let after_seq = self.log.relations()?.newest_form(after_seq, self.last_seq);
+                    return Ok((after_seq >= since_seq).then_some(Overflow { after_seq, max_tokens }));
+                }
+                _ => {}
             }
         }
         Ok(None)

@@ -216,6 +216,14 @@ impl<'a> Arranger<'a> {
         }
     }
 
+    /// Ends the last round as a user message would: its calls neither wait nor run.
+    pub(crate) fn close_calls(&mut self) {
+        if self.round.as_ref().is_some_and(|round| !round.calls.is_empty()) {
+            self.end_output(self.done.turns.last().map_or(0, |turn| turn.at));
+            self.end_round();
+        }
+    }
+
     /// Ends the last round. If its calls have no results, fails if it `may_wait` for them.
     pub(crate) fn finish(
         mut self,

@@ -70,11 +70,14 @@ pub struct RequestInput<'a> {
     pub cut_to: Option<f64>,
     /// The seqs of the messages that were edited in place or lack parts, sorted.
     pub changed: &'a [u64],
+    /// The last calls without a result have run or were refused, although no message shows that any more. So
+    /// they count as interrupted, even if they are approved.
+    pub has_closed_calls: bool,
 }
 
 impl<'a> From<&'a [Shown<'a>]> for RequestInput<'a> {
     fn from(messages: &'a [Shown<'a>]) -> RequestInput<'a> {
-        RequestInput { messages, rebound: 0, cut_to: None, changed: &[] }
+        RequestInput { messages, rebound: 0, cut_to: None, changed: &[], has_closed_calls: false }
     }
 }
 
@@ -228,6 +231,9 @@ fn make<'a>(
         reader.notes.dependencies.forbids_reuse |= is_after_gap && !message.follows;
         arranger.message(at, &message, content, &mut reader.notes);
         messages.push(message);
+    }
+    if window.has_closed_calls {
+        arranger.close_calls();
     }
     let mut notes = reader.notes;
     let mut arranged = arranger.finish(&messages, &mut notes, purpose == Purpose::NextCall)?;

@@ -24,6 +24,8 @@ pub(super) struct Lists<'a> {
     pub(super) events: &'a [Compared<&'a str>],
     sent: Vec<OnceCell<Box<Gist>>>,
     stored: Vec<OnceCell<Box<Gist>>>,
+    /// The indices of the texts that edits have replaced since the base version, by the seq of the edit.
+    old_texts: BTreeMap<u64, usize>,
 }
 
 /// A message of the history, and the event that it is.
@@ -61,7 +63,9 @@ impl Aligned {
 impl<'a> Lists<'a> {
     pub(super) fn new(history: History<'a>, events: &'a [Compared<&'a str>]) -> Lists<'a> {
         let cells = |count| std::iter::repeat_with(OnceCell::new).take(count).collect();
-        Lists { history, events, sent: cells(history.messages.len()), stored: cells(events.len()) }
+        let old_texts =
+            events.iter().enumerate().filter_map(|(at, old)| Some((old.edited_to?, at))).collect();
+        Lists { history, events, sent: cells(history.messages.len()), stored: cells(events.len()), old_texts }
     }
 
     pub(super) fn sent(&self, position: usize) -> &Gist {
@@ -87,7 +91,18 @@ impl<'a> Lists<'a> {
         self.sent(position).has_id_of(self.stored(at))
     }
 
+    /// A history that has not learnt of an edit may still have the old text. But a later state of that text
+    /// would undo the edit.
     pub(super) fn relation(&self, position: usize, at: usize) -> Relation {
+        let relation = self.relation_to_text(position, at);
+        let old = self.old_texts.get(&self.events[at].seq).filter(|_| relation == Relation::Different);
+        match old.map(|old| self.relation_to_text(position, *old)) {
+            Some(Relation::Advanced) => Relation::Contradicts,
+            of_old => of_old.unwrap_or(relation),
+        }
+    }
+
+    fn relation_to_text(&self, position: usize, at: usize) -> Relation {
         if is_verbatim(self.history.messages[position], self.events[at].message) {
             return Relation::Same;
         }
@@ -325,15 +340,22 @@ impl<'a> Lists<'a> {
     /// Pairs the start of the rest with events that were appended since the base version. Others may lie
     /// between them.
     pub(super) fn align_with_later(&self, aligned: &mut Aligned) -> Result<(), MovedOn> {
-        let mut later: Vec<usize> =
-            (0..self.events.len()).filter(|at| self.events[*at].age == Age::Later).collect();
+        // The copy of a message that the history has passed already is not one of its next messages.
+        let mut passed: BTreeSet<u64> =
+            aligned.pairs.iter().filter_map(|pair| self.events[pair.event].original).collect();
+        let is_in_base = |at: &usize| self.history.is_partial && self.events[*at].repeats_base;
+        let later = (0..self.events.len()).filter(|at| self.events[*at].age == Age::Later);
+        let mut later: Vec<usize> = later.filter(|at| !is_in_base(at)).collect();
         // Results may be in any order after their calls. So the search does not pass any, and some may be
         // new.
         let mut start = 0;
         let mut new_results = 0;
         for position in aligned.rest.clone() {
             let is_taken = |at: usize| !self.events[at].is_rewound && self.has_same_id(position, at);
-            let found = later[start..].iter().position(|at| self.matches(position, *at) || is_taken(*at));
+            let is_passed = |at: usize| self.events[at].original.is_some_and(|it| passed.contains(&it));
+            let found = later[start..]
+                .iter()
+                .position(|at| self.matches(position, *at) && !is_passed(*at) || is_taken(*at));
             let is_result = start < later.len() && self.sent(position).is_result();
             let Some(offset) = found.filter(|_| is_result || new_results == 0) else {
                 new_results += 1;
@@ -345,6 +367,7 @@ impl<'a> Lists<'a> {
                 relation => aligned.pairs.push(self.pair(position, at, relation)),
             }
             aligned.known.insert(position);
+            passed.extend(self.events[at].original);
             if is_result {
                 later[start..=start + offset].rotate_right(1);
             }

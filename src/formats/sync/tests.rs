@@ -73,6 +73,8 @@ impl Log {
                 is_rewound,
                 original: Some(seq),
                 follows,
+                repeats_base: false,
+                edited_to: None,
                 is_trimmed: false,
                 message: body.as_str(),
             }

@@ -31,6 +31,9 @@ pub struct ComparedQuery {
     /// Also read other branches, which come first.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_branches: bool,
+    /// List an edit in the place of the message that the base had.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub maps_edits: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -38,6 +41,9 @@ pub struct ComparedLog {
     pub version: u64,
     /// False if the base version is from an erased conversation.
     pub has_base: bool,
+    /// Messages are queued, and no reply is open. So a new user message would make them join before it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_queued: bool,
     /// Each message is a JSON object without its braces.
     pub events: Vec<Compared<Bytes>>,
 }
@@ -75,7 +81,7 @@ pub(super) async fn compared(
         let first = BaseStart::OneOf(found.map_or(&[], |(seqs, _)| seqs));
         let start = if query.is_partial { BaseStart::End } else { first };
         let base = query.base_version.unwrap_or(c.version());
-        let events = c.compared_events(bodies.id, history, base, start, COMPARED_MAX)?;
+        let events = c.compared_events(bodies.id, history, base, start, query.maps_edits, COMPARED_MAX)?;
         let bytes = |events: &[Compared<EventRef>]| -> u64 {
             events.iter().map(|event| u64::from(event.message.location.len) + EVENT_BYTES).sum()
         };
@@ -87,12 +93,13 @@ pub(super) async fn compared(
             let others = c.other_branches(bodies.id, history, base, events, limit)?;
             events.splice(0..0, others);
         }
-        Ok::<_, HistoryError>((events, c.version(), c.has_version(base)))
+        let has_queued = !c.queued().is_empty() && c.open_replies() == 0;
+        Ok::<_, HistoryError>((events, c.version(), c.has_version(base), has_queued))
     })?;
-    let Some((events, version, has_base)) = planned.transpose()? else { return Ok(None) };
+    let Some((events, version, has_base, has_queued)) = planned.transpose()? else { return Ok(None) };
     let events = events.ok_or(ReadError::WindowTooLarge { bytes_max })?;
     let wanted: Vec<_> = events.iter().map(|event| (event.seq, event.message.location)).collect();
     let messages = bodies.read(wanted.into_iter()).await?;
     let events = events.iter().zip(messages).map(|(event, message)| event.with(message)).collect();
-    Ok(Some(ComparedLog { version, has_base, events }))
+    Ok(Some(ComparedLog { version, has_base, has_queued, events }))
 }

@@ -3,22 +3,24 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::conversation::{
     ApplyContext, Conversation, ConversationId, EventRange, EventRef, HistoryError, Location, Relations,
-    RewoundSet, Status, Transcript, changes_after, part_tokens, plan_events_without,
+    RewoundSet, Status, Transcript, Upcoming, changes_after, part_tokens, plan_events_without,
 };
+use crate::formats::event_id::id_digest;
 use crate::formats::json::fields_of;
 use crate::shards::blocking::run_blocking;
-use crate::shards::bodies::BodyReader;
+use crate::shards::bodies::{BodyReader, next_batch};
 use crate::shards::{ChangePage, EventPage, EventsQuery, FoundEvent, ReadError, Selection, StoredEvent};
-use crate::store::GroupStore;
 
 /// Most changes in one page of a stream.
 const CHANGES_PER_PAGE: usize = 256;
+/// How many of the newest messages, and how many bytes of them, are read to find an ID that was not recorded.
+const SCANNED_EVENTS: usize = 100_000;
+const SCANNED_BYTES: u64 = 32 << 20;
 
 /// A page whose events lack their bodies, and where these are.
 pub(super) type PlannedPage = (EventPage, Vec<Location>);
@@ -70,8 +72,9 @@ pub(super) fn plan(
 ) -> Result<Option<PlannedPage>, HistoryError> {
     let current = c.transcript_at(id, context, c.version())?;
     let relations = c.relations(id, context)?;
-    let needs_tree =
-        query.with_versions || matches!(query.selection, Some(Selection::Branch(_) | Selection::AllVersions));
+    let needs_tree = query.with_versions
+        || query.with_other_texts
+        || matches!(query.selection, Some(Selection::Branch(_) | Selection::AllVersions));
     let tree = needs_tree.then(|| c.tree(id, context)).transpose()?;
     let mut version = c.version();
     let mut last_seq = c.last_seq();
@@ -96,7 +99,13 @@ pub(super) fn plan(
         Some(branch) => (&*branch.skipped, branch.last_seq),
         None => (if query.skip_rewound { &*current.skipped } else { const { &RewoundSet::NONE } }, last_seq),
     };
-    let range = resolve(query, end, skipped);
+    let cursor = match query.cursor {
+        Some(seq) if query.cursor_follows_copies && query.skip_rewound && branch.is_none() => {
+            Some(relations.position_in(seq, &current))
+        }
+        cursor => cursor,
+    };
+    let range = resolve(&EventsQuery { cursor, search: None, ..*query }, end, skipped);
     let metas = plan_events_without(skipped, c, id, context, &range)?;
     let has_more = metas.last().is_some_and(|last| match range.newest_first {
         true => skipped.at_or_before(last.seq - 1) >= range.from_seq,
@@ -113,6 +122,13 @@ pub(super) fn plan(
     if query.with_part_tokens {
         let counts = part_tokens(c, id, context, &metas)?;
         events.iter_mut().zip(counts).for_each(|(event, counts)| event.part_tokens = counts);
+    }
+    if let Some(tree) = &tree
+        && query.with_other_texts
+    {
+        for event in &mut events {
+            event.other_texts.extend(tree.other_texts(event.seq)?);
+        }
     }
     if let Some(tree) = tree
         && query.with_versions
@@ -143,34 +159,79 @@ pub(super) async fn changes(
     bodies: BodyReader<'_>,
     after_version: u64,
     limit_bytes: u64,
+    with_rewrites: bool,
 ) -> Result<Option<ChangePage>, ReadError> {
     let planned = bodies.store.read(bodies.id, |c, history| {
-        let items = changes_after(c, bodies.id, history, after_version, CHANGES_PER_PAGE, limit_bytes)?;
-        let wanted: Vec<_> =
-            items.iter().filter_map(|item| item.event()).map(|at| (at.seq, at.location)).collect();
-        let relations = c.relations(bodies.id, history)?;
-        let items = items.into_iter().map(|item| item.map(|meta| without_body(c, relations, &meta)));
-        Ok::<_, HistoryError>((items.collect::<Vec<_>>(), wanted, c.version(), c.status(), c.first_version()))
+        let upcoming = match with_rewrites {
+            true => c.upcoming(bodies.id, history, after_version, CHANGES_PER_PAGE)?,
+            false => Upcoming::Versions(CHANGES_PER_PAGE),
+        };
+        let mut page = ChangePage {
+            changes: Vec::new(),
+            rewrite: None,
+            version: c.version(),
+            status: c.status(),
+            first_version: c.first_version(),
+        };
+        let mut wanted = Vec::new();
+        match upcoming {
+            Upcoming::Rewrite(rewrite) => page.rewrite = Some(rewrite),
+            Upcoming::Versions(limit) => {
+                let items = changes_after(c, bodies.id, history, after_version, limit, limit_bytes)?;
+                wanted.extend(items.iter().filter_map(|item| item.event()).map(|at| (at.seq, at.location)));
+                let relations = c.relations(bodies.id, history)?;
+                let items = items.into_iter().map(|item| item.map(|meta| without_body(c, relations, &meta)));
+                page.changes.extend(items);
+            }
+        }
+        Ok::<_, HistoryError>((page, wanted))
     })?;
-    let Some((items, wanted, version, status, first_version)) = planned.transpose()? else { return Ok(None) };
+    let Some((page, wanted)) = planned.transpose()? else { return Ok(None) };
     let mut bodies = bodies.read(wanted.into_iter()).await?.into_iter();
     let mut with_body =
         |event| StoredEvent { body: bodies.next().expect("one body was read for each event"), ..event };
-    let changes = items.into_iter().map(|item| item.map(&mut with_body)).collect();
-    Ok(Some(ChangePage { changes, version, status, first_version }))
+    let changes = page.changes.into_iter().map(|item| item.map(&mut with_body)).collect();
+    Ok(Some(ChangePage { changes, ..page }))
 }
 
 /// Finds an event by the digest of its own id. The ids of a long conversation take a while to read, so this
 /// runs on the blocking pool.
-pub(super) async fn find(
-    store: &Arc<GroupStore>,
-    id: &ConversationId,
-    event_id: u64,
-) -> Result<Option<FoundEvent>, ReadError> {
-    let store = store.clone();
-    let id = id.clone();
+pub(super) async fn find(bodies: BodyReader<'_>, event_id: u64) -> Result<Option<FoundEvent>, ReadError> {
+    let store = bodies.store.clone();
+    let id = bodies.id.clone();
     let found = run_blocking(move || store.find_event(&id, event_id)).await?;
-    Ok(found.map(|(mut seqs, version)| FoundEvent { seq: seqs.pop(), earlier: seqs, version }))
+    let Some((mut seqs, version)) = found else { return Ok(None) };
+    if seqs.is_empty() {
+        seqs = find_in_bodies(bodies, event_id, version).await?;
+    }
+    Ok(Some(FoundEvent { seq: seqs.pop(), earlier: seqs, version }))
+}
+
+/// The events up to a version whose ID was not recorded, because they were appended without their format.
+async fn find_in_bodies(bodies: BodyReader<'_>, event_id: u64, version: u64) -> Result<Vec<u64>, ReadError> {
+    let store = bodies.store.clone();
+    let id = bodies.id.clone();
+    let plan = move || store.read(&id, |c, ids| c.events_without_id(&id, ids, SCANNED_EVENTS, SCANNED_BYTES));
+    let unnamed = run_blocking(plan).await?.transpose()?.unwrap_or_default();
+    let mut unread = &unnamed[..];
+    let mut originals = Vec::new();
+    while !unread.is_empty() {
+        let batch = next_batch(&mut unread, |event| event.location);
+        let read =
+            bodies.clone().read(Vec::from_iter(batch.iter().map(|it| (it.seq, it.location))).into_iter());
+        let found = batch.iter().zip(read.await?).filter(|(_, body)| id_digest(body) == Some(event_id));
+        originals.extend(found.map(|(event, _)| event.seq));
+        tokio::task::yield_now().await;
+    }
+    if originals.is_empty() {
+        return Ok(originals);
+    }
+    let seqs = bodies.store.read(bodies.id, |c, history| {
+        let last_seq = c.transcript_at(bodies.id, history, version)?.last_seq;
+        let instances = c.relations(bodies.id, history)?.instances_of(originals);
+        Ok::<_, HistoryError>(instances.into_iter().filter(|seq| *seq <= last_seq).collect::<Vec<_>>())
+    })?;
+    Ok(seqs.transpose()?.unwrap_or_default())
 }
 
 /// The range of seqs that a query means, in a log of `last_seq` events. The `skipped` ones do not count.

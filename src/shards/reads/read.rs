@@ -157,9 +157,23 @@ impl Shards {
         after_version: u64,
         limit_bytes: u64,
     ) -> Result<Option<ChangePage>, ReadError> {
+        self.changes_or_rewrite(id, after_version, limit_bytes, false).await
+    }
+
+    /// Like [`Self::changes`]. `with_rewrites`, the versions of a write with copies are summed up instead.
+    pub async fn changes_or_rewrite(
+        &self,
+        id: &ConversationId,
+        after_version: u64,
+        limit_bytes: u64,
+        with_rewrites: bool,
+    ) -> Result<Option<ChangePage>, ReadError> {
         // A host that does not have this version yet cannot tell what follows it.
         let options = ReadOptions { min_version: Some(after_version), ..LOCAL };
-        match self.ask(id, options, ReadRequest::Changes { after_version, limit_bytes }).await? {
+        match self
+            .ask(id, options, ReadRequest::Changes { after_version, limit_bytes, with_rewrites })
+            .await?
+        {
             Some(ReadResponse::Changes(page)) => Ok(Some(page)),
             other => none(other),
         }

@@ -68,8 +68,10 @@ impl Shards {
             ReadRequest::Events(ref query) => {
                 events(bodies().within(memory), query).await?.map(ReadResponse::Events)
             }
-            ReadRequest::Changes { after_version, limit_bytes } => {
-                changes(bodies().within(memory), after_version, limit_bytes).await?.map(ReadResponse::Changes)
+            ReadRequest::Changes { after_version, limit_bytes, with_rewrites } => {
+                changes(bodies().within(memory), after_version, limit_bytes, with_rewrites)
+                    .await?
+                    .map(ReadResponse::Changes)
             }
             ReadRequest::Digests { first, limit } => {
                 page::digests(bodies(), first, limit).await?.map(ReadResponse::Digests)
@@ -81,7 +83,7 @@ impl Shards {
                 Some(ReadResponse::Inventory(inventory::read(store.clone(), after.clone()).await?))
             }
             ReadRequest::FindEvent { event_id } => {
-                find(store, id, event_id).await?.map(ReadResponse::FoundEvent)
+                find(bodies(), event_id).await?.map(ReadResponse::FoundEvent)
             }
             ReadRequest::Edits { at_version } => {
                 edits(bodies().within(memory), at_version).await?.map(ReadResponse::Edits)

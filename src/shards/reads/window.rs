@@ -71,9 +71,11 @@ pub(super) async fn window(
     let forecast = query.reserved_tokens.map(|_| forecast(&plan));
     let is_recounted = |section: &SectionKey| forecast.is_some_and(|of| section.last_seq >= of.recount_from);
     let sections = &sections[..sections.partition_point(|section| !is_recounted(section))];
+    let has_closed_calls = query.for_request && has_closed_calls(&bodies, plan.version).await?;
     Ok(Some(Window {
         forecast,
         reply_model,
+        has_closed_calls,
         ..fetch(bodies, plan, summaries, reduced, sections, query, bytes_max).await?
     }))
 }
@@ -91,6 +93,12 @@ async fn reply_model(bodies: &BodyReader<'_>, at_version: Option<u64>) -> Result
         }
     }
     Ok(None)
+}
+
+async fn has_closed_calls(bodies: &BodyReader<'_>, version: u64) -> Result<bool, ReadError> {
+    let read =
+        |c: &Conversation, id: &_, history: &dyn History, at: &u64| c.has_closed_calls(id, history, *at);
+    Ok(look(bodies.store, bodies.id, &version, read).await?.transpose()?.unwrap_or(false))
 }
 
 fn forecast(plan: &WindowPlan) -> Forecast {
@@ -196,6 +204,7 @@ async fn fetch(
         reply_model: None,
         roles: Roles::Any,
         changed: plan.changed,
+        has_closed_calls: false,
         segments: plan.segments,
         messages,
         left_out: plan.left_out,

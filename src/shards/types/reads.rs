@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::conversation::{
-    CompactionQuery, Cut, Learned, LeftOut, OverBudget, Receipt, Segment, Status, WindowQuery,
+    CompactionQuery, Cut, Learned, LeftOut, OverBudget, Receipt, Rewrite, Segment, Status, WindowQuery,
 };
 use crate::formats::converted::ConvertedTools;
 use crate::formats::family::Roles;
@@ -119,6 +119,9 @@ pub struct Window {
     /// For a request: the seqs of the messages that were edited in place or lack parts, sorted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changed: Vec<u64>,
+    /// Whether its last calls without a result must not run. Only for windows that are rendered as requests.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_closed_calls: bool,
     pub segments: Vec<Segment>,
     pub messages: Vec<WindowMessage>,
     /// Only if the query asked for an explanation.
@@ -219,6 +222,9 @@ pub struct StoredEvent {
     /// If it ends the transcript, the versions of what followed it before a rewind.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub next_versions: Vec<u64>,
+    /// If the query asked for them, see [`Tree::other_texts`](crate::conversation::Tree::other_texts).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_texts: Vec<u64>,
     /// If the query asked for versions: whether only the archive has its body.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_trimmed: bool,
@@ -248,6 +254,9 @@ pub struct EventsQuery {
     pub to_seq: Option<u64>,
     /// Exclusive: a lower bound if ascending, an upper bound if descending.
     pub cursor: Option<u64>,
+    /// In a read of the transcript, the cursor stands for its message, which may have another seq by now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cursor_follows_copies: bool,
     pub descending: bool,
     /// Skip this many of the newest events, then return the newest page in chronological order.
     pub tail_offset: Option<u64>,
@@ -266,6 +275,8 @@ pub struct EventsQuery {
     pub selection: Option<Selection>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_versions: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub with_other_texts: bool,
     /// Return only the events that match. Without a selection, only the transcript is searched.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub search: Option<Box<Search>>,
@@ -357,6 +368,9 @@ pub type StreamedVersion = crate::conversation::StreamedVersion<StoredEvent>;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ChangePage {
     pub changes: Vec<StreamedVersion>,
+    /// Stands for the next changes, if the read asked for that. Then there are no others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rewrite: Option<Rewrite>,
     /// The conversation's version when the page was read.
     pub version: u64,
     pub status: Status,

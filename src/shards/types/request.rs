@@ -37,6 +37,8 @@ pub(in crate::shards) enum ReadRequest {
     Changes {
         after_version: u64,
         limit_bytes: u64,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        with_rewrites: bool,
     },
     /// The digests of about `limit` versions.
     Digests {

@@ -12,7 +12,7 @@
 //! another node leads, since this one may become their leader. Without pins it waits until the store tells
 //! of a new one.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -261,12 +261,8 @@ impl Shards {
                 None => next_bodies,
             };
             let events = plan_events(c, id, history, &range)?;
-            let mut shared = HashSet::new();
-            if c.has_relations() && erased.is_none() {
-                for event in &events {
-                    shared.extend(c.has_newer_copy(id, history, event, source.at_seq)?.then_some(event.seq));
-                }
-            }
+            let may_be_shared = if erased.is_none() { &events[..] } else { &[] };
+            let shared = c.with_newer_copy(id, history, may_be_shared, source.at_seq)?;
             Ok::<_, HistoryError>((erased, events, shared))
         })?;
         let (erased, mut events, shared) = planned.ok_or(Unavailable::NotHosted)??;

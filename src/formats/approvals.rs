@@ -1,0 +1,68 @@
+//! Takes a user's approvals of tool calls out of a stored message, for a copy that somebody else continues.
+//! An SDK runs an approved call as soon as it gets the approval. A refusal stays, since it runs nothing.
+
+use std::borrow::Cow;
+
+use super::fields::with_field;
+use super::json::{get_field, items};
+use super::stored::kind;
+
+/// The message without its approvals. `None` if it has nothing else.
+pub fn without_approvals(body: &str) -> Option<Cow<'_, str>> {
+    let Some(parts) = get_field(body, "parts").filter(|parts| parts.contains("approv")) else {
+        return Some(body.into());
+    };
+    let kept = Vec::from_iter(items(parts).filter_map(unapproved));
+    if kept.is_empty() {
+        return None;
+    }
+    let message = with_field(body, &["parts"], Some(&format!("[{}]", kept.join(","))));
+    Some(message[1..message.len() - 1].to_owned().into())
+}
+
+/// `None` if the part is nothing but an approval.
+fn unapproved(part: &str) -> Option<Cow<'_, str>> {
+    let is_true = |object, name| get_field(object, name) == Some("true");
+    match &*kind(part) {
+        "tool-approval-response" if is_true(part, "approved") => None,
+        "mcp_approval_response" if is_true(part, "approve") => None,
+        _ if get_field(part, "state") == Some(r#""approval-responded""#)
+            && get_field(part, "approval").is_some_and(|approval| is_true(approval, "approved")) =>
+        {
+            let part = with_field(part, &["state"], Some(r#""approval-requested""#));
+            let part = with_field(&part, &["approval", "approved"], None);
+            Some(with_field(&part, &["approval", "reason"], None).into())
+        }
+        _ => Some(part.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn parts_left(parts: &Value) -> Option<Value> {
+        let body = format!(r#""role":"tool","parts":{parts},"metadata":{{}}"#);
+        let left = format!("{{{}}}", without_approvals(&body)?);
+        Some(serde_json::from_str::<Value>(&left).unwrap()["parts"].take())
+    }
+
+    #[test]
+    fn approvals_go_and_refusals_stay() {
+        for is_approved in [true, false] {
+            let approval = json!({"id": "a", "approved": is_approved, "reason": "why"});
+            let call = json!([{"type": "tool-pay", "state": "approval-responded", "approval": approval}]);
+            let waiting =
+                json!([{"type": "tool-pay", "state": "approval-requested", "approval": {"id": "a"}}]);
+            assert_eq!(parts_left(&call), Some(if is_approved { waiting } else { call.clone() }));
+            for response in [
+                json!([{"type": "tool-approval-response", "approvalId": "a", "approved": is_approved}]),
+                json!([{"type": "mcp_approval_response", "approval_request_id": "a", "approve": is_approved}]),
+            ] {
+                assert_eq!(parts_left(&response), (!is_approved).then_some(response.clone()));
+            }
+        }
+    }
+}
