@@ -97,7 +97,7 @@ impl Harness {
             conversation: None,
             index: 0,
             now_ms: 1_700_000_000_000,
-            rules: Rules::Current,
+            rules: Rules::Protocol15,
         }
     }
 
@@ -117,7 +117,7 @@ impl Harness {
     /// The command that a proposer would make.
     pub(super) fn command(&self, guard: Guard, action: Action) -> Command {
         let command = Command { guard, ..Command::new(self.id.clone(), self.now_ms, action) };
-        if command.depends_on_rules() { Command { rules: self.rules, ..command } } else { command }
+        command.under(self.rules)
     }
 
     /// As [`Harness::apply`], with a guard.

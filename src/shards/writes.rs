@@ -39,7 +39,7 @@ impl Shards {
             return Err(WriteError::Draining);
         }
         // Only the encoding is kept while the command is pending, so that its bodies are in memory once.
-        let command = Command::proposed(id.clone(), now_ms(), guard, action).encode();
+        let command = Command::proposed(id.clone(), now_ms(), guard, action, self.newest_rules()).encode();
         match self.replicate(group_of(id), command.clone()).await? {
             rejected @ Outcome::Rejected(
                 Rejection::Replying { .. } | Rejection::StopFirst { .. } | Rejection::Queue(_),
@@ -112,7 +112,7 @@ impl Shards {
         if self.rejects_writes() {
             return Err(WriteError::Draining);
         }
-        self.replicate(group_of(&command.id), command.encode()).await
+        self.replicate(group_of(&command.id), command.under(self.newest_rules()).encode()).await
     }
 
     /// Replicates erasures that a restore brings along. Safe to repeat after any error.

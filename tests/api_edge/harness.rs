@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 use support::client::Response;
 use support::process::{START_MAX, probe};
 
+use crate::documented::check_response;
+
 /// Longest wait for a single step of a test. Only a step that hangs takes longer.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -146,11 +148,17 @@ impl Client {
     }
 
     pub(crate) async fn get(&self, path: &str) -> Response {
-        Response::of(self.request(Method::GET, path)).await
+        self.checked(Method::GET, path, self.request(Method::GET, path)).await
     }
 
     pub(crate) async fn send(&self, method: Method, path: &str, body: Value) -> Response {
-        Response::of(self.request(method, path).json(&body)).await
+        self.checked(method.clone(), path, self.request(method, path).json(&body)).await
+    }
+
+    async fn checked(&self, method: Method, path: &str, request: RequestBuilder) -> Response {
+        let response = Response::of(request).await;
+        check_response(self, &method, &format!("/v1/{}/{path}", self.words.resources), &response).await;
+        response
     }
 
     /// Creates a conversation.

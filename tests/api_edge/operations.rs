@@ -1,6 +1,5 @@
 //! Keys, health, metrics, the API document, the cluster, and the rate limit.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use support::faults::{can_change_boot, under_mounts};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use crate::documented;
 use crate::harness::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, TestServer, fresh};
 
 #[tokio::test]
@@ -302,29 +302,7 @@ async fn responses_have_the_documented_shape() {
 }
 
 fn check_shape(document: &Value, reference: &str, value: &Value) {
-    let name = reference.rsplit('/').next().unwrap();
-    let schema = &document["components"]["schemas"][name];
-    let Some(fields) = schema["properties"].as_object() else { return };
-    let found: BTreeSet<&String> =
-        value.as_object().unwrap_or_else(|| panic!("{name}: {value}")).keys().collect();
-    let known: BTreeSet<&String> = fields.keys().collect();
-    let extra: Vec<_> = found.difference(&known).collect();
-    assert!(name == "Error" || name == "Part" || extra.is_empty(), "{name} has undocumented {extra:?}");
-    for required in schema["required"].as_array().into_iter().flatten() {
-        assert!(value.get(required.as_str().unwrap()).is_some(), "{name} lacks {required}: {value}");
-    }
-    for (field, schema) in fields {
-        let items = match (schema["items"]["$ref"].as_str(), &value[field]) {
-            (Some(reference), Value::Array(items)) => (reference, items.as_slice()),
-            _ => match schema["$ref"].as_str() {
-                Some(reference) if !value[field].is_null() => {
-                    (reference, std::slice::from_ref(&value[field]))
-                }
-                _ => continue,
-            },
-        };
-        items.1.iter().for_each(|item| check_shape(document, items.0, item));
-    }
+    assert_eq!(documented::check(document, &json!({"$ref": reference}), value), Ok(()));
 }
 
 #[tokio::test]

@@ -619,14 +619,23 @@ impl User {
         let at = chat.at(seq);
         let id = chat.messages[self.rng.pick(&chat.now.path).0].id.clone();
         let name = if self.rng.below(3) == 0 { id } else { seq.to_string() };
-        let original = chat.messages[at].original;
+        let mut originals = BTreeSet::from([chat.messages[at].original]);
+        let mut response = self.send(client, Method::DELETE, &format!("/events/{name}"), json!({})).await;
+        let chat = &mut self.chat;
+        // Other texts of the message may go along, but not one that the transcript has. See `identity.rs`.
+        for event in client.entries(&chat.get(client, "events?limit=1000").await) {
+            let other = &chat.messages[chat.at(number(&event["seq"]))];
+            let is_shown = chat.now.path.iter().any(|(it, _)| chat.messages[*it].original == other.original);
+            if event["erased"] == true && other.id == chat.messages[at].id && !is_shown {
+                originals.insert(other.original);
+            }
+        }
         for message in &mut chat.messages {
-            if message.id == name || message.original == original && name == seq.to_string() {
+            if message.id == name || originals.contains(&message.original) && name == seq.to_string() {
                 message.is_redacted = true;
                 message.patched = Map::new();
             }
         }
-        let mut response = self.send(client, Method::DELETE, &format!("/events/{name}"), json!({})).await;
         self.erasures.push(response.json["erasure"].take());
     }
 }

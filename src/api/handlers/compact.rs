@@ -19,7 +19,7 @@ use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::request::{Compact, CompactOptions};
 use crate::api::wire::response;
 use crate::conversation::{
-    Action, CompactRange, ConversationId, Guard, Harm, NewMessage, Outcome, Rejection, Relation,
+    Action, CompactRange, ConversationId, Guard, Harm, NewMessage, Outcome, PROTOCOL_15, Rejection, Relation,
     RelationKind, RoleKind, SummaryDraft, Written,
 };
 use crate::formats::json::{get_field, string};
@@ -110,6 +110,10 @@ impl Compaction {
         else {
             return Ok(None);
         };
+        // The removal of rounds finds rewound ones by itself.
+        if self.options.has_whole_rounds && scope.app.shards.requires_protocol(PROTOCOL_15) {
+            return Ok(None);
+        }
         let removal = Relation { kind: RelationKind::Removed, from_seq, to_seq, of_seq: from_seq };
         let query = EventsQuery { to_seq: Some(to_seq), skip_rewound: true, ..EventsQuery::only(from_seq) };
         let page = match scope.app.shards.events(id, query, ReadOptions::default()).await {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::command::{Action, Command, Idempotency, Put};
+use super::command::{Action, Command, Idempotency, Put, Rules};
 use super::outcome::Outcome;
 use super::{checkpoints, erase, fork, pins, restore, times, write};
 use crate::Conversation;
@@ -279,6 +279,11 @@ impl ChangeTo<'_> {
         Log::new(self.conversation, &self.entry.command.id, self.entry.outside)
     }
 
+    /// Whether the command follows messages through their copies, see [`Rules::Protocol15`].
+    pub(crate) fn follows_copies(&self) -> bool {
+        self.entry.command.rules >= Rules::Protocol15
+    }
+
     fn put(&mut self, put: &Put) -> Result<Effects, Stopped> {
         self.may_write(None)?;
         let current = &*self.conversation;
@@ -417,6 +422,10 @@ impl ChangeTo<'_> {
             if conversation.last_seq == 1 && meta.role == RoleKind::System {
                 conversation.leading_system = Some(Box::new(meta.clone()));
             }
+            let seq = conversation.last_seq;
+            if let Some(unanswered) = conversation.unanswered() {
+                unanswered.follow_event(seq, meta.side());
+            }
             conversation.open.push(meta);
             if conversation.open.len() as u64 == EVENT_RUN {
                 let metas = std::mem::take(&mut conversation.open);
@@ -454,6 +463,9 @@ impl ChangeTo<'_> {
         }
         if let ChangeKind::Related(relation) = kind {
             conversation.annotations.get_or_insert_default().follow(relation);
+        }
+        if let Some(unanswered) = conversation.unanswered() {
+            unanswered.follow_change(&kind);
         }
         conversation.changes.push(Change { version, kind });
         let bytes: usize = conversation.changes.iter().map(Change::encoded_len).sum();

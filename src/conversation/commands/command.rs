@@ -43,11 +43,14 @@ pub struct Command {
 
 /// The rules by which a command is applied. An entry of an old log must apply as it did then, so a corrected
 /// rule counts only for commands that say so.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Rules {
     /// Those of nodes up to peer protocol 7, see `protocol_7`.
     Protocol7,
-    Current,
+    /// Those of nodes from then on, up to release 0.3.0.
+    Protocol8,
+    /// Rewinds, removals and the queue follow a message through its copies and edits.
+    Protocol15,
 }
 
 impl Command {
@@ -56,24 +59,35 @@ impl Command {
         Command { id, now_ms, guard: Guard::default(), action, rules: Rules::Protocol7 }
     }
 
-    /// The command for a client's request. It names [`Rules::Current`] only if they can matter, since the
-    /// older formats are shorter.
-    pub fn proposed(id: ConversationId, now_ms: u64, guard: Guard, mut action: Action) -> Command {
+    /// The command for a client's request, if the cluster knows the `newest` rules.
+    pub fn proposed(
+        id: ConversationId,
+        now_ms: u64,
+        guard: Guard,
+        mut action: Action,
+        newest: Rules,
+    ) -> Command {
         action.mark_missing_receipts();
-        let mut command = Command { id, now_ms, guard, action, rules: Rules::Protocol7 };
-        if command.depends_on_rules() {
-            command.rules = Rules::Current;
-        }
-        command
+        Command { id, now_ms, guard, action, rules: Rules::Protocol7 }.under(newest)
+    }
+
+    /// Names the `newest` rules only as far as they can matter, since the older formats are shorter.
+    pub fn under(self, newest: Rules) -> Command {
+        let needed = match self.action.contents().follows_copies {
+            true if newest == Rules::Protocol15 => Rules::Protocol15,
+            _ if self.depends_on_rules() => Rules::Protocol8,
+            _ => Rules::Protocol7,
+        };
+        Command { rules: needed.min(newest), ..self }
     }
 
     /// The oldest version of the peer protocol whose nodes read it and apply it alike.
     pub fn required_protocol(&self) -> u16 {
-        self.action.required_protocol()
+        if self.rules == Rules::Protocol15 { PROTOCOL_15 } else { self.action.required_protocol() }
     }
 
-    /// Whether the command may have another effect under [`Rules::Current`].
-    pub(crate) fn depends_on_rules(&self) -> bool {
+    /// Whether the command may have another effect under [`Rules::Protocol8`].
+    fn depends_on_rules(&self) -> bool {
         self.action.contents().depends_on_rules || !self.guard.is_empty() && self.stops_replies()
     }
 }

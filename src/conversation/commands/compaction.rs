@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use super::apply::{ChangeTo, Effects};
 use super::outcome::Outcome;
+use super::remove::Along;
 use crate::messages::message::{Location, MessageMeta, NewMessage};
 use crate::messages::pairing::RecentCalls;
 use crate::record::in_force::join_rewound;
@@ -31,6 +32,9 @@ impl ChangeTo<'_> {
             range.to = Some(self.unchanged_end(range, read_version)?);
         }
         let range = self.compactable(range, replacement, counted)?;
+        if replacement.is_empty() && self.follows_copies() {
+            return self.remove(range, Along::Texts);
+        }
         let sealed_changes = self.summarise(range, replacement, self.entry.locations);
         let version = self.conversation.version();
         Ok(Effects { changed: true, sealed_changes, ..Effects::of(Outcome::Compacted { version }) })

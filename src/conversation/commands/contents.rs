@@ -11,6 +11,7 @@ use crate::fork::FillPart;
 use crate::messages::hints::Receipt;
 use crate::messages::kinds::is_reasoning;
 use crate::messages::message::NewMessage;
+use crate::record::relations::RelationKind;
 use crate::replies::chunks::Chunks;
 
 /// What an action has and does. By default, none of this holds.
@@ -31,8 +32,10 @@ pub struct Contents {
     /// It checks the guard itself, after it has looked for an earlier attempt. A retry gets its first
     /// outcome, whatever its guard requires.
     pub(crate) checks_guard: bool,
-    /// Its effect under [`Rules::Protocol7`](crate::Rules) can differ from the current one.
+    /// Its effect under [`Rules::Protocol7`](crate::Rules) can differ from the later ones.
     pub(crate) depends_on_rules: bool,
+    /// Its effect under [`Rules::Protocol15`](crate::Rules) can differ from the earlier ones.
+    pub(crate) follows_copies: bool,
     /// Its bodies are unlikely to be read next, so they are not cached.
     pub skips_cache: bool,
 }
@@ -57,12 +60,17 @@ impl Action {
                     closes: write.close,
                     checks_guard: true,
                     depends_on_rules: has_message_ids || rearranges,
+                    follows_copies: write.rewind_to > Some(0) || write.queue.is_some(),
                     ..none
                 }
             }
-            Action::Restore(piece) => {
-                Contents { has_key: piece.keys.is_some(), creates: true, skips_cache: true, ..none }
-            }
+            Action::Restore(piece) => Contents {
+                has_key: piece.keys.is_some(),
+                creates: true,
+                follows_copies: true,
+                skips_cache: true,
+                ..none
+            },
             Action::WriteCheckpoints(change) => {
                 Contents { creates: change.create.is_some(), skips_cache: true, ..none }
             }
@@ -71,8 +79,18 @@ impl Action {
             Action::Erase | Action::Expire | Action::Redact { .. } | Action::Unpin(_) => {
                 Contents { erases: true, ..none }
             }
-            Action::Rewind { idempotency, .. } => {
-                Contents { has_key: idempotency.is_some(), checks_guard: true, ..none }
+            Action::Rewind { to_seq, idempotency, .. } => Contents {
+                has_key: idempotency.is_some(),
+                checks_guard: true,
+                follows_copies: *to_seq > 0,
+                ..none
+            },
+            Action::Summarise { replacement, .. } => {
+                Contents { follows_copies: replacement.is_empty(), ..none }
+            }
+            Action::RemoveRounds { .. } => Contents { follows_copies: true, ..none },
+            Action::Relate(relation) => {
+                Contents { follows_copies: relation.kind == RelationKind::Removed, ..none }
             }
             Action::BeginReply(_) => Contents { checks_guard: true, depends_on_rules: true, ..none },
             Action::ChangeReply(change) => Contents {
@@ -89,11 +107,8 @@ impl Action {
             },
             Action::PatchMetadata { .. }
             | Action::PatchUntouched { .. }
-            | Action::Summarise { .. }
             | Action::Pin { .. }
             | Action::Fill(_)
-            | Action::RemoveRounds { .. }
-            | Action::Relate(_)
             | Action::PatchEvent(_)
             | Action::TakeQueued(_)
             | Action::Withdraw { .. }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::apply::apply;
 use crate::{
     ChangeRun, Command, Conversation, ConversationId, Erasure, Erasures, EventId, EventIds, EventRun, Expiry,
-    FrameLocation, History, HistoryError, IdempotencyIndex, IdempotencyRecord, Outcome,
+    FrameLocation, History, HistoryError, IdempotencyIndex, IdempotencyRecord, Outcome, Rules,
 };
 
 /// One conversation in an empty cluster. It keeps no message bodies.
@@ -27,6 +27,7 @@ impl DryRun {
     pub fn apply(&mut self, encoded: Bytes) -> Result<u64, String> {
         let (command, locations) =
             Command::decode(encoded, FrameLocation::default()).map_err(|error| error.to_string())?;
+        let command = command.under(Rules::Protocol15);
         let effects = apply(self.conversation.as_mut(), 1, &command, &locations, &self.stored);
         let effects = effects.map_err(|error| error.to_string())?;
         let version = match effects.outcome {

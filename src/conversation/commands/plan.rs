@@ -304,11 +304,13 @@ impl ChangeTo<'_> {
         let transcript = self.transcript()?;
         let mut plan = Plan::new(self.conversation);
         let revisions = self.revisions(write, &transcript)?;
-        if let Some(seqs) = repetition(write, &revisions, &transcript) {
+        let keeps = write.rewind_to.map(|to_seq| self.last_seq_kept(to_seq)).transpose();
+        if let Some(seqs) = repetition(write, keeps.as_ref().ok().copied().flatten(), &revisions, &transcript)
+        {
             seqs.into_iter().for_each(|seq| plan.reuse(seq));
             return Ok(plan);
         }
-        plan.keeps = write.rewind_to.map(|to_seq| self.last_seq_kept(to_seq)).transpose()?;
+        plan.keeps = keeps?;
         if write.replace {
             for revisions in revisions.iter().flatten() {
                 plan.keeps =
@@ -400,9 +402,11 @@ impl ChangeTo<'_> {
     }
 }
 
-/// The seqs of a write's messages, if their IDs show that it repeats an earlier write that may rewind.
+/// The seqs of a write's messages, if their IDs show that it repeats an earlier write that may rewind. `keeps`
+/// is the current seq of the event that it rewinds to.
 fn repetition(
     write: &Write,
+    keeps: Option<u64>,
     revisions: &[Option<Revisions>],
     transcript: &Transcript<'_>,
 ) -> Option<Vec<u64>> {
@@ -418,8 +422,9 @@ fn repetition(
             revisions.iter().flat_map(|revisions| revisions.repeated(write.replace)).any(|revision| {
                 let before = revision.seq - 1;
                 let kept = transcript.last_upto(revision.seq - 1);
+                let is_there = |seq: u64| (kept..before).contains(&seq);
                 kept < before
-                    && u64::try_from(to_seq).ok().is_none_or(|to_seq| (kept..before).contains(&to_seq))
+                    && (u64::try_from(to_seq).ok().is_none_or(is_there) || keeps.is_some_and(is_there))
             })
         }
     };

@@ -17,12 +17,14 @@ use super::command::{Action, Idempotency};
 use super::outcome::{Outcome, Written};
 use super::plan::Plan;
 use super::replies::turns::begins_turn;
+use super::restore::WithSealed;
 use super::write::Write;
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
 use crate::messages::message::{Location, NewMessage};
 use crate::messages::part::ToolRef;
 use crate::record::event_ids::EventId;
+use crate::record::history::Log;
 use crate::record::idempotency::IdempotencyRecord;
 use crate::record::queue::{Joined, Queue, QueueChange, QueueState, Queued};
 use crate::record::rejection::{QueueRejection, Rejection, Stopped};
@@ -135,6 +137,9 @@ impl ChangeTo<'_> {
         if self.conversation.hold(queue.interrupted_upto).is_none() {
             return Ok(None);
         }
+        if self.follows_copies() {
+            queue.track();
+        }
         let before = queue.waiting.len();
         let mut first_number = number;
         for at in plan.new_positions() {
@@ -162,12 +167,16 @@ impl ChangeTo<'_> {
         Ok(Some(QueuePlan { queue, number }))
     }
 
-    /// The calls up to this seq will get no result: they were redacted, or their reply did not complete. The
-    /// record forgets a reply after some minutes, so the proposer has also looked at the newest messages.
+    /// The calls up to this seq will get no result: they are closed or redacted, or their reply did not
+    /// complete. The record forgets a reply after some minutes, so the proposer has also looked at the newest
+    /// messages.
     fn interrupted_upto(&self, seen_by_proposer: u64) -> Result<u64, HistoryError> {
         let conversation = &*self.conversation;
         let log = self.log();
         let Some(oldest) = conversation.awaited_calls().next() else { return Ok(0) };
+        if self.follows_copies() && log.has_closed_calls(conversation.version)? {
+            return Ok(conversation.last_seq);
+        }
         let redacted = log.redacted(oldest..)?;
         let redacted = conversation.awaited_calls().filter(|seq| redacted.contains(seq)).max();
 
@@ -228,8 +237,8 @@ impl ChangeTo<'_> {
         if would_join || have_joined { Err(QueueRejection::WouldRewind.into()) } else { Ok(()) }
     }
 
-    /// Runs after every command that has changed a conversation with a queue. It must not read the history,
-    /// since the store lacks the runs that this command has sealed.
+    /// Runs after every command that has changed a conversation with a queue. The store still lacks the runs
+    /// that this command has sealed.
     pub(super) fn tend_queue(&mut self, effects: &mut Effects) -> Result<(), HistoryError> {
         // A restored conversation keeps the version of its backup, and a withdrawal ends no hold.
         let is_exempt = matches!(self.entry.command.action, Action::Restore(_) | Action::Withdraw { .. });
@@ -237,10 +246,29 @@ impl ChangeTo<'_> {
             return Ok(());
         }
         self.drop_appended(effects);
+        if self.has_copied_closed_calls(effects)? {
+            self.conversation.interrupt_calls(self.conversation.last_seq);
+        }
         if self.conversation.queue_state() == Some(QueueState::Due) {
             self.join(effects)?;
         }
         Ok(())
+    }
+
+    /// Whether messages wait for calls that the command has copied, and that will get no result.
+    fn has_copied_closed_calls(&mut self, effects: &Effects) -> Result<bool, HistoryError> {
+        let copies = match &self.entry.command.action {
+            Action::Write(write) => !write.copies.is_empty(),
+            action => matches!(action, Action::Switch(_)),
+        };
+        let waits = self.conversation.queue_state() == Some(QueueState::AwaitsResults);
+        // A fork rejects copies until it has all its events, but not a retry.
+        if !copies || !waits || self.conversation.unanswered().is_none() || self.conversation.lacks_records()
+        {
+            return Ok(false);
+        }
+        let history = WithSealed { piece: effects, stored: self.entry.outside };
+        Log { history: &history, ..self.log() }.has_closed_calls(self.conversation.version)
     }
 
     /// Takes the messages out of the queue that the command has appended itself, or redacted by their ID.
@@ -272,6 +300,9 @@ impl ChangeTo<'_> {
                 effects
                     .sealed_events
                     .extend(self.append_messages(std::slice::from_ref(message), &[*location]));
+                if let Some(unanswered) = queue.unanswered.as_mut().filter(|_| begins_turn(message)) {
+                    unanswered.add(self.conversation.last_seq);
+                }
                 effects.event_ids.extend(event_id.map(|own| (self.conversation.last_seq, own)));
                 self.conversation.generation.events_with_id += u64::from(event_id.is_some());
                 effects.appended = (effects.appended.0 + 1, effects.appended.1 + u64::from(location.len));

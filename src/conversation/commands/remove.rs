@@ -1,12 +1,30 @@
-//! Removes events from the transcript without separating a tool call from its results.
+//! Removes messages from the transcript and from every branch.
+//!
+//! What belongs to a message goes with it: its other texts, and if asked its tool calls and results. Otherwise
+//! these would take its place in the tree, and return as versions. Each is recorded as a removed version, so
+//! that readers of the history need not know this rule.
 
-use super::apply::{ChangeTo, Effects};
-use crate::messages::message::RoleKind;
+use std::collections::BTreeSet;
+
+use super::apply::{Applying, ChangeTo, Effects};
+use super::compaction::check_room;
+use super::outcome::Outcome;
+use crate::messages::message::{MessageMeta, RoleKind, ToolLink};
 use crate::messages::pairing::PAIR_REACH;
 use crate::messages::side::user_speaks;
+use crate::record::in_force::summaries_without;
 use crate::record::rejection::{Rejection, Stopped};
-use crate::record::runs::{CompactRange, Summary};
+use crate::record::relations::{Relation, RelationKind};
+use crate::record::rewound::RewoundSet;
+use crate::record::runs::{ChangeKind, ChangeRun, CompactRange, Summary};
 use crate::record::state::Counted;
+
+/// What a removal takes along from other branches.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Along {
+    Texts,
+    TextsAndRounds,
+}
 
 /// Most scans for calls and results that widen the range. Real rounds need two or three.
 const SCANS_MAX: usize = 8;
@@ -19,6 +37,10 @@ impl ChangeTo<'_> {
         self.has_event(from_seq)?;
         self.has_event(to_seq)?;
         let transcript = self.log().transcript()?;
+        let versions = removal_of((from_seq, to_seq));
+        if self.follows_copies() && versions.is_valid() && transcript.last_upto(to_seq) < from_seq {
+            return self.remove_versions(versions, Along::TextsAndRounds);
+        }
         let mut events = self.log().events();
         let invalid = |message| Err(Rejection::InvalidRange { message, covering: None }.into());
         let mut range = (from_seq, to_seq);
@@ -45,21 +67,25 @@ impl ChangeTo<'_> {
         }
         let removed = transcript.after(range.0 - 1).take_while(|seq| *seq <= range.1);
         for seq in removed.filter(|seq| !(from_seq..=to_seq).contains(seq)) {
-            let meta = events.get(seq)?;
-            if meta.parts.listed().map_or(meta.role == RoleKind::User, |parts| user_speaks(meta.role, parts))
-            {
+            if has_words_of_user(events.get(seq)?) {
                 return invalid(format!(
                     "the round from {from} to {to} has words of the user in event {seq}"
                 ));
             }
         }
-        let is_cut = |it: &&Summary| {
-            !it.is_rewound()
-                && it.from_seq <= to
-                && from <= it.to_seq
-                && (it.from_seq < from || to < it.to_seq)
-        };
-        if let Some(&Summary { from_seq, to_seq, .. }) = self.conversation.summaries.iter().find(is_cut) {
+        if self.follows_copies() && from <= to {
+            let range = match self.cut_summary(from, to) {
+                // The gaps at its ends may be hidden by that summary.
+                Some(_) => (transcript.skipped.at_or_after(from), transcript.last_upto(to)),
+                None => self.compactable(
+                    CompactRange { from: Some(from), to: Some(to) },
+                    &[],
+                    Counted::Summaries,
+                )?,
+            };
+            return self.remove(range, Along::TextsAndRounds);
+        }
+        if let Some((from_seq, to_seq)) = self.cut_summary(from, to) {
             let message = format!(
                 "the summary of {from_seq} to {to_seq} may repeat the message: edit the message first, which ends \
                  that summary, or remove the whole range"
@@ -69,4 +95,133 @@ impl ChangeTo<'_> {
         let range = CompactRange { from: Some(from), to: Some(to) };
         self.compact(range, &[], None, None, Counted::Summaries)
     }
+
+    /// The range of a summary that has some of these events, and others too.
+    pub(super) fn cut_summary(&self, from: u64, to: u64) -> Option<(u64, u64)> {
+        let overlaps = |it: &&Summary| !it.is_rewound() && it.from_seq <= to && from <= it.to_seq;
+        let mut ranges =
+            self.conversation.summaries.iter().filter(overlaps).map(|it| (it.from_seq, it.to_seq));
+        ranges.find(|(from_seq, to_seq)| *from_seq < from || to < *to_seq)
+    }
+
+    /// Removes a range of the transcript. A summary that has a part of it ends, since it may repeat that part.
+    pub(super) fn remove(&mut self, range: (u64, u64), along: Along) -> Result<Effects, Stopped> {
+        let log = self.log();
+        let others = self.removed_along(range, &log.transcript()?.skipped, along)?;
+        let mut sealed_changes = if self.cut_summary(range.0, range.1).is_some() {
+            let summaries = summaries_without(range, log)?;
+            check_room(&summaries, 0..0, &[], Counted::Summaries)?;
+            self.remove_summarised(range, summaries)
+        } else {
+            self.summarise(range, &[], &[])
+        };
+        sealed_changes.extend(others.into_iter().flat_map(|other| self.record(ChangeKind::Related(other))));
+        let version = self.conversation.version();
+        Ok(Effects { changed: true, sealed_changes, ..Effects::of(Outcome::Compacted { version }) })
+    }
+
+    /// `summaries` are those in force afterwards.
+    pub(super) fn remove_summarised(&mut self, range: (u64, u64), summaries: Vec<Summary>) -> Vec<ChangeRun> {
+        self.conversation.summaries = summaries;
+        self.conversation.lose_joined(range.0..=range.1);
+        self.record(ChangeKind::Compaction(Summary::rewound(range.0, range.1)))
+    }
+
+    /// Removes messages that are not in the transcript.
+    pub(super) fn remove_versions(&mut self, removal: Relation, along: Along) -> Result<Effects, Stopped> {
+        if self.check_removal(removal)? {
+            return Ok(self.wrote(removal.from_seq, false));
+        }
+        let others = self.removed_along((removal.from_seq, removal.to_seq), &RewoundSet::NONE, along)?;
+        let removals = [removal].into_iter().chain(others);
+        let sealed_changes = removals.flat_map(|removal| self.record(ChangeKind::Related(removal))).collect();
+        Ok(Effects { sealed_changes, ..self.wrote(removal.from_seq, true) })
+    }
+
+    /// The removals of the versions that go with the events of a range, other than the `skipped` ones.
+    fn removed_along(
+        &self,
+        range: (u64, u64),
+        skipped: &RewoundSet,
+        along: Along,
+    ) -> Result<Vec<Relation>, Stopped> {
+        let Applying { command, outside, .. } = *self.entry;
+        if self.log().transcript()?.skipped.ranges().is_empty() {
+            return Ok(Vec::new());
+        }
+        // The IDs of its older events tell their revisions.
+        if self.conversation.lacks_records() {
+            return Err(Rejection::BeingCopied.into());
+        }
+        let tree = self.conversation.tree(&command.id, outside)?;
+        let runs = self.log().relations()?.runs(range.0, range.1, skipped);
+        let mut originals = Vec::from_iter(runs.iter().map(|run| (run.original, run.original + run.len - 1)));
+        originals.sort_unstable();
+        let own: RewoundSet = originals.into_iter().collect();
+        let mut all = own.clone();
+        all.extend(tree.other_texts_of(&all)?);
+        if along == Along::TextsAndRounds {
+            all.extend(self.calls_of(range, skipped)?);
+            all.extend(tree.other_texts_of(&all)?);
+            all.extend(self.results_of(&all)?);
+            all.extend(tree.other_texts_of(&all)?);
+        }
+        let others =
+            all.ranges().iter().flat_map(|range| own.outside(*range)).flat_map(|(from, to)| from..=to);
+        let others: RewoundSet = others.filter(|seq| !tree.is_removed(*seq)).map(|seq| (seq, seq)).collect();
+        Ok(others.ranges().iter().copied().map(removal_of).collect())
+    }
+
+    /// The originals of the calls that the results in a range belong to, unless the transcript has them.
+    fn calls_of(&self, range: (u64, u64), skipped: &RewoundSet) -> Result<BTreeSet<u64>, Stopped> {
+        let relations = self.log().relations()?;
+        let shown = relations.places(&self.log().transcript()?);
+        let mut events = self.log().events();
+        let mut calls = BTreeSet::new();
+        for seq in skipped.outside(range).flat_map(|(from_seq, to_seq)| from_seq..=to_seq) {
+            calls.extend(events.get(seq)?.calls_of_results(seq).map(|call| relations.original(call)));
+        }
+        calls.retain(|call| shown.get(*call).is_none());
+        Ok(calls)
+    }
+
+    /// The originals of the results that these messages have on other branches.
+    fn results_of(&self, originals: &RewoundSet) -> Result<BTreeSet<u64>, Stopped> {
+        let relations = self.log().relations()?;
+        let shown = relations.places(&self.log().transcript()?);
+        let mut events = self.log().events();
+        let mut calls = Vec::new();
+        for original in originals.ranges().iter().flat_map(|(from_seq, to_seq)| *from_seq..=*to_seq) {
+            let parts = events.get(original)?.parts.listed().unwrap_or_default();
+            calls.extend(parts.iter().any(|part| part.tool == ToolLink::Call).then_some(original));
+        }
+        let calls = relations.instances_of(calls);
+        let last_seq = self.conversation.last_seq;
+        let in_reach: RewoundSet =
+            calls.iter().map(|call| (*call, last_seq.min(call + PAIR_REACH))).collect();
+        let mut results = BTreeSet::new();
+        for seq in in_reach.ranges().iter().flat_map(|(from_seq, to_seq)| *from_seq..=*to_seq) {
+            let meta = events.get(seq)?;
+            if !meta.calls_of_results(seq).any(|call| calls.binary_search(&call).is_ok()) {
+                continue;
+            }
+            let original = relations.original(seq);
+            if originals.contains(original) || shown.get(original).is_some() {
+                continue;
+            }
+            // Such a message stays, and its result reads as text.
+            if !has_words_of_user(meta) {
+                results.insert(original);
+            }
+        }
+        Ok(results)
+    }
+}
+
+fn removal_of((from_seq, to_seq): (u64, u64)) -> Relation {
+    Relation { kind: RelationKind::Removed, from_seq, to_seq, of_seq: from_seq }
+}
+
+fn has_words_of_user(meta: &MessageMeta) -> bool {
+    meta.parts.listed().map_or(meta.role == RoleKind::User, |parts| user_speaks(meta.role, parts))
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::apply::{ApplyContext, Applying, ChangeTo, Effects};
+use super::command::Rules;
 use super::outcome::Outcome;
 use super::rewind::RewindPlan;
 use crate::messages::message::{Location, NewMessage};
@@ -14,10 +15,13 @@ use crate::record::description::Status;
 use crate::record::event_ids::EventId;
 use crate::record::history::Log;
 use crate::record::idempotency::{IdempotencyRecord, MAX_KEYS};
+use crate::record::in_force::summaries_without;
 use crate::record::metadata;
+use crate::record::queue::QueueChange;
 use crate::record::rejection::{Rejection, Stopped};
 use crate::record::runs::{ChangeKind, ChangeRun, CompactRange, EventRun, History, HistoryError};
 use crate::record::state::Counted;
+use crate::record::unanswered::Phase;
 use crate::restore::{Recorded, Restore, RestoredKeys, RestoredSummary, RestoredVersion};
 use crate::{Conversation, ConversationId};
 
@@ -88,6 +92,10 @@ fn restored(
     effects.event_ids.clone_from(&restore.event_ids);
     if !restore.queued.is_empty() {
         conversation.restore_queued(&restore.queued, locations)?;
+        if let Some(queue) = conversation.queue.as_mut().filter(|_| entry.command.rules >= Rules::Protocol15)
+        {
+            queue.track();
+        }
         conversation.changed_index = index;
     }
     if let Some(keys) = &restore.keys {
@@ -104,6 +112,10 @@ fn restored(
             return Err(invalid("more patched metadata is restored than a conversation may have").into());
         }
         conversation.inherit_patches(&restore.patches);
+        if let Some(unanswered) = conversation.unanswered() {
+            unanswered.phase = Phase::Live;
+            conversation.drop_empty_queue();
+        }
     }
     Ok(conversation)
 }
@@ -160,9 +172,9 @@ fn is_any_known(
 }
 
 /// The history of a conversation in the middle of a piece. Runs that the piece has filled are not stored yet.
-struct WithSealed<'a> {
-    piece: &'a Effects,
-    stored: &'a dyn ApplyContext,
+pub(super) struct WithSealed<'a> {
+    pub(super) piece: &'a Effects,
+    pub(super) stored: &'a dyn ApplyContext,
 }
 
 impl History for WithSealed<'_> {
@@ -222,7 +234,25 @@ impl ChangeTo<'_> {
                 self.record(ChangeKind::Settings(settings.clone()))
             }
             ChangeKind::Metadata => self.record(ChangeKind::Metadata),
-            ChangeKind::Queue(change) => self.record(ChangeKind::Queue(*change)),
+            ChangeKind::Queue(change) => {
+                let sealed = self.record(ChangeKind::Queue(*change));
+                if *change == QueueChange::Joined && self.follows_copies() {
+                    self.conversation.queue.get_or_insert_default().track().phase = Phase::RestoringJoin;
+                }
+                sealed
+            }
+            ChangeKind::Compaction(RestoredSummary { from_seq, to_seq, replacement, .. })
+                if self.follows_copies()
+                    && replacement.is_empty()
+                    && (1..=*to_seq).contains(from_seq)
+                    && self.cut_summary(*from_seq, *to_seq).is_some() =>
+            {
+                self.has_event(*to_seq)?;
+                let history = WithSealed { piece: effects, stored: self.entry.outside };
+                let range = (*from_seq, *to_seq);
+                let summaries = summaries_without(range, Log { history: &history, ..self.log() })?;
+                self.remove_summarised(range, summaries)
+            }
             ChangeKind::Compaction(RestoredSummary { from_seq, to_seq, inserted_at_ms, replacement }) => {
                 // Only messages have a time.
                 if !replacement.is_empty() {

@@ -95,7 +95,7 @@ impl Conversation {
         entry: &Applying<'_>,
     ) -> Result<Option<u64>, HistoryError> {
         for own in write.event_ids.iter().flatten() {
-            let revisions = if write.may_rewind() || entry.command.rules == Rules::Current {
+            let revisions = if write.may_rewind() || entry.command.rules >= Rules::Protocol8 {
                 entry.outside.events_with(&entry.command.id, own.id)?
             } else {
                 self.event_under(own.id, entry)?.into_iter().collect()

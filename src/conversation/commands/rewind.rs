@@ -7,6 +7,7 @@
 use super::apply::{ChangeTo, Effects};
 use super::command::Idempotency;
 use super::compaction::check_room;
+use super::guard::Revisions;
 use super::outcome::Outcome;
 use crate::Conversation;
 use crate::record::history::Log;
@@ -118,7 +119,34 @@ impl ChangeTo<'_> {
             let Transcript { last_seq, skipped } = self.transcript_at(self.entry.command.guard.stopped_at)?;
             return Ok(skipped.before_newest(to_seq.unsigned_abs(), last_seq));
         };
-        Ok(seq)
+        if self.follows_copies() && self.conversation.has_relations() {
+            self.current_seq(seq)
+        } else {
+            Ok(seq)
+        }
+    }
+
+    /// The seq that a message has now, if an edit or a switch has given it another one since.
+    ///
+    /// Clients also replace an event by rewinding to its seq minus 1. After an edit, that is the old seq of the
+    /// last message. Only a client that names the version is known to mean the former.
+    fn current_seq(&self, seq: u64) -> Result<u64, Stopped> {
+        let guard = &self.entry.command.guard;
+        let transcript = self.transcript_at(guard.stopped_at)?;
+        let relations = self.log().relations()?;
+        let current = relations.position_in(seq, &transcript);
+        if current == seq || !transcript.contains(seq + 1) {
+            return Ok(if transcript.contains(current) { current } else { seq });
+        }
+        if guard.version.is_some() || matches!(guard.one_of, Some(Revisions::These(_))) {
+            return Ok(seq);
+        }
+        let message = format!(
+            "to_seq {seq} is an old seq of event {current}: rewind to that, or to {} to drop event {} and all after it",
+            transcript.last_upto(seq),
+            seq + 1
+        );
+        Err(Rejection::InvalidRange { message, covering: transcript.skipped.around(seq) }.into())
     }
 
     /// What a write rewinds if it keeps the events up to `upto_seq`. `None` if that is nothing.

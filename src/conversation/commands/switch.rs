@@ -10,6 +10,7 @@ use super::apply::{Applying, ChangeTo, Effects};
 use super::copies::{Copier, FromBodies};
 use super::outcome::{Outcome, Written};
 use super::plan::Plan;
+use super::remove::Along;
 use crate::codec::{CodecError, Reader, Writer};
 use crate::messages::codec::FrameLocation;
 use crate::messages::message::{Location, ToolLink};
@@ -165,6 +166,9 @@ impl ChangeTo<'_> {
     pub(crate) fn relate(&mut self, relation: Relation) -> Result<Effects, Stopped> {
         self.may_write(None)?;
         self.has_event(relation.to_seq)?;
+        if relation.kind == RelationKind::Removed && self.follows_copies() {
+            return self.remove_versions(relation, Along::Texts);
+        }
         let is_known = match relation.kind {
             RelationKind::Removed => self.check_removal(relation)?,
             _ => self.check_order(relation)?,
@@ -193,7 +197,7 @@ impl ChangeTo<'_> {
     }
 
     /// Rejects if the transcript has one of the messages. Returns whether all are removed already.
-    fn check_removal(&self, Relation { from_seq, to_seq, .. }: Relation) -> Result<bool, Stopped> {
+    pub(super) fn check_removal(&self, Relation { from_seq, to_seq, .. }: Relation) -> Result<bool, Stopped> {
         let Applying { command, outside, .. } = *self.entry;
         let tree = self.conversation.tree(&command.id, outside)?;
         let relations = self.conversation.relations(&command.id, outside)?;

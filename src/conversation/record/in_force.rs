@@ -3,6 +3,7 @@
 //! - A summary is in force unless a newer one covers it.
 //! - When events are rewound, every summary that reaches beyond what is left is lifted. Older summaries
 //!   that it had replaced are in force again.
+//! - A removal lifts the summaries of its events in the same way.
 //! - What was rewound stays so, also if a summary that covered it is lifted.
 
 use std::collections::BTreeMap;
@@ -51,7 +52,7 @@ impl InForce {
         summary.to_seq <= self.upto_seq && self.covers(summary)
     }
 
-    /// A newer summary never covers only a part of an older one.
+    /// A newer summary never covers only a part of an older one, but a removal may.
     pub(crate) fn covers(&self, summary: &Summary) -> bool {
         let later = self.found.range(..=summary.to_seq).next_back();
         later.is_some_and(|(_, later)| summary.from_seq <= later.to_seq)
@@ -61,6 +62,13 @@ impl InForce {
         if !self.covers(summary) {
             self.found.insert(summary.from_seq, summary.clone());
         }
+    }
+
+    fn read_all(mut self, log: Log<'_>) -> Result<Vec<Summary>, HistoryError> {
+        for change in log.changes(..)?.rev() {
+            self.read(&change?.1.kind);
+        }
+        Ok(self.finish())
     }
 
     /// The summaries by position.
@@ -73,11 +81,14 @@ impl InForce {
 
 /// The summaries that would be in force if everything after `upto_seq` were rewound. Reads every change.
 pub(crate) fn summaries_upto(upto_seq: u64, log: Log<'_>) -> Result<Vec<Summary>, HistoryError> {
-    let mut in_force = InForce::upto(upto_seq);
-    for change in log.changes(..)?.rev() {
-        in_force.read(&change?.1.kind);
-    }
-    Ok(in_force.finish())
+    InForce::upto(upto_seq).read_all(log)
+}
+
+/// The summaries that would be in force after a removal of this range, with its gap. Reads every change.
+pub(crate) fn summaries_without(range: (u64, u64), log: Log<'_>) -> Result<Vec<Summary>, HistoryError> {
+    let mut in_force = InForce::upto(u64::MAX);
+    in_force.insert_unless_covered(&Summary::rewound(range.0, range.1));
+    in_force.read_all(log)
 }
 
 /// Makes one range of those that were rewound and follow each other. A client that often rewinds its

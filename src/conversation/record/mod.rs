@@ -33,3 +33,4 @@ pub(crate) mod state;
 pub(crate) mod times;
 pub(crate) mod transcript;
 pub(crate) mod tree;
+pub(crate) mod unanswered;

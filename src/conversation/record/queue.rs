@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::description::Status;
 use super::event_ids::EventId;
 use super::idempotency::Idempotency;
+use super::unanswered::Unanswered;
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer, read_list, read_some, write_list, write_some};
 use crate::messages::codec::{FrameLocation, read_one_message, write_messages};
@@ -46,9 +47,12 @@ pub(crate) struct Queue {
     pub(crate) interrupted_upto: u64,
     /// Set from a join until the conversation goes on.
     pub(crate) joined: Option<Joined>,
+    /// `None` until a message is queued under [`Rules::Protocol15`](crate::Rules). Until then, a reply is due
+    /// as long as `joined` is set. The queue keeps this choice, so that plain appends need not name any rules.
+    pub(crate) unanswered: Option<Unanswered>,
 }
 
-/// Messages that have joined the transcript, and that nobody has replied to.
+/// Messages that have joined the transcript since the conversation last went on.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Joined {
     /// The version of the record before the first such join, and before the last one.
@@ -108,9 +112,23 @@ impl Queue {
         self.waiting.push((queued, location));
     }
 
+    /// Keeps track of the unanswered messages from now on.
+    pub(crate) fn track(&mut self) -> &mut Unanswered {
+        self.unanswered.get_or_insert_with(|| {
+            let mut unanswered = Unanswered::default();
+            self.joined.iter().flat_map(|joined| joined.seqs.clone()).for_each(|seq| unanswered.add(seq));
+            unanswered
+        })
+    }
+
+    fn needs_reply(&self) -> bool {
+        !self.waiting.is_empty() || self.unanswered.as_ref().is_none_or(Unanswered::is_due)
+    }
+
     pub(crate) fn heap_bytes(&self) -> usize {
         let parts: usize = self.messages().map(|queued| queued.message.parts.len()).sum();
-        size_of::<Queue>() + size_of_val(&self.waiting[..]) + parts * size_of::<PartMeta>()
+        let unanswered = self.unanswered.as_ref().map_or(0, Unanswered::heap_bytes);
+        size_of::<Queue>() + unanswered + size_of_val(&self.waiting[..]) + parts * size_of::<PartMeta>()
     }
 }
 
@@ -124,9 +142,13 @@ impl Conversation {
         self.queue.as_ref()?.joined.as_ref()
     }
 
+    pub(crate) fn unanswered(&mut self) -> Option<&mut Unanswered> {
+        self.queue.as_mut()?.unanswered.as_mut()
+    }
+
     /// `None` if no message waits to join the transcript, or for a reply to begin.
     pub fn queue_state(&self) -> Option<QueueState> {
-        let queue = self.queue.as_ref()?;
+        let queue = self.queue.as_ref().filter(|queue| queue.needs_reply())?;
         let hold = self.hold(queue.interrupted_upto);
         match self.status {
             Status::Active if hold.is_none() => Some(QueueState::Due),
@@ -159,7 +181,7 @@ impl Conversation {
         }
     }
 
-    /// Notes that the conversation goes on: no reply is due, and the last one's failure is no longer news.
+    /// Notes that the conversation goes on. The last join and the last reply's failure are no longer news.
     pub(crate) fn go_on(&mut self) {
         self.replies.forget_last();
         self.forget_joined();
@@ -170,7 +192,7 @@ impl Conversation {
         self.drop_empty_queue();
     }
 
-    /// Notes that these events were removed or redacted. No reply is due once no joined message is left.
+    /// Notes that these events were removed or redacted.
     pub(crate) fn lose_joined(&mut self, lost: RangeInclusive<u64>) {
         let Some(joined) = self.queue.as_mut().and_then(|queue| queue.joined.as_mut()) else { return };
         let mut left = joined.seqs.clone().filter(|seq| !lost.contains(seq));
@@ -182,7 +204,10 @@ impl Conversation {
     }
 
     pub(crate) fn drop_empty_queue(&mut self) {
-        self.queue.take_if(|queue| queue.waiting.is_empty() && queue.joined.is_none());
+        self.queue.take_if(|queue| {
+            let is_answered = queue.unanswered.as_ref().is_none_or(Unanswered::is_empty);
+            queue.waiting.is_empty() && queue.joined.is_none() && is_answered
+        });
     }
 }
 
@@ -230,9 +255,11 @@ impl Queue {
             write_location(out, location);
         });
         out.varint(self.interrupted_upto);
-        write_some(out, &self.joined, |out, Joined { first_at, last_at, seqs }| {
+        out.u8(u8::from(self.joined.is_some()) | u8::from(self.unanswered.is_some()) << 1);
+        if let Some(Joined { first_at, last_at, seqs }) = &self.joined {
             [*first_at, *last_at, seqs.start, seqs.end].into_iter().for_each(|number| out.varint(number));
-        });
+        }
+        self.unanswered.iter().for_each(|unanswered| unanswered.write_to(out));
     }
 
     pub(crate) fn read_from(input: &mut Reader) -> Result<Queue, CodecError> {
@@ -241,11 +268,13 @@ impl Queue {
             queue.push(Queued::read_from(input, FrameLocation::default())?.0, read_location(input)?);
         }
         queue.interrupted_upto = input.varint()?;
-        queue.joined = read_some(input, |input| {
+        let flags @ ..4 = input.u8()? else { return Err(CodecError::Invalid("flag")) };
+        if flags & 1 != 0 {
             let first_at = input.varint()?;
             let last_at = input.varint()?;
-            Ok(Joined { first_at, last_at, seqs: input.varint()?..input.varint()? })
-        })?;
+            queue.joined = Some(Joined { first_at, last_at, seqs: input.varint()?..input.varint()? });
+        }
+        queue.unanswered = (flags & 2 != 0).then(|| Unanswered::read_from(input)).transpose()?;
         Ok(queue)
     }
 }

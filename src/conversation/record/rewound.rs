@@ -76,6 +76,12 @@ impl RewoundSet {
     }
 }
 
+impl Extend<u64> for RewoundSet {
+    fn extend<I: IntoIterator<Item = u64>>(&mut self, seqs: I) {
+        seqs.into_iter().for_each(|seq| self.insert((seq, seq)));
+    }
+}
+
 impl FromIterator<(u64, u64)> for RewoundSet {
     fn from_iter<I: IntoIterator<Item = (u64, u64)>>(ranges: I) -> RewoundSet {
         let mut all = RewoundSet::default();

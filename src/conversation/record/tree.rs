@@ -180,8 +180,8 @@ impl Tree<'_> {
     }
 
     /// The originals of the other texts that an event's message has had, through edits in place and revisions.
-    /// A message of the transcript has all of them. Any other is one version, and has only those that it has
-    /// replaced.
+    /// A message of the transcript has all of them. Any other has those that it has replaced. But the old text
+    /// of a message that the transcript still has is only one version of it, and has only its own revisions.
     pub fn other_texts(&self, seq: u64) -> Result<BTreeSet<u64>, HistoryError> {
         let original = self.relations.original(seq);
         self.other_texts_of(&RewoundSet::from_iter([(original, original)]))
@@ -190,23 +190,30 @@ impl Tree<'_> {
     /// Like [`Self::other_texts`], for the messages with these originals.
     pub(crate) fn other_texts_of(&self, originals: &RewoundSet) -> Result<BTreeSet<u64>, HistoryError> {
         let edits = self.relations.0.iter().filter(|relation| relation.kind == RelationKind::Edited);
+        let edits = edits.map(|edit| (edit.of_seq, edit.from_seq, true));
+        let revisions = self.superseded()?.into_iter().map(|(old, new)| (old, new, false));
         let mut older = BTreeSet::new();
         let mut newer = BTreeSet::new();
-        for (old, new) in edits.map(|edit| (edit.of_seq, edit.from_seq)).chain(self.superseded()?) {
-            older.insert((self.relations.original(new), self.relations.original(old)));
-            newer.insert((self.relations.original(old), self.relations.original(new)));
+        for (old, new, is_edit) in edits.chain(revisions) {
+            older.insert((self.relations.original(new), self.relations.original(old), is_edit));
+            newer.insert((self.relations.original(old), self.relations.original(new), is_edit));
         }
-        let shown = self.relations.places(&self.log.transcript()?);
-        let own = older.iter().chain(&newer).map(|(text, _)| *text).filter(|text| originals.contains(*text));
-        let own = BTreeSet::from_iter(own).into_iter();
-        let mut unvisited = Vec::from_iter(own.map(|text| (text, shown.get(text).is_some())));
+        let transcript = self.log.transcript()?;
+        let shown = self.relations.places(&transcript);
+        let texts = older.iter().chain(&newer).map(|(text, ..)| *text);
         let mut found = BTreeSet::new();
-        while let Some((text, is_shown)) = unvisited.pop() {
-            let of_text = (text, 0)..=(text, u64::MAX);
-            for (_, other) in older.range(of_text.clone()).chain(newer.range(of_text).filter(|_| is_shown)) {
-                // A text that the transcript has must stay, such as the one that the user has switched back to.
-                if !originals.contains(*other) && shown.get(*other).is_none() && found.insert(*other) {
-                    unvisited.push((*other, is_shown));
+        for own in BTreeSet::from_iter(texts.filter(|text| originals.contains(*text))) {
+            let is_shown = shown.get(own).is_some();
+            let has_edits = is_shown || self.relations.current(own, &transcript).is_none();
+            let mut unvisited = vec![own];
+            while let Some(text) = unvisited.pop() {
+                let of_text = (text, 0, false)..=(text, u64::MAX, true);
+                let others = older.range(of_text.clone()).chain(newer.range(of_text).filter(|_| is_shown));
+                for (_, other, _) in others.filter(|(.., is_edit)| has_edits || !is_edit) {
+                    // A text that the transcript has must stay, such as one that the user has switched back to.
+                    if !originals.contains(*other) && shown.get(*other).is_none() && found.insert(*other) {
+                        unvisited.push(*other);
+                    }
                 }
             }
         }

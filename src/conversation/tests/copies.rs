@@ -305,3 +305,24 @@ fn a_fork_gets_each_body_once() {
     assert!(positions.len() == 3 && !positions.contains(&(0, 0)), "{positions:?}");
     assert_eq!(fork.page(), source.page());
 }
+
+/// The cost is in the events, not in events times edits: that would take minutes.
+#[test]
+fn a_fork_of_a_much_edited_chat_is_planned_at_once() {
+    let mut source = Chat::new("q0");
+    let mut seq = 1;
+    for turn in 1..=200 {
+        let last_seq = source.real.current().last_seq();
+        source.edit(seq, &format!("q0{}", ".".repeat(turn)));
+        seq = last_seq + 1;
+        source.write(source.real.current().last_seq().cast_signed(), &format!("a{turn}"));
+    }
+    let Harness { id, store, .. } = &source.real;
+    let conversation = source.real.current();
+    let at_seq = conversation.last_seq();
+    conversation.plan_fork(id, store, at_seq).unwrap();
+    let events = Vec::from_iter((1..=at_seq).map(|seq| source.meta(seq).event(seq)));
+    let shared =
+        events.chunks(1_000).map(|batch| conversation.with_newer_copy(id, store, batch, at_seq).unwrap());
+    assert_eq!(shared.map(|seqs| seqs.len()).sum::<usize>(), events.len() - 401);
+}

@@ -156,7 +156,7 @@ fn run(real: &mut Harness, model: &mut Model, op: Op) {
     };
     match op {
         // The API rejects these, so the current rules say nothing about them.
-        Op::Write { messages, .. } if real.rules == Rules::Current && has_conflict(&messages) => {}
+        Op::Write { messages, .. } if real.rules >= Rules::Protocol8 && has_conflict(&messages) => {}
         Op::Write { messages, key, version_off_by } => {
             let version = real.current().version();
             let if_version = version_off_by.map(|off_by| version + off_by);
@@ -188,7 +188,7 @@ fn run(real: &mut Harness, model: &mut Model, op: Op) {
     model.rewound = match real.rules {
         // A summary over a rewound message kept its ID taken.
         Rules::Protocol7 => rewound.map(|summary| (summary.from_seq, summary.to_seq)).collect(),
-        Rules::Current => {
+        Rules::Protocol8 | Rules::Protocol15 => {
             real.current().transcript_at(&real.id, &real.store, u64::MAX).unwrap().skipped.ranges().to_vec()
         }
     };
@@ -198,7 +198,7 @@ proptest! {
     #[test]
     fn an_id_stands_for_one_event(
         first_version in select(&FIRST_VERSIONS[..]), ops in vec(op(), 1..40), late in vec(op(), 0..6),
-        rules in select(&[Rules::Protocol7, Rules::Current][..]),
+        rules in select(&[Rules::Protocol7, Rules::Protocol8, Rules::Protocol15][..]),
     ) {
         let mut real = Harness { rules, ..Harness::of_generation(first_version) };
         let mut model = Model::default();

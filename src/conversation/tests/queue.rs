@@ -69,8 +69,8 @@ fn beginning(reply: &ReplyId) -> Action {
 }
 
 /// A record with a message that has joined, and one that waits.
-pub(super) fn with_queue() -> Conversation {
-    let mut real = Harness::new();
+pub(super) fn with_queue(rules: Rules) -> Conversation {
+    let mut real = Harness { rules, ..Harness::new() };
     let take = Action::TakeQueued(TakeQueued { by: None, interrupts: true });
     let reply = ReplyId::parse("r").unwrap();
     for action in [put(), append(vec![tool(ToolRef::Call(Some(1)))]), queueing(1), take, beginning(&reply)] {

@@ -104,7 +104,8 @@ impl Shards {
         change: ChangeReply,
     ) -> Result<(ReplyInfo, bool), ReplyError> {
         let action = Action::ChangeReply(Box::new(change));
-        let command = Command::proposed(id.clone(), now_ms(), Guard::default(), action).encode();
+        let command =
+            Command::proposed(id.clone(), now_ms(), Guard::default(), action, self.newest_rules()).encode();
         replied(self.replicate(group_of(id), command).await?)
     }
 

@@ -6,7 +6,7 @@
 //! `Pin`, `Unpin`, `Fork` and `Fill` are about a conversation of another group, too. An empty id says that
 //! they do not name it.
 //!
-//! Format 3 has the layout of format 2, and stands for [`Rules::Current`].
+//! Formats 3 and 4 have the layout of format 2, and stand for newer [`Rules`].
 
 use bytes::Bytes;
 
@@ -38,7 +38,8 @@ use crate::restore::{Restore, RestoredCheckpoints};
 const FORMAT: u8 = 1;
 /// First byte of a command with a guard, or with an id or an action that the first release does not know.
 const FORMAT_GUARDED: u8 = 2;
-const FORMAT_OF_CURRENT_RULES: u8 = 3;
+const FORMAT_OF_PROTOCOL_8: u8 = 3;
+const FORMAT_OF_PROTOCOL_15: u8 = 4;
 
 const PUT: u8 = 0;
 const PATCH_METADATA: u8 = 1;
@@ -328,7 +329,8 @@ impl Command {
     pub fn encode(&self) -> Bytes {
         let is_plain = self.guard.is_empty() && self.id.is_plain() && self.action.fits_format_1();
         let format = match self.rules {
-            Rules::Current => FORMAT_OF_CURRENT_RULES,
+            Rules::Protocol15 => FORMAT_OF_PROTOCOL_15,
+            Rules::Protocol8 => FORMAT_OF_PROTOCOL_8,
             Rules::Protocol7 if is_plain => FORMAT,
             Rules::Protocol7 => FORMAT_GUARDED,
         };
@@ -362,27 +364,27 @@ impl Command {
 
     /// The conversation that an encoded command names. `None` for other entries of a log.
     pub fn id_of(encoded: &Bytes) -> Option<ConversationId> {
-        let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_CURRENT_RULES).ok()?;
+        let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_PROTOCOL_15).ok()?;
         input.id().ok()
     }
 
     /// Whether an encoded entry begins a reply. Reads only its first bytes, since every write is looked at.
     pub fn begins_reply(encoded: &Bytes) -> bool {
         let ordinal = || {
-            let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_CURRENT_RULES)?;
+            let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_PROTOCOL_15)?;
             let _id = input.bytes()?;
             let _now_ms = input.varint()?;
             let _guard = Guard::read_from(&mut input)?;
             input.u8()
         };
-        matches!(encoded.first(), Some(&(FORMAT_GUARDED | FORMAT_OF_CURRENT_RULES)))
+        matches!(encoded.first(), Some(&(FORMAT_GUARDED..=FORMAT_OF_PROTOCOL_15)))
             && ordinal() == Ok(BEGIN_REPLY)
     }
 
     /// Reads a command back. `base` is where its encoding begins in the journal. Also returns the location of
     /// every message body, in order.
     pub fn decode(bytes: Bytes, base: FrameLocation) -> Result<(Command, Vec<Location>), CodecError> {
-        let (mut input, format) = Reader::up_to(bytes, FORMAT_OF_CURRENT_RULES)?;
+        let (mut input, format) = Reader::up_to(bytes, FORMAT_OF_PROTOCOL_15)?;
         let mut locations = Vec::new();
         let id = input.id()?;
         let now_ms = input.varint()?;
@@ -393,8 +395,12 @@ impl Command {
         }
         let action = Action::read_from(&mut input, ordinal, base, &mut locations)?;
         input.expect_end()?;
-        let rules = if format == FORMAT_OF_CURRENT_RULES { Rules::Current } else { Rules::Protocol7 };
-        if guard.stopped_at.is_some() && rules != Rules::Current {
+        let rules = match format {
+            FORMAT_OF_PROTOCOL_15 => Rules::Protocol15,
+            FORMAT_OF_PROTOCOL_8 => Rules::Protocol8,
+            _ => Rules::Protocol7,
+        };
+        if guard.stopped_at.is_some() && rules == Rules::Protocol7 {
             return Err(CodecError::Invalid("flag"));
         }
         Ok((Command { id, now_ms, guard, action, rules }, locations))

@@ -6,6 +6,7 @@
 use crate::commands::apply::{ChangeTo, Effects};
 use crate::commands::plan::Plan;
 use crate::record::rejection::Stopped;
+use crate::record::unanswered::Unanswered;
 use crate::replies::{ReplyEnd, ReplyInfo, ReplyStatus};
 use crate::{
     ChangeKind, CompactRange, Counted, Location, Outcome, Rejection, Relation, RelationKind, RewoundSet,
@@ -47,6 +48,7 @@ impl ChangeTo<'_> {
         }
         // If a writer dies before it has said anything, the reply to joined messages is due again.
         if status != ReplyStatus::Abandoned {
+            self.conversation.unanswered().into_iter().for_each(Unanswered::answer);
             self.conversation.forget_joined();
         }
         let replies = &mut self.conversation.replies;

@@ -250,7 +250,7 @@ proptest! {
 
     #[test]
     fn damaged_encodings_never_panic(which in 0..6_usize, at in any::<usize>(), byte in any::<u8>()) {
-        let mut bytes = encodings(Rules::Current).swap_remove(which).to_vec();
+        let mut bytes = encodings(Rules::Protocol8).swap_remove(which).to_vec();
         let at = at % bytes.len();
         bytes[at] = byte;
         let _ = GroupCommand::decode(bytes.clone().into(), FrameLocation::default());
@@ -594,7 +594,7 @@ fn encodings(rules: Rules) -> Vec<Bytes> {
     let writer = rig.begin(BeginReply { metadata: Some("{}".into()), ..beginning("r") }).unwrap().writer;
     rig.write("r", writer, 0..2).unwrap();
     let record = rig.real.current().encode();
-    let note = (rules == Rules::Current).then(|| Bytes::from("note"));
+    let note = (rules == Rules::Protocol8).then(|| Bytes::from("note"));
     let end = EndReply { writer, next: Some(2), failed: false, events: None, note: note.clone() };
     rig.step("r", ReplyStep::End(end)).unwrap();
     let events = if note.is_some() { Write::default() } else { events(None) };
@@ -607,7 +607,7 @@ fn encodings(rules: Rules) -> Vec<Bytes> {
 #[test]
 fn encodings_have_not_changed() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/commands/replies/golden_bytes.txt");
-    let both = [Rules::Protocol7, Rules::Current].map(encodings);
+    let both = [Rules::Protocol7, Rules::Protocol8].map(encodings);
     let stopping = Guard { stopped_at: Some(300), ..guard(IfReplying::Stop) };
     let stopping = Harness::new().command(stopping, Action::Tombstone).encode();
     let found: String = both.iter().flatten().chain([&stopping]).map(|bytes| hex(bytes) + "\n").collect();

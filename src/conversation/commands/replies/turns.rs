@@ -44,7 +44,7 @@ impl ChangeTo<'_> {
         let replies = open().map(|reply| reply.info.id.clone()).collect();
         // A stop replaces the message that a reply continues, so the command could not keep it.
         let keeps_continued = open().any(|reply| reply.continues.is_some() && reply.continues <= keeps);
-        if command.rules == Rules::Current && command.stops_replies() && !keeps_continued {
+        if command.rules >= Rules::Protocol8 && command.stops_replies() && !keeps_continued {
             return Err(Rejection::StopFirst { replies, version: self.conversation.version() });
         }
         Err(Rejection::Replying { replies })

@@ -283,6 +283,7 @@ fn commands_that_edit() -> Vec<(&'static str, Command)> {
     vec![
         ("edit", command(Action::Edit(Box::new(edit)))),
         ("remove_rounds", command(Action::RemoveRounds { from_seq: 2, to_seq: 300 })),
+        ("rewind_of_protocol_15", command(Action::rewind(3, None)).under(Rules::Protocol15)),
         ("relate_edited", command(Action::Relate(edited))),
         ("restore_edited", command(Action::Restore(Restore { versions, ..restored() }))),
     ]

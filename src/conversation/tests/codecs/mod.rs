@@ -147,7 +147,7 @@ fn encodings_have_not_changed() {
     encodings.push(("change_run", real.store.change_run(&real.id, 0).unwrap().encode()));
     encodings.push(("conversation_with_checkpoints", with_checkpoints().encode()));
     encodings.push(("idempotency", record.encode()));
-    encodings.push(("conversation_with_queue", super::queue::with_queue().encode()));
+    encodings.push(("conversation_with_queue", super::queue::with_queue(Rules::Protocol8).encode()));
     let shortened = trimmed();
     encodings.push(("trimmed_conversation", shortened.current().encode()));
     encodings.push(("trimmed_run", shortened.store.event_run(&real.id, 1).unwrap().encode()));
@@ -157,6 +157,8 @@ fn encodings_have_not_changed() {
     let creating = IdempotencyRecord { created: true, ..record };
     encodings.push(("idempotency_created", creating.encode()));
     encodings.push(("annotated_conversation", annotated().encode()));
+    let unanswered = super::queue::with_queue(Rules::Protocol15);
+    encodings.push(("conversation_with_unanswered", unanswered.encode()));
     let found: String = encodings.iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
     if std::env::var_os("BLESS").is_some() {
         std::fs::write(&path, &found).unwrap();
@@ -172,6 +174,7 @@ fn encodings_have_not_changed() {
     }
     assert_eq!(Conversation::decode(read("conversation")), Ok(archived()));
     assert_eq!(Conversation::decode(read("conversation_with_checkpoints")), Ok(with_checkpoints()));
+    assert_eq!(Conversation::decode(read("conversation_with_unanswered")), Ok(unanswered));
     assert_eq!(Conversation::decode(read("annotated_conversation")), Ok(annotated()));
     assert_eq!(
         EventRun::decode(read("event_run")).map(Arc::new),
@@ -282,9 +285,9 @@ fn decoding_a_command_locates_its_bodies() {
 #[test]
 fn versions_and_ordinals_from_the_future_are_rejected() {
     let mut encoded = command(Action::Tombstone).encode().to_vec();
-    encoded[0] = 4;
+    encoded[0] = 5;
     let decoded = Command::decode(encoded.clone().into(), FrameLocation::default());
-    assert_eq!(decoded, Err(CodecError::UnknownVersion(4)));
+    assert_eq!(decoded, Err(CodecError::UnknownVersion(5)));
     encoded[0] = 1;
     *encoded.last_mut().unwrap() = 9;
     let decoded = Command::decode(encoded.into(), FrameLocation::default());
