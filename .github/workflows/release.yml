@@ -30,6 +30,10 @@ jobs:
     needs: names
     uses: ./.github/workflows/ci.yml
 
+  frameworks:
+    needs: names
+    uses: ./.github/workflows/frameworks.yml
+
   servers:
     needs: names
     strategy:
@@ -92,7 +96,7 @@ jobs:
       - run: make test-dist
 
   npm:
-    needs: [tests, install]
+    needs: [tests, frameworks, install]
     runs-on: ubuntu-24.04
     environment: release
     permissions: { contents: read, id-token: write }
