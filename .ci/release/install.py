@@ -96,7 +96,7 @@ def check_archive(version: str) -> None:
 def check_wheel() -> None:
     run(sys.executable, "-m", "venv", "env")
     run("env/bin/pip", "install", "--no-index", "--no-deps", "--find-links", FILES, NAMES["pypi"])
-    run("env/bin/pip", "install", NAMES["pypi"], "anthropic")
+    run("env/bin/pip", "install", NAMES["pypi"], "openai")
     assert run("env/bin/python", "-c", example("README.md", "python", "embedded")) == "Everything is in stock.\n"
 
 

@@ -1,4 +1,4 @@
-"""A model on loopback, behind Anthropic's Messages API and OpenAI's Responses API.
+"""A model on loopback, behind Anthropic's Messages API and OpenAI's Responses and Chat Completions APIs.
 
 It calls the first tool that it is offered, and then reports the result. Asked for the user's name, it looks for it
 in its input.
@@ -54,6 +54,11 @@ def openai_response(request):
     return {"id": "r", "object": "response", "created_at": 1, "model": "m", "status": "completed", "output": [item]}
 
 
+def openai_completion(request):
+    choice = {"index": 0, "message": {"role": "assistant", "content": text(request)}, "finish_reason": "stop"}
+    return {"id": "c", "object": "chat.completion", "created": 1, "model": request["model"], "choices": [choice]}
+
+
 def openai_chunks(request):
     deltas = [{"type": "response.output_text.delta", "delta": piece} for piece in re.findall(r"\S+ ?", text(request))]
     return [*deltas, {"type": "response.completed", "response": openai_response(request)}]
@@ -70,6 +75,8 @@ class Handler(BaseHTTPRequestHandler):
             self.respond(200, server_sent_events(openai_chunks(request)))
         elif request.get("stream"):
             self.respond(200, server_sent_events(anthropic_chunks(re.findall(r"\S+ ?", text(request)))))
+        elif self.path.endswith("/chat/completions"):
+            self.respond(200, openai_completion(request))
         else:
             self.respond(200, (openai_response if "input" in request else anthropic_message)(request))
 
