@@ -18,9 +18,6 @@ from ._types import Json
 # The keys for a reply's `metadata.window`.
 Receipt = Json
 
-# Says that the model got something other than a window.
-CHANGED = {"receipt": "changed"}
-
 
 def changed(receipt: Receipt) -> Receipt:
     """Says that the model got something other than the window. The end of the receipt makes a fallback last."""

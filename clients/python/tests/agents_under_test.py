@@ -37,7 +37,9 @@ class Script:
 
 
 class LangChain(Script):
-    def __init__(self, fp, checkpointer=None, asynchronous=False, recalls=False, model="scripted", **settings):
+    def __init__(
+        self, fp, checkpointer=None, asynchronous=False, recalls=False, model="scripted", served_by=None, **settings
+    ):
         from fastpaca.langchain import FastpacaMiddleware
         from langchain.agents import create_agent
         from langchain_core.language_models import BaseChatModel
@@ -68,7 +70,7 @@ class LangChain(Script):
                     {"type": "thinking", "thinking": "Hm.", "signature": "c2ln"},
                     {"type": "text", "text": "Done."},
                 ]
-                reply = AIMessage(content, response_metadata={"model_provider": "anthropic"})
+                reply = AIMessage(content, response_metadata={"model_provider": "anthropic", "model_name": served_by})
                 if call := script.step(messages, seen):
                     reply = AIMessage("", tool_calls=[{"id": call[0], "name": call[1], "args": call[2]}])
                 return ChatResult(generations=[ChatGeneration(message=reply)])
@@ -135,10 +137,11 @@ class OpenAIAgents(Script):
 
 
 class PydanticAI(Script):
-    def __init__(self, fp, recalls=False, model="scripted", **settings):
+    def __init__(self, fp, recalls=False, model="scripted", served_by=None, **settings):
         from fastpaca.pydantic_ai import FastpacaHistory
         from pydantic_ai import Agent, ModelResponse, TextPart, ThinkingPart, ToolCallPart
         from pydantic_ai.models.function import FunctionModel
+        from pydantic_ai.models.wrapper import WrapperModel
 
         super().__init__()
         roles = {"system-prompt": "system", "user-prompt": "user", "text": "assistant"}
@@ -156,10 +159,14 @@ class PydanticAI(Script):
                 return ModelResponse([ToolCallPart(call[1], call[2], call[0])])
             return ModelResponse([ThinkingPart("Hm.", signature="c2ln"), TextPart("Done.")])
 
+        class Gateway(WrapperModel):
+            model_name = model
+
+        served = FunctionModel(respond, model_name=served_by or model)
         capabilities = [FastpacaHistory(fp, **settings)]
         tools = [look_up] + [capabilities[0].recall_tool()] * recalls
         self.agent = Agent(
-            FunctionModel(respond, model_name=model), system_prompt=INSTRUCTIONS, tools=tools, capabilities=capabilities
+            Gateway(served) if served_by else served, system_prompt=INSTRUCTIONS, tools=tools, capabilities=capabilities
         )
 
     def run(self, prompt):

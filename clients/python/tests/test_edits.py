@@ -24,3 +24,12 @@ def test_a_guest_continues_a_shared_chat_and_is_listed_first_by_creation(fp):
     owner.append(user("Later."))
     assert [event["parts"][0]["text"] for event in guest.events()] == ["How do I ask for a raise?", "Name a figure."]
     assert [found["id"] for found in fp.conversations(order="created")] == [guest.id, "owner"]
+
+
+def test_an_id_of_digits_is_not_taken_for_a_seq(fp):
+    chat = fp.conversation("chat", "openai-chat")
+    chat.append(user("First."), user("Second.") | {"id": "1"})
+    chat.patch_event("1", {"rating": 5})
+    assert [event["metadata"].get("rating") for event in chat.events()] == [None, 5]
+    chat.redact("1")
+    assert chat.messages() == [user("First.")]

@@ -59,8 +59,11 @@ def test_images_are_stored_once_and_signatures_come_back(fastpaca, chat, framewo
 
 
 @pytest.mark.parametrize("framework", [LangChain, PydanticAI])
-def test_reasoning_is_dropped_once_the_messages_before_it_change(fastpaca, framework):
-    agent = framework(fastpaca, model="claude-sonnet-5-5", policy={"strategy": "last_n", "config": {"limit": 3}})
+@pytest.mark.parametrize(
+    "named", [{"model": "claude-sonnet-5-5"}, {"served_by": "claude-sonnet-5-5"}, {"family": "claude"}], ids=str
+)
+def test_reasoning_is_dropped_once_the_messages_before_it_change(fastpaca, framework, named):
+    agent = framework(fastpaca, **named, policy={"strategy": "last_n", "config": {"limit": 3}})
     for prompt, is_kept in [("A", False), ("B", True), ("C", False)]:
         agent.ask(prompt)
         assert ("c2ln" in str(agent.raw)) == is_kept

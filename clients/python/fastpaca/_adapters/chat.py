@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import functools
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import aclosing
 from typing import Any
 
@@ -13,7 +13,7 @@ from .._budget import split
 from .._cache import Entry, ReadFor, derived
 from .._conversation import AsyncConversation
 from .._http import Refused, path
-from .._recovery import report_overflow
+from .._recovery import Recovery
 from .._runtime import Signal
 from .._types import Json, ModelCall, Settings
 from .events import answers, digest, has_reasoning, says, text
@@ -55,8 +55,28 @@ class Chat(AsyncConversation[Any]):
     async def linked_file(self, url: str) -> tuple[bytes, str] | None:
         return await _links.linked_file(self._http, self.id, url)
 
-    async def report_overflow_of(self, receipt: str | None, error: object) -> bool:
-        return await report_overflow(self, receipt, error)
+    def recovery(self) -> Recovery:
+        """For the attempts of one model call."""
+        return Recovery(self)
+
+    async def retry(
+        self,
+        recovery: Recovery,
+        error: Exception,
+        receipt: str | None,
+        call: ModelCall,
+        preamble_id: str | None = None,
+        *,
+        skips: Collection[str] = (),
+    ) -> Json | None:
+        """The window for the next attempt, or `None` to raise `recovery.error`.
+
+        It `skips` the steps of the fallback after which a guard would no longer recognise what it has to hide.
+        """
+        read = functools.partial(self.read_window, call, preamble_id)
+        while (window := await recovery.retry(error, receipt, read)) and window.get("fallback") in skips:
+            receipt = window["receipt"]
+        return window
 
     async def translated(self, window: Json) -> list[Json]:
         """The last window that was read, as items of OpenAI Responses."""
@@ -94,12 +114,14 @@ class Chat(AsyncConversation[Any]):
         for call in calls:
             await self.check_shown(window, f"the result of the call {call!r}", functools.partial(answers, call))
 
-    async def read_window(self, call: ModelCall, preamble_id: str | None = None) -> Json:
+    async def read_window(self, call: ModelCall, preamble_id: str | None = None, retry: Json | None = None) -> Json:
         """The window for a framework's call. What the application has stated about its model takes precedence."""
         read_for = (self._limits, call, preamble_id)
         if self._limits:
             described = split(call | self._limits)[0]
-            return without_unchecked(await self.read_changes(described, {"preamble_id": preamble_id}, read_for))
+            return without_unchecked(
+                await self.read_changes(described, {"preamble_id": preamble_id, **(retry or {})}, read_for)
+            )
         # The budget covers only the messages, but reasoning is still bound to what precedes them.
         tools = call.get("tools") or []
         query = {
@@ -107,7 +129,7 @@ class Chat(AsyncConversation[Any]):
             "preamble_id": digest([call.get("instructions"), tools, preamble_id]),
             "recall": any(tool.get("function", tool).get("name") == _recall.NAME for tool in tools) or None,
         }
-        return await self.read_changes({}, query, read_for)
+        return await self.read_changes({}, query | (retry or {}), read_for)
 
     async def read_changes(
         self, call: ModelCall, query: Json, read_for: ReadFor | None = None, may_summarise: bool = True

@@ -20,6 +20,7 @@ JsonPath = list[str | int]
 
 # Strings of this length are stored only in the parts, and not again in the original.
 SHARED_LENGTH_MIN = 100
+FILES = ("file", "file-data", "file-url", "image-data", "image-url")
 URL_SAFE = str.maketrans("+/", "-_")
 
 
@@ -36,6 +37,31 @@ def answers(call: str, message: Json) -> bool:
 def is_marker(message: Json) -> bool:
     """Whether the window has made this message up, to show where others are missing."""
     return "to_seq" in message and bool(message["metadata"].get("window", {}).get("omitted"))
+
+
+def is_rewritten(message: Json) -> bool:
+    """Whether the fallback has made this message plainer, because the provider has rejected a request."""
+    return bool(message["metadata"].get("window", {}).get("fallback"))
+
+
+def files_of(parts: list[Json]) -> list[Json]:
+    """The files among the parts of a message or of a result, as `file` makes them."""
+    files = []
+    for part in parts:
+        data = part.get("data") or part.get("url")
+        if part["type"] in FILES and isinstance(data, str) and "mediaType" in part:
+            files.append(file(data.partition(",")[2] if data.startswith("data:") else data, part["mediaType"]))
+    return files
+
+
+def result_files(message: Json, call: str | None) -> list[Json]:
+    outputs = (part["output"] for part in message["parts"] if part.get("toolCallId") == call and "output" in part)
+    return [found for output in outputs if output["type"] == "content" for found in files_of(output["value"])]
+
+
+def is_url(file: Json) -> bool:
+    """Base64 has no colon."""
+    return ":" in file["data"]
 
 
 def has_reasoning(message: Json) -> bool:
@@ -147,8 +173,9 @@ def text_of(parts: list[Json]) -> str:
 def converted(window: list[Json], convert: Callable[[Json, str, list[Json]], T]) -> Iterator[T]:
     """What `convert` makes of the `steps` of each message. Later reads share the results, so they must not change.
 
-    It also gets the role and the parts to rebuild the message from: text, tool calls, and their results as text. That
-    serves summaries, shortened and redacted results, and messages that others have appended.
+    It also gets the role and the parts to rebuild the message from: text, a user's files, tool calls, and their results
+    as text. That serves summaries, shortened and redacted results, and messages that others have appended or edited.
+    The results of a message that `is_rewritten` also have their `files`.
     """
     tools: dict[str, str] = {}
     # The newest calls that lack a result. Formats without IDs answer them in order.
@@ -187,11 +214,13 @@ def convert_one(
     """Converts the step `at`. If that is a result, `tool` is `None` unless its `call` is in the window."""
     step = (found := derived(message, steps))[at]
     parts = [text(words)] if (words := text_of(step["parts"])) else []
+    parts += files_of(step["parts"]) if role == "user" else []
     for part in step["parts"]:
         if part["type"] == "tool-call" and role == "assistant":
             parts.append(part)
         elif part["type"] == "tool-result" and tool is not None:
-            parts.append(part | {"toolCallId": call, "toolName": tool})
+            files = result_files(message, call) if is_rewritten(message) else []
+            parts.append(part | {"toolCallId": call, "toolName": tool, "files": files})
         elif part["type"] == "tool-result" and call is None:
             parts.append(text(part["text"]))
     # Only a whole event can have the framework's original.

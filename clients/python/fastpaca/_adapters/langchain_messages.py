@@ -109,10 +109,20 @@ def from_event(event: Json, role: str, parts: list[Json]) -> list[BaseMessage]:
             call = part["toolCallId"]
             status = "error" if part["failed"] else "success"
             # Its ID keeps a shortened result at its position among those of its round.
-            messages.append(ToolMessage(part["text"], id=id, tool_call_id=call, name=part["toolName"], status=status))
-    if words:
-        messages.append(SystemMessage(words) if role == "system" else HumanMessage(words, id=id))
+            content = content_of(part["text"], part["files"])
+            messages.append(ToolMessage(content, id=id, tool_call_id=call, name=part["toolName"], status=status))
+    if content := content_of(words, shared.files_of(parts)):
+        messages.append(SystemMessage(content) if role == "system" else HumanMessage(content, id=id))
     return messages
+
+
+def content_of(words: str, files: list[Json]) -> str | list[Any]:
+    blocks = [shared.text(words)] if words else []
+    for file in files:
+        kind = file["mediaType"].partition("/")[0]
+        block = {"type": kind if kind in ("image", "audio", "video") else "file", "mime_type": file["mediaType"]}
+        blocks.append(block | {"url" if shared.is_url(file) else "base64": file["data"]})
+    return blocks if files else words
 
 
 def rebuilt_reply(words: str, original: Json, has_reasoning: bool, **fields: Any) -> AIMessage:

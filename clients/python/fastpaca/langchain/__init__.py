@@ -36,7 +36,7 @@ from .._adapters.langchain_messages import (
 from .._adapters.roles import Layout
 from .._adapters.store import store_of
 from .._budget import is_note
-from .._receipts import CHANGED, receipt_of
+from .._receipts import changed, receipt_of
 from .._runtime import Work
 from .._types import ConversationOptions, ReplyOptions
 from . import _framework
@@ -178,14 +178,15 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         call = Call(step, request, self._store)
         run = self._store.run_blocking
         with alone(step.chat.id, step.messages):
-            request = run(call.begin())
-            try:
-                response = handler(request)
-            except Exception as error:
-                if not (shorter := run(call.retry(error))):
-                    raise
-                response = handler(shorter)
-            return run(call.end(response))
+            attempt: ModelRequest[Any] | None = run(call.begin())
+            while attempt is not None:
+                try:
+                    response = handler(attempt)
+                except Exception as error:
+                    attempt = run(call.retry(error))
+                else:
+                    return run(call.end(response))
+            raise call.recovery.error
 
     async def awrap_model_call(
         self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Awaitable[ModelResponse[Any]]]
@@ -195,14 +196,15 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         call = Call(step, request, self._store)
         run = self._store.run
         with alone(step.chat.id, step.messages):
-            request = await run(call.begin())
-            try:
-                response = await handler(request)
-            except Exception as error:
-                if not (shorter := await run(call.retry(error))):
-                    raise
-                response = await handler(shorter)
-            return await run(call.end(response))
+            attempt: ModelRequest[Any] | None = await run(call.begin())
+            while attempt is not None:
+                try:
+                    response = await handler(attempt)
+                except Exception as error:
+                    attempt = await run(call.retry(error))
+                else:
+                    return await run(call.end(response))
+            raise call.recovery.error
 
     def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], ToolResult]) -> ToolResult:
         if not (step := self._step(request.state, request.runtime)):
@@ -306,6 +308,7 @@ class Call:
         self._system: list[BaseMessage] = [request.system_message] if request.system_message else []
         self._system += [message for message in request.messages if is_instruction(message)]
         self._described = describe(request, self._system, store.context_tokens)
+        self.recovery = step.chat.recovery()
         self._receipt: str | None = None
         self._mark: Mark = {}
         self._sent: list[Any] = []
@@ -324,18 +327,24 @@ class Call:
         return await self._with(await self._read())
 
     async def retry(self, error: Exception) -> ModelRequest[Any] | None:
-        """A shorter request, if the provider has found this one too long."""
-        is_too_long = await self._step.chat.report_overflow_of(self._receipt, error)
-        return await self._with(await self._read()) if is_too_long else None
+        """A shorter or plainer request, or `None` if there is none that could help."""
+        # What earlier middleware has changed or left out is found by IDs, which a rewritten message may lack.
+        requested = set(map(id, self._request.messages))
+        is_filtered = any(id(message) not in requested for message in self._step.given)
+        skips = ("clean", "files", "text") if is_filtered else ()
+        shape = shape_of(self._system)
+        window = await self._step.chat.retry(self.recovery, error, self._receipt, self._described, shape, skips=skips)
+        return await self._with(window) if window else None
 
     async def end(self, response: ModelResponse[Any]) -> MarkedResponse:
+        await self.recovery.succeeded()
         # A stopped run must write no checkpoint: that would hide those of the runs since the stop.
         await self._step.check()
         if added := self._sent[self._sent_count :]:
             # LangChain takes what middleware appends to the request's own list into the graph's state.
             self._request.messages.extend(added)
             self._mark |= await self._step.extend(added)
-            self._mark["window"] = self._mark["window"] | CHANGED
+            self._mark["window"] = changed(self._mark["window"])
         result = list(response.result)
         if result:
             metadata = {**result[0].response_metadata, MARK: self._mark}
@@ -354,7 +363,7 @@ class Call:
         messages = [message for message in stored if not isinstance(message, SystemMessage)]
         system = joined(self._system + [message for message in stored if isinstance(message, SystemMessage)])
         requested = as_requested(messages, self._request.messages, step)
-        receipt = receipt_of(window) | (CHANGED if step.edits or requested is not messages else {})
+        receipt = changed(receipt_of(window)) if step.edits or requested is not messages else receipt_of(window)
         self._receipt = window.get("receipt")
         self._mark = step.mark(window["messages"]) | {"model": self._described["model"], "window": receipt}
         sent: list[Any] = Layout.of(window).arrange(paired(requested, step.messages), Messages())

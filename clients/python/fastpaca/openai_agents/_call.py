@@ -26,9 +26,11 @@ from .._http import present
 from .._types import CacheTtl, Json, ModelCall
 from ._framework import agents_after, get_handoffs, get_output_schema
 
-# Reports an error, and returns whether the request in progress has been replaced by a shorter one.
-Shorten = Callable[[Exception], Awaitable[bool]]
+# Reports an error, and returns whether the request in progress has been replaced by a shorter or plainer one.
+Recover = Callable[[Exception], Awaitable[bool]]
 
+# The server ends the attempts of a model call sooner, but the SDK needs a number.
+RETRIES_MAX = 16
 # LiteLLM's setting for cache breakpoints. The SDK itself has no model class for Claude.
 BREAKPOINTS = "cache_control_injection_points"
 
@@ -69,7 +71,7 @@ def agents_of(first: Agent[Any]) -> list[Agent[Any]]:
     return agents
 
 
-def run_settings(first: Agent[Any], config: Json, ttl: CacheTtl | None, shorten: Shorten) -> ModelSettings:
+def run_settings(first: Agent[Any], config: Json, ttl: CacheTtl | None, recover: Recover) -> ModelSettings:
     """The run's `model_settings`. They apply to every agent, so each addition must suit them all."""
     agents = agents_of(first)
     settings = ModelSettings().resolve(config.get("model_settings"))
@@ -81,17 +83,17 @@ def run_settings(first: Agent[Any], config: Json, ttl: CacheTtl | None, shorten:
         points = [{"location": "message", "index": index, "control": control} for index in (0, -1)]
         settings = settings.resolve(ModelSettings(extra_args={BREAKPOINTS: points}))
     if own and all(each.retry == own[0].retry for each in own):
-        settings = replace(settings, retry=with_overflows(own[0].retry or ModelRetrySettings(), shorten))
+        settings = replace(settings, retry=with_recovery(own[0].retry or ModelRetrySettings(), recover))
     return settings
 
 
-def with_overflows(own: ModelRetrySettings, shorten: Shorten) -> ModelRetrySettings:
-    """Adds one attempt for a request that was too long, unless the application has turned retries off."""
+def with_recovery(own: ModelRetrySettings, recover: Recover) -> ModelRetrySettings:
+    """Adds the attempts after a rejected request, unless the application has turned retries off."""
     if own.max_retries is not None and own.max_retries <= 0:
         return own
 
     async def policy(context: RetryPolicyContext) -> bool | RetryDecision:
-        if await shorten(context.error):
+        if await recover(context.error):
             return RetryDecision(retry=True, delay=0)
         if own.policy is None or context.attempt > (own.max_retries or 0):
             return False
@@ -100,7 +102,7 @@ def with_overflows(own: ModelRetrySettings, shorten: Shorten) -> ModelRetrySetti
 
     # The SDK notes on a policy which errors it retries.
     vars(policy).update(getattr(own.policy, "__dict__", {}))
-    return replace(own, max_retries=(own.max_retries or 0) + 1, policy=policy)
+    return replace(own, max_retries=(own.max_retries or 0) + RETRIES_MAX, policy=policy)
 
 
 def model_name(agent: Agent[Any], config: Json) -> str:

@@ -22,11 +22,12 @@ from agents import SessionSettings
 from agents.run import CallModelData, ModelInputData
 
 from .._adapters import Run
-from .._adapters.events import is_marker
+from .._adapters.events import is_marker, is_rewritten
 from .._adapters.roles import Layout
 from .._cache import clone
 from .._http import Probe
-from .._receipts import CHANGED, Receipt, receipt_of
+from .._receipts import Receipt, changed, receipt_of
+from .._recovery import Recovery
 from .._types import Json, ModelCall
 from . import _items as convert
 from ._call import describe
@@ -76,6 +77,8 @@ class Input:
         self._fitted: tuple[CallModelData[Any], ModelCall] | None = None
         self._window: Json = {}
         self._shown: list[Json] = []
+        # Once that call has failed.
+        self._recovery: Recovery | None = None
         # The input of that call before and after its roles were arranged, and its instructions.
         self._unarranged: list[Json] = []
         self._arranged: list[Json] = []
@@ -159,6 +162,7 @@ class Input:
                 await self._save(self._new)
         self._fitted = (call, described) if is_due else None
         self._window = {}
+        self._recovery = None
         filtered = await self._filtered(call, described if is_due else None)
         if not isinstance(filtered, ModelInputData):
             return filtered  # The SDK explains the mistake.
@@ -181,23 +185,35 @@ class Input:
             return {}
         sent = self._unarranged if sent == self._arranged else sent
         is_window = sent == self._shown or list(map(fingerprint, sent)) == list(map(fingerprint, self._shown))
-        return receipt_of(self._window) | ({} if is_window else CHANGED)
+        return receipt_of(self._window) if is_window else changed(receipt_of(self._window))
 
-    async def shorter(self, error: Exception) -> list[Json] | None:
-        """The input for another attempt, if the provider has found the last one too long."""
-        if (fitted := self._fitted) is None:
+    async def retry(self, error: Exception, sent: list[Json]) -> list[Json] | None:
+        """The input for another attempt, if a shorter or plainer one could help."""
+        if self._fitted is None:
             return None
-        is_recorded = await self.log.store.run(self._chat.report_overflow_of(self._window.get("receipt"), error))
-        if not is_recorded:
+        call, described = self._fitted
+        recovery = self._recovery = self._recovery or self._chat.recovery()
+        # A filter that hides something in tool results would not find them once they are text.
+        skips = [] if self.receipt(sent) == receipt_of(self._window) else ["text"]
+        retrying = self._chat.retry(recovery, error, self._window.get("receipt"), described, skips=skips)
+        if (window := await self.log.store.run(retrying)) is None:
             return None
-        self._fitted = None
-        return self._arrange(cast(list[Json], (await self._filtered(*fitted)).input))
+        return self._arrange(cast(list[Json], (await self._filtered(call, described, window)).input))
 
-    async def _filtered(self, call: CallModelData[Any], described: ModelCall | None) -> ModelInputData:
+    def first_error(self, last: Exception) -> Exception:
+        return self._recovery.error if self._recovery else last
+
+    async def succeeded(self) -> None:
+        if self._recovery is not None:
+            await self.log.store.run(self._recovery.succeeded())
+
+    async def _filtered(
+        self, call: CallModelData[Any], described: ModelCall | None, window: Json | None = None
+    ) -> ModelInputData:
         if described is not None:
             items = cast(list[Json], call.model_data.input)
             with self.run.probing() as probed:
-                fitted = await self.log.store.run(self._fit(items, described))
+                fitted = await self.log.store.run(self._fit(items, described, window))
             # The application's filter may take any time.
             self.probed = None if self._filter else probed
             call = replace(call, model_data=replace(call.model_data, input=cast(Any, fitted)))
@@ -206,11 +222,11 @@ class Input:
     def _unsaved(self) -> list[Json]:
         return self._new if len(self.log.saved) == self._view.saved_count else []
 
-    async def _fit(self, items: list[Json], call: ModelCall) -> list[Json]:
+    async def _fit(self, items: list[Json], call: ModelCall, window: Json | None) -> list[Json]:
         unsaved = self._unsaved() if call else []
         if unsaved and not self._view.fingerprints:
             return items  # The conversation may not exist yet.
-        window = await (self._chat.read_window(call) if call else self._chat.read_changes({}, {}))
+        window = window or await (self._chat.read_window(call) if call else self._chat.read_changes({}, {}))
         # Until the input is saved, this is about the previous run.
         self._chat.check_budget(None if unsaved else window.get("over_budget"))
         shown = await convert.window_items(self._chat, window)
@@ -259,12 +275,14 @@ class Input:
         """The window's version of the stored items, with its summaries in place of those that it lacks."""
         current: defaultdict[str, list[Json]] = defaultdict(list)
         summaries: list[Json] = []
+        rewritten: set[str] = set()
         for event, item in shown:
             name = identity(item)
             if event and "to_seq" in event:
                 summaries += [] if is_marker(event) else [item]
             elif event:
-                name = await self._identity(event["seq"], item)
+                name = await self._identity(event, item)
+                rewritten |= {name} if is_rewritten(event) else set()
             current[name].append(item)
 
         kept: list[Json] = []
@@ -277,7 +295,7 @@ class Input:
             elif versions := current[identity(item)]:
                 version = versions.pop()
                 may_change = is_result(item) or "role" in item or any(map(convert.is_shortened, (item, version)))
-                is_changed = may_change and fingerprint(version) != fingerprint(item)
+                is_changed = identity(item) in rewritten or (may_change and fingerprint(version) != fingerprint(item))
                 kept += self._replayed([version]) if is_changed else [item]
         kept.reverse()
         if len(kept) == len(items):
@@ -290,16 +308,21 @@ class Input:
                 kept.insert(names.index(identity(following)), marker)
         return convert.without_orphans(kept)
 
-    async def _identity(self, seq: int, item: Json) -> str:
+    async def _identity(self, event: Json, item: Json) -> str:
+        seq = event["seq"]
         if seq not in self._view.identities:
             # The SDK has saved it since, so it has the whole item.
-            self._view.identities[seq] = identity(await self._whole(seq, item))
+            whole = self._logged(seq, item) if is_rewritten(event) else self._whole(seq, item)
+            self._view.identities[seq] = identity(await whole)
         return self._view.identities[seq]
 
     async def _whole(self, seq: int | None, item: Json) -> Json:
         """The log's version of a message that a window may have shortened."""
         if seq is None or convert.call_id(item) or not convert.is_shortened(item):
             return item
+        return await self._logged(seq, item)
+
+    async def _logged(self, seq: int, item: Json) -> Json:
         events = [event async for event in self._chat.events(seq, seq)]
         return convert.to_item(events[0], {}) if events else item
 

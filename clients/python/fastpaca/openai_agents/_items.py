@@ -10,7 +10,7 @@ from itertools import pairwise
 from typing import cast
 
 from .._adapters import Chat
-from .._adapters.events import text_of
+from .._adapters.events import files_of, is_rewritten, is_url, text_of
 from .._adapters.run import EVENTS_MAX
 from .._adapters.tool_parts import has_calls, has_results
 from .._budget import is_models, is_note
@@ -110,6 +110,9 @@ async def with_events(chat: Chat, events: list[Json]) -> list[tuple[Json | None,
             found += [(None, item) for item in translated["request"]["input"]]
             continue
         for event in group:
+            if is_rewritten(event):
+                found += [(event, item) for item in rewritten_items(event)]
+                continue
             item = to_item(event, calls)
             if "call_id" in item and not is_result(item):
                 calls[item["call_id"]] = item["type"]
@@ -122,7 +125,38 @@ async def with_events(chat: Chat, events: list[Json]) -> list[tuple[Json | None,
 
 def ordinary_item(event: Json) -> Json | None:
     """The item of an event that needs neither the server nor other events to convert it."""
-    return None if event.get("erased") or is_foreign(event) or is_stray(event) else to_item(event, {})
+    is_special = event.get("erased") or is_foreign(event) or is_stray(event) or is_rewritten(event)
+    return None if is_special else to_item(event, {})
+
+
+def rewritten_items(event: Json) -> list[Json]:
+    """The fallback writes the AI SDK's parts, whatever the event had."""
+    content = content_of(event["parts"])
+    items: list[Json] = [{"role": event["role"], "content": content}] if content else []
+    for part in event["parts"]:
+        if part["type"] == "tool-call":
+            arguments = json.dumps(part["input"], ensure_ascii=False)
+            call = {"call_id": part["toolCallId"], "name": part["toolName"], "arguments": arguments}
+            items.append({"type": "function_call", **call})
+        elif part["type"] == "tool-result":
+            value = part["output"]["value"]
+            output = value if isinstance(value, str) else content_of(value)
+            items.append({"type": "function_call_output", "call_id": part["toolCallId"], "output": output})
+    return items
+
+
+def content_of(parts: list[Json]) -> str | list[Json]:
+    # A file in the provider's store has kept its own shape.
+    files = [*map(file_content, files_of(parts)), *(part for part in parts if part["type"] in CONTENT_TYPES)]
+    words = text_of(parts)
+    return [*([{"type": "input_text", "text": words}] if words else []), *files] if files else words
+
+
+def file_content(file: Json) -> Json:
+    url = file["data"] if is_url(file) else f"data:{file['mediaType']};base64,{file['data']}"
+    if file["mediaType"].startswith("image/"):
+        return {"type": "input_image", "image_url": url, "detail": "auto"}
+    return {"type": "input_file", **({"file_url": url} if is_url(file) else {"file_data": url, "filename": "file"})}
 
 
 def is_stray(event: Json) -> bool:
@@ -135,7 +169,10 @@ def own_fingerprint(event: Json) -> str:
 
 
 def fingerprints(found: list[tuple[Json | None, Json]]) -> list[str]:
-    return [derived(e, own_fingerprint) if e and not e.get("erased") else fingerprint(item) for e, item in found]
+    return [
+        derived(event, own_fingerprint) if event and derived(event, ordinary_item) else fingerprint(item)
+        for event, item in found
+    ]
 
 
 async def rejoined(chat: Chat, messages: list[Json]) -> list[Json]:
@@ -193,7 +230,8 @@ def groups(events: list[Json]) -> Iterator[list[Json]]:
     """Splits events into ranges that can be translated in one request. Summaries and the SDK's rounds stand alone."""
 
     def stands_alone(event: Json) -> bool:
-        return "to_seq" in event or "type" in event or event.get("sent_as") == "item" or is_opaque(event)
+        is_item = "type" in event or event.get("sent_as") == "item"
+        return "to_seq" in event or is_item or is_opaque(event) or is_rewritten(event)
 
     def follows(event: Json, last: Json) -> bool:
         # A range must not span what the window leaves out, which never lies between a call and its result.
@@ -229,6 +267,8 @@ def rounds(events: list[Json]) -> list[list[Json]]:
 def is_foreign(event: Json) -> bool:
     """Whether the event was stored in a form that the Responses API rejects."""
     if "to_seq" in event or event.get("erased") or event.get("sent_as") == "item" or is_opaque(event):
+        return False
+    if is_rewritten(event):
         return False
     if event.get("type") == "message":
         return event.get("sent_format") == "anthropic" or "stop_reason" in event

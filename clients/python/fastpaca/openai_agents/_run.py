@@ -101,7 +101,7 @@ class AgentRun(RunHooks[Any]):
         self._input = Input(log, session.session_settings, self._config, self._save)
         changes = self._input.callbacks()
         if log.store.context_tokens:
-            changes["model_settings"] = run_settings(agent, self._config, log.store.cache_ttl, self._shorten)
+            changes["model_settings"] = run_settings(agent, self._config, log.store.cache_ttl, self._recover)
             self._chat.count_for(model_name(agent, self._config))
         config = replace(config, **changes) if isinstance(config, RunConfig) else config | changes
         self.options: Json = {**options, "session": self, "hooks": self, "run_config": config}
@@ -116,6 +116,7 @@ class AgentRun(RunHooks[Any]):
         self._plain_input: list[Json] | None = None
         # The input of the model call in progress. A retry sends the same list.
         self._sent: list[Json] | None = None
+        self._reported: Exception | None = None
         # The last response's receipt, and its bill until its first item is saved.
         self._receipt: Receipt = {}
         self._billed_tokens = 0
@@ -138,18 +139,24 @@ class AgentRun(RunHooks[Any]):
         except Exception as error:
             # If the SDK could not retry an overflow, the next run fits.
             with suppress(Exception):
-                await self._shorten(error)
+                await self._recover(error)
+            # The SDK raises the error of the last attempt.
+            if error is self._reported and (first := self._input.first_error(error)) is not error:
+                raise first from first.__cause__
             raise
         finally:
             self.is_running = False
             self._mark_started(False)
             await await_session_mutation(self._end())
 
-    async def _shorten(self, error: Exception) -> bool:
+    async def _recover(self, error: Exception) -> bool:
         """An agent that is a tool inherits the retry policy, but calls its model between the run's own calls."""
-        if self._sent is None or (shorter := await self._input.shorter(error)) is None:
+        if self._sent is None or error is self._reported:
             return False
-        self._sent[:] = shorter
+        self._reported = error
+        if (items := await self._input.retry(error, self._sent)) is None:
+            return False
+        self._sent[:] = items
         return True
 
     async def _begin(self, input: RunInput) -> None:
@@ -363,6 +370,7 @@ class AgentRun(RunHooks[Any]):
         self._sent = cast(list[Json], input_items)
 
     async def on_llm_end(self, context: RunContextWrapper[Any], agent: Agent[Any], response: ModelResponse) -> None:
+        await self._input.succeeded()
         await self._hooks.on_llm_end(context, agent, response)
         self._before_tools = cast(list[Json], response.to_input_items())
         self._saved = set()

@@ -34,6 +34,7 @@ from pydantic_ai.models import ModelRequestContext
 
 from .._adapters import Run, Store
 from .._http import log
+from .._recovery import Recovery
 from .._runtime import Work
 from ._call import describe, enable_cache
 from ._framework import has_processors, run_guards, stated_media_type, ui_id
@@ -71,13 +72,14 @@ class RunHistory(AbstractCapability[Any]):
     """The hooks of one run."""
 
     _recorder: Recorder
+    _recovery: Recovery
 
     def __init__(self, setup: Setup, ordering: Callable[[], CapabilityOrdering], id: str = "") -> None:
         self._setup = setup
         self._ordering = ordering
         self.chat_id = id
         self._busy = asyncio.Lock()
-        self.is_running = self._is_nested = self._has_overflowed = False
+        self.is_running = self._is_nested = self._is_retry = False
         self._messages: list[m.ModelMessage] = []
         # Of the request in progress: its last message and all its parts before the hooks, and its messages after.
         self._outgoing: Outgoing | None = None
@@ -162,7 +164,8 @@ class RunHistory(AbstractCapability[Any]):
             return await handler(request_context)
         self._messages = ctx.messages
         self._prepared = None
-        self._has_overflowed = False
+        self._is_retry = False
+        self._recovery = self._setup.store.conversation(self.chat_id).recovery()
         call = describe(request_context, ctx.messages)
         self._recorder.loaded = loaded(ctx)
         await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
@@ -170,7 +173,10 @@ class RunHistory(AbstractCapability[Any]):
         self._outgoing = Outgoing(ctx.messages[-1], request[-1], storable(request[-1:]))
         self._expected = copies(storable(request))
         try:
-            return await handler(request_context)
+            response = await handler(request_context)
+            if self._is_retry:
+                await self._do(self._recovery.succeeded())
+            return response
         finally:
             self._outgoing = None
             # History processors and compactions replace the run's messages.
@@ -184,7 +190,7 @@ class RunHistory(AbstractCapability[Any]):
         if self._outgoing is None:
             return request_context
         if self._prepared is None:
-            is_as_seen = not self._has_overflowed and await self._after_hooks(ctx, request_context, self._outgoing)
+            is_as_seen = not self._is_retry and await self._after_hooks(ctx, request_context, self._outgoing)
             request_context = await self._with_last_window(ctx, request_context, is_as_seen)
             self._prepared = request_context.messages
         request_context.messages = list(self._prepared)
@@ -222,10 +228,12 @@ class RunHistory(AbstractCapability[Any]):
     async def on_model_request_error(
         self, ctx: RunContext[Any], *, request_context: ModelRequestContext, error: Exception
     ) -> m.ModelResponse:
-        if self._outgoing is None or self._has_overflowed or not await self._do(self._recorder.after_error(error)):
+        if self._outgoing is None:
             raise error
+        if not await self._do(self._recorder.after_error(self._recovery, error)):
+            raise self._recovery.error
         self._prepared = None
-        self._has_overflowed = True
+        self._is_retry = True
         raise RetryModelRequest
 
     async def wrap_tool_execute(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import uuid
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -174,21 +175,28 @@ def rebuilt(role: str, parts: list[Json], event: Json) -> m.ModelMessage:
         ]
         state: m.ModelResponseState = "interrupted" if event["metadata"].get("interrupted") else "complete"
         return m.ModelResponse(said, timestamp=time, state=state)
-    prompt = m.SystemPromptPart if role == "system" else m.UserPromptPart
-    return m.ModelRequest(
-        [
-            prompt(part["text"], timestamp=time)
-            if part["type"] == "text"
-            else m.ToolReturnPart(
-                part["toolName"],
-                part["text"],
-                part["toolCallId"],
-                timestamp=time,
-                outcome="failed" if part["failed"] else "success",
-            )
-            for part in parts
-        ]
-    )
+    request: list[m.ModelRequestPart] = []
+    files = shared.files_of(parts)
+    for part in parts:
+        if part["type"] == "tool-result":
+            content = [part["text"], *map(file_content, part["files"])] if part["files"] else part["text"]
+            result = m.ToolReturnPart(part["toolName"], content, part["toolCallId"], timestamp=time)
+            request.append(replace(result, outcome="failed") if part["failed"] else result)
+        elif part["type"] == "text" and not files:
+            request.append((m.SystemPromptPart if role == "system" else m.UserPromptPart)(part["text"], timestamp=time))
+    if files:
+        texts = [part["text"] for part in parts if part["type"] == "text"]
+        request.append(m.UserPromptPart([*texts, *map(file_content, files)], timestamp=time))
+    return m.ModelRequest(request)
+
+
+def file_content(file: Json) -> m.UserContent:
+    media_type = file["mediaType"]
+    if not shared.is_url(file):
+        return m.BinaryContent(base64.b64decode(file["data"]), media_type=media_type)
+    kinds: dict[str, Any] = {"image": m.ImageUrl, "audio": m.AudioUrl, "video": m.VideoUrl}
+    content: m.UserContent = kinds.get(media_type.partition("/")[0], m.DocumentUrl)(file["data"])
+    return content
 
 
 def time_of(event: Json) -> datetime:

@@ -17,7 +17,8 @@ from .._adapters.roles import Layout
 from .._adapters.run import overtaken, overtakes
 from .._cache import clone
 from .._http import ATTEMPTS_MAX, Refused, present
-from .._receipts import CHANGED, Receipt, receipt_of
+from .._receipts import Receipt, changed, receipt_of
+from .._recovery import Recovery
 from .._types import Json, ModelCall
 from ._framework import FINAL_RESULT
 from ._loads import last_loaded, load_parts, preamble_id
@@ -34,6 +35,7 @@ from ._messages import (
     request_events,
     response_event,
     storable,
+    time_of,
     timestamps,
     with_unstored,
 )
@@ -260,11 +262,16 @@ class Recorder:
             calls = [p.tool_call_id for p in request.parts if isinstance(p, m.ToolReturnPart) and not prompts]
             await self._chat.check_turn(FRAMEWORK, self._window, asked, calls)
 
-    async def after_error(self, error: Exception) -> bool:
-        """Reads a shorter window, if the provider has found the request too long."""
-        if not await self._chat.report_overflow_of(self._receipt.get("receipt"), error):
+    async def after_error(self, recovery: Recovery, error: Exception) -> bool:
+        """Reads a shorter or plainer window, if that could help."""
+        seen = self._window
+        # A guard that hides something in tool results would not find them once they are text.
+        skips = ["text"] if self.is_rewritten else []
+        receipt = self._receipt.get("receipt")
+        if not (window := await self._chat.retry(recovery, error, receipt, self._call, self._preamble_id, skips=skips)):
             return False
-        await self._read_window()
+        self._use_window(window)
+        self.has_unseen = bool(self._unseen(seen))
         self._chat.check_budget(self._over_budget)
         return True
 
@@ -358,7 +365,7 @@ class Recorder:
                 self._held = []
                 self._has_response |= message.run_id == self._run_id
                 self.turn.open_calls = {call.tool_call_id for call in self._calls}
-                receipt = self._receipt | (CHANGED if self.is_rewritten else {})
+                receipt = changed(self._receipt) if self.is_rewritten else self._receipt
                 issued = receipt if message.run_id == self._run_id else None
                 events += [response_event(message, issued)] if message.parts else []
             else:
@@ -528,12 +535,25 @@ class Recorder:
             if rejection.code != "not_found" or self._has_written:
                 raise
             return
-        self._window = window["messages"]
+        self._use_window(window)
+
+    def _use_window(self, window: Json) -> None:
+        self._window = self._with_times(window["messages"]) if "fallback" in window else window["messages"]
         self._over_budget = window.get("over_budget")
         self._receipt = receipt_of(window)
         self.layout = Layout.of(window)
         if self._has_written or self._version is None:
             self._version = window["version"]
+
+    def _with_times(self, events: list[Json]) -> list[Json]:
+        """The run's unstored parts find their place by timestamps, which a rewritten event must therefore keep."""
+        times = {event["seq"]: time_of(event).isoformat() for event in self._window if "to_seq" not in event}
+        return [
+            event | {"inserted_at": times[event["seq"]]}
+            if shared.is_rewritten(event) and event["seq"] in times
+            else event
+            for event in events
+        ]
 
     def _kept_events(self) -> list[Json]:
         replaces = None if self._has_written else self.turn.replaces
