@@ -13,7 +13,6 @@ import uuid
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterator
 from typing import Any
-from urllib.parse import urlencode
 from urllib.request import Request, urlopen
 
 from langchain_core.messages import BaseMessage, convert_to_messages, trim_messages
@@ -24,8 +23,6 @@ Window = list[tuple[Hashable, int, int]] | None
 READ = 0.1
 WRITE = 1.25
 CACHED_MIN = 1024
-# A path with a directory and an extension, or an ID of letters and digits.
-NAME = re.compile(r"(?:[\w.-]+/)+[\w-]+\.\w+|\b(?=\w*\d)(?=\w*[A-Za-z])\w{6,}", re.ASCII)
 
 
 def trajectories(git_dir: str) -> Iterator[tuple[str, list[Json]]]:
@@ -49,11 +46,6 @@ def trajectories(git_dir: str) -> Iterator[tuple[str, list[Json]]]:
 
 def text_of(content: str | list[Json]) -> str:
     return content if isinstance(content, str) else "".join(block.get("text", "") for block in content)
-
-
-def words_of(message: Json) -> str:
-    arguments = [json.loads(call["function"]["arguments"]) for call in message.get("tool_calls") or []]
-    return "\n".join([message["content"] or "", *(str(value) for each in arguments for value in each.values())])
 
 
 def from_swe_agent(message: Json) -> Json:
@@ -116,19 +108,6 @@ class Trajectory:
                 (0 if "to_seq" in m else m["seq"], m["token_count"], json.dumps(m["parts"])) for m in window["messages"]
             ]
             yield None if "over_budget" in window else [(each, each[0], each[1]) for each in shown]
-
-    def recalled(self) -> Counter[str]:
-        """Counts the paths and IDs that a reply uses although its window has lost them, and those that recall finds."""
-        path = self.store({"token_budget": self.budget, "policy": "auto"})
-        totals = Counter[str]()
-        texts = [words_of(message) for message in self.messages]
-        for end in self.calls:
-            window = json.dumps(self.send(f"{path}/window?at_version={end}"))
-            earlier = "\n".join(texts[:end])
-            for name in {name for name in NAME.findall(texts[end]) if name in earlier and name not in window}:
-                found = self.send(f"{path}/recall?{urlencode({'q': name, 'before': end + 1})}")["text"]
-                totals.update({"paths and IDs lost": 1, "recalled": name in found})
-        return totals
 
     def trimmed(self) -> Iterator[Window]:
         messages = convert_to_messages([{**m, "content": m["content"] or ""} for m in self.messages])
@@ -193,7 +172,6 @@ def main() -> None:
             sets[name]["left out: system prompt and task fill the budget"] += 1
             continue
         sets[name].update({"trajectories": 1, "calls": len(run.calls), "floor": round(run.floor())})
-        sets[name].update(run.recalled())
         windows = {"whole history": run.whole(), "trim_messages": run.trimmed()}
         for policy, each in (windows | {key: run.served(policy) for key, policy in policies.items()}).items():
             results[name][policy] += run.measure(each)

@@ -4,7 +4,7 @@
 //! The text of a message is the one that a summariser gets. So it has no reasoning, metadata or parts for
 //! user interfaces. The tool's own calls and results are left out, or each search would find the last one.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use fastpaca_conversation::{Location, Source, SourceKind, SummaryInputLimits};
 use jiff::Timestamp;
@@ -12,8 +12,8 @@ use jiff::Timestamp;
 use crate::converted::ConvertedTools;
 use crate::date::date;
 use crate::fields::literal;
-use crate::request::SummaryInput;
-use crate::search::rank::Words;
+use crate::request::{SummaryInput, ToolPart};
+use crate::search::rank::Query;
 use crate::stored::Stored;
 
 /// The name of the tool.
@@ -22,6 +22,8 @@ pub const TOOL: &str = "recall_conversation";
 const HEADING: &str = "Recalled from this conversation:";
 /// An application may wrap a result in JSON. The heading must begin within this many bytes.
 const HEADING_OFFSET_MAX: usize = 40;
+/// A hit in a call or its result repeats this much of the call, which usually has the path or the query.
+const CALL_BYTES: usize = 150;
 /// Room for the heading and the last lines.
 const FRAME_TOKENS: u64 = 90;
 
@@ -40,6 +42,8 @@ pub struct Recallable {
     seq: u64,
     written_at: Timestamp,
     text: String,
+    /// Where each of its labels begins.
+    sections: Vec<(usize, Option<ToolPart>)>,
 }
 
 impl Recallable {
@@ -50,23 +54,56 @@ impl Recallable {
         inserted_at_ms: u64,
         converted: &ConvertedTools,
     ) -> Option<Recallable> {
-        let text = Some(text_of(seq, body, converted)).filter(|text| !text.is_empty())?;
+        let (text, tool_parts) = text_of(seq, body, converted).filter(|(text, _)| !text.is_empty())?;
+        let labels = [0].into_iter().chain(text.match_indices("\n[").map(|(at, _)| at + 1));
+        let sections = labels.zip(tool_parts).collect();
         let own_date = || date(Stored::read(str::from_utf8(body).ok()?)?.created_at?);
         let written_at = own_date().or_else(|| Timestamp::from_millisecond(inserted_at_ms as i64).ok());
-        Some(Recallable { seq, written_at: written_at.unwrap_or_default(), text })
+        Some(Recallable { seq, written_at: written_at.unwrap_or_default(), text, sections })
     }
 
-    /// Introduces the text from this character on.
-    fn label(&self, offset: usize) -> String {
+    /// Introduces the text from this character on. `context` continues that sentence.
+    fn label(&self, offset: usize, context: &str) -> String {
         let date = self.written_at.strftime("%a %Y-%m-%d %H:%M UTC");
         let length = self.text.chars().count();
-        format!("\n\nseq {} ({date}), from offset {offset} of {length} characters:\n", self.seq)
+        format!("\n\nseq {} ({date}), from offset {offset} of {length} characters{context}:\n", self.seq)
+    }
+}
+
+/// The beginning of the call that each section of a call or result belongs to, by the position of its message
+/// and its start.
+fn calls_of(messages: &[Recallable]) -> BTreeMap<(usize, usize), &str> {
+    let mut by_id = BTreeMap::new();
+    let mut by_section = BTreeMap::new();
+    for (at, Recallable { text, sections, .. }) in messages.iter().enumerate() {
+        for (index, (start, tool)) in sections.iter().enumerate() {
+            let Some(ToolPart::Call(id) | ToolPart::Result(id)) = tool else { continue };
+            if matches!(tool, Some(ToolPart::Call(_))) {
+                let end = sections.get(index + 1).map_or(text.len(), |(next, _)| *next);
+                by_id.insert(
+                    id,
+                    text[*start..text.floor_char_boundary(end.min(start + CALL_BYTES))].trim_end(),
+                );
+            }
+            by_section.extend(by_id.get(id).map(|call| ((at, *start), *call)));
+        }
+    }
+    by_section
+}
+
+/// Names the call that a hit in this section belongs to, unless the hit begins with it.
+fn context(section: &(usize, Option<ToolPart>), hit_start: usize, call: &str) -> String {
+    let call = call.replace('\n', " ");
+    match section {
+        (_, Some(ToolPart::Result(_))) => format!(", in the result of {call}"),
+        (start, _) if *start < hit_start => format!(", in {call}"),
+        _ => String::new(),
     }
 }
 
 /// Whether a query has a word to search for.
 pub fn has_words(query: &str) -> bool {
-    !Words::parse(query).is_empty()
+    !Query::parse(query).is_empty()
 }
 
 /// The part of a transcript that a search has read.
@@ -94,16 +131,18 @@ impl<C: Fn(&str) -> u64> Recalled<C> {
     pub fn search(mut self, query: &str, mut searched: Searched, offset: usize) -> String {
         searched.messages.reverse();
         let texts: Vec<&str> = searched.messages.iter().map(|message| &*message.text).collect();
-        let mut passages = Words::parse(query).rank(&texts);
-        // An agent reads the same file many times.
-        let mut seen = BTreeSet::new();
-        passages.retain(|passage| seen.insert(&texts[passage.text][passage.bytes.clone()]));
+        let passages = Query::parse(query).rank(&texts);
+        let calls = calls_of(&searched.messages);
 
         let mut result = HEADING.to_owned();
         let mut next = offset;
         for passage in passages.iter().skip(offset) {
             let message = &searched.messages[passage.text];
-            let label = message.label(message.text[..passage.bytes.start].chars().count());
+            let start = passage.bytes.start;
+            let section = message.sections.iter().rfind(|(section, _)| *section <= start);
+            let context = section
+                .and_then(|section| Some(context(section, start, calls.get(&(passage.text, section.0))?)));
+            let label = message.label(message.text[..start].chars().count(), &context.unwrap_or_default());
             let hit = label + message.text[passage.bytes.clone()].trim_end();
             let fitting = self.fitting(&hit);
             if fitting.len() < hit.len() && next > offset {
@@ -138,7 +177,7 @@ impl<C: Fn(&str) -> u64> Recalled<C> {
         let next = offset + page.chars().count();
         let more =
             if next < length { format!("\n\nTo continue, pass offset={next}.") } else { String::new() };
-        format!("{HEADING}{}{page}{more}", message.label(offset))
+        format!("{HEADING}{}{page}{more}", message.label(offset, ""))
     }
 
     /// The result of a call that has neither a search nor a seq.
@@ -159,18 +198,17 @@ impl<C: Fn(&str) -> u64> Recalled<C> {
     }
 }
 
-/// Empty if a model is shown nothing of the message.
-fn text_of(seq: u64, body: &[u8], converted: &ConvertedTools) -> String {
+/// The text, which is empty if a model is shown nothing of the message, and the tool part of each label.
+fn text_of(seq: u64, body: &[u8], converted: &ConvertedTools) -> Option<(String, Vec<Option<ToolPart>>)> {
     let unlimited = u64::from(u32::MAX);
     let limits = SummaryInputLimits { whole: unlimited, tool: unlimited, task: 0 };
     let mut summary_input = SummaryInput::new(limits, |_| 0, converted.clone());
     let source = Source { seq, location: Location::default(), kind: SourceKind::Message };
-    if summary_input.add(&source, body).is_err() {
-        return String::new();
-    }
+    summary_input.add(&source, body).ok()?;
     summary_input.retain(|label, text| {
         let beginning = &text[..text.floor_char_boundary(HEADING_OFFSET_MAX + HEADING.len())];
         !label.ends_with(TOOL) && !beginning.contains(HEADING)
     });
-    summary_input.finish()
+    let tool_parts = summary_input.tool_parts();
+    Some((summary_input.finish(), tool_parts))
 }

@@ -54,6 +54,8 @@ async fn a_model_follows_the_placeholder_to_what_was_cleared() {
         offset = number_after(&hits, "add offset=");
     }
     assert_eq!((found[0], found.len()), (17, 30), "the best hit comes first, and each comes once");
+    let best = recall(&client, &id, "q=REPORT-17&max_tokens=300").await;
+    assert!(best.contains(r#"in the result of [assistant calls list] {"query":"files"}:"#), "{best}");
     assert!(!recall(&client, &id, "q=REPORT-17&before=37").await.contains("report-17"));
 }
 

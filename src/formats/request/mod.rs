@@ -43,6 +43,7 @@ use read::{Message, Reader, Speaker};
 use section::Dependencies;
 pub use section::{Boundary, Gap, Section};
 pub use summary_input::SummaryInput;
+pub(crate) use summary_input::ToolPart;
 
 use super::Format;
 use super::family::{Model, Roles};

@@ -57,8 +57,16 @@ pub struct SummaryInput<C> {
 
 struct Passage {
     label: String,
+    tool: Option<ToolPart>,
     text: String,
     tokens: u64,
+}
+
+/// What a passage shows of a tool, with the ID of the call. That is empty in a format without IDs.
+#[derive(Clone, Debug)]
+pub(crate) enum ToolPart {
+    Call(String),
+    Result(String),
 }
 
 impl<C: Fn(&str) -> u64> SummaryInput<C> {
@@ -98,14 +106,16 @@ impl<C: Fn(&str) -> u64> SummaryInput<C> {
                         Input::Json(json) => readable(json),
                         Input::Encoded(text) | Input::Free(text) => unquoted(text).into_owned(),
                     };
-                    self.push(format!("assistant calls {name}"), &input, self.limits.tool);
-                    self.tools.insert(call.id.as_deref().unwrap_or_default().to_owned(), name);
+                    let id = call.id.as_deref().unwrap_or_default().to_owned();
+                    let tool = Some(ToolPart::Call(id.clone()));
+                    self.push(format!("assistant calls {name}"), tool, &input, self.limits.tool);
+                    self.tools.insert(id, name);
                 }
                 Block::ToolResult(result) => self.result(result),
                 _ => {
                     let text = words(parts);
                     if !text.is_empty() {
-                        self.push(label.to_owned(), &text, tokens_max);
+                        self.push(label.to_owned(), None, &text, tokens_max);
                     }
                 }
             }
@@ -122,17 +132,23 @@ impl<C: Fn(&str) -> u64> SummaryInput<C> {
             Output::Pieces(parts) => words(parts),
         };
         let label = format!("{} of {name}", if result.failed { "error" } else { "result" });
-        self.push(label, &output, self.limits.tool);
+        let tool = ToolPart::Result(result.id.as_deref().unwrap_or_default().to_owned());
+        self.push(label, Some(tool), &output, self.limits.tool);
     }
 
-    fn push(&mut self, label: String, text: &str, tokens_max: u64) {
+    fn push(&mut self, label: String, tool: Option<ToolPart>, text: &str, tokens_max: u64) {
         let (text, tokens) = self.within(text.trim_end(), tokens_max);
-        self.passages.push(Passage { label, text, tokens });
+        self.passages.push(Passage { label, tool, text, tokens });
     }
 
     /// Keeps the passages for whose label and text `keeps` holds.
     pub(crate) fn retain(&mut self, keeps: impl Fn(&str, &str) -> bool) {
         self.passages.retain(|passage| keeps(&passage.label, &passage.text));
+    }
+
+    /// One for each passage, and so for each line of the text that begins with `[`.
+    pub(crate) fn tool_parts(&self) -> Vec<Option<ToolPart>> {
+        self.passages.iter().map(|passage| passage.tool.clone()).collect()
     }
 
     /// Shortens a text to its beginning and end, with at most `tokens_max` together. Also returns the token
@@ -172,7 +188,7 @@ impl<C: Fn(&str) -> u64> SummaryInput<C> {
 
     fn write(&self, passage_tokens_max: u64) -> String {
         let mut out = String::new();
-        for Passage { label, text, tokens } in &self.passages {
+        for Passage { label, text, tokens, .. } in &self.passages {
             let shortened = (*tokens > passage_tokens_max).then(|| self.within(text, passage_tokens_max).0);
             out.extend([if out.is_empty() { "[" } else { "\n\n[" }, label, "]\n"]);
             for line in shortened.as_ref().unwrap_or(text).split_inclusive(['\n', '\r']) {

@@ -12,20 +12,30 @@ use memchr::memmem::Finder;
 use super::QUOTES;
 use super::fold::{Folded, Markup};
 
-/// Further words of a query are ignored.
-const WORDS_MAX: usize = 32;
-const CHUNK_BYTES: usize = 160;
+/// Further terms of a query are ignored, and so are further passages.
+const TERMS_MAX: usize = 48;
+const PASSAGES_MAX: usize = 256;
+const CHUNK_BYTES: usize = 100;
 /// BM25's `k1`: how soon more occurrences of a word stop raising the score. Passages are about equally long,
 /// so the score ignores their length.
 const SATURATION: f32 = 0.6;
 /// What an occurrence in a neighbouring chunk counts, so that the best passage has the words in its middle.
 const NEIGHBOUR_WEIGHT: f32 = 0.8;
+/// What two words of the query add if they follow each other in the text too.
+const PAIR_WEIGHT: f32 = 0.7;
 /// The share of its score that the end of a text passes on to the beginning of the next. An answer often has
 /// no word of its question, nor a result one of its call.
 const ANSWER_SHARE: f32 = 0.6;
+/// Each further passage of one text counts this much of the one before, so that no file fills a page.
+const FURTHER_SHARE: f32 = 0.5;
+/// The longest ending that [`stem`] removes from most words.
+const ENDING_BYTES_MAX: usize = 4;
 /// A conversation may be too short to show that these words are common.
 const COMMON: &str = "a about an and are as at be by did do does for from had has have how i in is it me my of \
                       on or our that the their this to was we were what when where which who why with you your";
+
+/// A passage by the position of its text, and that of its middle chunk.
+type Place = (usize, usize);
 
 /// A part of a text.
 #[derive(Clone, PartialEq, Debug)]
@@ -35,30 +45,50 @@ pub(crate) struct Passage {
     pub(crate) bytes: Range<usize>,
 }
 
-/// The words and phrases of a query.
-pub(crate) struct Words(Vec<Finder<'static>>);
+/// The stem of a word, a phrase, or the stems of two words in a row.
+struct Term {
+    first: Finder<'static>,
+    second: Option<String>,
+}
 
-impl Words {
-    pub(crate) fn parse(query: &str) -> Words {
-        let folded = String::from_utf8_lossy(&Folded::of(query, Markup::Kept)).into_owned();
-        let mut words: Vec<&str> = Vec::new();
-        for (at, piece) in folded.split(QUOTES).enumerate() {
+/// The terms of a query.
+pub(crate) struct Query(Vec<Term>);
+
+impl Query {
+    pub(crate) fn parse(query: &str) -> Query {
+        let fold = |text: &str| String::from_utf8_lossy(&Folded::of(text, Markup::Kept)).trim().to_owned();
+        // The words of each token. A name such as `AgentSession` or `agent-session.ts` has several.
+        let mut tokens: Vec<Vec<String>> = Vec::new();
+        let mut phrases = Vec::new();
+        for (at, piece) in query.split(QUOTES).enumerate() {
             let is_quoted = at % 2 == 1;
-            words.extend(is_quoted.then_some(piece.trim()));
+            phrases.extend(is_quoted.then(|| fold(piece)));
             for token in piece.split_whitespace().map(|token| token.trim_matches(is_separator)) {
-                // A path or an ID counts as a whole too.
-                words.extend(token.contains(is_separator).then_some(token));
-                words.extend(token.split(is_separator).flat_map(without_spaces_as_pairs));
+                phrases.extend(token.contains(is_separator).then(|| fold(token)));
+                let words = token.split(is_separator).flat_map(camel_case_words);
+                tokens.push(words.flat_map(without_spaces_as_pairs).map(fold).collect());
             }
         }
-        words.retain(|word| !word.is_empty());
-        let is_common = |word: &&str| COMMON.split_whitespace().any(|common| common == *word);
-        if !words.iter().all(is_common) {
-            words.retain(|word| !is_common(word));
-        }
+        let words: Vec<&str> = tokens.iter().flatten().map(String::as_str).collect();
+        let has_rare = !words.iter().all(|word| is_common(word) || word.is_empty());
+        let singles = words.iter().copied().filter(|word| !(has_rare && is_common(word)));
+        let singles = singles.chain(phrases.iter().map(String::as_str)).map(|word| (stem(word), None));
+        let of_names = tokens.iter().flat_map(|token| token.windows(2)).map(|pair| [&*pair[0], &*pair[1]]);
+        let of_rare = words
+            .windows(2)
+            .map(|pair| [pair[0], pair[1]])
+            .filter(|pair| !pair.iter().any(|word| is_common(word)));
+        let pairs = of_names.chain(of_rare).map(|[first, second]| (stem(first), Some(stem(second))));
+
         let mut seen = BTreeSet::new();
-        let stems = words.into_iter().map(stem).filter(|stem| seen.insert(*stem)).take(WORDS_MAX);
-        Words(stems.map(|stem| Finder::new(stem).into_owned()).collect())
+        let terms = singles
+            .chain(pairs)
+            .filter(|term| !term.0.is_empty() && term.1 != Some("") && seen.insert(*term));
+        let term = |(first, second): (&str, Option<&str>)| Term {
+            first: Finder::new(first).into_owned(),
+            second: second.map(str::to_owned),
+        };
+        Query(terms.take(TERMS_MAX).map(term).collect())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -69,17 +99,41 @@ impl Words {
     /// are in the order in which they were written, and the newer wins a tie.
     pub(crate) fn rank(&self, texts: &[&str]) -> Vec<Passage> {
         let chunks: Vec<Vec<usize>> = texts.iter().map(|text| chunk_ends(text)).collect();
-        // For each word: its weighted occurrences by passage, which is named by its text and middle chunk.
-        let mut counts = vec![BTreeMap::<(usize, usize), f32>::new(); self.0.len()];
-        for (at, (text, ends)) in texts.iter().zip(&chunks).enumerate() {
+        let mut places: Vec<(Place, f32)> = self.scores(texts, &chunks).into_iter().rev().collect();
+        places.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+
+        let mut shown = BTreeSet::new();
+        let mut shares = vec![1.0; texts.len()];
+        let passage = |((text, middle), score): (Place, f32)| {
+            if shown.contains(&(text, middle)) {
+                return None;
+            }
+            let new: Vec<_> =
+                around(middle, chunks[text].len()).filter(|at| shown.insert((text, *at))).collect();
+            let bytes = span(&chunks[text], *new.first()?..*new.last()? + 1);
+            let score = score * shares[text];
+            shares[text] *= FURTHER_SHARE;
+            Some((Passage { text, bytes }, score))
+        };
+        let mut passages: Vec<(Passage, f32)> = places.into_iter().filter_map(passage).collect();
+        passages.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+        repetitions_last(passages.into_iter().take(PASSAGES_MAX).map(|(passage, _)| passage), texts)
+    }
+
+    /// `chunks` has the ends of each text's chunks.
+    fn scores(&self, texts: &[&str], chunks: &[Vec<usize>]) -> BTreeMap<Place, f32> {
+        // The weighted occurrences of each term.
+        let mut counts = vec![BTreeMap::<Place, f32>::new(); self.0.len()];
+        for (at, (text, ends)) in texts.iter().zip(chunks).enumerate() {
             let mut folded = Folded::new(Markup::Kept, text.len());
             let mut folded_ends = Vec::with_capacity(ends.len());
             for chunk in 0..ends.len() {
                 folded.push(&text[span(ends, chunk..chunk + 1)], false);
                 folded_ends.push(folded.bytes.len());
             }
-            for (word, counts) in self.0.iter().zip(&mut counts) {
-                for offset in occurrences(word, &folded.bytes) {
+            for (term, counts) in self.0.iter().zip(&mut counts) {
+                for offset in term.first.find_iter(&folded.bytes).filter(|at| term.is_at(&folded.bytes, *at))
+                {
                     let chunk = folded_ends.partition_point(|end| *end <= offset);
                     for middle in around(chunk, ends.len()) {
                         let weight = if middle == chunk { 1.0 } else { NEIGHBOUR_WEIGHT };
@@ -89,11 +143,12 @@ impl Words {
             }
         }
         let passages: usize = chunks.iter().map(Vec::len).sum();
-        let mut scores = BTreeMap::<(usize, usize), f32>::new();
-        for counts in &counts {
+        let mut scores = BTreeMap::<Place, f32>::new();
+        for (term, counts) in self.0.iter().zip(&counts) {
             let rarity = ((passages as f32 + 1.0) / (counts.len() as f32 + 0.5)).ln();
-            for (passage, count) in counts {
-                *scores.entry(*passage).or_default() += rarity * count / (count + SATURATION);
+            let weight = if term.second.is_some() { PAIR_WEIGHT } else { 1.0 };
+            for (place, count) in counts {
+                *scores.entry(*place).or_default() += weight * rarity * count / (count + SATURATION);
             }
         }
         // Backwards, so that no text passes on what it has inherited.
@@ -103,19 +158,60 @@ impl Words {
                 *beginning = beginning.max(ANSWER_SHARE * score);
             }
         }
-        let mut ranked: Vec<_> = scores.into_iter().rev().collect();
-        ranked.sort_by(|(_, one), (_, other)| other.total_cmp(one));
-        let mut shown = BTreeSet::new();
-        let passage = |((text, middle), _): ((usize, usize), f32)| {
-            if shown.contains(&(text, middle)) {
-                return None;
-            }
-            let new: Vec<_> =
-                around(middle, chunks[text].len()).filter(|at| shown.insert((text, *at))).collect();
-            Some(Passage { text, bytes: span(&chunks[text], *new.first()?..*new.last()? + 1) })
-        };
-        ranked.into_iter().filter_map(passage).collect()
+        scores
     }
+}
+
+impl Term {
+    /// Whether a folded text has the term, given that it has its first bytes here. A short word must begin a
+    /// word, or `port` would be found in `report`, and a very short one must be the whole word or its plural.
+    fn is_at(&self, text: &[u8], at: usize) -> bool {
+        let first = self.first.needle();
+        let end = at + first.len();
+        let is_in_word = |at: usize| text.get(at).is_some_and(u8::is_ascii_alphanumeric);
+        if let Some(second) = &self.second {
+            let ending = (end..end + ENDING_BYTES_MAX).take_while(|at| is_in_word(*at)).count();
+            let last = end + ending + usize::from(!is_in_word(end + ending));
+            return (end..=last)
+                .any(|at| text.get(at..).is_some_and(|rest| rest.starts_with(second.as_bytes())));
+        }
+        let begins = at == 0 || !is_in_word(at - 1);
+        let ends = !is_in_word(end) || text[end] == b's' && !is_in_word(end + 1);
+        !first.is_ascii() || first.len() >= 6 || begins && (first.len() >= 4 || ends)
+    }
+}
+
+/// Moves a passage to the end if better ones have most of its text. An agent reads the same file many times.
+fn repetitions_last(passages: impl Iterator<Item = Passage>, texts: &[&str]) -> Vec<Passage> {
+    let mut seen = BTreeSet::new();
+    let (mut new, repeated): (Vec<_>, Vec<_>) = passages.partition(|passage| {
+        let words = texts[passage.text][passage.bytes.clone()].split(is_separator);
+        let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
+        let triples: BTreeSet<[&str; 3]> =
+            words.windows(3).map(|three| [three[0], three[1], three[2]]).collect();
+        let is_new = 2 * triples.intersection(&seen).count() <= triples.len();
+        if is_new {
+            seen.extend(triples);
+        }
+        is_new
+    });
+    new.extend(repeated);
+    new
+}
+
+fn is_common(word: &str) -> bool {
+    COMMON.split_whitespace().any(|common| common == word)
+}
+
+/// `AgentSession` has two words. `iPhone` has one, and so has an ID with digits.
+fn camel_case_words(name: &str) -> Vec<&str> {
+    let bytes = name.as_bytes();
+    let is_name = bytes.iter().all(u8::is_ascii_alphabetic);
+    let is_start =
+        |at: &usize| is_name && bytes[*at].is_ascii_uppercase() && bytes[at - 1].is_ascii_lowercase();
+    let starts: Vec<usize> =
+        [0].into_iter().chain((2..bytes.len()).filter(is_start)).chain([bytes.len()]).collect();
+    starts.windows(2).map(|pair| &name[pair[0]..pair[1]]).collect()
 }
 
 fn is_separator(char: char) -> bool {
@@ -145,19 +241,6 @@ fn stem(word: &str) -> &str {
     let length = word.chars().count();
     let kept = length.saturating_sub(3).max(6);
     word.char_indices().nth(kept).map_or(word, |(end, _)| &word[..end])
-}
-
-/// Where a folded text has a word. A short one must begin a word, or `port` would be found in `report`, and a
-/// very short one must be the whole word or its plural.
-fn occurrences<'a>(word: &'a Finder<'static>, text: &'a [u8]) -> impl Iterator<Item = usize> {
-    let needle = word.needle();
-    let is_in_word = |at: usize| text.get(at).is_some_and(u8::is_ascii_alphanumeric);
-    word.find_iter(text).filter(move |&at| {
-        let end = at + needle.len();
-        let begins = at == 0 || !is_in_word(at - 1);
-        let ends = !is_in_word(end) || text[end] == b's' && !is_in_word(end + 1);
-        !needle.is_ascii() || needle.len() >= 6 || begins && (needle.len() >= 4 || ends)
-    })
 }
 
 /// Where the chunks of a text end: after whitespace if possible. There is at least one.
@@ -190,7 +273,7 @@ mod tests {
     use super::*;
 
     fn ranked<'t>(query: &str, texts: &[&'t str]) -> Vec<&'t str> {
-        Words::parse(query).rank(texts).into_iter().map(|hit| &texts[hit.text][hit.bytes]).collect()
+        Query::parse(query).rank(texts).into_iter().map(|hit| &texts[hit.text][hit.bytes]).collect()
     }
 
     #[test]
@@ -208,7 +291,7 @@ mod tests {
             assert_eq!(ranked(query, &texts)[0], wanted, "{query}");
         }
         assert_eq!(ranked("port", &texts), [wanted, "Noted."]);
-        assert!(ranked("otter", &texts).is_empty() && Words::parse(" ?! \"\"").is_empty());
+        assert!(ranked("otter", &texts).is_empty() && Query::parse(" ?! \"\"").is_empty());
     }
 
     #[test]
@@ -216,6 +299,17 @@ mod tests {
         let texts = ["明天去上海", "数据库的端口是6543", "What is your dog called?", "Biscuit."];
         assert_eq!(ranked("数据库端口号", &texts)[0], texts[1]);
         assert_eq!(ranked("name of the dogs", &texts), &texts[2..]);
+    }
+
+    #[test]
+    fn a_name_is_found_in_another_spelling_and_repetitions_come_last() {
+        let file = "The class is in core/agent-session.ts now.";
+        let texts =
+            ["The session of the agent has ended.", "-", file, "-", file, "-", "Watch it on YouTube."];
+        let hits = ranked("AgentSession", &texts);
+        let at = |text| hits.iter().rposition(|hit| *hit == text).unwrap();
+        assert!(hits[0] == file && at(texts[0]) < at(file), "{hits:?}");
+        assert_eq!(ranked("YouTube", &texts), [texts[6]]);
     }
 
     #[test]
