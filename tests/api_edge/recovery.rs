@@ -152,6 +152,19 @@ async fn a_tools_output_stays_marked_as_such_on_the_users_side() {
 }
 
 #[tokio::test]
+async fn a_steering_message_stays_the_users() {
+    let steering = json!({"type": "steering-message", "id": "s", "parts": [text("In Texas.")]});
+    let reply = json!({"role": "assistant", "parts": [text("Paris is"), steering, text("Hot.")]});
+    let chat = Chat::new("retry=clean.clean.0", json!([user("Paris?"), reply, user("And?")])).await;
+    let window = chat.read().await;
+    let roles =
+        window["messages"].as_array().unwrap().iter().map(|message| message["role"].as_str().unwrap());
+    assert_eq!(roles.collect::<Vec<_>>(), ["user", "assistant", "user", "assistant", "user"]);
+    let page = chat.client.get(&format!("{}/recall?seq=2", chat.id)).await.expect(200).json;
+    assert!(page["text"].as_str().unwrap().ends_with("[user]\nIn Texas.\n\n[assistant]\nHot."), "{page}");
+}
+
+#[tokio::test]
 async fn strict_roles_outlast_the_reply_that_needed_them() {
     let events = json!([user("Hi"), {"role": "system", "content": "Be brief."}, user("Hello?")]);
     let chat = Chat::new("format=openai-chat&budget_tokens=600", events).await;

@@ -161,10 +161,11 @@ impl Writer {
     fn message(
         &mut self,
         body: &str,
-        speaker: Speaker,
+        author: Speaker,
         parts: &[MessagePart<'_>],
         rewrite: Rewrite,
     ) -> Vec<String> {
+        let mut speaker = author;
         let mut has_result = false;
         for part in parts {
             // A `UIMessage` has several steps, each with the results of its calls.
@@ -180,6 +181,14 @@ impl Writer {
                 Block::ToolResult(result) => {
                     self.result(result, rewrite);
                     has_result = true;
+                }
+                Block::Steering => {
+                    self.end_step(speaker, rewrite);
+                    speaker = Speaker::User;
+                }
+                Block::Step if speaker != author => {
+                    self.end_step(speaker, rewrite);
+                    speaker = author;
                 }
                 _ => {}
             }

@@ -98,7 +98,12 @@ impl<C: Fn(&str) -> u64> SummaryInput<C> {
             Content::Pieces(parts) => parts,
         };
         let is_tool = |part: &MessagePart<'_>| matches!(part.block, Block::Call(_) | Block::ToolResult(_));
-        for parts in parts.chunk_by(|one, next| !is_tool(one) && !is_tool(next)) {
+        let begins_step = |part: &MessagePart<'_>| matches!(part.block, Block::Step | Block::Steering);
+        let has_steering = parts.iter().any(|part| matches!(part.block, Block::Steering));
+        let continues = |one: &MessagePart<'_>, next: &MessagePart<'_>| {
+            !(is_tool(one) || is_tool(next) || has_steering && begins_step(next))
+        };
+        for parts in parts.chunk_by(continues) {
             match &parts[0].block {
                 Block::Call(call) => {
                     let name = short_name(&call.name);
@@ -112,7 +117,8 @@ impl<C: Fn(&str) -> u64> SummaryInput<C> {
                     self.tools.insert(id, name);
                 }
                 Block::ToolResult(result) => self.result(result),
-                _ => {
+                first => {
+                    let label = if matches!(first, Block::Steering) { "user" } else { label };
                     let text = words(parts);
                     if !text.is_empty() {
                         self.push(label.to_owned(), None, &text, tokens_max);
