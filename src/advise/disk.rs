@@ -39,9 +39,12 @@ pub struct Disk {
     /// Segments prepared ahead, and the reserve below which appends are rejected.
     pub reserve_bytes: f64,
     pub bytes_per_day: f64,
-    /// What one wipe writes, and how long it takes.
+    /// What the wipe for a single erasure writes, and how long it takes.
     pub erase_bytes: f64,
     pub erase_seconds: f64,
+    /// The same if so much is erased that all sealed files are written again.
+    pub erase_bytes_most: f64,
+    pub erase_seconds_most: f64,
     /// The most that wipes write in a day.
     pub erase_bytes_per_day: f64,
     /// CPU time of a full backup of the whole cluster.
@@ -93,7 +96,8 @@ pub const ERASING: Rule = Rule {
     inputs: "disk.reclaiming, disk.index, figures",
     source: "to remove erased data from its files, a node wipes them: it writes what is unsealed and its index again, at FASTPACA_RECLAIM_BYTES_PER_SECOND. A wipe begins when \
              half of FASTPACA_ERASE_WITHIN_MS (a day) has passed, and covers all erasures until then",
-    departs: "each sealed file with something erased adds about 1 MiB. A wipe goes faster if it would take more than a quarter of FASTPACA_ERASE_WITHIN_MS. \
+    departs: "each sealed file with something erased is sealed again, which adds about 1 MiB. Once a wipe covers about one conversation in 200, that is most of them. \
+              A wipe goes faster if it would take more than a quarter of FASTPACA_ERASE_WITHIN_MS. \
               If nothing is erased or expires, nothing is written.",
 };
 
@@ -156,7 +160,9 @@ impl Disk {
         formula! { ERASING, SEGMENT_BYTES, WIPES_PER_DAY:
             disk.erase_bytes = SEGMENT_BYTES + factors.wipe_writes_per_byte * (disk.unsealed_bytes + disk.index_bytes);
             disk.erase_seconds = (disk.unsealed_bytes + 2.0 * disk.index_bytes) / factors.wipe_bytes_per_second;
-            disk.erase_bytes_per_day = WIPES_PER_DAY * disk.erase_bytes;
+            disk.erase_bytes_most = disk.erase_bytes + disk.sealed_bytes;
+            disk.erase_seconds_most = disk.erase_seconds + (disk.body_bytes - disk.recent_bytes) / factors.wipe_bytes_per_second;
+            disk.erase_bytes_per_day = WIPES_PER_DAY * disk.erase_bytes_most;
         }
         formula! { BACKUP:
             disk.backup_seconds = disk.body_bytes * f64::max(nodes / 3.0, 1.0) / 1e9 * factors.backup_seconds_per_gb;
@@ -286,6 +292,10 @@ mod tests {
         assert!(year.erase_seconds < 2.0 * month.erase_seconds, "{month:?} {year:?}");
         let on_six = disk(20_000, 30, 6);
         assert_eq!(on_six.backup_seconds, month.backup_seconds, "a backup is of the whole cluster");
+        assert!(
+            year.erase_bytes_most > year.sealed_bytes
+                && year.erase_seconds_most > 5.0 * month.erase_seconds_most
+        );
         assert_eq!(on_six.erase_seconds, month.erase_seconds / 2.0, "each node wipes its own part");
     }
 
