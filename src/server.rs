@@ -341,6 +341,7 @@ async fn start_node(
             interval: config.reclaim_interval,
             seal_after: config.seal_after,
             erase_within: config.erase_within,
+            scrub_interval: config.scrub_interval,
             group_of,
         },
     };

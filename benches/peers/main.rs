@@ -48,6 +48,7 @@ enum Scenario {
     Capacity,
     Retention,
     Idle,
+    Disks,
 }
 
 fn main() -> ExitCode {
@@ -62,6 +63,7 @@ fn main() -> ExitCode {
             Scenario::Capacity => replies::capacity(&common),
             Scenario::Retention => replies::retention(&common),
             Scenario::Idle => idle::run(&common, &idle),
+            Scenario::Disks => idle::disks::run(&common, &idle),
         },
     )
 }

@@ -34,7 +34,7 @@ use self::conversations::{
     window,
 };
 use self::operator::token::{self, TokenArgs};
-use self::operator::{archive, backup, cluster, health, run_as, welcome};
+use self::operator::{archive, backup, cluster, disks, health, run_as, welcome};
 use self::reference::{CompletionsArgs, ManArgs};
 use crate::config::{self, ConfigError, LoadedConfig, LogFormat, Origin, ProcessEnvironment};
 use crate::{logging, server, trace, version};
@@ -42,7 +42,8 @@ use crate::{logging, server, trace, version};
 /// A wrong option or setting. The same code that clap uses.
 const EXIT_USAGE: u8 = 2;
 const EXIT_FAILURE: u8 = 1;
-/// A backup, an export or a list of erasures was written, but lacks what could not be read.
+/// A backup, an export or a list of erasures was written, but lacks what could not be read. Or a scrub or a
+/// repair has left damage.
 const EXIT_INCOMPLETE: u8 = 3;
 
 /// A replicated conversation log: append, window, compact, replay, stream.
@@ -123,6 +124,11 @@ enum Command {
     Backup(backup::BackupArgs),
     /// Fill an empty cluster from a backup or an archive.
     Restore(backup::RestoreArgs),
+    /// Verify the files of all nodes now, repair them from other replicas, and list the conversations that no
+    /// replica has whole.
+    Scrub(disks::ScrubArgs),
+    /// Bring back messages that no replica has from a backup, or give them up.
+    Repair(disks::RepairArgs),
     /// Show a cluster, and change its members.
     Cluster(cluster::ClusterArgs),
     /// Size, scale and watch a system: what a workload needs, and whether a running one is fine.
@@ -185,6 +191,8 @@ fn ask_with(command: Command, settings: &LoadedConfig) -> ExitCode {
         Command::Archive(args) => ask(archive::run(&args, config)),
         Command::Backup(args) => ask(backup::run(&args, config)),
         Command::Restore(args) => ask(backup::restore(&args, config)),
+        Command::Scrub(args) => ask(disks::scrub(&args, config)),
+        Command::Repair(args) => ask(disks::repair(&args, config)),
         Command::Cluster(args) => ask(cluster::run(&args, config)),
         Command::Serve { .. } | Command::Advise(_) | Command::Completions(_) | Command::Man(_) => {
             unreachable!("they were run without settings, or look at them in their own way")

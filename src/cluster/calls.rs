@@ -13,7 +13,9 @@ use serde::{Deserialize, Serialize};
 use super::change::StateChange;
 use super::membership::Membership;
 use super::state::{ClusterId, NodeId};
+use super::upgrade::UpgradeReport;
 use crate::peer::{CallError, Lane, Peers, Rejected};
+use crate::raft::DiskStatus;
 
 /// The range of these methods.
 pub(super) const METHODS: RangeInclusive<u16> = 32..=47;
@@ -30,6 +32,9 @@ pub(super) const STATE: u16 = 35;
 pub(super) const REPORT: u16 = 36;
 /// Returns a [`WipeReport`](crate::store::WipeReport).
 pub(super) const WIPED: u16 = 37;
+/// Carries a [`NodeTask`](crate::shards::NodeTask) and returns its report. Both are MessagePack on the bulk
+/// lane, since a task may have messages. Since protocol 15.
+pub(super) const TASK: u16 = 38;
 
 /// A change may pass through one node that knows the leader of the meta group.
 pub(super) const HOPS_MAX: u8 = 2;
@@ -113,6 +118,12 @@ pub(super) struct Report {
     /// The nodes that it counts as dead: it has not reached them for [`super::last_seen::DEAD_AFTER`].
     #[serde(default)]
     pub(super) lost: BTreeSet<NodeId>,
+    /// Since protocol 15.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) disk: Option<DiskStatus>,
+    /// Since protocol 15.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) upgrade: Option<UpgradeReport>,
 }
 
 /// Calls a method and decodes the response.

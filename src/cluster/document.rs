@@ -85,7 +85,7 @@ fn load_blocking(group: &Group) -> Result<Option<Arc<Document>>, DocumentError> 
     })?;
     let Some((version, events)) = found.transpose().map_err(StoreError::from)? else { return Ok(None) };
     let Some(event) = events.first() else { return Ok(None) };
-    let bodies = group.store.bodies(&reading, &[event.location])?;
+    let bodies = group.store.bodies(&reading, &id(), &[event.location])?;
     let body = std::str::from_utf8(&bodies[0]).map_err(|e| DocumentError::Shape(e.to_string()))?;
     Ok(Some(Arc::new(Document { version, state: decode_body(body)? })))
 }

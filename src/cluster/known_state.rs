@@ -16,7 +16,8 @@ use super::last_seen::LastSeen;
 use super::own::markers;
 use super::settings::NodeParts;
 use super::state::{ClusterState, META_GROUP, NodeId, NodeState};
-use crate::cluster::requirement::SEALING_PROTOCOL;
+use crate::cluster::upgrade::SEALING_PROTOCOL;
+use crate::conversation::PROTOCOL_15;
 use crate::shards::Placement;
 
 /// Time between two checks for a newer state, if no replica here reports one.
@@ -173,6 +174,9 @@ impl KnownState {
         self.parts.shards.protocol_is_required(document.state.needs);
         if document.state.needs >= SEALING_PROTOCOL {
             self.parts.node.allow_sealing();
+        }
+        if document.state.needs >= PROTOCOL_15 {
+            self.parts.node.compress_snapshots();
         }
         self.parts.peers.set_markers(markers::of(&document.state));
         self.last_seen.expect_members(&document.state);

@@ -10,7 +10,7 @@ use tokio_util::task::TaskTracker;
 use super::bootstrap::Bootstrap;
 use super::bootstrap::protocol::Durable;
 use super::calls;
-use super::control::{Control, StatusView};
+use super::control::{Control, StatusView, Tasks};
 use super::keeper::Keeper;
 use super::known_state::KnownState;
 use super::last_seen::LastSeen;
@@ -25,6 +25,7 @@ use super::service::ClusterService;
 use super::settings::{ClusterSettings, NodeParts};
 use super::share;
 use super::state::{ClusterId, NodeId};
+use super::upgrade::Upgrade;
 use super::wiped::{AskAll, Wiped};
 use crate::shards::{ClusterControl, Placement};
 
@@ -56,12 +57,23 @@ impl Cluster {
         let bootstrap = Arc::new(Bootstrap::new(&settings, &parts, &file, membership, &own));
         let known = Arc::new(KnownState::new(me, &parts, &bootstrap, &last_seen, placement));
         let keeper = Arc::new(Keeper::new(me, &parts, &bootstrap, &known));
-        let reports = Arc::new(Reports::new(me, &parts, &last_seen));
+        let reports = Arc::new(Reports::new(me, &parts, &last_seen, &own));
         let writer = Arc::new(StateWriter::new(me, &parts, &known, &reports));
         let status = StatusView::new(me, &parts, &own, &bootstrap, &known, &reports);
-        let control = Arc::new(Control::new(me, &parts, &known, &writer, status));
+        let upgrade = Arc::new(Upgrade {
+            me,
+            peers: parts.peers.clone(),
+            file,
+            own: own.clone(),
+            known: known.clone(),
+            writer: writer.clone(),
+            sealing_after: settings.final_after,
+        });
+        let tasks = Arc::new(Tasks::new(me, &parts, &upgrade));
+        let control = Arc::new(Control::new(me, &parts, &known, &writer, status, &tasks));
         let wiped = Arc::new(Wiped::new(me, &parts, &known));
-        let service = ClusterService::new(Handle::current(), &bootstrap, &known, &reports, &writer, &wiped);
+        let service =
+            ClusterService::new(Handle::current(), &bootstrap, &known, &reports, &writer, &wiped, &tasks);
         let meeting = Meeting::new(me, &parts, settings.seeds, &own, &bootstrap, &known, &writer);
         let leading = Leading::new(&parts, &bootstrap, &known, &last_seen, &reports, &writer);
         let stop = CancellationToken::new();
@@ -72,8 +84,7 @@ impl Cluster {
         let weak = Arc::downgrade(&cluster.known);
         let node = parts.node.clone();
         parts.shards.require_share(move || share::lacking(me, &node, &*weak.upgrade()?));
-        let requirement = Arc::new(Requirement::new(&cluster.known, &writer));
-        parts.shards.require_protocol_by(requirement.clone());
+        parts.shards.require_protocol_by(Arc::new(Requirement::new(&cluster.known, &writer)));
         parts.shards.ask_members_by(Arc::new(AskAll(Arc::downgrade(&wiped))));
         parts.peers.serve(calls::METHODS, Arc::new(service));
 
@@ -82,7 +93,7 @@ impl Cluster {
         cluster.run(cluster.known.clone().follow());
         cluster.run(cluster.keeper.clone().keep());
         cluster.run(leading.run());
-        cluster.run(requirement.finalise_upgrade(file, settings.final_after));
+        cluster.run(upgrade.finalise());
         cluster
     }
 

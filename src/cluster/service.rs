@@ -8,6 +8,7 @@ use tokio::runtime::Handle;
 use super::bootstrap::Bootstrap;
 use super::bootstrap::protocol::Event;
 use super::calls::{self, ChangeRequest, ChangeResponse, NodeIdentity, StateRequest, StateResponse};
+use super::control::Tasks;
 use super::known_state::KnownState;
 use super::leading::reports::Reports;
 use super::leading::state_writer::StateWriter;
@@ -25,6 +26,7 @@ pub(super) struct ClusterService {
     reports: Arc<Reports>,
     writer: Arc<StateWriter>,
     wiped: Arc<Wiped>,
+    tasks: Arc<Tasks>,
 }
 
 impl Service for ClusterService {
@@ -45,6 +47,7 @@ impl ClusterService {
         reports: &Arc<Reports>,
         writer: &Arc<StateWriter>,
         wiped: &Arc<Wiped>,
+        tasks: &Arc<Tasks>,
     ) -> ClusterService {
         ClusterService {
             runtime,
@@ -53,6 +56,7 @@ impl ClusterService {
             reports: reports.clone(),
             writer: writer.clone(),
             wiped: wiped.clone(),
+            tasks: tasks.clone(),
         }
     }
 
@@ -83,6 +87,7 @@ impl ClusterService {
             }
             calls::REPORT => calls::encode(&self.reports.own(self.known.document().as_deref())),
             calls::WIPED => calls::encode(&self.wiped.own()),
+            calls::TASK => self.tasks.serve(&body).await,
             _ => Err(Rejected(format!("there is no method {method}"))),
         }
     }

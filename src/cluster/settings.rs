@@ -21,7 +21,7 @@ pub struct ClusterSettings {
     pub advertise: Option<String>,
     /// Listen address. Used until another node has reported the address it sees.
     pub listen: String,
-    /// How long after the last node was upgraded the upgrade becomes final, so that nodes can seal.
+    /// How long after the last node was upgraded the upgrade to sealing becomes final.
     pub final_after: Duration,
 }
 

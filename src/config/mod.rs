@@ -179,6 +179,7 @@ pub struct Config {
     pub reclaim_dead_percent: usize,
     pub reclaim_bytes_per_second: u64,
     pub seal_after: Duration,
+    pub scrub_interval: Duration,
     pub erase_within: Duration,
     pub record_cache_bytes: u64,
     /// `None` for these two: see [`Config::read_caches`].
@@ -258,6 +259,7 @@ impl Config {
             reclaim_dead_percent: 0,
             reclaim_bytes_per_second: 0,
             seal_after: Duration::ZERO,
+            scrub_interval: Duration::ZERO,
             erase_within: Duration::ZERO,
             record_cache_bytes: 0,
             message_cache_bytes: None,

@@ -493,7 +493,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "reclaim_bytes_per_second",
         default: Some("32MiB"),
         example: "",
-        doc: "How many bytes per second reclaiming may read from the index, seal, and write to the journal.",
+        doc: "How many bytes per second reclaiming may read from the index, seal, and write to the journal. A \
+              scrub may read as many.",
         field: |c| Field::Size(&mut c.reclaim_bytes_per_second, 64 * KIB..=64 * GIB),
     },
     Setting {
@@ -504,6 +505,15 @@ pub(super) static SETTINGS: &[Setting] = &[
         doc: "Reclaiming compresses the messages of a conversation that has not changed for this long. After \
               an upgrade from a release before 0.3.0, sealing also begins only after this time.",
         field: |c| Field::Millis(&mut c.seal_after, 0..=315_360_000_000),
+    },
+    Setting {
+        section: STORAGE,
+        key: "scrub_interval_ms",
+        default: Some("604800000"),
+        example: "",
+        doc: "The node verifies all its messages and segments once in this time, and repairs damage from other \
+              replicas. With 0, only `fastpaca scrub` does that.",
+        field: |c| Field::Millis(&mut c.scrub_interval, 0..=315_360_000_000),
     },
     Setting {
         section: STORAGE,

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use super::json::get_field;
 use super::stored::{Stored, kind};
 use fastpaca_conversation::{
-    Hints, NewMessage, PartFacts, PartMeta, REDACTED_PART, RoleKind, Speaker, ToolRef, inspect_part,
-    names_of_call,
+    Hints, MessageMeta, NewMessage, PartFacts, PartMeta, REDACTED_PART, RoleKind, Speaker, ToolRef,
+    inspect_part, names_of_call,
 };
 
 /// The last field of a placeholder, as it is stored.
@@ -75,6 +75,18 @@ pub fn stand_in(body: &str) -> Option<NewMessage> {
         parts: facts.into_iter().map(uncounted).collect(),
         hints: Hints::NONE,
     })
+}
+
+/// Makes the placeholder for a message whose body is lost. The log knows only its number of parts, and whether
+/// the system or a user sent it. Any other message becomes the assistant's.
+pub fn stand_in_for_lost(meta: &MessageMeta) -> Option<NewMessage> {
+    let role = match meta.role {
+        RoleKind::System => "system",
+        RoleKind::User => "user",
+        RoleKind::Other => "assistant",
+    };
+    let parts = vec![format!(r#"{{"type":"{REDACTED_PART}"}}"#); meta.parts.listed().map_or(1, <[_]>::len)];
+    stand_in(&format!(r#""role":"{role}","parts":[{}],"metadata":{{}}"#, parts.join(",")))
 }
 
 /// A string or a number, as ids are.

@@ -10,6 +10,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustix::io::Errno;
+
 use super::error::{IoContext, OpenError};
 use crate::{files, platform};
 
@@ -54,6 +56,24 @@ pub trait DiskFile: Send + Sync {
 /// Whether an error means that the disk is full, and not that it is broken.
 pub(super) fn is_no_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Turns a failed read into `None` if the file is at fault: it is missing, too short or unreadable. Only a
+/// lack of memory or of file descriptors remains an error.
+pub(crate) fn unless_damaged<T>(read: io::Result<T>) -> io::Result<Option<T>> {
+    let is_shortage = |errno| [Errno::MFILE, Errno::NFILE, Errno::NOMEM].contains(&errno);
+    match read {
+        Err(error) if Errno::from_io_error(&error).is_some_and(is_shortage) => Err(error),
+        read => Ok(read.ok()),
+    }
+}
+
+/// Whether an operation has found its file. A missing one is no error.
+pub(super) fn was_found<T>(done: io::Result<T>) -> io::Result<bool> {
+    match done {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        done => done.map(|_| true),
+    }
 }
 
 /// A directory in the file system. It is locked while this value exists, so that no other process can open

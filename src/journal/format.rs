@@ -31,6 +31,8 @@ pub(super) const FORMAT_VERSION: u16 = 1;
 pub const FIRST_SEGMENT: u32 = 1;
 /// From this number on, a [`Position`] is in a [sealed file](super::sealed) instead of a segment.
 pub const FIRST_SEALED: u32 = 1 << 31;
+/// The file of a body that a snapshot could not bring, because no replica had it. No file has this number.
+pub const NO_FILE: u32 = u32::MAX;
 /// The number in the name of the [`marker`].
 pub(super) const MARKER_SEGMENT: u32 = 0;
 
@@ -377,13 +379,22 @@ impl FrameHeader {
 
 /// The content of the file that marks a journal with sealed files: a segment header of format version 2.
 /// Releases without sealing read it as the oldest segment, and reject the journal as too new.
-pub(super) fn marker() -> Vec<u8> {
+///
+/// No sealed file has ever had the number `unused` or a higher one.
+pub(super) fn marker(unused: u32) -> Vec<u8> {
     let mut block = vec![0; BLOCK_BYTES as usize];
     block[0..8].copy_from_slice(&SEGMENT_MAGIC);
     block[8..10].copy_from_slice(&2_u16.to_le_bytes());
+    block[12..16].copy_from_slice(&unused.to_le_bytes());
     let crc = crc32c::crc32c(&block[..SEGMENT_CRC_AT]);
     block[SEGMENT_CRC_AT..].copy_from_slice(&crc.to_le_bytes());
     block
+}
+
+/// The number in a [`marker`]. `None` if the marker is damaged, or is that of release 0.3.0, which has none.
+pub(super) fn decode_marker(block: &[u8; BLOCK_BYTES as usize]) -> Option<u32> {
+    let unused = u32_at(block, 12);
+    (unused >= FIRST_SEALED && marker(unused) == block).then_some(unused)
 }
 
 /// The name of a segment's file, or of a sealed file.
@@ -394,6 +405,17 @@ pub(crate) fn segment_file(number: u32) -> String {
 /// The name of a segment's file until it is full of zeros and synced.
 pub(super) fn unfinished_file(number: u32) -> String {
     format!("{number:010}.unfinished")
+}
+
+/// The name of a segment that has left the journal, and is kept for the damaged messages in it.
+pub(crate) fn set_aside_file(number: u32) -> String {
+    format!("{number:010}.damaged")
+}
+
+/// The segment number in a name that [`set_aside_file`] made.
+pub(super) fn parse_set_aside_file(name: &str) -> Option<u32> {
+    let number = name.strip_suffix(".damaged")?.parse().ok()?;
+    (set_aside_file(number) == name).then_some(number)
 }
 
 /// The segment number in a name that [`segment_file`] made.

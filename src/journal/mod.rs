@@ -41,6 +41,7 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -55,18 +56,22 @@ pub use disk::{Disk, DiskFile, RealDisk};
 pub use error::{AppendError, OpenError, VisitError};
 pub(crate) use format::FRAME_HEADER_BYTES;
 pub(crate) use format::segment_file;
-pub use format::{FIRST_SEALED, FIRST_SEGMENT, FrameKind, Position};
+#[cfg(test)]
+pub(crate) use format::set_aside_file;
+pub use format::{FIRST_SEALED, FIRST_SEGMENT, FrameKind, NO_FILE, Position};
 pub use options::{BatchReport, OnBatch, OnPoison, Options};
 pub use queue::Space;
 pub use recovery::{Recovery, ScanFrom, TornTail};
 pub use scan::Frame;
 pub use segments::SegmentStats;
 
+use disk::unless_damaged;
 use error::IoContext;
 use format::FrameHeader;
 use gather::Gather;
 use preparer::Preparer;
 use queue::Request;
+use scan::{ScanError, Scanner};
 use sealed::{SEALED_FILE_BYTES, SealedFiles};
 use segments::Segments;
 use shared::{JournalState, poison_error};
@@ -165,8 +170,8 @@ fn assemble(
 ) -> Result<JournalParts, OpenError> {
     options.validate()?;
     let recovered = recovery::recover(&options, &*disk, start, visit)?;
-    let segments = Segments::new(Arc::clone(&disk), recovered.segments, options.open_segments_max);
-    let segments = Arc::new(segments);
+    let segments = Segments::open(Arc::clone(&disk), recovered.segments, options.open_segments_max);
+    let segments = Arc::new(segments.during(|| "listing the segments".to_owned())?);
     let shared = Arc::new(JournalState::new(options, &recovered.start));
     let writer = Writer {
         shared: Arc::clone(&shared),
@@ -394,9 +399,37 @@ impl Journal {
         Ok(payload)
     }
 
+    /// Reads a segment as far as it is synced, and returns the offset of its first damage. `go_on` gets the
+    /// number of bytes that were read each time, and ends the scan by returning false. Blocks on the disk.
+    pub fn find_damage(&self, segment: u32, go_on: &mut dyn FnMut(usize) -> bool) -> io::Result<Option<u32>> {
+        let stats = || self.segments().into_iter().find(|stats| stats.segment == segment);
+        let synced = self.synced();
+        let Some(SegmentStats { used_bytes, file_bytes, .. }) = stats().filter(|_| segment <= synced.segment)
+        else {
+            return Ok(None);
+        };
+        let end = Position::new(segment, used_bytes).min(synced).offset;
+        // By its name, since an open file stays readable after it was deleted.
+        let file = self.inner.disk.open(&segment_file(segment)).map_err(ScanError::from);
+        let offset = match file.and_then(|file| Scanner::new(file, segment, file_bytes).verify(end, go_on)) {
+            Ok(()) => return Ok(None),
+            Err(ScanError::Damaged { offset, .. }) => offset,
+            Err(ScanError::Io(error)) => unless_damaged(Err(error))?.unwrap_or(0),
+        };
+        // It may have been removed meanwhile.
+        Ok(stats().map(|_| offset))
+    }
+
+    /// The segments that have left the journal, and are kept for the damaged messages in them.
+    pub fn set_aside(&self) -> BTreeSet<u32> {
+        self.inner.segments.set_aside()
+    }
+
     /// Removes the segments before `segment`, oldest first, and returns how many. Fails if the newest synced
     /// checkpoint needs one of them. Blocks on the disk.
-    pub fn remove_segments_before(&self, segment: u32) -> io::Result<usize> {
+    ///
+    /// The `kept` ones are set aside, and stay readable until a later call no longer names them.
+    pub fn remove_segments_before(&self, segment: u32, kept: &BTreeSet<u32>) -> io::Result<usize> {
         let OpenJournal { shared, segments, disk, .. } = &*self.inner;
         let _one_at_a_time = self.inner.removing.lock();
         if let Some(reason) = shared.poisoned() {
@@ -412,21 +445,18 @@ impl Journal {
                 format!("recovery needs segments from {needed} on, not from {segment} on"),
             ));
         }
+        for unneeded in segments.set_aside().difference(kept) {
+            segments.remove_set_aside(*unneeded)?;
+            shared.sync_dir(&**disk)?;
+        }
         let mut removed = 0;
         while let Some((oldest, _)) = segments.range().filter(|&(oldest, _)| oldest < segment) {
-            segments.remove(oldest)?;
+            segments.remove(oldest, kept.contains(&oldest))?;
             // Synced after each removal, so that a crash leaves no gap between segments.
-            if let Err(error) = disk.sync_dir() {
-                let reason = format!("syncing the journal's directory: {error}");
-                shared.poison(reason, Vec::new());
-                return Err(error);
-            }
+            shared.sync_dir(&**disk)?;
             removed += 1;
         }
-        // If the disk does not respond, the last known value remains.
-        if let Ok(free) = disk.free_bytes() {
-            shared.set_free_bytes(free);
-        }
+        shared.measure_free_bytes(&**disk);
         Ok(removed)
     }
 

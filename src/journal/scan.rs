@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::disk::DiskFile;
 use super::format::{
-    BATCH_HEADER_BYTES, BLOCK_BYTES, BatchHeader, Damage, FRAME_HEADER_BYTES, FrameHeader, FrameKind,
-    HeaderContext, Position,
+    AnyHeader, BATCH_HEADER_BYTES, BLOCK_BYTES, BatchHeader, Damage, FRAME_HEADER_BYTES, FrameHeader,
+    FrameKind, HeaderContext, Position, SegmentHeader,
 };
 use super::options::READ_AHEAD_BYTES;
 
@@ -111,6 +111,30 @@ impl Scanner {
         let bytes = self.get(first.offset, header.frames_bytes)?;
         let frames = decode_frames(&bytes, first, &header)?;
         Ok(Scanned { base, header, crc, end: first.plus(bytes.len()), frames })
+    }
+
+    /// Verifies the segment's header and its batches before `end`. `go_on` gets the size of each batch, and
+    /// ends the scan by returning false.
+    pub(super) fn verify(&mut self, end: u32, go_on: &mut dyn FnMut(usize) -> bool) -> Result<(), ScanError> {
+        let start = Position::new(self.segment, 0);
+        let header = SegmentHeader::decode(&self.get(0, BLOCK_BYTES)?);
+        let AnyHeader::Current(header) = header.map_err(|damage| damaged(start, damage))? else {
+            return Err(damaged(start, Damage::Missing));
+        };
+        let found = self.file.len()?;
+        if found != u64::from(self.len) {
+            return Err(damaged(start, Damage::FileLength { expected: self.len, found }));
+        }
+        let mut link = Link { chain: header.previous_chain, epoch: header.epoch };
+        let mut offset = BLOCK_BYTES;
+        while offset < end {
+            let next = self.next(offset, &mut link)?.end.align_up().offset;
+            if !go_on((next - offset) as usize) {
+                break;
+            }
+            offset = next;
+        }
+        Ok(())
     }
 
     /// Looks for valid batch headers at or after `offset`, in batches that are not older than `epoch`.

@@ -1,13 +1,16 @@
 //! The list of segments, how full each one is, and a limited number of open files.
+//!
+//! A segment with a live message that cannot be read is *set aside* instead of removed: it gets another name,
+//! and recovery no longer sees it. Its messages are still read at their old positions.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
-use super::disk::{Disk, DiskFile};
-use super::format::{Position, segment_file};
+use super::disk::{Disk, DiskFile, was_found};
+use super::format::{Position, parse_set_aside_file, segment_file, set_aside_file};
 
 /// The size of one segment, for callers that decide what to remove or rewrite.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,6 +27,8 @@ pub(super) struct Segments {
     disk: Arc<dyn Disk>,
     /// The last one is the active one.
     table: Mutex<BTreeMap<u32, SegmentStats>>,
+    /// Locked while a file is opened or renamed, since it decides the file's name.
+    set_aside: RwLock<BTreeSet<u32>>,
     handles: Mutex<Handles>,
 }
 
@@ -42,16 +47,31 @@ struct Handle {
 
 impl Segments {
     /// Keeps up to `open_max` files open.
-    pub(super) fn new(disk: Arc<dyn Disk>, segments: Vec<SegmentStats>, open_max: usize) -> Self {
+    pub(super) fn open(
+        disk: Arc<dyn Disk>,
+        segments: Vec<SegmentStats>,
+        open_max: usize,
+    ) -> io::Result<Self> {
         let table = segments.into_iter().map(|s| (s.segment, s)).collect();
+        let set_aside = disk.list()?.iter().filter_map(|name| parse_set_aside_file(name)).collect();
         let handles = Handles { max: open_max, open: HashMap::new(), clock: 0 };
-        Segments { disk, table: Mutex::new(table), handles: Mutex::new(handles) }
+        Ok(Segments {
+            disk,
+            table: Mutex::new(table),
+            set_aside: RwLock::new(set_aside),
+            handles: Mutex::new(handles),
+        })
     }
 
     /// The segment's file. Opens it if necessary.
     pub(super) fn file(&self, segment: u32) -> io::Result<Arc<dyn DiskFile>> {
         if let Some(file) = self.handles.lock().get(segment) {
             return Ok(file);
+        }
+        let set_aside = self.set_aside.read();
+        if set_aside.contains(&segment) {
+            // It is not kept open, so that an operator can put a good copy in its place.
+            return self.disk.open(&set_aside_file(segment));
         }
         let file = self.disk.open(&segment_file(segment))?;
         self.handles.lock().insert(segment, Arc::clone(&file));
@@ -81,11 +101,31 @@ impl Segments {
         Some((*table.first_key_value()?.0, *table.last_key_value()?.0))
     }
 
-    /// Deletes a segment's file.
-    pub(super) fn remove(&self, segment: u32) -> io::Result<()> {
-        self.disk.remove(&segment_file(segment))?;
+    /// Takes a segment out of the journal. Deletes its file, or sets it aside if it `is_needed`.
+    pub(super) fn remove(&self, segment: u32, is_needed: bool) -> io::Result<()> {
+        let name = segment_file(segment);
+        if is_needed {
+            let mut set_aside = self.set_aside.write();
+            if was_found(self.disk.rename(&name, &set_aside_file(segment)))? {
+                set_aside.insert(segment);
+            }
+        } else {
+            was_found(self.disk.remove(&name))?;
+        }
         self.table.lock().remove(&segment);
         self.handles.lock().open.remove(&segment);
+        Ok(())
+    }
+
+    /// The segments that were set aside.
+    pub(super) fn set_aside(&self) -> BTreeSet<u32> {
+        self.set_aside.read().clone()
+    }
+
+    /// Deletes a segment that was set aside.
+    pub(super) fn remove_set_aside(&self, segment: u32) -> io::Result<()> {
+        was_found(self.disk.remove(&set_aside_file(segment)))?;
+        self.set_aside.write().remove(&segment);
         Ok(())
     }
 }
@@ -124,7 +164,7 @@ mod tests {
         for segment in 1..=count {
             disk.create(&segment_file(segment)).unwrap();
         }
-        let segments = Segments::new(Arc::new(disk), Vec::new(), open_max);
+        let segments = Segments::open(Arc::new(disk), Vec::new(), open_max).unwrap();
         for segment in 1..=count {
             segments.file(segment).unwrap();
             segments.file(1).unwrap();

@@ -14,6 +14,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
 use super::batch::{Completion, Sealed};
+use super::disk::Disk;
 use super::error::AppendError;
 use super::format::Position;
 use super::gather::Gather;
@@ -439,9 +440,20 @@ impl JournalState {
         }
     }
 
-    /// Segments were removed. Whether appends are possible again is left to the next check of the space.
-    pub(super) fn set_free_bytes(&self, free_bytes: u64) {
-        self.queue.lock().free_bytes = free_bytes;
+    /// Files were written or removed. Whether appends are possible again is left to the next check of the space.
+    pub(super) fn measure_free_bytes(&self, disk: &dyn Disk) {
+        // If the disk does not respond, the last known value remains.
+        if let Ok(free_bytes) = disk.free_bytes() {
+            self.queue.lock().free_bytes = free_bytes;
+        }
+    }
+
+    /// Makes the names of the files durable. After a failure it is unknown which names are on the disk, so
+    /// that poisons the journal.
+    pub(super) fn sync_dir(&self, disk: &dyn Disk) -> io::Result<()> {
+        disk.sync_dir().inspect_err(|error| {
+            self.poison(format!("syncing the journal's directory: {error}"), Vec::new());
+        })
     }
 
     /// Whether the writer would find something to do immediately.

@@ -282,8 +282,22 @@ metrics! {
     reclaimed_bytes_total: Counter() = "fastpaca_reclaimed_bytes_total",
     /// Bytes that were written again so that files could be removed.
     reclaim_written_bytes_total: Counter() = "fastpaca_reclaim_written_bytes_total",
-    /// Reads that found a message damaged, or its sealed file missing. Replace the node if this rises.
+    /// Reads and scrubs that found a file damaged or missing. Each file counts once for each start of the node.
     damaged_reads_total: Counter() = "fastpaca_damaged_reads_total",
+    /// Damaged or missing files that are not repaired yet.
+    damaged_files: Gauge() = "fastpaca_damaged_files",
+    /// Damaged or missing files that were repaired.
+    repaired_files_total: Counter() = "fastpaca_repaired_files_total",
+    /// Reads of damaged messages that another replica served.
+    salvaged_messages_total: Counter() = "fastpaca_salvaged_messages_total",
+    /// Conversations on this node with a damaged message that no replica in reach has.
+    lost_conversations: Gauge() = "fastpaca_lost_conversations",
+    /// Bytes of messages and segments that scrubs have verified.
+    scrubbed_bytes_total: Counter() = "fastpaca_scrubbed_bytes_total",
+    /// How much of the current scrub is done, in percent.
+    scrub_progress_percent: Gauge() = "fastpaca_scrub_progress_percent",
+    /// When the last scrub finished, as a Unix time; 0 if none has.
+    scrub_time_seconds: Gauge() = "fastpaca_scrub_time_seconds",
     /// Reclaiming passes that failed.
     reclaim_failures_total: Counter() = "fastpaca_reclaim_failures_total",
     /// How many more bytes must be free on the disk before the journal can shrink; 0 if there is room.

@@ -6,7 +6,7 @@
 //! The modules from top to bottom. Each may use only those below it:
 //!
 //! - `node` starts and stops the groups of this node. `service` serves other nodes. `reclaim` frees disk
-//!   space.
+//!   space, and repairs damaged files.
 //! - `leaders` decides when to elect. `recovery` restores the groups from the journal and writes checkpoints.
 //! - `group` is one running replica, in one of the node's `slots`. `liveness` knows which other nodes are
 //!   alive.
@@ -36,7 +36,7 @@ pub(crate) mod testing;
 mod types;
 
 pub use self::group::{Group, Members, MembershipError, ReadFailure, WriteFailure};
-pub use self::node::{HostError, Node, NodeSettings, NodeStartError};
+pub use self::node::{DiskStatus, HostError, Node, NodeSettings, NodeStartError};
 pub(crate) use self::pace::Pace;
 pub use self::reclaim::ReclaimSettings;
 pub(crate) use self::recovery::request_rebuild;

@@ -39,6 +39,8 @@ mod types;
 mod upkeep;
 mod writes;
 
+pub use crate::raft::DiskStatus;
+
 pub use self::bodies::archive::ColdStore;
 pub use self::forks::ForkError;
 pub use self::handle::Shards;
@@ -57,7 +59,8 @@ pub use self::replies::{Assembler, Begun, ClosedReply, Finished, ReplyError, Rep
 pub use self::routing::placement::{self, Placement};
 pub use self::types::backup::{Cursor, DigestPage, Excerpt, InventoryPage, RestoringCommand};
 pub use self::types::control::{
-    ClusterControl, ClusterStatus, ControlError, LinkStatus, NodeState, NodeStatus,
+    ClusterControl, ClusterStatus, ControlError, LinkStatus, NodeState, NodeStatus, NodeTask, TaskReport,
+    UpgradeStatus,
 };
 pub use self::types::erasures::{
     AskArchive, AskMembers, Erased, ErasurePage, ErasureStatus, ErasuresQuery, MemberReports, Obstacle,

@@ -46,21 +46,31 @@ impl Shards {
     /// would only keep reads out.
     pub fn readiness(&self) -> Readiness {
         let readiness = self.readiness_with_space();
+        if let (Readiness::Starting(lack), Ok(attached)) = (&readiness, self.attached())
+            && !attached.local.has_space()
+        {
+            return Readiness::Starting(format!("{lack}, and no disk space is left: make the disk larger"));
+        }
         if readiness != Readiness::Ready {
             return readiness;
         }
         self.0.was_ready.store(true, Ordering::Relaxed);
-        let Ok(Attached { local, .. }) = self.attached() else { return readiness };
+        let Ok(attached @ Attached { local, .. }) = self.attached() else { return readiness };
         if !local.has_space() {
             let reason = no_space(&**local);
             let others = local.others_take_appends();
             return if others { Readiness::Degraded(reason) } else { Readiness::Limited(reason) };
         }
         let halted: Vec<String> = local.halted().iter().map(u16::to_string).collect();
-        if halted.is_empty() {
-            return readiness;
+        if !halted.is_empty() {
+            return Readiness::Limited(format!("groups halted on this node: {}", halted.join(", ")));
         }
-        Readiness::Limited(format!("groups halted on this node: {}", halted.join(", ")))
+        match attached.metrics().lost_conversations.get() {
+            0 => readiness,
+            lost => {
+                Readiness::Limited(format!("conversations with damaged messages that no replica has: {lost}"))
+            }
+        }
     }
 
     /// What [`Shards::readiness`] would be if this node's disk had space. Other nodes are told this. If they

@@ -1,4 +1,6 @@
 //! Message bodies: read from segments and sealed files, verified and cached.
+//!
+//! A body that is damaged here is returned as `None`. `group/salvage.rs` looks for it elsewhere.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -9,6 +11,7 @@ use quick_cache::sync::Cache;
 
 use super::StoreError;
 use crate::conversation::Location;
+use crate::journal::disk::unless_damaged;
 use crate::journal::sealed::block_of;
 use crate::journal::{FIRST_SEALED, Journal, Position};
 use crate::metrics::Metrics;
@@ -22,6 +25,14 @@ pub(super) struct Bodies {
     /// The sealed blocks that were read last. Searches, pages and copies read a block in several portions.
     blocks: Cache<Position, Arc<[Bytes]>, BodyWeight>,
     metrics: Metrics,
+}
+
+/// Where sealed blocks are read from.
+#[derive(Clone, Copy)]
+pub(super) enum Blocks {
+    Cached,
+    /// The cache would hide damage from a scrub.
+    FromDisk,
 }
 
 impl Bodies {
@@ -43,65 +54,64 @@ impl Bodies {
     }
 
     /// Returns the bodies of messages in the given order, from the cache or else from the journal.
-    pub(super) fn read(&self, locations: &[Location]) -> Result<Vec<Bytes>, StoreError> {
-        let cached: Vec<_> = locations.iter().map(|at| self.cache.get(&(at.segment, at.offset))).collect();
+    pub(super) fn read(&self, locations: &[Location]) -> Result<Vec<Option<Bytes>>, StoreError> {
+        let mut bodies: Vec<_> =
+            locations.iter().map(|at| self.cache.get(&(at.segment, at.offset))).collect();
         let missing: Vec<_> =
-            locations.iter().zip(&cached).filter_map(|(at, body)| body.is_none().then_some(*at)).collect();
+            locations.iter().zip(&bodies).filter_map(|(at, body)| body.is_none().then_some(*at)).collect();
         self.metrics.body_cache_hits.inc_by((locations.len() - missing.len()) as u64);
         self.metrics.body_cache_misses.inc_by(missing.len() as u64);
         // In a full cache, the bodies of large windows would evict each other before they are read again.
         let is_kept = missing.len() <= DISPLACING_MAX || self.cache.weight() < self.cache.capacity() / 8 * 7;
-        let mut read = Vec::with_capacity(missing.len());
-        self.read_each(&missing, |at, body, is_alone| {
+        let mut gaps = bodies.iter_mut().filter(|body| body.is_none());
+        self.read_each(&missing, Blocks::Cached, |at, body, is_alone| {
             // A slice would keep the bytes between the bodies in memory, which no limit counts.
-            let body = if is_alone { body } else { Bytes::copy_from_slice(&body) };
-            if is_kept {
+            let body = if is_alone { body } else { body.as_deref().map(Bytes::copy_from_slice) };
+            if let (true, Some(body)) = (is_kept, &body) {
                 self.cache.insert((at.segment, at.offset), body.clone());
             }
-            read.push(body);
+            if let Some(gap) = gaps.next() {
+                *gap = body;
+            }
         })?;
-        let mut read = read.into_iter();
-        Ok(cached.into_iter().map_while(|body| body.or_else(|| read.next())).collect())
-    }
-
-    /// Returns the bodies of messages in the given order. Does not use the cache.
-    pub(super) fn read_uncached(&self, locations: &[Location]) -> Result<Vec<Bytes>, StoreError> {
-        let mut bodies = Vec::with_capacity(locations.len());
-        self.read_each(locations, |_, body, _| bodies.push(body))?;
         Ok(bodies)
     }
 
-    /// Like [`Self::read_verified`], and reports damage.
-    fn read_each(
+    /// Returns the bodies of messages in the given order. Does not use the cache of bodies.
+    pub(super) fn read_uncached(
         &self,
         locations: &[Location],
-        take: impl FnMut(Location, Bytes, bool),
-    ) -> Result<(), StoreError> {
-        self.read_verified(locations, take).inspect_err(|error| error.report_damage(&self.metrics))
+        blocks: Blocks,
+    ) -> Result<Vec<Option<Bytes>>, StoreError> {
+        let mut bodies = Vec::with_capacity(locations.len());
+        self.read_each(locations, blocks, |_, body, _| bodies.push(body))?;
+        Ok(bodies)
     }
 
     /// Reads bodies from the journal, those that lie close together in one call, and verifies each against
     /// its location. `take` also learns whether the body has its buffer to itself.
-    fn read_verified(
+    fn read_each(
         &self,
         mut rest: &[Location],
-        mut take: impl FnMut(Location, Bytes, bool),
+        blocks: Blocks,
+        mut take: impl FnMut(Location, Option<Bytes>, bool),
     ) -> Result<(), StoreError> {
         while let Some(Location { segment, offset, .. }) = rest.first().copied() {
             let journal = self.open_journal()?;
             if segment >= FIRST_SEALED {
-                rest = &rest[self.read_sealed(journal, rest, &mut take)?..];
+                rest = &rest[self.read_sealed(journal, rest, blocks, &mut take)?..];
                 continue;
             }
             let (near, len) = neighbours(rest, journal.synced());
-            let bytes = journal.read(segment, offset, len)?;
-            if near == 1 {
-                take(rest[0], verified(bytes, rest[0])?, true);
-            } else {
-                for at in &rest[..near] {
-                    let begin = (at.offset - offset) as usize;
-                    take(*at, verified(bytes.slice(begin..begin + at.len as usize), *at)?, false);
-                }
+            let together = if near > 1 { unless_damaged(journal.read(segment, offset, len))? } else { None };
+            for at in &rest[..near] {
+                let begin = (at.offset - offset) as usize;
+                let body = match &together {
+                    Some(bytes) => Some(bytes.slice(begin..begin + at.len as usize)),
+                    // Also if a sector is unreadable, which need not be this body's.
+                    None => unless_damaged(journal.read(segment, at.offset, at.len))?,
+                };
+                take(*at, body.filter(|body| at.is_of(body)), together.is_none());
             }
             rest = &rest[near..];
         }
@@ -113,19 +123,26 @@ impl Bodies {
         &self,
         journal: &Journal,
         locations: &[Location],
-        take: &mut impl FnMut(Location, Bytes, bool),
+        blocks: Blocks,
+        take: &mut impl FnMut(Location, Option<Bytes>, bool),
     ) -> Result<usize, StoreError> {
         let locate = |at: &Location| block_of(Position { segment: at.segment, offset: at.offset });
         let (block, _) = locate(&locations[0]);
-        let damaged = || StoreError::Damaged { segment: block.segment, offset: block.offset };
-        let bodies = self.blocks.get_or_insert_with(&block, || {
-            journal.sealed().read_block(block)?.map(Arc::from).ok_or_else(damaged)
-        })?;
+        // The error is `None` for a damaged block, which is not cached.
+        let read = || journal.sealed().read_block(block).map_err(Some)?.map(Arc::<[Bytes]>::from).ok_or(None);
+        let bodies: Result<_, Option<io::Error>> = match blocks {
+            Blocks::Cached => self.blocks.get_or_insert_with(&block, read),
+            Blocks::FromDisk => read(),
+        };
+        let bodies = match bodies {
+            Err(Some(error)) => return Err(error.into()),
+            bodies => bodies.unwrap_or_default(),
+        };
         let count = locations.iter().take_while(|at| locate(at).0 == block).count();
         for at in &locations[..count] {
-            let body = bodies.get(locate(at).1).filter(|body| at.is_of(body)).ok_or_else(damaged)?;
+            let body = bodies.get(locate(at).1).filter(|body| at.is_of(body));
             // A slice would keep the whole block in memory, which no limit counts.
-            take(*at, Bytes::copy_from_slice(body), true);
+            take(*at, body.map(|body| Bytes::copy_from_slice(body)), true);
         }
         Ok(count)
     }
@@ -164,13 +181,6 @@ impl Bodies {
     }
 }
 
-fn verified(body: Bytes, at: Location) -> Result<Bytes, StoreError> {
-    if crc32c::crc32c(&body) != at.crc {
-        return Err(StoreError::Damaged { segment: at.segment, offset: at.offset });
-    }
-    Ok(body)
-}
-
 /// Returns how many of the first messages to read in one call, and how many bytes that takes. A message that
 /// is not on disk yet is read alone, since the journal's queue can only be read within one frame.
 fn neighbours(locations: &[Location], synced: Position) -> (usize, u32) {
@@ -185,7 +195,7 @@ fn neighbours(locations: &[Location], synced: Position) -> (usize, u32) {
         if !follows || !is_on_disk || at_end - first.offset > READ_BYTES_MAX {
             break;
         }
-        near = near + 1;
+        near += 1;
         end = at_end;
     }
     (near, end - first.offset)
@@ -253,7 +263,7 @@ mod tests {
         let cached = || locations.iter().filter(|at| bodies.cache.contains_key(&(at.segment, at.offset)));
         let before: Vec<_> = cached().collect();
         assert!(!before.is_empty());
-        assert_eq!(bodies.read(&locations).unwrap(), texts);
+        assert_eq!(Vec::from_iter(bodies.read(&locations).unwrap().into_iter().flatten()), texts);
         assert_eq!(bodies.metrics.body_cache_hits.get(), before.len() as u64);
         assert_eq!(cached().collect::<Vec<_>>(), before);
     }

@@ -2,10 +2,9 @@
 
 use std::io;
 
+use super::damage::file_name;
 use super::index::IndexError;
 use crate::conversation::HistoryError;
-use crate::journal::segment_file;
-use crate::metrics::Metrics;
 
 /// Errors of the store. None is a client's fault, and after none of them may the affected state be served.
 #[derive(Debug, thiserror::Error)]
@@ -20,8 +19,13 @@ pub enum StoreError {
     Command { group: u16, index: u64, reason: String },
     #[error("group {group}: applying the command at log index {index} panicked")]
     Panicked { group: u16, index: u64 },
-    #[error("message bytes in {file} at offset {offset} are damaged or missing", file = segment_file(*segment))]
-    Damaged { segment: u32, offset: u32 },
+    #[error("message bytes in {file} at offset {offset} are damaged or missing", file = file_name(*segment))]
+    Damaged {
+        segment: u32,
+        offset: u32,
+        /// Whether another replica could not say yet if it has the message.
+        may_pass: bool,
+    },
     #[error("group {group} is being replaced by a snapshot")]
     Installing { group: u16 },
     #[error("group {group} is no longer hosted here")]
@@ -46,14 +50,6 @@ impl StoreError {
             self,
             Self::Installing { .. } | Self::Retired { .. } | Self::Broken { .. } | Self::IncompleteLists
         )
-    }
-
-    /// Logs and counts this error if it is about a damaged message.
-    pub(crate) fn report_damage(&self, metrics: &Metrics) {
-        if matches!(self, Self::Damaged { .. }) {
-            tracing::error!(event = "message_damaged", error = %self);
-            metrics.damaged_reads_total.inc();
-        }
     }
 
     /// Whether the index is wrong, so that the next start must rebuild it from the journal.

@@ -9,10 +9,11 @@
 //! - `state` is what a group has in memory.
 //! - `shared` is what all groups share: the index, the lists of conversations, caches, and `wipes`.
 //! - `lists` tells which conversations changed last.
-//! - `wipes` knows what must leave the disk.
+//! - `wipes` knows what must leave the disk, and `damage` what must be repaired.
 //! - `index` is on disk.
 
 mod bodies;
+mod damage;
 mod error;
 mod event_ids;
 mod failure;
@@ -29,22 +30,22 @@ mod state;
 mod testing;
 mod wipes;
 
+pub(crate) use self::damage::{Findings, file_name};
 pub use self::error::StoreError;
 pub use self::failure::{Failure, FailureReason};
+pub(crate) use self::group::{Found, KnownErasure, OpenErasures, OwnCopy, Replicas, UnlockedRead};
 pub use self::group::{GroupStore, Trimmable};
-pub(crate) use self::group::{KnownErasure, OpenErasures, UnlockedRead};
 pub use self::index::{Applied, Batch, Copied, Index, IndexError, Records, SledIndex};
 pub(crate) use self::lists::{Label, Lists};
 pub use self::lists::{ListPosition, ListSettings};
 pub(crate) use self::readers::Reading;
 pub use self::shared::CacheSizes;
 pub(crate) use self::shared::SharedStore;
-pub(crate) use self::snapshots::block::{Block, completes};
-pub(crate) use self::snapshots::export::Resume;
+pub(crate) use self::snapshots::arrivals::Arrivals;
+pub(crate) use self::snapshots::block::{Block, by_block, completes};
+pub(crate) use self::snapshots::export::{Receiver, Resume};
 pub(crate) use self::snapshots::moves::Vacated;
-#[cfg(test)]
-pub(crate) use self::snapshots::survey::SealedUse;
-pub(crate) use self::snapshots::survey::Survey;
+pub(crate) use self::snapshots::survey::{SealedUse, Survey};
 pub(crate) use self::state::watchers::{ERASED, Topic};
 #[cfg(test)]
 pub(crate) use self::testing::head_key;

@@ -2,10 +2,12 @@
 //! has to be wiped.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use tokio::sync::watch;
 
 use super::bodies::Bodies;
+use super::damage::Damage;
 use super::index::Index;
 use super::index::runs::RunCaches;
 use super::lists::Lists;
@@ -33,6 +35,9 @@ pub(crate) struct SharedStore {
     pub(crate) readers: Readers,
     pub(crate) lists: Lists,
     pub(crate) wipes: Wipes,
+    pub(crate) damage: Damage,
+    /// Whether snapshots travel compressed and are sealed as they arrive. Release 0.3.0 can read neither.
+    pub(crate) compresses_snapshots: AtomicBool,
     /// Notified when a conversation may have been pinned by a fork, or hidden. See
     /// [`GroupStore::may_be_pinned`](super::GroupStore::may_be_pinned).
     pub(crate) new_pins: watch::Sender<()>,
@@ -51,6 +56,8 @@ impl SharedStore {
             index,
             readers: Readers::default(),
             wipes: Wipes::default(),
+            damage: Damage::new(metrics.clone()),
+            compresses_snapshots: AtomicBool::new(false),
             new_pins: watch::Sender::new(()),
             earlier_ends: watch::Sender::new(()),
             bodies: Bodies::new(sizes.messages / 4 * 3, metrics.clone()),
@@ -62,6 +69,7 @@ impl SharedStore {
 
     /// Sets the journal, after which bodies can be read. Recovery applies entries before the journal is open.
     pub(crate) fn attach(&self, journal: Journal) {
+        journal.set_aside().into_iter().for_each(|segment| self.damage.note(segment, None));
         self.bodies.attach(journal);
     }
 

@@ -7,6 +7,9 @@
 //! replicas were removed since the last wipe. No later erasure reaches what they left, so the next wipe
 //! removes all of it.
 //!
+//! A wipe cannot remove a file with a damaged message that no replica has. If that file may have erased data,
+//! the groups that use it are *held*: they do not count as wiped, and wait for the file instead of being due.
+//!
 //! There is no erasing here, and no wiping: the Raft layer does that, see [`crate::raft`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::warn;
 
+use super::damage::file_name;
 use crate::clock::now_ms;
 use crate::files;
 
@@ -41,6 +45,8 @@ struct State {
     pending: BTreeMap<u16, PendingWipe>,
     /// Erasures that the wipe under way covers.
     covered: BTreeMap<u16, PendingWipe>,
+    /// [`Covered::held`] of the last wipe.
+    held: BTreeMap<u16, u32>,
     waits_for: Option<String>,
 }
 
@@ -73,6 +79,8 @@ impl PendingWipe {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Covered {
     removed: BTreeMap<u16, u64>,
+    /// The groups that the wipe could not finish, each with the damaged file that it waits for.
+    pub(crate) held: BTreeMap<u16, u32>,
 }
 
 /// How far a node has wiped its files, as reported to other nodes.
@@ -86,6 +94,9 @@ pub struct WipeReport {
     pub due_at: Option<u64>,
     /// What the wipe under way waits for.
     pub waits_for: Option<String>,
+    /// The groups whose erased data may be in a damaged file that must be kept, each with that file's name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub held: BTreeMap<u16, String>,
     /// The age of the node's oldest unfinished request for a fork, which may still need an erased source.
     /// 0 if it has none. Older nodes do not say.
     #[serde(default)]
@@ -166,7 +177,9 @@ impl Wipes {
     /// When the next wipe should begin, if what is erased must be gone `within` this time. A wipe has the
     /// second half of it. `None` if no wipe is pending.
     pub fn due_at(&self, within: Duration) -> Option<u64> {
-        self.oldest().map(|oldest| oldest + within.as_millis() as u64 / 2)
+        let state = self.state.lock();
+        let oldest = state.oldest(|group| !state.held.contains_key(&group));
+        oldest.map(|oldest| oldest + within.as_millis() as u64 / 2)
     }
 
     pub(crate) fn is_due(&self, within: Duration) -> bool {
@@ -179,9 +192,12 @@ impl Wipes {
     }
 
     fn oldest(&self) -> Option<u64> {
-        let state = self.state.lock();
-        let erased = state.pending.values().chain(state.covered.values()).map(|wipe| wipe.since_ms);
-        erased.chain(state.saved.removed.values().copied()).min()
+        self.state.lock().oldest(|_| true)
+    }
+
+    /// Makes the groups due again whose file is not among the `damaged` ones any more.
+    pub(crate) fn release(&self, damaged: &BTreeSet<u32>) {
+        self.state.lock().held.retain(|_, file| damaged.contains(file));
     }
 
     /// Returns a channel with the number of finished wipes since the start.
@@ -199,6 +215,7 @@ impl Wipes {
             removed: removed.keys().copied().collect(),
             due_at,
             waits_for: state.waits_for.clone(),
+            held: state.held.iter().map(|(group, file)| (*group, file_name(*file))).collect(),
             forking_ms: None,
         }
     }
@@ -208,8 +225,9 @@ impl Wipes {
     pub(crate) fn begin(&self) -> Covered {
         let mut state = self.state.lock();
         let pending = std::mem::take(&mut state.pending);
+        state.held.retain(|group, _| !pending.contains_key(group));
         pending.into_iter().for_each(|(group, wipe)| add(&mut state.covered, group, wipe));
-        Covered { removed: state.saved.removed.clone() }
+        Covered { removed: state.saved.removed.clone(), held: BTreeMap::new() }
     }
 
     /// Notes what the wipe under way waits for.
@@ -218,16 +236,21 @@ impl Wipes {
     }
 
     /// The wipe is finished: everything that was erased up to these log indexes is gone, by group, and all
-    /// that the covered replicas left. Durable on return.
+    /// that the covered replicas left, except in the groups that are held. Durable on return.
     pub(crate) fn finish(&self, covered: &Covered, wiped: &BTreeMap<u16, u64>) -> io::Result<()> {
+        let held = &covered.held;
         self.save(|saved| {
             // A replica that was removed meanwhile has another time.
-            saved.removed.retain(|group, at| covered.removed.get(group) != Some(&*at));
+            saved
+                .removed
+                .retain(|group, at| held.contains_key(group) || covered.removed.get(group) != Some(&*at));
             let still_here = wiped.iter().filter(|(group, _)| !saved.removed.contains_key(*group));
+            let still_here = still_here.filter(|(group, _)| !held.contains_key(*group));
             saved.wiped.extend(still_here.map(|(group, upto)| (*group, *upto)));
         })?;
         let mut state = self.state.lock();
-        let State { saved, pending, covered, waits_for } = &mut *state;
+        state.held = held.clone();
+        let State { saved, pending, covered, waits_for, .. } = &mut *state;
         for wipes in [covered, pending] {
             wipes.retain(|group, wipe| saved.wiped.get(group).is_none_or(|upto| wipe.upto > *upto));
         }
@@ -246,6 +269,15 @@ impl Wipes {
         }
         self.state.lock().saved = saved;
         Ok(())
+    }
+}
+
+impl State {
+    /// Since when the oldest data has to go. What a wipe has covered counts only for the groups that `count`.
+    fn oldest(&self, counts: impl Fn(u16) -> bool) -> Option<u64> {
+        let covered = self.covered.iter().map(|(group, wipe)| (group, &wipe.since_ms));
+        let earlier = covered.chain(&self.saved.removed).filter(|(group, _)| counts(**group));
+        self.pending.values().map(|wipe| wipe.since_ms).chain(earlier.map(|(_, since_ms)| *since_ms)).min()
     }
 }
 
@@ -295,6 +327,18 @@ mod tests {
         assert_eq!(wipes.oldest(), Some(4_000));
         wipes.finish(&covered, &[(1, 10)].into()).unwrap();
         assert_eq!((wipes.oldest(), wipes.report([1].into_iter(), DAY).waits_for), (None, None));
+    }
+
+    #[test]
+    fn a_held_group_is_due_again_once_its_file_is_gone() {
+        let wipes = Wipes::default();
+        wipes.schedule(4_000, 1, 9);
+        wipes.finish(&Covered { held: [(1, 7)].into(), ..wipes.begin() }, &[(1, 9)].into()).unwrap();
+        wipes.release(&[7].into());
+        assert!(!wipes.report([1].into_iter(), DAY).has_wiped(1, 9));
+        assert_eq!((wipes.oldest(), wipes.is_due(DAY)), (Some(4_000), false));
+        wipes.release(&[].into());
+        assert!(wipes.is_due(DAY));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 mod backup;
 mod commands;
 mod copies;
+mod disks;
 mod files;
 mod health;
 mod products;
@@ -13,4 +14,5 @@ mod rescue;
 mod run;
 mod run_as;
 mod terminal;
+mod upgrade;
 mod volumes;

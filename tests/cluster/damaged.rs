@@ -1,53 +1,125 @@
-//! A node with a damaged or missing sealed file reports it, and keeps no other node from being replaced.
+//! Damaged sealed files on all nodes: clients notice nothing, nodes can be replaced, erasures finish, and the
+//! replicas end whole.
 
-use std::fs;
-use std::path::PathBuf;
+use std::fs::{self, OpenOptions};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 
+use reqwest::Method;
+use serde_json::Value;
+use support::client::text_of;
 use support::cluster::{Cluster, Shape};
-use support::files::files;
-use support::until;
+use support::files::{files, unpacked, words_in};
+use support::{until, word};
 
 use crate::ONE_AT_A_TIME;
+use crate::erased::{erase, erasure_becomes};
 use crate::run::group_of;
 
-fn sealed_files(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
+/// What happens to a file.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Harm {
+    Flip,
+    Truncate,
+    Delete,
+}
+
+impl Harm {
+    pub(crate) const ALL: [Harm; 3] = [Harm::Flip, Harm::Truncate, Harm::Delete];
+
+    /// Harms a file at this byte, modulo its length. Fails if its node has removed it meanwhile.
+    pub(crate) fn apply(self, path: &Path, at: u64) -> io::Result<()> {
+        let file = OpenOptions::new().read(true).write(true).open(path)?;
+        let at = at % file.metadata()?.len().max(1);
+        match self {
+            Harm::Flip => {
+                let mut byte = [0];
+                file.read_exact_at(&mut byte, at)?;
+                file.write_all_at(&[byte[0] ^ 4], at)
+            }
+            Harm::Truncate => file.set_len(at),
+            Harm::Delete => fs::remove_file(path),
+        }
+    }
+}
+
+pub(crate) fn sealed_files(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
     let mut files = files(cluster.members[node].node.data_dir());
     files.retain(|file| file.extension().is_some_and(|extension| extension == "sealed"));
     files
 }
 
+/// Scrubs all nodes, and waits until they have repaired all that they found.
+pub(crate) async fn scrub_until_whole(cluster: &Cluster) {
+    let has_begun = async || {
+        let reports =
+            cluster.client(0).request(Method::POST, "/internal/scrub", None).await.unwrap().expect(200).json;
+        reports.as_object().unwrap().values().all(|report| report["error"].is_null())
+    };
+    until("all nodes scrub", has_begun).await;
+    let is_whole = |node: &Value| node["disk"]["busy"] == false && node["disk"]["damaged_files"] == 0;
+    cluster.wait_view("whole", |view| view["nodes"].as_array().unwrap().iter().all(is_whole)).await;
+}
+
+/// Harms the block of the one sealed file that has this word.
+fn harm(cluster: &Cluster, node: usize, word: &str, harm: Harm) {
+    let has_word =
+        |file: &PathBuf| memchr::memmem::find(&unpacked(fs::read(file).unwrap()), word.as_bytes()).is_some();
+    let file = sealed_files(cluster, node).into_iter().find(has_word).expect("it is sealed");
+    harm.apply(&file, 50).unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_with_a_damaged_message_lets_another_replica_refill_a_node() {
+async fn one_good_copy_of_each_message_is_enough() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster =
         Cluster::start(Shape { seals: true, ..Shape::of(3) }).expect("loopback needs nothing special");
-    cluster.client(0).create("chat").await;
-    cluster.client(0).append("chat", "Hello.").await.expect(201);
-    cluster.client(0).wipe().await;
-    let mut leader = None;
-    until("the group has a leader", async || {
-        leader = cluster.leader_of(group_of("chat")).await;
-        leader.is_some()
-    })
-    .await;
-    let damaged = leader.unwrap();
-    let replaced = (leader.unwrap() + 1) % 3;
-    let [file] = &sealed_files(&cluster, damaged)[..] else { panic!("one conversation takes one file") };
-    let mut bytes = fs::read(file).unwrap();
-    *bytes.last_mut().unwrap() ^= 1;
-    fs::write(file, bytes).unwrap();
+    let client = cluster.client(0);
+    client.create("kept").await;
+    // All in one group, and each in a file of its own, but the last two together.
+    let ids = (0..).map(|n| format!("chat-{n}")).filter(|id| group_of(id) == 7);
+    let chats: Vec<(String, String)> = ids.map(|id| (id, word())).take(4).collect();
+    for (n, (id, text)) in chats.iter().enumerate() {
+        client.create(id).await;
+        client.append(id, text).await.expect(201);
+        if n != 2 {
+            client.wipe_until_sealed().await;
+        }
+    }
 
-    cluster.kill(replaced);
-    cluster.wipe(replaced);
-    cluster.set(replaced, "FASTPACA_REPLACE", "true");
-    cluster.spawn(replaced);
+    // No leader has all that the replacement needs.
+    harm(&cluster, 0, &chats[0].1, Harm::Flip);
+    harm(&cluster, 1, &chats[1].1, Harm::Truncate);
+    cluster.kill(2);
+    cluster.wipe(2);
+    cluster.set(2, "FASTPACA_REPLACE", "true");
+    cluster.spawn(2);
     cluster.wait_ready();
-    assert_eq!(cluster.client(replaced).log("chat").await.len(), 1);
+    scrub_until_whole(&cluster).await;
 
-    cluster.terminate(damaged);
-    fs::remove_file(file).unwrap();
-    cluster.set(damaged, "FASTPACA_RECLAIM_INTERVAL_MS", "100");
-    cluster.spawn(damaged);
-    cluster.wait_logged(damaged, &["message_damaged", file.file_name().unwrap().to_str().unwrap()]).await;
-    assert!(cluster.client(damaged).metric("fastpaca_damaged_reads_total").await > 0.0);
+    // The erasure needs a file that is damaged on two nodes.
+    let (erased, kept) = chats.split_last().unwrap();
+    harm(&cluster, 1, &erased.1, Harm::Flip);
+    harm(&cluster, 2, &erased.1, Harm::Delete);
+    let erasure = erase(&client, &format!("/v1/conversations/{}?erase=true", erased.0)).await;
+    erasure_becomes(&client, &erasure, |erasure| erasure["done_at"].is_string()).await;
+    for member in &cluster.members {
+        assert!(words_in(member.node.data_dir(), &[&erased.1]).is_empty());
+    }
+
+    for (node, (_, text)) in kept.iter().enumerate() {
+        harm(&cluster, node, text, Harm::ALL[node]);
+    }
+    for node in 0..3 {
+        for (id, text) in kept {
+            assert_eq!(text_of(&cluster.client(node).log(id).await[0]), text);
+        }
+    }
+    scrub_until_whole(&cluster).await;
+    let texts: Vec<&String> = kept.iter().map(|(_, text)| text).collect();
+    for member in &cluster.members {
+        assert_eq!(words_in(member.node.data_dir(), &texts).len(), 3);
+    }
+    assert_eq!(cluster.compare_digests().await, Vec::<String>::new());
 }

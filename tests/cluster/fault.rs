@@ -1,12 +1,14 @@
 //! The faults of a cluster under load, and how each is repaired.
 
+use crate::damaged::{Harm, scrub_until_whole, sealed_files};
 use crate::run::group_of;
 use fastpaca::peer::PROTOCOLS;
 use reqwest::Method;
 use serde_json::Value;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use support::cluster::Cluster;
-use support::faults::Injected;
+use support::faults::{Injected, can_trace};
 use support::rng::Rng;
 
 /// Longer than a leader's lease and an election together. A leader that is silent for this long has been
@@ -57,6 +59,10 @@ pub(crate) enum Fault {
     FillDisk(Target),
     /// The node's syncs do not return.
     HangDisk(Target),
+    /// All sealed files of the other two nodes are damaged or unreadable, and one of those nodes is killed.
+    DamageAllBut(usize),
+    /// The next node's sealed files are damaged, and the third node loses its disk and is replaced.
+    ReplaceWithDamageAllBut(usize),
     /// Each node in turn is stopped gracefully and started again.
     RollingRestart,
     /// The node is stopped gracefully and started again as the next version.
@@ -133,6 +139,23 @@ impl Nemesis {
                 self.injected = Some(self.cluster.hang_disk(node));
                 node
             }
+            Fault::DamageAllBut(spared) => {
+                let unreadable = (spared + 1) % 3;
+                let killed = (spared + 2) % 3;
+                let files = self.damage(unreadable).await;
+                self.injected = can_trace().then(|| self.cluster.fail_reads(unreadable, &files));
+                self.damage(killed).await;
+                self.cluster.kill(killed);
+                killed
+            }
+            Fault::ReplaceWithDamageAllBut(spared) => {
+                let replaced = (spared + 2) % 3;
+                self.damage((spared + 1) % 3).await;
+                self.cluster.kill(replaced);
+                self.cluster.wipe(replaced);
+                self.cluster.set(replaced, "FASTPACA_REPLACE", "true");
+                replaced
+            }
             Fault::RollingRestart => {
                 self.restart_each();
                 0
@@ -167,6 +190,12 @@ impl Nemesis {
                 self.cluster.wait_full(node, false).await;
             }
             Fault::HangDisk(_) => self.injected = None,
+            Fault::DamageAllBut(_) | Fault::ReplaceWithDamageAllBut(_) => {
+                self.cluster.spawn(node);
+                self.cluster.wait_ready();
+                scrub_until_whole(&self.cluster).await;
+                self.injected = None;
+            }
             Fault::Upgrade(node) => {
                 let name = self.cluster.members[node].name.clone();
                 self.cluster
@@ -202,6 +231,23 @@ impl Nemesis {
             _ => (0..self.cluster.members.len()).collect(),
         };
         *self.rng.pick(&nodes)
+    }
+
+    /// Harms most sealed files of a node, once it has some. Returns all of them.
+    async fn damage(&mut self, node: usize) -> Vec<PathBuf> {
+        let mut files = Vec::new();
+        support::until("the node has sealed files", async || {
+            files = sealed_files(&self.cluster, node);
+            !files.is_empty()
+        })
+        .await;
+        for file in &files {
+            if let Some(harm) = Harm::ALL.get(self.rng.below(4)) {
+                // The node may have removed the file by now.
+                harm.apply(file, self.rng.next_u64()).ok();
+            }
+        }
+        files
     }
 
     fn restart_each(&mut self) {

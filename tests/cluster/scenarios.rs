@@ -52,6 +52,19 @@ async fn kills_while_sealing() {
     scenario("sealing", Shape { seals: true, ..ON_LOOPBACK }, &faults).await;
 }
 
+/// Each node in turn is the only one whose sealed files are whole.
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_on_all_nodes() {
+    scenario("damage", Shape { seals: true, ..ON_LOOPBACK }, &[0, 1, 2].map(Fault::DamageAllBut)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: `make soak` runs it"]
+async fn damage_while_nodes_are_replaced() {
+    let faults = [0, 1].map(Fault::ReplaceWithDamageAllBut);
+    scenario("damage-replaced", Shape { seals: true, ..ON_LOOPBACK }, &faults).await;
+}
+
 /// A node stops for longer than its lease, or is starved. With a starved leader, followers may have applied
 /// entries that it has not applied yet.
 #[tokio::test(flavor = "multi_thread")]

@@ -351,6 +351,11 @@ impl Cluster {
         Injected::into(self.running(index), calls::SYNC, "delay_enter=600000000")
     }
 
+    /// Makes the reads of these files fail, until the result is dropped.
+    pub fn fail_reads(&self, index: usize, files: &[PathBuf]) -> Injected {
+        Injected::unreadable(self.running(index), files)
+    }
+
     pub fn empty_disk(&self, index: usize) {
         let disk = self.members[index].disk.as_ref().expect("the shape has disks");
         // An error means that the disk was not filled.

@@ -63,6 +63,14 @@ impl Injected {
         Injected::attach(&["-f", "-p", &server.pid().to_string()], calls, fault)
     }
 
+    /// Makes every read of these files fail with `EIO`.
+    pub fn unreadable(server: &Process, files: &[PathBuf]) -> Injected {
+        let pid = server.pid().to_string();
+        let mut to = vec!["-f", "-p", &pid];
+        to.extend(files.iter().flat_map(|file| ["-P", file.to_str().expect("a test chooses its paths")]));
+        Injected::attach(&to, "pread64", "error=EIO")
+    }
+
     /// Injects a fault into the thread with this name.
     pub fn into_thread(server: &Process, thread: &str, calls: &str, fault: &str) -> Injected {
         let tasks = std::fs::read_dir(format!("/proc/{}/task", server.pid())).expect("the server runs");

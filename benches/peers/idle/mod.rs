@@ -5,6 +5,7 @@
 //! the files of both systems in the page cache, and nothing in Fastpaca's own caches.
 
 mod chats;
+pub(crate) mod disks;
 mod node;
 mod postgres;
 
@@ -24,10 +25,10 @@ use std::path::PathBuf;
 const ABSENT: &str = "unrefundably";
 
 #[derive(clap::Args)]
-#[command(next_help_heading = "Of the scenario `idle`")]
+#[command(next_help_heading = "Of the scenarios `idle` and `disks`")]
 pub(crate) struct Options {
     /// A directory with UTF-8 text that does not repeat: 1.01 GB for the default numbers
-    #[arg(long, required_if_eq("scenario", "idle"))]
+    #[arg(long, required_if_eq_any([("scenario", "idle"), ("scenario", "disks")]))]
     text: Option<PathBuf>,
     /// Idle conversations, each with about 40 KB of text
     #[arg(long, default_value_t = 25_000, value_parser = clap::value_parser!(u64).range(2_000..))]
@@ -51,7 +52,7 @@ pub(crate) fn run(common: &Common, options: &Options) -> Result<(), Error> {
     let pair_count = common.size(options.pair_conversations, 80);
     let pair = [Chats::cut(&text, pair_count, 1)?, Chats::cut(&text, pair_count, 10)?];
     let tables = Tables::fill(&chats)?;
-    let node = IdleNode::fill(common, &chats)?;
+    let node = IdleNode::fill(common, &chats, &[])?;
     let mut bench = Bench { common, report: Report::default(), chats, node };
     bench.appends_while_sealing()?;
     bench.disk(&tables)?;
@@ -161,7 +162,7 @@ impl Bench<'_> {
 
         self.report.title(&format!("Erasing one of {}, with messages ten times as long", pair[0].count()));
         let mut erasures = |chats: &Chats<'_>| {
-            let mut node = IdleNode::fill(self.common, chats)?;
+            let mut node = IdleNode::fill(self.common, chats, &[])?;
             node.seal()?;
             let [first, second] = [node.erase(1)?, node.erase(2)?];
             let text = megabytes(chats.text_bytes());

@@ -26,9 +26,13 @@ const SMALL_SEGMENTS: [(&str, &str); 3] = [
 const SEAL_AFTER: Duration = Duration::from_secs(3);
 /// The node counts as quiet if it writes nothing for this long.
 const QUIET: Duration = Duration::from_secs(2);
-const WAIT_MAX: Duration = Duration::from_secs(600);
-const POLL: Duration = Duration::from_millis(50);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(600);
+pub(super) const POLL: Duration = Duration::from_millis(50);
 const FILLING_CONNECTIONS: usize = 16;
+
+pub(super) fn segment_settings(common: &Common) -> &'static [(&'static str, &'static str)] {
+    common.size(&[][..], &SMALL_SEGMENTS)
+}
 
 pub(super) struct IdleNode(pub(super) Single);
 
@@ -56,14 +60,18 @@ pub(super) struct Cost {
 }
 
 impl IdleNode {
-    fn start(common: &Common, dir: tempfile::TempDir) -> Result<IdleNode, Error> {
-        let segments = common.size(&[][..], &SMALL_SEGMENTS);
-        Single::start(dir, |node| with_settings(with_settings(node, &UNSEALED), segments)).map(IdleNode)
+    fn start(common: &Common, dir: tempfile::TempDir, settings: &[(&str, &str)]) -> Result<IdleNode, Error> {
+        let settings = [&UNSEALED[..], segment_settings(common), settings].concat();
+        Single::start(dir, |node| with_settings(node, &settings)).map(IdleNode)
     }
 
-    /// Starts a node, and appends each chat in one request.
-    pub(super) fn fill(common: &Common, chats: &Chats<'_>) -> Result<IdleNode, Error> {
-        let node = IdleNode::start(common, common.temp_dir()?)?;
+    /// Starts a node with these additional settings, and appends each chat in one request.
+    pub(super) fn fill(
+        common: &Common,
+        chats: &Chats<'_>,
+        settings: &[(&str, &str)],
+    ) -> Result<IdleNode, Error> {
+        let node = IdleNode::start(common, common.temp_dir()?, settings)?;
         let event = |Message { role, content, tool }: Message<'_>| {
             let mut event = tool.unwrap_or_default();
             event["role"] = role.into();
@@ -89,7 +97,7 @@ impl IdleNode {
         Ok(node)
     }
 
-    /// Starts another node on a copy of the data. This node must not have begun sealing.
+    /// Starts another node on a copy of the data. The copy seals nothing until it is told to.
     pub(super) fn copy(&mut self, common: &Common) -> Result<IdleNode, Error> {
         let dir = common.temp_dir()?;
         self.0.process.stop();
@@ -97,7 +105,7 @@ impl IdleNode {
         // Otherwise the copy would be written during the measurement.
         rustix::fs::sync();
         self.0.process = self.0.node.start()?;
-        IdleNode::start(common, dir)
+        IdleNode::start(common, dir, &[])
     }
 
     /// Restarts the node with reclaiming at its default pace, and waits until a pass has begun.

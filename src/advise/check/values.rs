@@ -46,6 +46,9 @@ fn value(node: &NodeSamples, signal: Signal) -> Option<Result<f64, Unseen>> {
         Signal::TrimsRejected => after.get("fastpaca_trims_refused_total"),
         // Use the total: losses follow power cuts, which may be hours apart.
         Signal::EntriesLost => after.get("fastpaca_lost_entries_total"),
+        // Use the total: a repair is over within moments, but the disk may be failing.
+        Signal::DiskDamage => after.get("fastpaca_damaged_reads_total"),
+        Signal::LostMessages => after.get("fastpaca_lost_conversations"),
         Signal::ErasureLate => after.get("fastpaca_erasure_late_seconds"),
         Signal::GroupsHalted => after.get("fastpaca_groups_halted"),
         Signal::Errors => errors(node),

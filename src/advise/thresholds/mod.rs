@@ -31,6 +31,8 @@ pub enum Signal {
     ArchiveStopped,
     TrimsRejected,
     EntriesLost,
+    DiskDamage,
+    LostMessages,
     ErasureLate,
     GroupsHalted,
     LeaderImbalance,

@@ -294,6 +294,30 @@ pub static THRESHOLDS: &[Threshold] = &[
         ..DEFAULTS
     },
     Threshold {
+        signal: Signal::DiskDamage,
+        id: "disk_damage",
+        title: "damaged files that were found in an hour, or are not repaired yet",
+        unit: Unit::Count,
+        expr: Some("fastpaca_damaged_files > 0 or increase(fastpaca_damaged_reads_total[1h])"),
+        soon: Some(0.0),
+        minutes: 0,
+        action: "the node repairs them from other replicas: run `fastpaca scrub` to find all damage now, and check the disk's health",
+        source: "a disk that has damaged one file may damage more",
+        ..DEFAULTS
+    },
+    Threshold {
+        signal: Signal::LostMessages,
+        id: "lost_messages",
+        title: "conversations with a damaged message that no replica in reach has",
+        unit: Unit::Count,
+        expr: Some("fastpaca_lost_conversations"),
+        now: Some(0.0),
+        minutes: 5,
+        action: "replace no node: start those that are down, list the conversations with `fastpaca scrub`, and run `fastpaca repair --from-backup`",
+        source: "reads that need such a message fail, and erasures may wait for its file",
+        ..DEFAULTS
+    },
+    Threshold {
         signal: Signal::ErasureLate,
         id: "erasure_late",
         title: "seconds that an erasure is overdue",

@@ -105,7 +105,7 @@ pub(crate) fn remove_node_doc(_: Dialect) -> Operation {
         .fails(&[400, 404, 409])
 }
 
-fn control(scope: &Scope) -> Result<&dyn ClusterControl, ApiError> {
+pub(super) fn control(scope: &Scope) -> Result<&dyn ClusterControl, ApiError> {
     let control = scope.app.control.get();
     control.map(AsRef::as_ref).ok_or_else(|| ApiError::Unavailable("the node is recovering its files".into()))
 }

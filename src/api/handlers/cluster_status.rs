@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::api::wire::time::Timestamps;
 use crate::shards::placement::GROUPS;
-use crate::shards::{ClusterStatus, LinkStatus, NodeState, NodeStatus};
+use crate::shards::{ClusterStatus, DiskStatus, LinkStatus, NodeState, NodeStatus, UpgradeStatus};
 
 #[derive(Serialize, ToSchema)]
 pub(super) struct Cluster {
@@ -31,6 +32,39 @@ pub(super) struct Cluster {
     #[schema(value_type = Object)]
     leaders_by_group: BTreeMap<u16, String>,
     nodes: Vec<Node>,
+    /// Null unless an upgrade can still be rolled back.
+    upgrade: Option<Upgrade>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Upgrade {
+    /// When the upgrade becomes final, unless a request makes it final earlier. Null while it waits or is held.
+    #[schema(format = DateTime)]
+    final_at: Option<String>,
+    /// The nodes that are not upgraded yet.
+    waits_for: Vec<String>,
+    /// The nodes on which an operator holds the upgrade.
+    held_by: Vec<String>,
+}
+
+/// The scrubs and repairs of a node.
+#[derive(Serialize, ToSchema)]
+struct Disk {
+    /// How much of the current scrub is done.
+    scrub_percent: u32,
+    /// When the last scrub ended.
+    #[schema(format = DateTime)]
+    scrubbed_at: Option<String>,
+    /// Whether a repair is running, or a scrub that an operator has asked for.
+    busy: bool,
+    /// Damaged or missing files that are not repaired yet.
+    damaged_files: u64,
+    /// Files that were repaired since the node started.
+    repaired_files: u64,
+    /// Conversations with a damaged message that no replica in reach has.
+    lost_conversations: u64,
+    /// Why the last repair failed.
+    repair_error: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -60,6 +94,8 @@ struct Node {
     /// The lowest and the highest version of the peer protocol that the node speaks.
     #[schema(min_items = 2, max_items = 2)]
     protocol: Vec<u16>,
+    /// Null if the node does not respond, or is of release 0.3.0.
+    disk: Option<Disk>,
 }
 
 impl Cluster {
@@ -75,6 +111,7 @@ impl Cluster {
             moving: status.moving as u64,
             leaders_by_group: status.leaders,
             nodes: status.nodes.into_iter().map(Node::from).collect(),
+            upgrade: status.upgrade.map(Upgrade::from),
         }
     }
 }
@@ -104,8 +141,35 @@ impl From<NodeStatus> for Node {
             lag: node.lag,
             incarnation: node.incarnation,
             protocol: vec![node.protocol.0, node.protocol.1],
+            disk: node.disk.map(Disk::from),
         }
     }
+}
+
+impl From<UpgradeStatus> for Upgrade {
+    fn from(UpgradeStatus { final_at_ms, waits_for, held_by }: UpgradeStatus) -> Upgrade {
+        Upgrade { final_at: final_at_ms.map(time), waits_for, held_by }
+    }
+}
+
+impl From<DiskStatus> for Disk {
+    fn from(disk: DiskStatus) -> Disk {
+        Disk {
+            scrub_percent: disk.scrub_percent,
+            scrubbed_at: disk.scrubbed_ms.map(time),
+            busy: disk.is_busy,
+            damaged_files: disk.damaged_files,
+            repaired_files: disk.repaired_files,
+            lost_conversations: disk.lost_conversations,
+            repair_error: disk.repair_error,
+        }
+    }
+}
+
+fn time(ms: u64) -> String {
+    let mut text = Vec::new();
+    Timestamps::new().push(&mut text, ms);
+    String::from_utf8_lossy(&text).into_owned()
 }
 
 fn hex(id: u128) -> String {

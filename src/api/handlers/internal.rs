@@ -212,7 +212,7 @@ fn number(params: &Query<'_>, name: &str) -> Result<u64, ApiError> {
     Ok(params.number(name, 0..=u64::MAX)?.unwrap_or(0))
 }
 
-fn id(params: &Query<'_>) -> Result<ConversationId, ApiError> {
+pub(super) fn id(params: &Query<'_>) -> Result<ConversationId, ApiError> {
     let id = params.text("id")?.ok_or_else(|| ApiError::InvalidRequest("id is missing".into()))?;
     ConversationId::parse(id).map_err(|error| ApiError::InvalidRequest(error.to_string()))
 }

@@ -65,6 +65,9 @@ fn respond_with_hits(scope: &Scope, order: ListOrder, page: SearchPage) -> Resul
     if page.has_skipped_trimmed {
         json.raw(r#","trimmed":true"#);
     }
+    if page.has_skipped_damaged {
+        json.raw(r#","damaged":true"#);
+    }
     finish(
         scope,
         json,

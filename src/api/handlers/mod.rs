@@ -19,6 +19,7 @@ pub(super) mod fingerprint;
 pub(super) mod health;
 pub(super) mod internal;
 pub(super) mod listing;
+pub(super) mod node_tasks;
 pub(super) mod overflow;
 pub(super) mod queue;
 pub(super) mod recall;

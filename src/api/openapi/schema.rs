@@ -196,6 +196,9 @@ pub(crate) struct ConversationList {
     /// Present (`true`) if a search has left out messages that are only in the archive.
     #[schema(nullable = false)]
     trimmed: Option<bool>,
+    /// Present (`true`) if a search has left out messages that are damaged on all replicas.
+    #[schema(nullable = false)]
+    damaged: Option<bool>,
 }
 
 #[derive(ToSchema)]
@@ -207,6 +210,9 @@ pub(crate) struct ContextList {
     /// Present (`true`) if a search has left out messages that are only in the archive.
     #[schema(nullable = false)]
     trimmed: Option<bool>,
+    /// Present (`true`) if a search has left out messages that are damaged on all replicas.
+    #[schema(nullable = false)]
+    damaged: Option<bool>,
 }
 
 /// A part of a message: its `type`, and the fields of that type.
@@ -392,6 +398,9 @@ pub(crate) struct EventPage {
     /// Present (`true`) if a search has left out messages that are only in the archive.
     #[schema(nullable = false)]
     trimmed: Option<bool>,
+    /// Present (`true`) if a search has left out messages that are damaged on all replicas.
+    #[schema(nullable = false)]
+    damaged: Option<bool>,
 }
 
 #[derive(ToSchema)]
@@ -407,6 +416,9 @@ pub(crate) struct MessagePage {
     /// Present (`true`) if a search has left out messages that are only in the archive.
     #[schema(nullable = false)]
     trimmed: Option<bool>,
+    /// Present (`true`) if a search has left out messages that are damaged on all replicas.
+    #[schema(nullable = false)]
+    damaged: Option<bool>,
 }
 
 #[derive(ToSchema)]

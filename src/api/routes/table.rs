@@ -12,8 +12,8 @@ use crate::api::access::Right::{
 };
 use crate::api::handlers::{
     append, checkpoints, cluster, compact, compaction, conversations, edit, edits, erasures, event,
-    event_metadata, events, files, fingerprint, health, internal, listing, overflow, queue, recall, recovery,
-    rewind, root, switch, sync, transcript, window,
+    event_metadata, events, files, fingerprint, health, internal, listing, node_tasks, overflow, queue,
+    recall, recovery, rewind, root, switch, sync, transcript, window,
 };
 use crate::api::replies::{read, replay, write};
 use crate::api::{console, stream};
@@ -111,6 +111,12 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/internal/erasures", Backup, Work, internal::erasures),
         route(GET, "/internal/inventory", Backup, Work, internal::inventory),
         route(POST, "/internal/restore", Root, Work, internal::restore),
+        route(POST, "/internal/scrub", Operate, Operator, node_tasks::scrub),
+        route(GET, "/internal/lost", Backup, Operator, node_tasks::list_lost),
+        route(POST, "/internal/repair", Root, Work, node_tasks::repair),
+        route(POST, "/internal/give-up", Root, Work, node_tasks::give_up),
+        route(POST, "/internal/hold-upgrade", Operate, Operator, node_tasks::hold_upgrade),
+        route(POST, "/internal/finish-upgrade", Operate, Operator, node_tasks::finish_upgrade),
     ]
 }
 

@@ -342,6 +342,9 @@ pub(crate) fn event_page(
     if page.scan.is_some_and(|scan| scan.has_skipped_trimmed) {
         json.raw(r#","trimmed":true"#);
     }
+    if page.scan.is_some_and(|scan| scan.has_skipped_damaged) {
+        json.raw(r#","damaged":true"#);
+    }
     if reset {
         json.raw(r#","reset":true"#);
     }

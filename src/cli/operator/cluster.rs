@@ -6,11 +6,15 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::cli::client::{NodeArgs, encoded};
+use super::disks::{delegate, errors};
+use crate::cli::client::{ATTEMPTS_APART, NodeArgs, encoded};
 use crate::cli::quorum::{Availability, STATUS_PATH as PATH};
 use crate::cli::show::on_one_line;
 use crate::cli::{Failed, show};
 use crate::config::Config;
+
+/// How often the status is read until it must show that an upgrade is final.
+const SEEN_ATTEMPTS: usize = 3;
 
 /// What is asked, and of whom.
 #[derive(Debug, Args)]
@@ -45,6 +49,10 @@ enum ClusterCommand {
         /// Name of the node.
         name: String,
     },
+    /// Keep an upgrade from becoming final, so that it can still be rolled back.
+    HoldUpgrade,
+    /// Make an upgrade final now, also one that is held.
+    FinishUpgrade,
 }
 
 /// Sends the request and returns the text to print.
@@ -67,6 +75,28 @@ pub(crate) async fn run(args: &ClusterArgs, config: &Config) -> Result<String, F
         ClusterCommand::Remove { name } => {
             client.ask(Method::DELETE, &format!("{PATH}/nodes/{}", encoded(name))).await?;
             Ok(format!("{name} is no member any more\n"))
+        }
+        ClusterCommand::HoldUpgrade => {
+            let reports = delegate(&client, Method::POST, "/internal/hold-upgrade", Bytes::new()).await?;
+            // One node is enough.
+            if reports.values().all(|report| report.error.is_some()) {
+                return Err(errors(&reports).join("; ").into());
+            }
+            Ok("the upgrade is held: requests that need the new version get 503\n".to_owned())
+        }
+        ClusterCommand::FinishUpgrade => {
+            let reports = delegate(&client, Method::POST, "/internal/finish-upgrade", Bytes::new()).await?;
+            let mut state = String::new();
+            // The node learns of the new cluster state a moment later.
+            for _ in 0..SEEN_ATTEMPTS {
+                let status: Value = client.read(PATH).await?;
+                if status["upgrade"].is_null() {
+                    return Ok("the upgrade is final\n".to_owned());
+                }
+                state = upgrade_state(&status["upgrade"]);
+                tokio::time::sleep(ATTEMPTS_APART).await;
+            }
+            Err([vec![state], errors(&reports)].concat().join(" ").into())
         }
     }
 }
@@ -116,11 +146,45 @@ fn table(status: &Value) -> String {
         if let Some(why) = node["link_error"].as_str() {
             out.push_str(&format!("\n{}: {}\n", text(&node["name"]), on_one_line(why)));
         }
+        if let Some(damage) = disk_state(&node["disk"]) {
+            out.push_str(&format!("\n{}: {damage}\n", text(&node["name"])));
+        }
+    }
+    if status["upgrade"].is_object() {
+        out.push_str(&format!("\n{}\n", upgrade_state(&status["upgrade"])));
     }
     if let Some(problem) = Availability::deserialize(status).ok().and_then(|status| status.problem()) {
         out.push_str(&format!("\n{problem}\n"));
     }
     out
+}
+
+/// What a node has found on its disk. `None` if nothing.
+pub(super) fn disk_state(disk: &Value) -> Option<String> {
+    let counts =
+        ["repaired_files", "damaged_files", "lost_conversations"].map(|field| (field, number(&disk[field])));
+    let counts = counts.into_iter().filter(|(_, count)| *count > 0);
+    let mut facts: Vec<String> =
+        counts.map(|(field, count)| format!("{}: {count}", field.replace('_', " "))).collect();
+    facts.extend(
+        disk["repair_error"].as_str().map(|why| format!("the last repair failed: {}", on_one_line(why))),
+    );
+    (!facts.is_empty()).then(|| facts.join(", "))
+}
+
+fn upgrade_state(upgrade: &Value) -> String {
+    let names =
+        |field: &str| Vec::from_iter(upgrade[field].as_array().into_iter().flatten().map(text)).join(", ");
+    let waits_for = names("waits_for");
+    if !names("held_by").is_empty() {
+        "The upgrade is held, until `fastpaca cluster finish-upgrade`.".to_owned()
+    } else if !waits_for.is_empty() {
+        format!("The upgrade is not final: it waits for {waits_for}.")
+    } else if let Some(at) = upgrade["final_at"].as_str() {
+        format!("The upgrade becomes final at {at}, or with the first request that needs the new version.")
+    } else {
+        "The upgrade is not final yet.".to_owned()
+    }
 }
 
 /// The state of the link. For a node that is down, adds for how long: `down 12s`.

@@ -4,6 +4,7 @@ pub(crate) mod archive;
 pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod digests;
+pub(crate) mod disks;
 pub(crate) mod health;
 pub(crate) mod restoring;
 pub(crate) mod run_as;

@@ -1,7 +1,9 @@
 //! For operators: shows the cluster, and changes its members.
 
 mod status;
+mod tasks;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +12,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 pub(super) use self::status::{StatusView, link_to};
+pub(super) use self::tasks::Tasks;
 use super::calls::{self, ChangeFailure, FailureKind};
 use super::change::StateChange;
 use super::document::Document;
@@ -17,7 +20,7 @@ use super::known_state::KnownState;
 use super::leading::state_writer::{ChangeError, StateWriter};
 use super::settings::NodeParts;
 use super::state::{ClusterState, NodeId, NodeState};
-use crate::shards::{ClusterControl, ClusterStatus, ControlError, Shards};
+use crate::shards::{ClusterControl, ClusterStatus, ControlError, NodeTask, Shards, TaskReport};
 
 /// How long to wait until this node sees a change. The change is made in any case.
 const SEEN_MAX: Duration = Duration::from_secs(1);
@@ -31,6 +34,7 @@ pub(super) struct Control {
     known: Arc<KnownState>,
     writer: Arc<StateWriter>,
     status: StatusView,
+    tasks: Arc<Tasks>,
 }
 
 impl ClusterControl for Control {
@@ -53,6 +57,10 @@ impl ClusterControl for Control {
             Ok(())
         })
     }
+
+    fn delegate(&self, task: NodeTask) -> BoxFuture<'_, Result<BTreeMap<String, TaskReport>, ControlError>> {
+        Box::pin(async move { Ok(self.tasks.delegate(&self.document()?.state, &task).await) })
+    }
 }
 
 impl Control {
@@ -62,8 +70,16 @@ impl Control {
         known: &Arc<KnownState>,
         writer: &Arc<StateWriter>,
         status: StatusView,
+        tasks: &Arc<Tasks>,
     ) -> Control {
-        Control { me, shards: parts.shards.clone(), known: known.clone(), writer: writer.clone(), status }
+        Control {
+            me,
+            shards: parts.shards.clone(),
+            known: known.clone(),
+            writer: writer.clone(),
+            status,
+            tasks: tasks.clone(),
+        }
     }
 
     async fn set_draining(&self, name: &str, draining: bool) -> Result<(), ControlError> {

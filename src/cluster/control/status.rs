@@ -11,10 +11,11 @@ use crate::cluster::leading::reports::Reports;
 use crate::cluster::own::record::OwnRecord;
 use crate::cluster::settings::NodeParts;
 use crate::cluster::state::{ClusterState, GroupPlacement, META_GROUP, NodeId, NodeRecord, NodeState, Role};
+use crate::cluster::upgrade::newest_protocol;
 use crate::peer::{LinkInfo, LinkState, Peers};
 use crate::raft::Node;
 use crate::shards::placement::GROUPS;
-use crate::shards::{self, ClusterStatus, LinkStatus, NodeStatus, Shards};
+use crate::shards::{self, ClusterStatus, LinkStatus, NodeStatus, Shards, UpgradeStatus};
 
 /// The cluster as this node sees it.
 pub(in crate::cluster) struct StatusView {
@@ -70,6 +71,7 @@ impl StatusView {
                 lag: report.map(|report| report.unapplied),
                 incarnation: record.incarnation,
                 protocol: record.protocol,
+                disk: report.and_then(|report| report.disk.clone()),
             }
         };
         let mut nodes: Vec<NodeStatus> = state.members().map(node).collect();
@@ -87,6 +89,7 @@ impl StatusView {
             groups_without_replica: lacking(has_replica),
             moving: moving(state, &reports),
             leaders: named(&leaders, state),
+            upgrade: upgrade(state, &reports, newest_protocol(&self.peers)),
             nodes,
         }
     }
@@ -105,6 +108,7 @@ impl StatusView {
             lag: None,
             incarnation,
             protocol,
+            disk: Some(self.node.disk_status()),
         };
         ClusterStatus {
             cluster: self.bootstrap.cluster().map(|cluster| cluster.0),
@@ -140,6 +144,28 @@ impl StatusView {
         }
         leaders
     }
+}
+
+/// The upgrade to `protocol`, unless it is final.
+fn upgrade(state: &ClusterState, reports: &BTreeMap<NodeId, Report>, protocol: u16) -> Option<UpgradeStatus> {
+    if state.needs >= protocol {
+        return None;
+    }
+    let mut status = UpgradeStatus::default();
+    for (node, record) in state.members() {
+        let report = reports.get(&node).and_then(|report| report.upgrade).unwrap_or_default();
+        if report.is_held {
+            status.held_by.push(record.name.clone());
+        } else if record.protocol.1 < protocol {
+            status.waits_for.push(record.name.clone());
+        }
+    }
+    status.held_by.sort();
+    status.waits_for.sort();
+    if status.held_by.is_empty() && status.waits_for.is_empty() {
+        status.final_at_ms = reports.values().filter_map(|report| report.upgrade?.final_at_ms).min();
+    }
+    Some(status)
 }
 
 fn has_quorum(group: &GroupPlacement, is_up: &dyn Fn(NodeId) -> bool) -> bool {

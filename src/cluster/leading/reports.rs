@@ -11,9 +11,11 @@ use crate::cluster::calls::{self, Report};
 use crate::cluster::document::Document;
 use crate::cluster::keeper::Keeper;
 use crate::cluster::last_seen::LastSeen;
+use crate::cluster::own::record::OwnRecord;
 use crate::cluster::plan::{Observed, Reachability};
 use crate::cluster::settings::NodeParts;
 use crate::cluster::state::NodeId;
+use crate::cluster::upgrade::UpgradeReport;
 use crate::peer::Peers;
 use crate::raft::Node;
 use crate::shards::placement::GROUPS;
@@ -27,11 +29,18 @@ pub(in crate::cluster) struct Reports {
     node: Arc<Node>,
     peers: Peers,
     last_seen: Arc<LastSeen>,
+    own: Arc<OwnRecord>,
 }
 
 impl Reports {
-    pub(in crate::cluster) fn new(me: NodeId, parts: &NodeParts, last_seen: &Arc<LastSeen>) -> Reports {
-        Reports { me, node: parts.node.clone(), peers: parts.peers.clone(), last_seen: last_seen.clone() }
+    pub(in crate::cluster) fn new(
+        me: NodeId,
+        parts: &NodeParts,
+        last_seen: &Arc<LastSeen>,
+        own: &Arc<OwnRecord>,
+    ) -> Reports {
+        let NodeParts { node, peers, .. } = parts.clone();
+        Reports { me, node, peers, last_seen: last_seen.clone(), own: own.clone() }
     }
 
     /// Gathers the reports of all nodes that respond in time, and of this one.
@@ -62,7 +71,9 @@ impl Reports {
         let lost = known.filter(|node| self.last_seen.reachability(*node) == Reachability::Dead).collect();
         let version = document.map_or(0, |document| document.version);
         let hosted = conversations.count() as u32;
-        Report { version, led, terms, hosted, unapplied, reached, lost }
+        let disk = Some(self.node.disk_status());
+        let upgrade = Some(UpgradeReport::of(self.own.upgrade()));
+        Report { version, led, terms, hosted, unapplied, reached, lost, disk, upgrade }
     }
 
     /// Gathers what the nodes report for a state, and which nodes are up.

@@ -15,7 +15,7 @@ const FILE: &str = "cluster.json";
 /// Raise it when older versions cannot read the file any more.
 const FORMAT: u32 = 1;
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Saved {
     format: u32,
     incarnation: u64,
@@ -23,10 +23,19 @@ struct Saved {
     /// See [`super::markers`]. The newest is last.
     #[serde(default, rename = "marks")]
     markers: Vec<u64>,
-    /// Since when this node has seen only members that know sealing. An older version drops the field, so the
-    /// time begins again after a rollback.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    upgraded_ms: Option<u64>,
+    /// Release 0.3.0 drops the field, so the time begins again after a rollback.
+    #[serde(default)]
+    upgrade: UpgradeNotes,
+}
+
+/// What this node remembers of an upgrade that is not final yet.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::cluster) struct UpgradeNotes {
+    /// A version of the peer protocol, and since when all members have spoken it, in Unix milliseconds.
+    pub(in crate::cluster) spoken: Option<(u16, u64)>,
+    /// The version at which an operator holds the cluster.
+    pub(in crate::cluster) held_at: Option<u16>,
 }
 
 /// The membership file of a node. A save returns once the file is on disk.
@@ -48,7 +57,7 @@ impl DurableFile {
                 incarnation: 0,
                 membership: Durable::Nothing,
                 markers: Vec::new(),
-                upgraded_ms: None,
+                upgrade: UpgradeNotes::default(),
             },
             Err(error) => return Err(error),
         };
@@ -82,20 +91,26 @@ impl DurableFile {
         saved.map(|saved| saved.markers)
     }
 
-    pub fn upgraded_ms(&self) -> Option<u64> {
-        self.saved.lock().upgraded_ms
+    pub(in crate::cluster) fn upgrade(&self) -> UpgradeNotes {
+        self.saved.lock().upgrade
     }
 
-    pub fn set_upgraded_ms(&self, upgraded_ms: Option<u64>) -> io::Result<()> {
-        self.change(|saved| saved.upgraded_ms = upgraded_ms).map(drop)
+    /// Returns the new notes.
+    pub(in crate::cluster) fn change_upgrade(
+        &self,
+        change: impl FnOnce(&mut UpgradeNotes),
+    ) -> io::Result<UpgradeNotes> {
+        self.change(|saved| change(&mut saved.upgrade)).map(|saved| saved.upgrade)
     }
 
     fn change(&self, change: impl FnOnce(&mut Saved)) -> io::Result<Saved> {
         let mut saved = self.saved.lock();
         let mut changed = saved.clone();
         change(&mut changed);
-        write(&self.path, &changed)?;
-        *saved = changed.clone();
+        if changed != *saved {
+            write(&self.path, &changed)?;
+            *saved = changed.clone();
+        }
         Ok(changed)
     }
 }

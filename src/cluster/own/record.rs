@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::file::DurableFile;
+use super::file::{DurableFile, UpgradeNotes};
 use super::markers::OwnMarkers;
 use crate::clock::now_ms;
 use crate::cluster::calls::{self, NodeIdentity};
@@ -22,7 +22,7 @@ pub(in crate::cluster) struct OwnRecord {
     seen_at: Mutex<Option<String>>,
     /// Used until `seen_at` is known.
     listen: String,
-    incarnation: u64,
+    file: Arc<DurableFile>,
     markers: OwnMarkers,
     peers: Peers,
 }
@@ -38,7 +38,7 @@ impl OwnRecord {
             advertise: settings.advertise.clone(),
             seen_at: Mutex::default(),
             listen: settings.listen.clone(),
-            incarnation: file.incarnation(),
+            file: file.clone(),
             markers: OwnMarkers::new(file, parts),
             peers: parts.peers.clone(),
         }
@@ -48,16 +48,22 @@ impl OwnRecord {
     pub(in crate::cluster) fn current(&self) -> NodeRecord {
         let seen_at = self.seen_at.lock().clone();
         let address = self.advertise.clone().or(seen_at).unwrap_or(self.listen.clone());
+        let (oldest, newest) = self.peers.protocols();
         NodeRecord {
             name: self.name.clone(),
             address,
             state: NodeState::Active,
-            incarnation: Some(self.incarnation),
+            incarnation: Some(self.file.incarnation()),
             marker: self.markers.newest(),
-            protocol: self.peers.protocols(),
+            protocol: (oldest, self.file.upgrade().held_at.map_or(newest, |held| held.max(oldest))),
             joined_ms: now_ms() as i64,
             removed_ms: None,
         }
+    }
+
+    /// What this node remembers of an upgrade.
+    pub(in crate::cluster) fn upgrade(&self) -> UpgradeNotes {
+        self.file.upgrade()
     }
 
     /// Whether another node has reported at which address it sees this one.

@@ -83,6 +83,7 @@ async fn start_node(me: NodeId, dir: &Path, failure: Failure) -> Node {
             interval: hour,
             seal_after: 24 * hour,
             erase_within: 24 * hour,
+            scrub_interval: Duration::ZERO,
             group_of: placement::group_of,
         },
     };

@@ -51,7 +51,7 @@ pub fn block_of(body: Position) -> (Position, usize) {
 
 /// A sealed file that is being filled in memory.
 pub struct Draft {
-    pub(super) number: u32,
+    number: u32,
     /// Room for the header, and the finished blocks.
     bytes: Vec<u8>,
     /// Of the finished blocks.
@@ -73,6 +73,11 @@ impl Draft {
             bodies: 0,
             compressor,
         })
+    }
+
+    /// The number that its file will have.
+    pub fn number(&self) -> u32 {
+        self.number
     }
 
     /// Whether no more bodies may be added. The open block of a full draft is empty.

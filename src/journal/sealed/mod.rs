@@ -6,27 +6,33 @@
 //!
 //! Sealed files are numbered from [`FIRST_SEALED`] on, so one [`Position`] can name a body in either kind of
 //! file. [`format`] has the bytes.
+//!
+//! A number is never used twice, even if its file was lost: records may still refer to that file, and a wipe
+//! would count their text as the new file's. So the [`marker`] reserves numbers before they are used.
 
 mod format;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 pub use self::format::{Draft, SEALED_FILE_BYTES, block_of, text_bytes};
-use super::disk::Disk;
+use super::disk::{Disk, unless_damaged, was_found};
 use super::format::{
-    FIRST_SEALED, MARKER_SEGMENT, Position, marker, parse_sealed_file, segment_file, unfinished_file,
+    BLOCK_BYTES, FIRST_SEALED, MARKER_SEGMENT, NO_FILE, Position, decode_marker, marker, parse_sealed_file,
+    segment_file, unfinished_file,
 };
 use super::shared::JournalState;
 
 /// Most blocks are no longer than this, and take one call to read.
 const FIRST_READ_BYTES: u64 = 16 << 10;
+/// How many numbers the marker reserves at a time. A start skips those that were not used.
+const RESERVED_NUMBERS: u32 = 4_096;
 
 /// The size of one sealed file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,17 +42,20 @@ pub struct SealedStats {
     pub text_bytes: Option<u64>,
 }
 
-/// The sealed files of a journal. Any thread may read; only one at a time may write or remove.
+/// The sealed files of a journal. Any thread may read and write; only one at a time may remove.
 pub struct SealedFiles {
     disk: Arc<dyn Disk>,
     journal: Arc<JournalState>,
     state: Mutex<State>,
+    /// The numbers below this one are reserved on the disk. Locked while the marker is written.
+    reserved: Mutex<u32>,
 }
 
 struct State {
     /// `None` until a file's header was read, which a start does not wait for.
     files: BTreeMap<u32, Option<SealedStats>>,
-    /// Numbers are not used again while the process runs, since caches have them.
+    /// See [`SealedFiles::hide`].
+    hidden: BTreeSet<u32>,
     next: u32,
     /// Whether the [`marker`] is on the disk.
     is_marked: bool,
@@ -57,9 +66,16 @@ impl SealedFiles {
         let names = disk.list()?;
         let files: BTreeMap<_, _> =
             names.iter().filter_map(|name| Some((parse_sealed_file(name)?, None))).collect();
-        let next = files.last_key_value().map_or(FIRST_SEALED, |(last, _)| last.saturating_add(1));
-        let is_marked = names.contains(&segment_file(MARKER_SEGMENT));
-        Ok(Self { disk, journal, state: Mutex::new(State { files, next, is_marked }) })
+        let after_last = files.last_key_value().map_or(FIRST_SEALED, |(last, _)| last.saturating_add(1));
+        let is_marked = !files.is_empty() || names.contains(&segment_file(MARKER_SEGMENT));
+        let next = match unless_damaged(read_marker(&*disk))?.flatten() {
+            Some(unused) => unused.max(after_last),
+            // The newest files may be missing.
+            None if is_marked => after_last.saturating_add(RESERVED_NUMBERS),
+            None => FIRST_SEALED,
+        };
+        let state = State { files, hidden: BTreeSet::new(), next, is_marked };
+        Ok(Self { disk, journal, state: Mutex::new(state), reserved: Mutex::new(0) })
     }
 
     /// Whether this journal has ever had a sealed file.
@@ -67,18 +83,28 @@ impl SealedFiles {
         self.state.lock().is_marked
     }
 
+    /// Notes that a record refers to this number. The marker may be older than the record, as in a copy of a
+    /// running node.
+    pub fn never_reuse(&self, number: u32) {
+        let mut state = self.state.lock();
+        state.next = state.next.max(number.saturating_add(1));
+    }
+
     /// Begins another file.
     pub fn draft(&self) -> io::Result<Draft> {
         let mut state = self.state.lock();
         let number = state.next;
-        state.next = number.checked_add(1).ok_or_else(|| io::Error::other("no file number is left"))?;
+        if number == NO_FILE {
+            return Err(io::Error::other("no file number is left"));
+        }
+        state.next += 1;
         Draft::new(number)
     }
 
     /// Writes a file, and returns its size. It is durable on return.
     pub fn write(&self, draft: Draft) -> io::Result<u64> {
-        self.mark()?;
-        let number = draft.number;
+        let number = draft.number();
+        self.reserve(number)?;
         let (bytes, text_bytes) = draft.finish()?;
         // Listed first, so that whatever a failure leaves of it is found and removed.
         self.state.lock().files.insert(number, None);
@@ -86,20 +112,24 @@ impl SealedFiles {
             let _ = self.remove([number]);
             return Err(error);
         }
-        self.sync_dir()?;
+        self.journal.sync_dir(&*self.disk)?;
+        self.journal.measure_free_bytes(&*self.disk);
         let stats = SealedStats { file_bytes: bytes.len() as u64, text_bytes: Some(text_bytes) };
         self.state.lock().files.insert(number, Some(stats));
         Ok(stats.file_bytes)
     }
 
-    /// Makes releases that cannot read sealed files reject the journal.
-    fn mark(&self) -> io::Result<()> {
-        if !self.were_written() {
+    /// Reserves a number durably. The marker also makes releases without sealing reject the journal.
+    fn reserve(&self, number: u32) -> io::Result<()> {
+        let mut reserved = self.reserved.lock();
+        if number >= *reserved {
+            let unused = number.saturating_add(RESERVED_NUMBERS);
             let unfinished = unfinished_file(MARKER_SEGMENT);
-            self.create(&unfinished, &marker())?;
+            self.create(&unfinished, &marker(unused))?;
             self.disk.rename(&unfinished, &segment_file(MARKER_SEGMENT))?;
-            self.sync_dir()?;
+            self.journal.sync_dir(&*self.disk)?;
             self.state.lock().is_marked = true;
+            *reserved = unused;
         }
         Ok(())
     }
@@ -110,17 +140,26 @@ impl SealedFiles {
         file.sync_data()
     }
 
-    /// The bodies of a block. `None` if the block is damaged or its file is missing.
+    /// Leaves a file out of [`Self::stats`] until it is revealed. So it does not count as unused while the
+    /// records that refer to it are still on their way.
+    pub fn hide(&self, number: u32) {
+        self.state.lock().hidden.insert(number);
+    }
+
+    /// Ends [`Self::hide`].
+    pub fn reveal(&self, number: u32) {
+        self.state.lock().hidden.remove(&number);
+    }
+
+    /// The bodies of a block. `None` if the block is damaged or unreadable, or if its file is missing.
     pub fn read_block(&self, at: Position) -> io::Result<Option<Vec<Bytes>>> {
-        let file = match self.disk.open(&segment_file(at.segment)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            opened => opened?,
-        };
+        Ok(unless_damaged(self.try_read_block(at))?.flatten())
+    }
+
+    fn try_read_block(&self, at: Position) -> io::Result<Option<Vec<Bytes>>> {
+        let file = self.disk.open(&segment_file(at.segment))?;
         let offset = u64::from(at.offset);
         let rest = file.len()?.saturating_sub(offset);
-        if rest == 0 {
-            return Ok(None);
-        }
         let mut block = vec![0; rest.min(FIRST_READ_BYTES) as usize];
         file.read_at(&mut block, offset)?;
         let Some(len) = format::block_len(&block).filter(|len| *len <= rest) else { return Ok(None) };
@@ -132,16 +171,30 @@ impl SealedFiles {
         Ok(format::decode_block(at, &block))
     }
 
-    /// All files, by number. The first call reads their headers.
+    /// Whether a file is certainly not on the disk.
+    pub fn is_missing(&self, number: u32) -> bool {
+        matches!(was_found(self.disk.open(&segment_file(number))), Ok(false))
+    }
+
+    /// All files that are not hidden, by number. The first call reads their headers.
     pub fn stats(&self) -> io::Result<BTreeMap<u32, SealedStats>> {
-        let known = self.state.lock().files.clone();
+        let known = {
+            let state = self.state.lock();
+            let mut known = state.files.clone();
+            known.retain(|number, _| !state.hidden.contains(number));
+            known
+        };
         let mut all = BTreeMap::new();
         for (number, stats) in known {
-            let stats = match stats.map_or_else(|| self.read_header(number), Ok) {
-                Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                stats => stats?,
+            let stats = match stats {
+                Some(stats) => stats,
+                None => {
+                    let unreadable = SealedStats { file_bytes: 0, text_bytes: None };
+                    let stats = unless_damaged(self.read_header(number))?.unwrap_or(unreadable);
+                    self.state.lock().files.entry(number).and_modify(|known| *known = Some(stats));
+                    stats
+                }
             };
-            self.state.lock().files.insert(number, Some(stats));
             all.insert(number, stats);
         }
         Ok(all)
@@ -155,24 +208,23 @@ impl SealedFiles {
         Ok(SealedStats { file_bytes, text_bytes: format::decode_header(number, &header) })
     }
 
-    /// Removes files, unless they are gone already. Durable on return.
-    pub fn remove(&self, numbers: impl IntoIterator<Item = u32>) -> io::Result<()> {
-        let mut has_removed = false;
+    /// Removes files, unless they are gone already, and returns how many bytes they took. Durable on return.
+    pub fn remove(&self, numbers: impl IntoIterator<Item = u32>) -> io::Result<u64> {
+        let mut bytes = None;
         for number in numbers {
-            match self.disk.remove(&segment_file(number)) {
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                removed => removed?,
-            }
-            self.state.lock().files.remove(&number);
-            has_removed = true;
+            was_found(self.disk.remove(&segment_file(number)))?;
+            let stats = self.state.lock().files.remove(&number).flatten();
+            *bytes.get_or_insert(0) += stats.map_or(0, |stats| stats.file_bytes);
         }
-        if has_removed { self.sync_dir() } else { Ok(()) }
+        if bytes.is_some() {
+            self.journal.sync_dir(&*self.disk)?;
+        }
+        Ok(bytes.unwrap_or(0))
     }
+}
 
-    /// After a failure it is unknown which names are on the disk, also those of segments.
-    fn sync_dir(&self) -> io::Result<()> {
-        self.disk.sync_dir().inspect_err(|error| {
-            self.journal.poison(format!("syncing the journal's directory: {error}"), Vec::new());
-        })
-    }
+fn read_marker(disk: &dyn Disk) -> io::Result<Option<u32>> {
+    let mut block = [0; BLOCK_BYTES as usize];
+    disk.open(&segment_file(MARKER_SEGMENT))?.read_at(&mut block, 0)?;
+    Ok(decode_marker(&block))
 }

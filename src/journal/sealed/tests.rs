@@ -1,8 +1,10 @@
 //! Sealed files on the simulated disk.
 
+use std::io::ErrorKind;
+
 use super::*;
 use crate::journal::format::{AnyHeader, SegmentHeader};
-use crate::journal::sim::SimDisk;
+use crate::journal::sim::{Op, SimDisk};
 use crate::journal::{Journal, Options, ScanFrom};
 use crate::testing::{Rng, for_seeds, hex};
 
@@ -54,7 +56,7 @@ fn bodies_of_any_size_come_back_after_a_restart() {
         for (position, body) in written.iter().step_by(count.div_ceil(300)) {
             assert_eq!(read(journal.sealed(), *position).unwrap(), body);
         }
-        assert!(!stats.contains_key(&journal.sealed().draft().unwrap().number));
+        assert!(!stats.contains_key(&journal.sealed().draft().unwrap().number()));
         String::new()
     });
 }
@@ -108,7 +110,34 @@ fn the_first_file_marks_the_journal_for_older_releases() {
 }
 
 #[test]
+fn the_number_of_a_lost_file_is_not_used_again() {
+    for has_old_marker in [false, true] {
+        let disk = SimDisk::new();
+        let lost = one_file(open(&disk).sealed(), &["quince"])[0].segment;
+        disk.remove(&segment_file(lost)).unwrap();
+        if has_old_marker {
+            disk.tamper("0000000000.segment", |bytes| *bytes = marker(0));
+        }
+        assert!(open(&disk).sealed().draft().unwrap().number() > lost);
+    }
+}
+
+#[test]
+fn an_unreadable_file_is_damaged_and_still_listed() {
+    let disk = SimDisk::new();
+    let body = one_file(open(&disk).sealed(), &["quince"])[0];
+    let journal = open(&disk);
+    let files = journal.sealed();
+    disk.fail(Op::Read, 1, ErrorKind::Other);
+    assert_eq!(files.stats().unwrap()[&body.segment].text_bytes, None);
+    disk.fail(Op::Read, 1, ErrorKind::Other);
+    assert_eq!(read(files, body), None);
+    assert_eq!(read(files, body).unwrap(), "quince", "the error has passed");
+}
+
+#[test]
 fn golden_bytes() {
+    assert_eq!(hex(&marker(FIRST_SEALED + 1)[..16]), "46504a4f55524e4c0200000001000080");
     let disk = SimDisk::new();
     let positions = one_file(open(&disk).sealed(), &["a", "", "bc"]);
     assert_eq!(positions[2], Position::new(FIRST_SEALED, 24 << 12 | 2));

@@ -117,7 +117,7 @@ async fn a_new_segment_can_begin_at_any_time() {
     let after = append_synced(&journal, 2, b"after").await;
     assert_eq!(after.segment, 2);
     journal.checkpoint(journal.end(), b"").await.unwrap();
-    assert_eq!(journal.remove_segments_before(2).unwrap(), 1);
+    assert_eq!(journal.remove_segments_before(2, &[].into()).unwrap(), 1);
     drop(journal);
 
     let (journal, _, frames) = open(&options(), &disk, ScanFrom::Beginning).unwrap();

@@ -88,7 +88,8 @@ fn any_operation_may_fail_at_any_time() {
                 if number == 20 {
                     let end = rig.journal.end();
                     rig.checkpoint(end, b"");
-                    let _ = rig.journal.remove_segments_before(rig.journal.stats().active_segment);
+                    let _ =
+                        rig.journal.remove_segments_before(rig.journal.stats().active_segment, &[].into());
                 }
             }
             let removed_before = rig.journal.stats().oldest_segment;
@@ -232,17 +233,17 @@ fn segments_are_removed_oldest_first_and_never_what_recovery_needs() {
         positions.push(rig.append_synced(&vec![number; 9000]));
     }
     let journal = rig.journal.clone();
-    assert_eq!(journal.remove_segments_before(0).unwrap(), 0);
-    assert!(journal.remove_segments_before(1).is_err(), "there is no checkpoint");
+    assert_eq!(journal.remove_segments_before(0, &[].into()).unwrap(), 0);
+    assert!(journal.remove_segments_before(1, &[].into()).is_err(), "there is no checkpoint");
     let keep = positions[12];
     assert!(rig.checkpoint(keep, b"state"));
-    assert!(journal.remove_segments_before(keep.segment + 1).is_err(), "the checkpoint needs it");
+    assert!(journal.remove_segments_before(keep.segment + 1, &[].into()).is_err(), "the checkpoint needs it");
 
     disk.fail(Op::Remove, 2, io::ErrorKind::Other);
-    assert!(journal.remove_segments_before(keep.segment).is_err());
+    assert!(journal.remove_segments_before(keep.segment, &[].into()).is_err());
     assert_eq!(journal.poisoned(), None);
     assert_eq!(journal.stats().oldest_segment, 2);
-    assert_eq!(journal.remove_segments_before(keep.segment).unwrap() as u32, keep.segment - 2);
+    assert_eq!(journal.remove_segments_before(keep.segment, &[].into()).unwrap() as u32, keep.segment - 2);
     assert_eq!(journal.segments()[0].segment, keep.segment);
     let gone = positions[0];
     assert_eq!(journal.read(gone.segment, gone.offset, 1).unwrap_err().kind(), io::ErrorKind::NotFound);
@@ -262,6 +263,6 @@ fn segments_are_removed_oldest_first_and_never_what_recovery_needs() {
     let end = rig.journal.end();
     assert!(rig.checkpoint(end, b"newer"));
     disk.fail(Op::SyncDir, 1, io::ErrorKind::Other);
-    assert!(rig.journal.remove_segments_before(end.segment).is_err());
+    assert!(rig.journal.remove_segments_before(end.segment, &[].into()).is_err());
     assert!(rig.journal.poisoned().is_some());
 }

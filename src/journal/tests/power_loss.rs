@@ -176,7 +176,7 @@ impl World {
 
     fn remove_segments(&mut self, rig: &mut Rig) {
         if let Some((from, _)) = &self.checkpoint {
-            let _ = rig.journal.remove_segments_before(from.segment);
+            let _ = rig.journal.remove_segments_before(from.segment, &[].into());
         }
     }
 

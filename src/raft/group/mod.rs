@@ -4,8 +4,10 @@
 //! - [`members`]: which replicas belong to the group.
 //! - [`read_index`]: how a read is confirmed.
 //! - [`missing`]: acknowledged entries that a replica has lost.
+//! - [`bodies`]: how damaged messages come from other replicas.
 //! - [`doubt`]: how a replica that has just started avoids harm if it lost data.
 
+mod bodies;
 pub(super) mod candidates;
 mod doubt;
 mod leadership;
@@ -154,6 +156,7 @@ impl Group {
             calling_election: tokio::sync::Mutex::default(),
         });
         let this = group.this.clone();
+        group.store.set_replicas(this.clone());
         let is_spare = move |replica| this.upgrade().is_some_and(|group| group.is_spare(replica));
         group.log.send_delays.begin(group.number(), Box::new(is_spare));
         // A replica without entries knows no members, even if it has already voted.

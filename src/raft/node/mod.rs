@@ -1,6 +1,8 @@
 //! The Raft groups of this node: starts them from recovered files, runs the services that they share, and
 //! shuts everything down in order.
 
+mod disk;
+
 use std::mem;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,13 +14,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::info;
 
+pub use self::disk::DiskStatus;
 use super::group::{self, Group, NodeContext, NotStarted};
 use super::leaders::elections::Elections;
 use super::leaders::heartbeat::{self, Heartbeats};
 use super::log::log_store::LogStore;
 #[cfg(test)]
 use super::reclaim::{ReclaimError, Reclaimed};
-use super::reclaim::{ReclaimSettings, Reclaimer};
+use super::reclaim::{ReclaimSettings, Reclaimer, Scrubber};
 use super::recovery::checkpoint::Checkpointer;
 use super::recovery::{self, Recovered, RecoveryError, RecoverySettings, clean_stop};
 use super::replication::network::{Network, RaftTransport};
@@ -37,6 +40,9 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const NOTE_COMMITS_EVERY: Duration = Duration::from_millis(100);
 /// That interval while nothing is written.
 const NOTE_LAST_COMMITS_EVERY: Duration = Duration::from_secs(1);
+
+/// Stored alongside the index. See [`Scrubber`].
+const SCRUBBED_FILE: &str = "scrubbed.json";
 
 /// The settings of a node.
 pub struct NodeSettings {
@@ -90,6 +96,7 @@ pub struct Node {
     heartbeats: Arc<Heartbeats>,
     checkpointer: Arc<Checkpointer>,
     pub(super) reclaimer: Arc<Reclaimer>,
+    scrubber: Arc<Scrubber>,
     index_dir: PathBuf,
     erase_within: Duration,
     beats: Beats,
@@ -98,6 +105,12 @@ pub struct Node {
 }
 
 impl Node {
+    /// Lets snapshots travel compressed, and seals them as they arrive. Call it once no node can be rolled back
+    /// to a release without that.
+    pub fn compress_snapshots(&self) {
+        self.shared.compresses_snapshots.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Lets this node seal idle conversations, once it can no longer be rolled back to a release without
     /// that.
     pub fn allow_sealing(&self) {
@@ -163,6 +176,9 @@ impl Node {
             context.failure.clone(),
             stop.clone(),
         );
+        let reclaimer = Arc::new(reclaimer);
+        let scrubbed_file = settings.recovery.index_dir.with_file_name(SCRUBBED_FILE);
+        let scrubber = Arc::new(Scrubber::new(reclaimer.clone(), scrubbed_file));
         let liveness = &context.liveness;
         let metrics = shared.metrics.clone();
         let heartbeats = Heartbeats::new(slots.clone(), liveness.clone(), journal.clone(), metrics);
@@ -175,7 +191,8 @@ impl Node {
             elections: Arc::new(elections),
             heartbeats: Arc::new(heartbeats),
             checkpointer,
-            reclaimer: Arc::new(reclaimer),
+            reclaimer,
+            scrubber,
             index_dir: settings.recovery.index_dir.clone(),
             erase_within: settings.reclaim.erase_within,
             beats: Beats::start(),
@@ -429,6 +446,8 @@ impl Node {
         self.services.spawn(note_commits(slots.clone(), self.journal.clone(), beats, stop.clone()));
         self.services.spawn(self.reclaimer.clone().serve());
         self.services.spawn(self.reclaimer.clone().serve_wipes());
+        self.services.spawn(self.reclaimer.clone().serve_repairs());
+        self.services.spawn(self.scrubber.clone().serve());
         self.services.spawn(self.elections.clone().serve(beats, stop.clone()));
         self.services.spawn(self.heartbeats.clone().show_pulse(beats, stop.clone()));
         let journal = self.journal.clone();

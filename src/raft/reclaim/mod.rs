@@ -9,7 +9,8 @@
 //!    snapshot into the journal, with the other bodies. It needs none of the files that will be removed.
 //! 3. Write a checkpoint. It makes the local snapshots and the new locations of messages durable.
 //! 4. Wait until no reader is left that looked up a location before that.
-//! 5. Remove the sealed files, and then the segments before the floor, oldest first.
+//! 5. Remove the sealed files, and then the segments before the floor, oldest first. A file is kept if it has
+//!    a body that no replica can read.
 //!
 //! A turn may be cut short at any point, by a crash too. Until its last local snapshot is durable, the node
 //! can be rebuilt from the local snapshots of the turn before. It may leave files that are not needed, and a
@@ -24,16 +25,19 @@
 //! Nothing is reclaimed while a group is halted: it has neither a local snapshot nor a checkpoint of its
 //! newest state.
 //!
-//! A [`wipe`] goes further, whatever that gains: to where nothing is left that may hold erased data.
+//! A [`wipe`] goes further, whatever that gains: to where nothing is left that may hold erased data. A
+//! [`repair`] goes to where no damaged file is left, and a [`scrub`] looks for such files.
 
 mod plan;
+mod repair;
+mod scrub;
 mod sealed;
 #[cfg(test)]
 mod tests;
 mod turn;
 mod wipe;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -41,7 +45,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -50,11 +54,13 @@ use super::recovery::checkpoint::Checkpointer;
 use super::slots::{Slot, Slots};
 use crate::clock::now_ms;
 use crate::conversation::ConversationId;
-use crate::journal::{FIRST_SEALED, Journal, Position};
+use crate::journal::sealed::SealedStats;
+use crate::journal::{FIRST_SEALED, Journal, NO_FILE, Position};
 use crate::logging::Retried;
 use crate::store::{Failure, SharedStore, StoreError, Survey};
 use plan::{Aim, Plan};
-use sealed::Obsolete;
+pub(crate) use scrub::Scrubber;
+use sealed::{Obsolete, unused_bytes};
 
 /// Passes take at most about one part in `PAUSE_FACTOR` of the time, however large the index is. Only a disk
 /// that runs short may take more, as long as passes gain something.
@@ -64,8 +70,8 @@ const SHORT_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the reclaimer checks whether the disk is full, and its pause after it has gained space that was
 /// short.
 const SPACE_POLL: Duration = Duration::from_secs(1);
-/// How many bytes of the index are read between two waits for the throttle.
-const SURVEY_STEP_BYTES: usize = 256 << 10;
+/// How many bytes are read between two waits for the throttle.
+const STEP_BYTES: usize = 256 << 10;
 /// A sample ends with the group in which its records reach this many bytes.
 const SAMPLE_BYTES: u64 = 4 << 20;
 /// While passes fail, the pause between them doubles up to this many times: from a minute to about 17 hours.
@@ -91,6 +97,8 @@ pub struct ReclaimSettings {
     pub seal_after: Duration,
     /// Within this time, what was erased must be gone from all files.
     pub erase_within: Duration,
+    /// How long a scrub in the background takes. Zero turns those off.
+    pub scrub_interval: Duration,
     /// The group that has a conversation. A wipe asks it whether the lists may still name the conversation.
     pub group_of: fn(&ConversationId) -> u16,
 }
@@ -114,7 +122,7 @@ pub(crate) enum ReclaimError {
     /// Nothing was written for it.
     #[error("{missing_bytes} more bytes must be free on the disk")]
     NoRoom { missing_bytes: u64 },
-    /// Only a wipe fails with this.
+    /// Only a wipe or a repair fails with this.
     #[error("{0}")]
     HeldUp(String),
     #[error(transparent)]
@@ -134,12 +142,11 @@ pub(crate) struct Reclaimer {
     failure: Failure,
     stop: CancellationToken,
     passing: Mutex<()>,
+    repairing: Mutex<()>,
     /// Whether no node of a release without sealing can join the cluster any more.
     may_seal: AtomicBool,
     /// The floor of the last wipe that has begun. It is under way while there are segments before it.
     wipe_floor: AtomicU32,
-    /// The segments and sealed files with a message that could not be read.
-    damaged: parking_lot::Mutex<BTreeSet<u32>>,
     /// Whether the disk ran short at the last check.
     is_short: AtomicBool,
     /// With this many free bytes there would have been room for the last pass. 0 if it did not lack any.
@@ -169,9 +176,9 @@ impl Reclaimer {
             failure,
             stop,
             passing: Mutex::default(),
+            repairing: Mutex::default(),
             may_seal: AtomicBool::new(false),
             wipe_floor: AtomicU32::new(0),
-            damaged: parking_lot::Mutex::default(),
             is_short: AtomicBool::new(false),
             wanted_bytes: AtomicU64::new(0),
             lacking: Retried::default(),
@@ -186,11 +193,8 @@ impl Reclaimer {
 
     /// Runs passes regularly.
     pub(crate) async fn serve(self: Arc<Self>) {
-        if self.journal.sealed().were_written()
-            && self.unless_stopped(sleep(self.settings.interval)).await.is_ok()
-        {
-            // Nothing else would notice that a sealed file is missing, until someone reads it. If this survey
-            // fails, so will that of a pass.
+        if self.journal.sealed().were_written() {
+            // Missing files are found without waiting for a scrub. If this survey fails, so will that of a pass.
             let _one_at_a_time = self.passing.lock().await;
             let _ = self.look().await;
         }
@@ -267,12 +271,21 @@ impl Reclaimer {
         }
     }
 
-    /// Logs and counts a failed pass. If the index is wrong, the node stops. Damaged messages only keep their
-    /// file from being removed.
+    /// Logs and counts a failed pass. If the index is wrong, the node stops.
     fn report(&self, error: &ReclaimError) {
         warn!(event = "reclaim_failed", %error);
         self.shared.metrics.reclaim_failures_total.inc();
         if let ReclaimError::Store(error) = error
+            && error.wants_rebuild()
+        {
+            self.failure.raise_store_error(error);
+        }
+    }
+
+    /// Stops the node if a scrub or a repair has found its index damaged. They hold no group's lock, so a record
+    /// that is merely missing may have left with its replica.
+    fn stop_if_index_is_damaged(&self, error: &ReclaimError) {
+        if let ReclaimError::Store(error @ (StoreError::Index(_) | StoreError::Disagrees { .. })) = error
             && error.wants_rebuild()
         {
             self.failure.raise_store_error(error);
@@ -329,8 +342,8 @@ impl Reclaimer {
         self.reclaim(Aim::Gain(must_gain), seen).await
     }
 
-    /// Goes as far as `aim` says. `seen` is the last check. `None` if nothing is worth reclaiming, or if a
-    /// segment on the way must stay.
+    /// Goes as far as `aim` says. `seen` is the last check. `None` if nothing is worth reclaiming, or if
+    /// recovery needs a segment on the way.
     async fn reclaim(
         self: &Arc<Self>,
         aim: Aim,
@@ -374,11 +387,8 @@ impl Reclaimer {
         halted.map_or(Ok(()), |slot| Err(ReclaimError::Halted(slot.store.group())))
     }
 
-    /// Remembers which file must stay because a message in it cannot be read.
-    fn note_damage(&self, error: &ReclaimError) {
-        if let ReclaimError::Store(StoreError::Damaged { segment, .. }) = error {
-            self.damaged.lock().insert(*segment);
-        }
+    fn is_wiping(&self) -> bool {
+        self.journal.stats().oldest_segment < self.wipe_floor.load(Ordering::Relaxed)
     }
 
     /// Surveys the index and the disk.
@@ -390,25 +400,23 @@ impl Reclaimer {
     async fn look_at_sample(self: &Arc<Self>, sample_bytes: u64) -> Result<plan::Journal, ReclaimError> {
         self.check_none_halted()?;
         // Without a checkpoint, recovery needs all segments.
-        let mut needed_from = self.journal.stats().checkpoint.map_or(0, |scan_from| scan_from.segment);
+        let needed_from = self.journal.stats().checkpoint.map_or(0, |scan_from| scan_from.segment);
         // This must be read before the survey. Frames that are appended later then lie in segments that are
         // kept.
         let segments = self.journal.segments();
-        let this = self.clone();
-        let (files, survey) =
-            self.blocking(move || Ok((this.sealed_files()?, this.survey(sample_bytes)?))).await?;
-        if let Some(&segment) = survey.sealed.keys().find(|number| !files.contains_key(number)) {
-            StoreError::Damaged { segment, offset: 0 }.report_damage(&self.shared.metrics);
-        }
-        let wipe_floor = self.wipe_floor.load(Ordering::Relaxed);
-        let is_wiping = segments.first().is_some_and(|oldest| oldest.segment < wipe_floor);
+        let (mut files, survey) = self.survey_files(sample_bytes).await?;
+        let is_wiping = self.is_wiping();
+        let findings = self.shared.damage.findings();
+        // Moving the neighbours of a lost body would leave copies of them in a file that cannot be wiped.
+        files.retain(|number, file| {
+            !findings.hopeless.contains(number)
+                || is_wiping && unused_bytes(file, survey.sealed.get(number)) > 0
+        });
         let mut obsolete =
             Obsolete::choose(&files, &survey, if is_wiping { 0 } else { self.settings.dead_percent });
-        let damaged = self.damaged.lock().clone();
-        needed_from = damaged.range(..FIRST_SEALED).fold(needed_from, |from, segment| from.min(*segment));
-        if obsolete.spare(&damaged) && is_wiping {
-            // Otherwise the wipe would count as finished.
-            needed_from = needed_from.min(wipe_floor - 1);
+        for number in findings.repairable.range(FIRST_SEALED..) {
+            let used = survey.sealed.get(number);
+            obsolete.add(used.and_then(|used| used.group), *number, used.map_or(0, |used| used.text_bytes));
         }
         let disk = self.journal.stats();
         let seen = plan::Journal {
@@ -427,12 +435,41 @@ impl Reclaimer {
         Ok(seen)
     }
 
+    /// Lists the sealed files and surveys the index. Notes the files in use that are missing or have a damaged
+    /// header.
+    async fn survey_files(
+        self: &Arc<Self>,
+        sample_bytes: u64,
+    ) -> Result<(BTreeMap<u32, SealedStats>, Survey), ReclaimError> {
+        let this = self.clone();
+        self.blocking(move || {
+            let sealed = this.journal.sealed();
+            let files = sealed.stats()?;
+            let bytes: u64 = files.values().map(|file| file.file_bytes).sum();
+            this.shared.metrics.sealed_disk_bytes.set(bytes as i64);
+            let survey = this.survey(sample_bytes)?;
+            for &number in survey.sealed.keys() {
+                // A snapshot may have brought the file since the files were listed.
+                if files
+                    .get(&number)
+                    .map_or_else(|| sealed.is_missing(number), |file| file.text_bytes.is_none())
+                {
+                    this.shared.damage.note(number, None);
+                }
+            }
+            if let Some((&highest, _)) = survey.sealed.range(..NO_FILE).next_back() {
+                sealed.never_reuse(highest);
+            }
+            Ok((files, survey))
+        })
+        .await
+    }
+
     fn survey(&self, sample_bytes: u64) -> Result<Survey, StoreError> {
         let idle_before_ms = now_ms().saturating_sub(self.settings.seal_after.as_millis() as u64);
         let mut survey =
             Survey { idle_before_ms: self.can_seal().then_some(idle_before_ms), ..Survey::default() };
-        let mut unpaid = 0;
-        let handle = Handle::current();
+        let mut pace = self.paced(&self.pace);
         // Groups that are hosted elsewhere would distort the estimate.
         let mut slots: Vec<&Slot> = self.slots.iter().filter(|slot| slot.store.applied().is_some()).collect();
         let first = self.surveyed.load(Ordering::Relaxed).checked_rem(slots.len());
@@ -442,16 +479,24 @@ impl Reclaimer {
                 return Ok(survey.extrapolated(done as u64, slots.len() as u64));
             }
             self.surveyed.fetch_add(1, Ordering::Relaxed);
-            slot.store.survey(&mut survey, &mut |bytes| {
-                unpaid += bytes;
-                if unpaid >= SURVEY_STEP_BYTES {
-                    handle.block_on(self.pace.take(std::mem::take(&mut unpaid)));
-                    self.go_on()?;
-                }
-                Ok(())
-            })?;
+            slot.store.survey(&mut survey, &mut pace)?;
         }
         Ok(survey)
+    }
+
+    /// Returns a function for blocking work to call with the bytes that it has read. It waits for the pace, and
+    /// fails once the node stops.
+    fn paced<'a>(&'a self, pace: &'a Pace) -> impl FnMut(usize) -> Result<(), StoreError> + 'a {
+        let handle = Handle::current();
+        let mut unpaid = 0;
+        move |bytes| {
+            unpaid += bytes;
+            if unpaid >= STEP_BYTES {
+                handle.block_on(pace.take(std::mem::take(&mut unpaid)));
+                self.go_on()?;
+            }
+            Ok(())
+        }
     }
 
     /// Waits for something, or fails once the node stops.

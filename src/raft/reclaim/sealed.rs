@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::journal::sealed::{SEALED_FILE_BYTES, SealedStats};
-use crate::store::Survey;
+use crate::store::{SealedUse, Survey};
 
 /// Each turn leaves a group's last file unfinished. A group that seals more merges its small files once it
 /// has this many.
@@ -14,7 +14,7 @@ const SMALL_FILE_BYTES: u64 = SEALED_FILE_BYTES as u64 / 4;
 /// The sealed files to remove.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Obsolete {
-    /// By the group that uses them. `None` for those that no group uses.
+    /// By the group that uses them. `None` for those that no group uses, or several.
     pub(super) files: BTreeMap<Option<u16>, BTreeSet<u32>>,
     /// About how many bytes of the disk this gains.
     pub(super) dead_bytes: u64,
@@ -35,11 +35,10 @@ impl Obsolete {
                 continue;
             }
             surveyed_bytes += file.file_bytes;
-            let group = used.map(|used| used.group);
+            let group = used.and_then(|used| used.group);
             let live = used.map_or(0, |used| used.text_bytes);
-            // Without its header, nothing proves that all of a file is in use.
-            let text = file.text_bytes.unwrap_or(2 * live + 1).max(1);
-            let dead = text.saturating_sub(live);
+            let dead = unused_bytes(file, used);
+            let text = live + dead;
             if dead * 100 > text * dead_percent {
                 obsolete.add(group, number, live);
                 obsolete.dead_bytes += share(file.file_bytes, dead, text);
@@ -58,27 +57,23 @@ impl Obsolete {
         Self { dead_bytes: share(obsolete.dead_bytes, all_bytes, surveyed_bytes), ..obsolete }
     }
 
-    fn add(&mut self, group: Option<u16>, number: u32, live_text_bytes: u64) {
-        self.files.entry(group).or_default().insert(number);
-        self.live_text_bytes += live_text_bytes;
-    }
-
-    /// Keeps those of the `damaged` files that are in use, since their bodies cannot be moved. Returns
-    /// whether there are any.
-    pub(super) fn spare(&mut self, damaged: &BTreeSet<u32>) -> bool {
-        let before = self.numbers().count();
-        self.files.range_mut(Some(0)..).for_each(|(_, files)| files.retain(|file| !damaged.contains(file)));
-        if self.numbers().count() == before {
-            return false;
+    pub(super) fn add(&mut self, group: Option<u16>, number: u32, live_text_bytes: u64) {
+        if self.files.entry(group).or_default().insert(number) {
+            self.live_text_bytes += live_text_bytes;
         }
-        // Otherwise pass after pass would count on a gain that it never makes.
-        self.dead_bytes = 0;
-        true
     }
 
     pub(super) fn numbers(&self) -> impl Iterator<Item = u32> {
         self.files.values().flatten().copied()
     }
+}
+
+/// How much of a file's text is not in use. With 0, it has nothing that was erased.
+pub(super) fn unused_bytes(file: &SealedStats, used: Option<&SealedUse>) -> u64 {
+    let live = used.map_or(0, |used| used.text_bytes);
+    // Nothing is proven without the header, or if records also refer to a lost file with this number.
+    let is_its_own = used.is_none_or(|used| used.group.is_some());
+    file.text_bytes.filter(|_| is_its_own).and_then(|text| text.checked_sub(live)).unwrap_or(live + 1)
 }
 
 fn share(bytes: u64, part: u64, whole: u64) -> u64 {
@@ -88,13 +83,13 @@ fn share(bytes: u64, part: u64, whole: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::SealedUse;
 
     /// Files of group 3 with 1,000 bytes of text in 400 bytes, and how much of that text is in use.
     fn files(live: &[u64]) -> (BTreeMap<u32, SealedStats>, Survey) {
         let file = SealedStats { file_bytes: 400, text_bytes: Some(1_000) };
         let used = (0..).zip(live).filter(|(_, live)| **live > 0);
-        let sealed = used.map(|(number, live)| (number, SealedUse { group: 3, text_bytes: *live })).collect();
+        let sealed =
+            used.map(|(number, live)| (number, SealedUse { group: Some(3), text_bytes: *live })).collect();
         ((0..).zip(live).map(|(number, _)| (number, file)).collect(), Survey { sealed, ..Survey::default() })
     }
 
@@ -106,6 +101,14 @@ mod tests {
         assert_eq!((pass.dead_bytes, pass.live_text_bytes), (700, 250));
         files.insert(4, SealedStats { file_bytes: 400, text_bytes: None });
         assert_eq!(Vec::from_iter(Obsolete::choose(&files, &survey, 0).numbers()), [3, 1, 2, 4]);
+    }
+
+    #[test]
+    fn a_file_with_the_number_of_a_lost_one_may_have_erased_text() {
+        let (files, mut survey) = files(&[1_500, 1_000]);
+        survey.sealed.insert(1, SealedUse { group: None, text_bytes: 1_000 });
+        let wipe = Obsolete::choose(&files, &survey, 0);
+        assert_eq!(wipe.files, [(None, [1].into()), (Some(3), [0].into())].into());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! One turn of reclaiming: moves what is live out of the oldest segments and of obsolete sealed files, and
 //! removes those files. [`super`] lists the steps.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,6 @@ use tokio::time::sleep;
 use super::plan::{self, Plan};
 use super::{ReclaimError, Reclaimer};
 use crate::journal::FrameKind;
-use crate::journal::sealed::SealedStats;
 use crate::raft::log::codec;
 use crate::raft::recovery::local_snapshot::{self, LocalSnapshotGuard};
 use crate::raft::slots::Slot;
@@ -52,32 +51,43 @@ impl Reclaimer {
         let counts_on = if plan.writes <= reserve / 2 { room.min(reserve) } else { room };
         let obsolete = &seen.obsolete.files;
         let turn = Arc::new(Turn {
-            vacated: Vacated { floor: plan.floor, sealed: seen.obsolete.numbers().collect() },
+            vacated: Vacated::new(plan.floor, seen.obsolete.numbers().collect()),
             idle_before_ms: seen.survey.idle_before_ms,
             sealing: seen.survey.idle_groups.iter().chain(obsolete.keys().flatten()).copied().collect(),
             least_room: counts_on.saturating_sub(plan.writes) / 2,
         });
-        let mut vacated = Vec::new();
+        let mut vacated = BTreeSet::<u32>::new();
         for slot in self.slots.iter() {
-            self.local_snapshot(slot, &turn).await.inspect_err(|error| self.note_damage(error))?;
+            self.local_snapshot(slot, &turn).await?;
             vacated.extend(obsolete.get(&Some(slot.store.group())).into_iter().flatten());
             if vacated.len() >= VACATED_FILES_MAX {
-                self.release(std::mem::take(&mut vacated)).await?;
+                self.release(std::mem::take(&mut vacated), &turn).await?;
             }
         }
         vacated.extend(obsolete.get(&None).into_iter().flatten());
         // Sealed files go first, because a wipe is finished once its segments are gone.
-        self.release(vacated).await?;
+        self.release(vacated, &turn).await?;
         let journal = self.journal.clone();
-        let removed = tokio::task::spawn_blocking(move || journal.remove_segments_before(plan.floor)).await;
-        let segments = removed.map_err(io::Error::other)??;
+        let damage = &self.shared.damage;
+        let kept = turn.vacated.kept();
+        let is_removed = |file| file < plan.floor && !kept.contains(&file);
+        let set_aside = kept.clone();
+        let removed =
+            tokio::task::spawn_blocking(move || journal.remove_segments_before(plan.floor, &set_aside));
+        let segments = removed.await.map_err(io::Error::other)??;
+        damage.forget(is_removed);
         self.shared.metrics.reclaimed_bytes_total.inc_by(plan.frees + seen.obsolete.dead_bytes);
         Ok(segments)
     }
 
     /// Makes the local snapshots so far and their locations durable, waits for the readers of the old
-    /// locations, and removes these sealed files.
-    async fn release(self: &Arc<Self>, sealed: Vec<u32>) -> Result<(), ReclaimError> {
+    /// locations, and removes these sealed files, except for those that the turn must keep.
+    async fn release(self: &Arc<Self>, mut sealed: BTreeSet<u32>, turn: &Turn) -> Result<(), ReclaimError> {
+        for kept in turn.vacated.kept() {
+            sealed.remove(&kept);
+            // A wipe relies on this to learn what is left.
+            self.shared.damage.note(kept, None);
+        }
         let journal = self.journal.clone();
         self.blocking(move || Ok(journal.block_until_synced(journal.end())?)).await?;
         self.checkpointer.checkpoint(&self.failure).await;
@@ -91,23 +101,14 @@ impl Reclaimer {
         while !earlier.are_gone() {
             self.unless_stopped(sleep(READERS_POLL)).await?;
         }
-        if !sealed.is_empty() {
-            let this = self.clone();
-            self.blocking(move || {
-                this.journal.sealed().remove(sealed)?;
-                this.sealed_files().map(drop)
-            })
-            .await?;
-        }
-        Ok(())
-    }
-
-    /// Lists the sealed files, and updates their metric.
-    pub(super) fn sealed_files(&self) -> Result<BTreeMap<u32, SealedStats>, StoreError> {
-        let files = self.journal.sealed().stats()?;
-        let bytes: u64 = files.values().map(|file| file.file_bytes).sum();
-        self.shared.metrics.sealed_disk_bytes.set(bytes as i64);
-        Ok(files)
+        let this = self.clone();
+        self.blocking(move || {
+            let bytes = this.journal.sealed().remove(sealed.iter().copied())?;
+            this.shared.metrics.sealed_disk_bytes.sub(bytes as i64);
+            this.shared.damage.forget(|file| sealed.contains(&file));
+            Ok(())
+        })
+        .await
     }
 
     /// Writes the local snapshot of one group, if this node has state of it.

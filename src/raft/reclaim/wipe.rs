@@ -16,6 +16,9 @@
 //!    (`store/index/engines.rs`). A crash leaves one whole index.
 //! 5. Empty the caches, and save what is wiped. A crash before that makes the next start wipe again.
 //!
+//! A file with a body that no replica can read is kept. If it may have erased data, the groups that use it do
+//! not count as wiped. They are wiped again once a [repair](super::repair) has removed the file.
+//!
 //! Wipes keep the pace of reclaiming, unless they would then take more than a quarter of the promised time. A
 //! pass under way, which a wipe has to wait for, goes faster, too. A wipe that is held up says by what, and
 //! is tried again after a pause. It writes nothing that it has no room to finish. Only the search for stale
@@ -29,12 +32,13 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::info;
+use tracing::{info, warn};
 
 use super::plan::{self, Aim};
+use super::sealed::unused_bytes;
 use super::{ReclaimError, Reclaimer};
-use crate::journal::{Position, segment_file};
-use crate::store::{Covered, IndexError, StoreError};
+use crate::journal::{FIRST_SEALED, Position};
+use crate::store::{Covered, IndexError, StoreError, file_name};
 
 /// How often it is checked whether a wipe is due, and whether what holds one up has ended.
 const POLL: Duration = Duration::from_secs(1);
@@ -73,6 +77,7 @@ impl Reclaimer {
         while self.unless_stopped(sleep(pause)).await.is_ok() {
             pause = POLL;
             let wipes = &self.shared.wipes;
+            wipes.release(&self.shared.damage.files());
             if !wipes.is_due(self.settings.erase_within) {
                 due_since = None;
                 continue;
@@ -110,13 +115,14 @@ impl Reclaimer {
         self.check_none_halted()?;
         let started = Instant::now();
         self.shared.wipes.wait_for(None);
-        let Wipe { floor, wiped, covered } = match wipe {
+        let Wipe { floor, wiped, mut covered } = match wipe {
             Some(failed) => failed.clone(),
             None => wipe.insert(self.in_a_hurry(self.begin_wipe()).await?).clone(),
         };
         info!(event = "wipe_started", floor);
         self.purge_logs(floor).await?;
         self.in_a_hurry(self.rewrite(floor)).await?;
+        covered.held = self.in_a_hurry(self.held_groups()).await?;
         self.shared.forget_before(floor);
         let shared = self.shared.clone();
         let saved = tokio::task::spawn_blocking(move || shared.wipes.finish(&covered, &wiped)).await;
@@ -139,15 +145,20 @@ impl Reclaimer {
             let applied = slot.store.applied().filter(|_| slot.log.with(|log| log.replica) != 0);
             wiped.extend(applied.map(|at| (slot.store.group(), at.index)));
         }
-        let rolled = self.unless_stopped(timeout(ROLL_MAX, self.journal.roll())).await?;
-        let no_room = |_| ReclaimError::HeldUp("there is no room on the disk for another segment".into());
-        let floor = rolled.map_err(no_room)?.map_err(io::Error::other)?;
+        let floor = self.roll().await?;
         self.wipe_floor.store(floor, Ordering::Relaxed);
         Ok(Wipe { floor, wiped, covered })
     }
 
+    /// Begins a new segment, and returns its number.
+    pub(super) async fn roll(&self) -> Result<u32, ReclaimError> {
+        let rolled = self.unless_stopped(timeout(ROLL_MAX, self.journal.roll())).await?;
+        let no_room = |_| ReclaimError::HeldUp("there is no room on the disk for another segment".into());
+        Ok(rolled.map_err(no_room)?.map_err(io::Error::other)?)
+    }
+
     /// Purges the logs until recovery needs nothing before the floor.
-    async fn purge_logs(&self, floor: u32) -> Result<(), ReclaimError> {
+    pub(super) async fn purge_logs(&self, floor: u32) -> Result<(), ReclaimError> {
         let floor = Position { segment: floor, offset: 0 };
         let is_needed = || self.journal.stats().checkpoint.is_none_or(|scan_from| scan_from < floor);
         let mut purges = 0;
@@ -189,6 +200,33 @@ impl Reclaimer {
         self.remove_before(floor).await?;
         self.forget_stale_list_entries().await?;
         self.renew_index().await
+    }
+
+    /// The groups whose erased data may be in a damaged file that had to be kept, each with such a file.
+    async fn held_groups(self: &Arc<Self>) -> Result<BTreeMap<u16, u32>, ReclaimError> {
+        // A segment may have data of any group.
+        let mut kept: Vec<(u32, Option<u16>)> =
+            self.journal.set_aside().into_iter().map(|file| (file, None)).collect();
+        let damaged = self.shared.damage.files().split_off(&FIRST_SEALED);
+        if !damaged.is_empty() {
+            let _one_at_a_time = self.passing.lock().await;
+            let (files, survey) = self.survey_files(u64::MAX).await?;
+            for (&number, file) in files.iter().filter(|(number, _)| damaged.contains(number)) {
+                let used = survey.sealed.get(&number);
+                if unused_bytes(file, used) > 0 && !self.journal.sealed().is_missing(number) {
+                    kept.push((number, used.and_then(|used| used.group)));
+                }
+            }
+        }
+        let mut held = BTreeMap::new();
+        for (file, user) in kept {
+            warn!(event = "wipe_keeps_damaged_file", file = file_name(file), group = user);
+            let groups = self.slots.iter().map(|slot| slot.store.group());
+            held.extend(
+                groups.filter(|group| user.is_none_or(|user| user == *group)).map(|group| (group, file)),
+            );
+        }
+        Ok(held)
     }
 
     /// An entry that a crash has left in the lists would keep the id of an erased conversation.
@@ -234,14 +272,14 @@ impl Reclaimer {
     }
 
     /// Removes all segments before the floor.
-    async fn remove_before(self: &Arc<Self>, floor: u32) -> Result<(), ReclaimError> {
+    pub(super) async fn remove_before(self: &Arc<Self>, floor: u32) -> Result<(), ReclaimError> {
         while self.journal.stats().oldest_segment < floor {
             let seen = self.look().await?;
-            self.hurry(seen.obsolete.live_text_bytes);
+            if self.is_wiping() {
+                self.hurry(seen.obsolete.live_text_bytes);
+            }
             if self.reclaim(Aim::Floor(floor), seen).await?.is_none() {
-                // Recovery needs nothing before the floor any more, so only damage can keep a segment.
-                let files = Vec::from_iter(self.damaged.lock().iter().copied().map(segment_file)).join(", ");
-                return Err(ReclaimError::HeldUp(format!("{files} has a damaged message, and cannot go")));
+                return Err(ReclaimError::HeldUp(format!("recovery still needs a segment before {floor}")));
             }
         }
         Ok(())

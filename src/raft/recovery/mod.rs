@@ -22,6 +22,8 @@ use crate::store::{CacheSizes, GroupStore, IndexError, ListSettings, SharedStore
 
 /// Stored alongside the index. See [`crate::store::Wipes`].
 const WIPED_FILE: &str = "wiped.json";
+/// Stored alongside the index. See `store/damage.rs`.
+const DAMAGED_FILE: &str = "damaged.json";
 
 /// Where a node's files are, and how much memory the store may use.
 pub struct RecoverySettings {
@@ -153,6 +155,7 @@ fn attempt(
         Some(why) => AttemptError::Rebuild(why),
         None => AttemptError::Fatal(error.into()),
     })?;
+    shared.damage.attach(&settings.index_dir.with_file_name(DAMAGED_FILE));
     shared.attach(journal.clone());
     let groups = replay.finish(stopped_at)?;
     if !is_noted {

@@ -29,6 +29,7 @@ use tracing::{info, warn};
 use super::commits::{Commit, Commits, Told};
 use super::log_ends::LogEnds;
 use super::losses::{Acknowledged, Rejections};
+use super::rpc::bodies::{self, BodiesRequest};
 use super::rpc::{self, Address, AppendResponse, Appended, method};
 use super::send_snapshot;
 use super::snapshot_pace::SnapshotPace;
@@ -38,6 +39,7 @@ use crate::raft::log::codec::RecordError;
 use crate::raft::log::log_store::LogStore;
 use crate::raft::snapshots::snapshot::{GroupSnapshot, Snapshot};
 use crate::raft::types::{Host, LogId, ReplicaId, TypeConfig, Vote};
+use crate::store::OwnCopy;
 
 /// How many append requests to one replica may be in flight.
 const APPENDS_IN_FLIGHT: usize = 8;
@@ -155,6 +157,19 @@ impl Network {
         rpc::decode_vote_response(&response.ok()?).ok()?.last_log_id
     }
 
+    /// Asks a replica on another node for its copies of some bodies.
+    pub(crate) async fn bodies(
+        &self,
+        node: u128,
+        to: Address,
+        request: &BodiesRequest,
+        limit: Duration,
+    ) -> Result<Vec<OwnCopy>, CallError> {
+        let response =
+            self.transport.call(node, Lane::Bulk, method::BODIES, vec![request.encode(to)], limit).await?;
+        bodies::decode_response(&response).map_err(|error| CallError::Lost(error.to_string()))
+    }
+
     /// Tells a replica on another node of a commit, soon. Must be called within a tokio runtime.
     pub(crate) fn tell(&self, node: u128, to: Address, commit: Commit) {
         self.commits.tell(node, to, commit);
@@ -201,7 +216,7 @@ pub(crate) struct Client {
     ends: Arc<LogEnds>,
     acknowledged: Arc<Acknowledged>,
     rejections: Rejections,
-    node: u128,
+    pub(super) node: u128,
     pub(in crate::raft) to: Address,
     /// Whether a client may be following a conversation of the group on that node.
     has_listeners: AtomicBool,

@@ -1,5 +1,6 @@
 //! Sends a snapshot: asks what the receiver lacks, and streams that within the node's limit.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use super::network::{Client, undecodable};
 use super::rpc::{self, Address, Wanted, method};
 use crate::raft::snapshots::snapshot::{Export, GroupSnapshot, Snapshot};
 use crate::raft::types::{TypeConfig, Vote};
-use crate::store::StoreError;
+use crate::store::{Receiver, StoreError};
 
 /// Longest wait until the receiver has written a request's blocks.
 const BLOCKS_LIMIT: Duration = Duration::from_secs(30);
@@ -37,28 +38,41 @@ pub(in crate::raft) async fn snapshot(
         Wanted::Changes { session, base, resume } => (session, base, resume),
     };
     let resumed = resume.is_some();
-    let mut export = Export::start(store, base, resume);
+    let is_compressed = store.shared.compresses_snapshots.load(Ordering::Relaxed);
+    let mut export = Export::start(store, Receiver { node: client.node, base, resume });
     let mut requests = 0;
     let mut bytes = 0;
+    let mut sent_bytes = 0;
     // One request is in flight at a time.
     while let Some(blocks) = export.next().await.map_err(|error| unreadable(client.to.group, error))? {
         let size = blocks.iter().map(Bytes::len).sum();
         client.pace().take(size).await;
         let body = rpc::encode_blocks(client.to, session, requests, blocks);
-        client.call_for_snapshot(method::SNAPSHOT_BLOCKS, body, BLOCKS_LIMIT).await?;
+        let (method, body) = if is_compressed {
+            (method::SNAPSHOT_COMPRESSED, vec![compressed(body).await?])
+        } else {
+            (method::SNAPSHOT_BLOCKS, body)
+        };
+        sent_bytes += body.iter().map(Bytes::len).sum::<usize>();
+        client.call_for_snapshot(method, body, BLOCKS_LIMIT).await?;
         requests += 1;
         bytes += size;
     }
     let end = rpc::encode_end(client.to, session, requests);
     let response = client.call_for_snapshot(method::SNAPSHOT_END, vec![end], INSTALL_LIMIT).await?;
     let Address { group, replica } = client.to;
-    info!(event = "snapshot_sent", group, replica, base, resumed, requests, bytes);
+    info!(event = "snapshot_sent", group, replica, base, resumed, requests, bytes, sent_bytes);
     let theirs = rpc::decode_vote_only(&response).map_err(undecodable)?;
     Ok(SnapshotResponse::new(theirs))
 }
 
-/// This node cannot read the group's state. openraft tries again with backoff. After damage, the node hands
-/// the group to another leader.
+async fn compressed(request: Vec<Bytes>) -> Result<Bytes, Failed> {
+    let compressed = tokio::task::spawn_blocking(move || rpc::compress(&request)).await;
+    Ok(compressed.map_err(Unreachable::from_string)?.map_err(Unreachable::from_string)?)
+}
+
+/// This node cannot read the group's state. openraft tries again with backoff. After damage that no other
+/// replica could make up for, the node hands the group to another leader.
 fn unreadable(group: u16, error: StoreError) -> Failed {
     warn!(event = "snapshot_unreadable", group, %error);
     Unreachable::from_string(error).into()

@@ -22,6 +22,7 @@ use super::leaders::elections::Elections;
 use super::log::codec::{Reader, RecordError};
 use super::log::group_log::GroupLog;
 use super::replication::commits;
+use super::replication::rpc::bodies::BodiesRequest;
 use super::replication::rpc::{self, Address, AppendResponse, Appended, method};
 use super::slots::Slots;
 use super::types::{TypeConfig, Vote};
@@ -85,6 +86,7 @@ impl RaftService {
             method::APPEND => Box::pin(self.append(body)),
             method::COMMITS => Box::pin(async move { self.commits(&body) }),
             method::CONFIRM_ALL => Box::pin(async move { self.confirm_all(&body) }),
+            method::SNAPSHOT_COMPRESSED => Box::pin(self.compressed_blocks(body)),
             _ => Box::pin(self.serve(method, body)),
         }
     }
@@ -100,6 +102,12 @@ impl RaftService {
         let next = || group.log.with(|log| log.last().map_or(0, |last| last.index + 1));
         let next = (response == AppendResponse::Conflict).then(next);
         Ok(rpc::encode_append_response(&Appended { response, has_listeners: group.has_listeners(), next }))
+    }
+
+    async fn compressed_blocks(&self, body: Bytes) -> Result<Bytes, Rejected> {
+        let request =
+            tokio::task::spawn_blocking(move || rpc::decompress(&body)).await.map_err(rejected)??;
+        self.serve(method::SNAPSHOT_BLOCKS, request).await
     }
 
     async fn serve(&self, method: u16, body: Bytes) -> Result<Bytes, Rejected> {
@@ -128,8 +136,11 @@ impl RaftService {
                 Ok(rpc::encode_confirm_response(confirms(&group, to, leader)))
             }
             method::SNAPSHOT_BEGIN => self.imports.begin(to, &group, rpc::decode_begin(reader)?).await,
-            method::SNAPSHOT_BLOCKS => self.imports.blocks(to, rpc::decode_blocks(&body, reader)?).await,
+            method::SNAPSHOT_BLOCKS => {
+                self.imports.blocks(to, &group, rpc::decode_blocks(&body, reader)?).await
+            }
             method::SNAPSHOT_END => self.imports.end(to, &group, rpc::decode_end(reader)?).await,
+            method::BODIES => group.serve_bodies(BodiesRequest::decode(reader)?).await,
             _ => Err(Rejected(format!("Raft has no method {method}"))),
         }
     }

@@ -1,7 +1,9 @@
 //! Receives snapshots: limits how many are received at the same time, and finds the transfer that a request
 //! belongs to.
 //!
-//! The received blocks are written to the journal, see [`crate::raft::snapshots::import`].
+//! The received blocks are written to the journal, see [`crate::raft::snapshots::import`]. Without room on the
+//! disk, a transfer is dropped and later ones are rejected, so that this node stays able to vote and to reclaim.
+//! The leader keeps trying.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,8 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use tracing::info;
+use tracing::{info, warn};
 
+use crate::logging::Retried;
 use crate::peer::Rejected;
 use crate::raft::group::Group;
 use crate::raft::log::codec;
@@ -19,15 +22,21 @@ use crate::raft::replication::rpc::{Address, Wanted};
 use crate::raft::snapshots::import::Import;
 use crate::raft::snapshots::snapshot::{GroupSnapshot, Snapshot, SnapshotMeta};
 use crate::raft::types::{self, Vote};
+use crate::store::CONVERSATION_GROUPS;
 
 /// How many snapshots may be received at the same time. Other senders are rejected and try again.
 const IMPORTS_MAX: usize = 2;
 /// A transfer that has been silent for this long no longer counts as active. What it brought is kept.
 pub(in crate::raft) const IMPORT_SILENCE_MAX: Duration = Duration::from_secs(10);
 
+const LACKS_ROOM: &str = "the receiving node has no disk space for a snapshot, and waits: make the disk of FASTPACA_DATA_DIR larger";
+
 /// The snapshots that the replicas of this node are receiving.
 #[derive(Default)]
-pub(in crate::raft) struct Imports(Mutex<HashMap<Address, Arc<Incoming>>>);
+pub(in crate::raft) struct Imports {
+    incoming: Mutex<HashMap<Address, Arc<Incoming>>>,
+    lacking_room: Retried,
+}
 
 /// The snapshot that one replica is receiving.
 struct Incoming {
@@ -69,6 +78,7 @@ impl Imports {
             self.forget(to);
             return Ok(Wanted::Nothing(known).encode());
         };
+        self.check_room(to, group)?;
         let incoming = self.admit(to)?;
         let mut transfer = incoming.transfer.lock().await;
         let import = match transfer.take() {
@@ -95,8 +105,10 @@ impl Imports {
     pub(in crate::raft) async fn blocks(
         &self,
         to: Address,
+        group: &Group,
         (session, number, blocks): (u64, u64, Vec<Bytes>),
     ) -> Result<Bytes, Rejected> {
+        self.check_room(to, group)?;
         let incoming = self.of(to)?;
         let mut transfer = incoming.transfer.lock().await;
         let import = &mut current(&mut transfer, session, number)?.import;
@@ -116,7 +128,8 @@ impl Imports {
         let incoming = self.of(to)?;
         let Transfer { vote, meta, import } = {
             let mut transfer = incoming.transfer.lock().await;
-            current(&mut transfer, session, requests)?;
+            // An error during the installation would stop the node.
+            current(&mut transfer, session, requests)?.import.flush().await.map_err(rejected)?;
             *incoming.activity.lock() = Activity::Installing;
             transfer.take().expect("it is the current one")
         };
@@ -132,12 +145,34 @@ impl Imports {
     pub(in crate::raft) fn prune(&self, hosted: impl Fn(Address) -> Option<Arc<Group>>) {
         let may_go_on =
             |to: Address, incoming: &Incoming| hosted(to).is_some_and(|group| incoming.may_go_on(&group));
-        self.0.lock().retain(|to, incoming| incoming.is_busy() || may_go_on(*to, incoming));
+        self.incoming.lock().retain(|to, incoming| incoming.is_busy() || may_go_on(*to, incoming));
+    }
+
+    /// A new replica stays out of the disk's reserve. One that has fallen behind may use part of it, as its
+    /// entries would have. The cluster state is small, and a node needs it to be drained.
+    fn check_room(&self, to: Address, group: &Group) -> Result<(), Rejected> {
+        if to.group >= CONVERSATION_GROUPS {
+            return Ok(());
+        }
+        let journal = group.log.journal();
+        let disk = journal.stats();
+        let is_new = group.store.applied().is_none();
+        if journal.can_spare_reserve() && (!is_new || disk.free_bytes >= disk.reserve_bytes) {
+            if is_new && self.lacking_room.succeeded() {
+                info!(event = "snapshot_has_room");
+            }
+            return Ok(());
+        }
+        self.forget(to);
+        if self.lacking_room.failed() {
+            warn!(event = "snapshot_lacks_room", free_bytes = disk.free_bytes, reason = LACKS_ROOM);
+        }
+        Err(Rejected(LACKS_ROOM.into()))
     }
 
     /// Registers the replica as receiving, unless too many others are.
     fn admit(&self, to: Address) -> Result<Arc<Incoming>, Rejected> {
-        let mut imports = self.0.lock();
+        let mut imports = self.incoming.lock();
         let others = imports.iter().filter(|(at, _)| **at != to);
         if others.filter(|(_, incoming)| incoming.is_busy()).count() >= IMPORTS_MAX {
             return Err(Rejected("as many snapshots as this node takes at a time are under way".into()));
@@ -153,11 +188,11 @@ impl Imports {
     }
 
     fn of(&self, to: Address) -> Result<Arc<Incoming>, Rejected> {
-        self.0.lock().get(&to).cloned().ok_or_else(|| Rejected("no snapshot was announced".into()))
+        self.incoming.lock().get(&to).cloned().ok_or_else(|| Rejected("no snapshot was announced".into()))
     }
 
     fn forget(&self, to: Address) {
-        self.0.lock().remove(&to);
+        self.incoming.lock().remove(&to);
     }
 }
 

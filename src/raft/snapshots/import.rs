@@ -1,4 +1,5 @@
-//! Writes the blocks of a snapshot into this node's journal as they arrive.
+//! Writes the blocks of a snapshot into this node's journal as they arrive. Their bodies go to sealed files
+//! instead, unless the node can still be rolled back (see [`Arrivals`]).
 //!
 //! If a transfer breaks off, the conversations that have arrived completely are kept. The next transfer
 //! continues after them, whichever leader sends it. Conversations can change while a transfer runs. So those
@@ -15,7 +16,7 @@ use crate::journal::{FrameKind, Position};
 use crate::raft::log::codec::{self, ImportBegin};
 use crate::raft::log::log_store::LogStore;
 use crate::raft::types;
-use crate::store::{GroupStore, Resume, completes};
+use crate::store::{Arrivals, GroupStore, Resume, completes};
 
 /// The blocks of one snapshot in this node's journal.
 pub(crate) struct Import {
@@ -30,6 +31,7 @@ pub(crate) struct Import {
     pub(crate) next: Option<u64>,
     base: Option<u64>,
     frames: Vec<(Position, u32)>,
+    sealing: Sealing,
     /// How many of the frames belong to conversations that have arrived completely.
     whole: usize,
     /// What was already here when this transfer began, as its sender was told. `None` if it began from
@@ -40,6 +42,14 @@ pub(crate) struct Import {
     /// Whether the snapshot is being installed. The frames are then no longer given up when this value is
     /// dropped.
     taken: bool,
+}
+
+/// Whether the bodies of an import are sealed.
+enum Sealing {
+    Off,
+    On(Box<Arrivals>),
+    /// Sealing has failed or was interrupted, so the frames may refer to bodies that are in no file.
+    Failed,
 }
 
 impl Import {
@@ -64,6 +74,7 @@ impl Import {
             next: Some(0),
             base,
             frames: Vec::new(),
+            sealing: Arrivals::begin(store).map_or(Sealing::Off, |arrivals| Sealing::On(arrivals.into())),
             whole: 0,
             told: None,
             here: Resume { since: at, upto: None },
@@ -74,6 +85,7 @@ impl Import {
     /// Continues an interrupted import with a snapshot as of log index `at`.
     pub(crate) async fn resume(&mut self, at: u64) -> io::Result<()> {
         self.next = None;
+        self.flush().await?;
         self.frames.truncate(self.whole);
         let kept = self.whole as u32;
         self.from = self.log.begin_import(&ImportBegin { base: self.base, kept }).await?;
@@ -98,6 +110,7 @@ impl Import {
         // If this future is dropped half-way, it is unknown what was written. The transfer must then begin
         // again.
         let number = self.next.take().ok_or_else(|| io::Error::other("the import was interrupted"))?;
+        let blocks = self.seal(blocks, Arrivals::seal).await?;
         let positions = self.log.write_import(&blocks).await?;
         for (block, position) in blocks.iter().zip(positions) {
             self.frames.push((position, block.len() as u32));
@@ -107,6 +120,36 @@ impl Import {
         }
         self.next = Some(number + 1);
         Ok(())
+    }
+
+    /// Makes the bodies durable that were sealed so far.
+    pub(crate) async fn flush(&mut self) -> io::Result<()> {
+        self.seal((), |arrivals, ()| arrivals.flush()).await
+    }
+
+    /// Passes `input` through `work` on the blocking pool, if bodies are sealed.
+    async fn seal<T: Send + 'static>(
+        &mut self,
+        input: T,
+        work: fn(&mut Arrivals, T) -> io::Result<T>,
+    ) -> io::Result<T> {
+        if matches!(self.sealing, Sealing::Off) {
+            return Ok(input);
+        }
+        let mut arrivals = self.take_arrivals().ok_or_else(|| io::Error::other("sealing has failed"))?;
+        let done =
+            tokio::task::spawn_blocking(move || work(&mut arrivals, input).map(|output| (arrivals, output)));
+        let (arrivals, output) = done.await.map_err(io::Error::other)??;
+        self.sealing = Sealing::On(arrivals);
+        Ok(output)
+    }
+
+    /// Takes out what hides the sealed files from reclaiming. Nothing more can be written afterwards.
+    pub(crate) fn take_arrivals(&mut self) -> Option<Box<Arrivals>> {
+        match std::mem::replace(&mut self.sealing, Sealing::Failed) {
+            Sealing::On(arrivals) => Some(arrivals),
+            Sealing::Off | Sealing::Failed => None,
+        }
     }
 
     fn arrived(&mut self, id: ConversationId) {
@@ -129,6 +172,8 @@ impl Import {
 impl Drop for Import {
     fn drop(&mut self) {
         if !self.taken {
+            // A wipe that waits for this import must see its files.
+            drop(self.take_arrivals());
             self.log.abandon_import(self.from);
         }
     }

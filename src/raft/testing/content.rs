@@ -92,7 +92,7 @@ pub(crate) fn dump(store: &GroupStore, n: usize) -> String {
         (format!("{:?} {:?} {window:?} {ids:?}", c.describe(), c.archive_progress()), events)
     });
     let Some((text, events)) = seen.unwrap() else { return "absent".into() };
-    let body = |at: Location| at.is_local().then(|| store.bodies(&reading, &[at]).unwrap());
+    let body = |at: Location| at.is_local().then(|| store.bodies(&reading, &id, &[at]).unwrap());
     let events: Vec<_> =
         events.iter().map(|e| (e.seq, e.inserted_at_ms, e.location.crc, body(e.location))).collect();
     format!("{text} {events:?}")

@@ -48,6 +48,7 @@ pub(crate) async fn start_on(
         interval,
         seal_after: Duration::from_secs(24 * 3_600),
         erase_within: Duration::from_secs(24 * 3_600),
+        scrub_interval: Duration::ZERO,
         group_of: |id| id.as_str().rsplit('-').next().unwrap().parse::<u16>().unwrap() % GROUPS,
     };
     let settings = NodeSettings {

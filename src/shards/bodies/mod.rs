@@ -171,9 +171,10 @@ impl<'a> BodyReader<'a> {
         locations: Vec<Location>,
     ) -> Result<Vec<Bytes>, ReadError> {
         let store = self.store.clone();
+        let id = self.id.clone();
         let reading = self.reading;
         // The read goes on if the request is cancelled, and keeps its memory reserved until it ends.
-        let read = move || store.bodies(&reading, &locations).map(|bodies| permit.hold_with(bodies));
+        let read = move || store.bodies(&reading, &id, &locations).map(|bodies| permit.hold_with(bodies));
         run_blocking(read).await
     }
 }

@@ -51,7 +51,7 @@ impl Shards {
             })?;
             let planned = planned.transpose()?.flatten();
             planned
-                .map(|planned| keep_matches(&store, &reading, planned, &search, query.selection, limit))
+                .map(|planned| keep_matches(&store, &reading, &id, planned, &search, query.selection, limit))
                 .transpose()
         })
         .await
@@ -61,6 +61,7 @@ impl Shards {
 fn keep_matches(
     store: &GroupStore,
     reading: &Reading,
+    id: &ConversationId,
     (mut page, locations): PlannedPage,
     search: &Search,
     selection: Option<Selection>,
@@ -72,11 +73,15 @@ fn keep_matches(
     }
     let mut scan = Scan { found: search.found.unwrap_or_default(), ..Scan::default() };
     let mut bodies =
-        Bodies { store, reading, locations: &locations, read: Vec::new(), bytes: FIRST_READ_BYTES };
+        Bodies { store, reading, id, locations: &locations, read: Vec::new(), bytes: FIRST_READ_BYTES };
     let mut events = std::mem::take(&mut page.events).into_iter();
     let mut most_terms = 0;
     while let (Some(event), Some(body)) = (events.next(), bodies.next()?) {
         scan.last_seq = Some(event.seq);
+        let Some(body) = body else {
+            scan.has_skipped_damaged = true;
+            continue;
+        };
         scan.bytes += body.len() as u64;
         scan.has_skipped_trimmed |= body.is_empty();
         let Some(terms) = terms.as_ref().filter(|_| !search.keeps_all) else {
@@ -111,16 +116,17 @@ fn keep_matches(
 struct Bodies<'a> {
     store: &'a GroupStore,
     reading: &'a Reading,
+    id: &'a ConversationId,
     /// Of those that are not read yet.
     locations: &'a [Location],
     /// The next one is last.
-    read: Vec<Bytes>,
+    read: Vec<Option<Bytes>>,
     bytes: u32,
 }
 
 impl Bodies<'_> {
-    /// The body of a trimmed message is empty.
-    fn next(&mut self) -> Result<Option<Bytes>, ReadError> {
+    /// The body of a trimmed message is empty. A message that no replica can read has none.
+    fn next(&mut self) -> Result<Option<Option<Bytes>>, ReadError> {
         if let (true, Some(first)) = (self.read.is_empty(), self.locations.first()) {
             let mut bytes = 0;
             let fits = |at: &&Location| {
@@ -134,8 +140,14 @@ impl Bodies<'_> {
             // In this order, the neighbours of a scan from the newest message are read with one call.
             let batch: Vec<Location> = batch.iter().rev().copied().collect();
             self.read = match first.is_local() {
-                true => self.store.scanned_bodies(self.reading, &batch)?,
-                false => vec![Bytes::new(); batch.len()],
+                true => {
+                    let found = self.store.scanned_bodies(self.reading, self.id, &batch)?;
+                    if let Some(error) = found.lack(&batch).filter(|_| found.may_pass) {
+                        return Err(error.into());
+                    }
+                    found.bodies
+                }
+                false => vec![Some(Bytes::new()); batch.len()],
             };
         }
         Ok(self.read.pop())

@@ -57,6 +57,7 @@ pub struct SearchPage {
     /// Where the next page begins: after this position, or at the beginning. `None` if there is no more.
     pub next: Option<(Option<ListPosition>, Option<Resume>)>,
     pub has_skipped_trimmed: bool,
+    pub has_skipped_damaged: bool,
 }
 
 /// The best match of a conversation.
@@ -78,6 +79,7 @@ struct Searched {
     resume: Option<Resume>,
     bytes: u64,
     has_skipped_trimmed: bool,
+    has_skipped_damaged: bool,
 }
 
 impl Shards {
@@ -108,6 +110,7 @@ impl Shards {
             while let Some(result) = results.next().await {
                 let (id, description, searched) = result?;
                 page.has_skipped_trimmed |= searched.has_skipped_trimmed;
+                page.has_skipped_damaged |= searched.has_skipped_damaged;
                 if searched.resume.is_some() {
                     return Ok(SearchPage { next: Some((list.cursor, searched.resume)), ..page });
                 }
@@ -161,6 +164,7 @@ impl Shards {
             };
             searched.bytes += scan.bytes;
             searched.has_skipped_trimmed |= scan.has_skipped_trimmed;
+            searched.has_skipped_damaged |= scan.has_skipped_damaged;
             searched.hit = events
                 .pop()
                 .and_then(|event| {

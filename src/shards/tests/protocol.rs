@@ -48,7 +48,7 @@ async fn a_version_is_required_once_all_nodes_speak_it() {
 
     others.are_older.store(true, Ordering::Relaxed);
     let why = node.require_protocol(PROTOCOL_15).await.unwrap_err();
-    assert_eq!(why.to_string(), "node-3 speaks protocol 14: upgrade it");
+    assert_eq!(why.to_string(), "node-3 speaks protocol 14: upgrade it, or finish the upgrade if it is held");
     assert!(!node.all_speak(PROTOCOL_15));
     cluster.say(1, &id, "as always").await.unwrap();
 

@@ -4,7 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+
+use crate::conversation::ConversationId;
+use crate::raft::DiskStatus;
 
 /// Shows and changes the members of the cluster. Any node can be asked about any node.
 pub trait ClusterControl: Send + Sync + 'static {
@@ -16,6 +21,41 @@ pub trait ClusterControl: Send + Sync + 'static {
     fn undrain<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ControlError>>;
     /// Removes a node from the cluster for good.
     fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ControlError>>;
+    /// Has the members do a task. Returns their reports by their names.
+    fn delegate(&self, task: NodeTask) -> BoxFuture<'_, Result<BTreeMap<String, TaskReport>, ControlError>>;
+}
+
+/// What an operator asks of every member. Nodes exchange it as MessagePack. Each task is safe to repeat.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeTask {
+    /// Begin a scrub.
+    Scrub,
+    /// Name the conversations with a damaged message that no replica has.
+    ListLost,
+    /// Repair lost messages from this encoded command of a backup.
+    Repair(Bytes),
+    /// Redact the lost messages of a conversation. Members are asked in turn, until one has done it.
+    GiveUp(ConversationId),
+    /// Keep the upgrade from becoming final.
+    HoldUpgrade,
+    /// End that, and make the upgrade final.
+    FinishUpgrade,
+}
+
+/// What a member has done for a [`NodeTask`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TaskReport {
+    /// Why it has failed or has not responded.
+    pub error: Option<String>,
+    /// The conversations with lost messages, each with the damaged files.
+    pub lost: BTreeMap<String, Vec<String>>,
+    /// How many messages it has taken from the backup.
+    pub repaired: u64,
+    /// The seqs that it has redacted.
+    pub redacted: Vec<u64>,
+    /// How many lost bodies it could not give up, because they are not events.
+    pub others: u64,
 }
 
 /// Why the cluster was not changed, or why that is unknown.
@@ -54,6 +94,19 @@ pub struct ClusterStatus {
     pub leaders: BTreeMap<u16, String>,
     /// Sorted by name.
     pub nodes: Vec<NodeStatus>,
+    /// `None` unless an upgrade can still be rolled back.
+    pub upgrade: Option<UpgradeStatus>,
+}
+
+/// An upgrade that is not final yet.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct UpgradeStatus {
+    /// When it becomes final at the latest, as a Unix time in milliseconds. `None` while it waits.
+    pub final_at_ms: Option<u64>,
+    /// The names of the nodes that are not upgraded yet.
+    pub waits_for: Vec<String>,
+    /// The names of the nodes on which an operator holds it.
+    pub held_by: Vec<String>,
 }
 
 /// One node of the cluster.
@@ -74,6 +127,8 @@ pub struct NodeStatus {
     pub incarnation: Option<u64>,
     /// The lowest and the highest version of the peer protocol that it speaks.
     pub protocol: (u16, u16),
+    /// `None` if it does not respond, or is of release 0.3.0.
+    pub disk: Option<DiskStatus>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -132,6 +132,12 @@ impl MemberReports {
         let obstacle = |(name, report): &(String, Result<WipeReport, String>)| {
             let why = match report {
                 Ok(report) if report.has_wiped(group, index) => return None,
+                Ok(WipeReport { held, .. }) if held.contains_key(&group) => {
+                    format!(
+                        "keeps {} for a damaged message that no replica has: run `fastpaca scrub`",
+                        held[&group]
+                    )
+                }
                 Ok(WipeReport { waits_for: Some(why), .. }) => why.clone(),
                 Ok(WipeReport { due_at: Some(at), .. }) if *at > now_ms => {
                     format!("begins to wipe its files in {}", rounded(Duration::from_millis(at - now_ms)))

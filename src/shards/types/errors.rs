@@ -89,6 +89,8 @@ pub enum Unavailable {
     /// A fork lacks some of what was asked for, and its source cannot give it at present.
     #[error("the conversation is still being copied")]
     BeingCopied,
+    #[error("a message is damaged on this node, and no other replica has supplied it yet")]
+    Damaged,
 
     // Another node.
     /// For a write.
@@ -110,7 +112,7 @@ pub enum Unavailable {
 
     // Older nodes.
     /// A member of the cluster cannot read the command.
-    #[error("{name} speaks protocol {protocol}: upgrade it")]
+    #[error("{name} speaks protocol {protocol}: upgrade it, or finish the upgrade if it is held")]
     OlderNode { name: String, protocol: u16 },
     #[error("the cluster did not agree in time that all nodes can read this command")]
     ProtocolUnsettled,
@@ -155,6 +157,7 @@ impl From<StoreError> for ReadError {
     fn from(error: StoreError) -> Self {
         match error {
             error if error.is_unreadable() => Unavailable::Reported(error.to_string()).into(),
+            StoreError::Damaged { may_pass: true, .. } => Unavailable::Damaged.into(),
             StoreError::History(error @ HistoryError::NotCopied) => error.into(),
             error => Self::Internal(error.to_string()),
         }

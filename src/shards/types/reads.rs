@@ -331,6 +331,9 @@ pub struct Scan {
     pub found: TermSet,
     /// Some messages are only in the archive, and were not searched.
     pub has_skipped_trimmed: bool,
+    /// Some messages are damaged on all replicas, and were not searched.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_skipped_damaged: bool,
 }
 
 /// A page of the log.

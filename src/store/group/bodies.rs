@@ -4,8 +4,9 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::GroupStore;
-use crate::conversation::{Command, Location};
+use super::{Found, GroupStore};
+use crate::conversation::{Command, ConversationId, Location};
+use crate::store::bodies::Blocks;
 use crate::store::{Reading, StoreError};
 
 impl GroupStore {
@@ -32,29 +33,34 @@ impl GroupStore {
         self.shared.readers.enter()
     }
 
-    /// Returns message bodies from the cache or the journal, verified. Does IO. `_reading` must be older than
-    /// the lookup of the locations.
+    /// Returns bodies of a conversation, verified: from the cache or the journal, or from another replica if
+    /// they are damaged here. Blocks. `_reading` must be older than the lookup of the locations.
     pub(crate) fn bodies(
         &self,
         _reading: &Reading,
+        id: &ConversationId,
         locations: &[Location],
     ) -> Result<Vec<Bytes>, StoreError> {
-        self.shared.bodies.read(locations)
+        self.salvage(id, locations, self.shared.bodies.read(locations)?).all(locations)
     }
 
-    /// Returns message bodies from the journal, verified, for callers that read everything once. Does IO.
-    pub(in crate::store) fn bodies_uncached(&self, locations: &[Location]) -> Result<Vec<Bytes>, StoreError> {
-        self.shared.bodies.read_uncached(locations)
-    }
-
-    /// Like [`Self::bodies_uncached`], for a reader that others may overtake. `_reading` must be older than
-    /// the lookup of the locations.
+    /// Like [`Self::bodies`], for callers that read everything once, and go on without what is lost.
     pub(crate) fn scanned_bodies(
         &self,
         _reading: &Reading,
-        at: &[Location],
-    ) -> Result<Vec<Bytes>, StoreError> {
-        self.bodies_uncached(at)
+        id: &ConversationId,
+        locations: &[Location],
+    ) -> Result<Found, StoreError> {
+        self.bodies_uncached(id, locations)
+    }
+
+    /// Like [`Self::scanned_bodies`], for callers that keep the files from being removed.
+    pub(in crate::store) fn bodies_uncached(
+        &self,
+        id: &ConversationId,
+        locations: &[Location],
+    ) -> Result<Found, StoreError> {
+        Ok(self.salvage(id, locations, self.shared.bodies.read_uncached(locations, Blocks::Cached)?))
     }
 
     /// Caches a new message or new chunks, if anything is read here.

@@ -28,13 +28,14 @@ mod read;
 mod relocate;
 mod replace;
 mod replies;
+mod salvage;
 mod trimmable;
 mod unarchived;
 mod unlocked_read;
 mod watch;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -42,6 +43,8 @@ use parking_lot::{Mutex, MutexGuard};
 pub(crate) use self::erase::{KnownErasure, OpenErasures};
 use self::exports::Exports;
 pub(super) use self::read::Contents;
+pub(super) use self::salvage::distinct;
+pub(crate) use self::salvage::{Found, OwnCopy, Replicas};
 pub use self::trimmable::Trimmable;
 pub(crate) use self::unlocked_read::UnlockedRead;
 use super::index::group_index::GroupIndex;
@@ -55,7 +58,7 @@ use crate::conversation::ConversationId;
 /// One group's conversations on this node.
 pub struct GroupStore {
     index: GroupIndex,
-    pub(super) shared: Arc<SharedStore>,
+    pub(crate) shared: Arc<SharedStore>,
     state: Mutex<GroupState>,
     index_lock: Mutex<()>,
     /// False if certainly no one follows a conversation. See [`Self::has_listeners`].
@@ -76,6 +79,8 @@ pub struct GroupStore {
     /// See [`halt`].
     is_halted: AtomicBool,
     pub(super) exports: Exports,
+    /// Whom to ask for damaged bodies.
+    replicas: Mutex<Option<Weak<dyn Replicas>>>,
 }
 
 impl GroupStore {
@@ -98,6 +103,7 @@ impl GroupStore {
             may_have_erased: AtomicBool::new(false),
             is_halted: AtomicBool::new(false),
             exports: Exports::default(),
+            replicas: Mutex::default(),
         };
         store.state.lock().erasures = store.load_erasures()?;
         Ok(store)

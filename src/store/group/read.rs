@@ -192,7 +192,7 @@ impl GroupStore {
 
     /// All conversations whose id is greater than `after`, in id order. The group's lock is not held in
     /// between, so what is created or erased meanwhile may be among them or not.
-    pub(in crate::store) fn all_ids(
+    pub(crate) fn all_ids(
         &self,
         after: Option<&ConversationId>,
     ) -> impl Iterator<Item = Result<ConversationId, StoreError>> {

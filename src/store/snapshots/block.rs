@@ -22,8 +22,11 @@ pub(super) type VisitLocations<'a> = &'a mut dyn FnMut(&mut dyn FnMut(&mut Locat
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Block {
     /// Bodies of the next messages of the document that follows. One is empty if it came before, for another
-    /// message of the conversation with the same location.
+    /// message of the conversation with the same location, or if no replica can read it.
     Bodies(Vec<Bytes>),
+    /// Replaces [`Block::Bodies`] in the journal of a receiver that has [sealed](super::arrivals) them. It is
+    /// never sent.
+    Sealed(Vec<Location>),
     Conversation {
         id: ConversationId,
         record: Bytes,
@@ -71,6 +74,15 @@ impl Block {
                 for body in bodies {
                     out.put_u32_le(crc32c::crc32c(body));
                     put_bytes(&mut out, body);
+                }
+            }
+            Self::Sealed(locations) => {
+                out.put_u8(9);
+                out.put_u32_le(locations.len() as u32);
+                for at in locations {
+                    [at.segment, at.offset, at.len, at.crc]
+                        .into_iter()
+                        .for_each(|field| out.put_u32_le(field));
                 }
             }
             Self::Conversation { id, record } => put_document(&mut out, 2, id, record),
@@ -160,6 +172,18 @@ impl Block {
                 let run = read_bytes(&mut reader)?;
                 Self::EventIds { id, run, number: reader.fixed_u64()? }
             }
+            9 => {
+                let mut locations = Vec::new();
+                for _ in 0..reader.fixed_u32()? {
+                    locations.push(Location {
+                        segment: reader.fixed_u32()?,
+                        offset: reader.fixed_u32()?,
+                        len: reader.fixed_u32()?,
+                        crc: reader.fixed_u32()?,
+                    });
+                }
+                Self::Sealed(locations)
+            }
             other => return Err(CodecError::UnknownOrdinal { what: "block", value: other.into() }),
         };
         Ok((block, Vec::new()))
@@ -193,7 +217,7 @@ pub(super) fn keys_and_ids(
 }
 
 /// Splits messages into portions of about one block each.
-pub(super) fn by_block(locations: &[Location], block_bytes: usize) -> impl Iterator<Item = &[Location]> {
+pub(crate) fn by_block(locations: &[Location], block_bytes: usize) -> impl Iterator<Item = &[Location]> {
     let mut size = 0;
     locations.chunk_by(move |at, _| {
         size += at.len as usize;
@@ -253,7 +277,11 @@ mod tests {
         let generations = Block::Generations { generations: vec![([8; 16], 7)], is_last: true };
         let expected_generations =
             [&[VERSION, 7, 1, 1, 0, 0, 0][..], &[8; 16], &[7, 0, 0, 0, 0, 0, 0, 0]].concat();
-        for (block, expected) in [(erasures, expected.concat()), (generations, expected_generations)] {
+        let sealed = Block::Sealed(vec![Location { segment: 1, offset: 2, len: 3, crc: 4 }]);
+        let expected_sealed = vec![VERSION, 9, 1, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0, 4, 0, 0, 0];
+        for (block, expected) in
+            [(erasures, expected.concat()), (generations, expected_generations), (sealed, expected_sealed)]
+        {
             let encoded = block.encode();
             assert_eq!(encoded, expected);
             assert_eq!(Block::decode(&encoded), Ok((block, Vec::new())));

@@ -157,7 +157,8 @@ mod tests {
             blocks_max: usize,
         ) -> Vec<Bytes> {
             let mut blocks = Vec::new();
-            let exported = self.store().export(base, resume, &mut |block| {
+            let to = crate::store::Receiver { node: 0, base, resume: resume.cloned() };
+            let exported = self.store().export(&to, &mut |block| {
                 if blocks.len() == blocks_max {
                     return Err(StoreError::Block { group: 0 });
                 }

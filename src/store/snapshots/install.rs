@@ -16,6 +16,8 @@ use crate::conversation::{
     ChangeRun, Conversation, ConversationId, DoneErasures, ErasureRecord, EventRun, FrameLocation, IdDigest,
     IdempotencyRecord, Location,
 };
+use crate::journal::NO_FILE;
+use crate::store::damage::Damage;
 use crate::store::event_ids::id_runs::{IdRun, id_runs_of};
 use crate::store::idempotency::key_runs::{KeyRun, Keys, key_runs_of, numbers_of};
 use crate::store::index::erasures;
@@ -84,6 +86,7 @@ impl GroupStore {
                 index,
                 lists,
                 caches,
+                damage: &self.shared.damage,
                 writer: index.writer(tally),
                 previous: (!is_whole).then_some(previous),
                 keeps_locations,
@@ -113,6 +116,7 @@ struct Importer<'a> {
     index: &'a GroupIndex,
     lists: &'a Lists,
     caches: &'a RunCaches,
+    damage: &'a Damage,
     writer: Writer<'a>,
     /// For an import over an older state: its meta record. Each batch but the last writes it again, with the
     /// new tally.
@@ -160,9 +164,15 @@ impl Importer<'_> {
                 self.body_locations.extend(located);
                 return Ok(());
             }
+            Block::Sealed(locations) => {
+                let empty = Location { segment: frame.segment, offset: frame.offset, ..Location::default() };
+                self.body_locations
+                    .extend(locations.into_iter().map(|at| if at.len == 0 { empty } else { at }));
+                return Ok(());
+            }
             Block::Conversation { id, record } => {
                 let mut state = Conversation::decode(record).map_err(|_| bad())?;
-                self.relocate(&mut |visit| state.visit_locations(visit))?;
+                self.relocate(&id, &mut |visit| state.visit_locations(visit))?;
                 self.arrived = HashMap::new();
                 return self.conversation(id, &state);
             }
@@ -190,7 +200,7 @@ impl Importer<'_> {
 
     fn run<R: SealedRun>(&mut self, id: ConversationId, run: Bytes) -> Result<(), StoreError> {
         let mut run = R::decode(run).map_err(|_| self.malformed())?;
-        self.relocate(&mut |visit| run.visit_locations(visit))?;
+        self.relocate(&id, &mut |visit| run.visit_locations(visit))?;
         self.flush_if_repeated(&id)?;
         self.drop_arriving_but(&id)?;
         let so_far = self.arriving.take().map_or(RunCounts::default(), |(_, runs)| runs);
@@ -374,7 +384,7 @@ impl Importer<'_> {
 
     /// Gives a document's messages the locations of the bodies that came before it. Fails if the two do not
     /// match.
-    fn relocate(&mut self, visit: VisitLocations<'_>) -> Result<(), StoreError> {
+    fn relocate(&mut self, id: &ConversationId, visit: VisitLocations<'_>) -> Result<(), StoreError> {
         let mut body_locations = std::mem::take(&mut self.body_locations).into_iter();
         if self.keeps_locations {
             return Ok(());
@@ -383,7 +393,12 @@ impl Importer<'_> {
         visit(&mut |location| {
             let there = (location.segment, location.offset);
             let stored = match body_locations.next() {
-                Some(empty) if empty.len == 0 && location.len > 0 => self.arrived.get(&there).copied(),
+                Some(empty) if empty.len == 0 && location.len > 0 => {
+                    self.arrived.get(&there).copied().or_else(|| {
+                        self.damage.note(NO_FILE, None);
+                        Some(nowhere(id, location))
+                    })
+                }
                 stored => stored,
             };
             match stored.filter(|stored| (stored.len, stored.crc) == (location.len, location.crc)) {
@@ -413,6 +428,13 @@ impl Importer<'_> {
     fn malformed(&self) -> StoreError {
         StoreError::Block { group: self.index.group() }
     }
+}
+
+/// The location of a body that no replica could read. It keeps length and checksum, so that a later repair
+/// can bring the body. The offset only tells it from other such bodies.
+fn nowhere(id: &ConversationId, body: &Location) -> Location {
+    let offset = crc32c::crc32c_append(body.crc, id.as_str().as_bytes()) ^ body.len;
+    Location { segment: NO_FILE, offset, ..*body }
 }
 
 /// What was brought for the conversation that follows. Nothing if it was for another one.

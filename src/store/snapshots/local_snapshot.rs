@@ -31,21 +31,22 @@ impl GroupStore {
     /// conversation's changed index tells. Does IO.
     pub(crate) fn write_local_snapshot(&self, vacated: &Vacated, write: Write<'_>) -> Result<(), StoreError> {
         self.verify()?;
-        let mut local_snapshot = LocalSnapshotWriter { store: self, vacated, write, moves: Moves::default() };
-        let mut told = ToldErasures::begin(self, 0, &mut |block| local_snapshot.write(&block))?;
+        let mut told = ToldErasures::begin(self, 0, &mut |block| write(block.encode()).map(drop))?;
         for id in self.all_ids(None) {
-            local_snapshot.conversation(&id?)?;
+            let id = id?;
+            let moves = Moves::new(&id);
+            LocalSnapshotWriter { store: self, vacated, write: &mut *write, moves }.conversation(&id)?;
         }
         // A local snapshot counts only as a whole, so later erasures may come at the end.
-        told.follow(self, &mut |block| local_snapshot.write(&block))
+        told.follow(self, &mut |block| write(block.encode()).map(drop))
     }
 }
 
+/// Writes one conversation.
 struct LocalSnapshotWriter<'a> {
     store: &'a GroupStore,
     vacated: &'a Vacated,
     write: Write<'a>,
-    /// Of the current conversation.
     moves: Moves,
 }
 
@@ -53,7 +54,6 @@ impl LocalSnapshotWriter<'_> {
     /// If the conversation is erased before all of it is written, its record is left out. An import then
     /// removes what was written.
     fn conversation(&mut self, id: &ConversationId) -> Result<(), StoreError> {
-        self.moves = Moves::default();
         self.relocate_record(id)?;
         let Some(Contents { mut state, keys, event_ids }) = self.store.contents(id)? else { return Ok(()) };
         let generation = state.first_version();
@@ -155,7 +155,7 @@ impl LocalSnapshotWriter<'_> {
     fn copy_bodies(&mut self, visit: VisitLocations<'_>) -> Result<bool, StoreError> {
         let leaving = self.vacated.bodies(visit);
         let has_any = !leaving.is_empty();
-        self.moves.copy(self.store, leaving, &mut |bodies| {
+        self.moves.copy(self.store, self.vacated, leaving, &mut |bodies| {
             let block = Block::Bodies(bodies).encode();
             let (_, offsets) =
                 Block::decode(&block).map_err(|_| StoreError::Block { group: self.store.group() })?;

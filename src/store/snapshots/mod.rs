@@ -1,5 +1,6 @@
 //! The state of a whole group, as sent to another replica or written to the journal.
 
+pub(super) mod arrivals;
 pub(super) mod block;
 mod erasures;
 pub(super) mod export;

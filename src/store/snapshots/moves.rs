@@ -1,12 +1,15 @@
 //! Copies the bodies of a conversation out of files that will be removed, each body once.
+//!
+//! A body that no replica can read stays where it is, and its file is kept.
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::block::{VisitLocations, by_block};
-use crate::conversation::Location;
+use crate::conversation::{ConversationId, Location};
 use crate::journal::{FIRST_SEGMENT, Position};
 use crate::store::{GroupStore, StoreError};
 
@@ -17,17 +20,35 @@ const PORTION_BYTES: usize = if cfg!(test) { 4 << 10 } else { 256 << 10 };
 pub(super) type Store<'a> = &'a mut dyn FnMut(Vec<Bytes>) -> Result<Vec<Position>, StoreError>;
 
 /// The files that will be removed.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Vacated {
     /// The first segment to keep.
     pub(crate) floor: u32,
-    pub(crate) sealed: BTreeSet<u32>,
+    sealed: BTreeSet<u32>,
+    /// The positions of the bodies that could not be moved.
+    stuck: Mutex<HashSet<(u32, u32)>>,
 }
 
 impl Vacated {
-    /// Whether a body is in one of the files. A trimmed one is in none: its segment is 0.
+    /// The segments before `floor`, and these sealed files.
+    pub(crate) fn new(floor: u32, sealed: BTreeSet<u32>) -> Self {
+        Self { floor, sealed, stuck: Mutex::default() }
+    }
+
+    /// The files that must stay after all, for the bodies that could not be moved so far.
+    pub(crate) fn kept(&self) -> BTreeSet<u32> {
+        self.stuck.lock().iter().map(|(file, _)| *file).collect()
+    }
+
+    /// Whether a body must still leave one of the files. A trimmed one is in none: its segment is 0.
     pub(super) fn has(&self, body: &Location) -> bool {
-        (FIRST_SEGMENT..self.floor).contains(&body.segment) || self.sealed.contains(&body.segment)
+        let is_in_file =
+            (FIRST_SEGMENT..self.floor).contains(&body.segment) || self.sealed.contains(&body.segment);
+        is_in_file && !self.stuck.lock().contains(&key(body))
+    }
+
+    fn leave(&self, body: &Location) {
+        self.stuck.lock().insert(key(body));
     }
 
     /// The bodies of a document that are in one of the files.
@@ -43,8 +64,8 @@ impl Vacated {
 }
 
 /// Where the bodies of one conversation were copied.
-#[derive(Default)]
 pub(super) struct Moves {
+    id: ConversationId,
     /// From the old segment and offset to the new location.
     moved: HashMap<(u32, u32), Location>,
     /// The first old location of each length and checksum, if the conversation has copies.
@@ -52,6 +73,10 @@ pub(super) struct Moves {
 }
 
 impl Moves {
+    pub(super) fn new(id: &ConversationId) -> Self {
+        Self { id: id.clone(), moved: HashMap::new(), by_content: None }
+    }
+
     /// Notes that the conversation has copies of messages, which share the bodies of their originals.
     pub(super) fn expect_copies(&mut self) {
         self.by_content.get_or_insert_default();
@@ -67,7 +92,7 @@ impl Moves {
     /// The moves of these bodies alone.
     pub(super) fn of(&self, bodies: &[Location]) -> Self {
         let moved = bodies.iter().filter_map(|old| Some((key(old), *self.moved.get(&key(old))?)));
-        Self { moved: moved.collect(), by_content: None }
+        Self { moved: moved.collect(), ..Self::new(&self.id) }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -85,6 +110,7 @@ impl Moves {
     pub(super) fn copy(
         &mut self,
         group: &GroupStore,
+        vacated: &Vacated,
         mut bodies: Vec<Location>,
         store: Store<'_>,
     ) -> Result<(), StoreError> {
@@ -93,14 +119,29 @@ impl Moves {
         bodies.dedup();
         let duplicates = self.take_duplicates(group, &mut bodies)?;
         for portion in by_block(&bodies, PORTION_BYTES) {
-            let stored = store(group.bodies_uncached(portion)?)?;
-            for (old, Position { segment, offset }) in portion.iter().zip(stored) {
-                self.moved.insert(key(old), Location { segment, offset, ..*old });
+            let mut readable = Vec::new();
+            let mut copies = Vec::new();
+            for (old, body) in portion.iter().zip(group.bodies_uncached(&self.id, portion)?.bodies) {
+                match body {
+                    Some(body) => {
+                        readable.push(*old);
+                        copies.push(body);
+                    }
+                    None => vacated.leave(old),
+                }
+            }
+            if copies.is_empty() {
+                continue;
+            }
+            for (old, Position { segment, offset }) in readable.into_iter().zip(store(copies)?) {
+                self.moved.insert(key(&old), Location { segment, offset, ..old });
             }
         }
         for (duplicate, first) in duplicates {
-            let new = self.moved[&key(&first)];
-            self.moved.insert(key(&duplicate), new);
+            match self.moved.get(&key(&first)).copied() {
+                Some(new) => _ = self.moved.insert(key(&duplicate), new),
+                None => vacated.leave(&duplicate),
+            }
         }
         Ok(())
     }
@@ -118,8 +159,8 @@ impl Moves {
             match by_content.entry((body.len, body.crc)) {
                 Entry::Vacant(entry) => _ = entry.insert(body),
                 Entry::Occupied(first) => {
-                    let pair = group.bodies_uncached(&[*first.get(), body])?;
-                    if pair[0] == pair[1] {
+                    let pair = group.bodies_uncached(&self.id, &[*first.get(), body])?.bodies;
+                    if pair[0].is_some() && pair[0] == pair[1] {
                         duplicates.push((body, *first.get()));
                         continue;
                     }

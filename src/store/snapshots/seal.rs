@@ -36,30 +36,30 @@ impl GroupStore {
         idle_before_ms: u64,
         pace: Pace<'_>,
     ) -> Result<(), StoreError> {
-        let output = Output { store: self, files, draft: None, waiting: Vec::new(), pace };
-        let mut sealer = Sealer { store: self, vacated, idle_before_ms, moves: Moves::default(), output };
+        let mut output = Output { store: self, files, draft: None, waiting: Vec::new(), pace };
         for id in self.all_ids(None) {
-            sealer.conversation(&id?)?;
-            sealer.output.end_conversation()?;
+            let id = id?;
+            let moves = Moves::new(&id);
+            Sealer { store: self, vacated, idle_before_ms, moves, output: &mut output }.conversation(&id)?;
+            output.end_conversation()?;
         }
-        sealer.output.flush()
+        output.flush()
     }
 }
 
-struct Sealer<'a> {
+/// Seals one conversation.
+struct Sealer<'a, 'o> {
     store: &'a GroupStore,
     vacated: &'a Vacated,
     idle_before_ms: u64,
-    /// Of the current conversation.
     moves: Moves,
-    output: Output<'a>,
+    output: &'o mut Output<'a>,
 }
 
-impl Sealer<'_> {
+impl Sealer<'_, '_> {
     fn conversation(&mut self, id: &ConversationId) -> Result<(), StoreError> {
         let store = self.store;
         let Some(mut state) = store.read_also_hidden(id, |c, _| c.clone())? else { return Ok(()) };
-        self.moves = Moves::default();
         if state.has_relations() {
             self.moves.expect_copies();
         }
@@ -104,7 +104,7 @@ impl Sealer<'_> {
         let leaving = self.vacated.bodies(visit);
         let is_idle = newest_ms <= self.idle_before_ms;
         let sealed = leaving.iter().copied().filter(|body| is_idle || body.segment >= FIRST_SEALED).collect();
-        self.moves.copy(self.store, sealed, &mut |bodies| self.output.add(&bodies))?;
+        self.moves.copy(self.store, self.vacated, sealed, &mut |bodies| self.output.add(&bodies))?;
         // A document that is not idle may share bodies with one that is.
         Ok(Some(self.moves.of(&leaving)).filter(|moves| !moves.is_empty()))
     }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::conversation::{ChangeRun, CodecError, Conversation, EventRun, Location};
 use crate::journal::FIRST_SEALED;
 use crate::journal::sealed::text_bytes;
+use crate::store::group::distinct;
 use crate::store::index::keys::Kind;
 use crate::store::index::runs::SealedRun;
 use crate::store::index::value;
@@ -38,7 +39,8 @@ pub(crate) struct Survey {
 /// Which group uses a sealed file, and how much of its text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SealedUse {
-    pub(crate) group: u16,
+    /// `None` if several groups do. Release 0.3.0 could give the number of a lost file to a new one.
+    pub(crate) group: Option<u16>,
     pub(crate) text_bytes: u64,
 }
 
@@ -68,7 +70,9 @@ impl GroupStore {
         }
         // The documents of a conversation may share bodies.
         for body in distinct(sealed) {
-            let used = survey.sealed.entry(body.segment).or_insert(SealedUse { group, text_bytes: 0 });
+            let used = survey.sealed.entry(body.segment);
+            let used = used.or_insert(SealedUse { group: Some(group), text_bytes: 0 });
+            used.group.take_if(|first| *first != group);
             used.text_bytes += text_bytes(body.len);
         }
         Ok(())
@@ -130,10 +134,4 @@ fn visit_run<R: SealedRun>(run: Bytes, visit: &mut dyn FnMut(&mut Location)) -> 
     let mut run = R::decode(run)?;
     run.visit_locations(visit);
     Ok(run.newest_ms())
-}
-
-fn distinct(mut bodies: Vec<Location>) -> Vec<Location> {
-    bodies.sort_unstable_by_key(|body| (body.segment, body.offset));
-    bodies.dedup();
-    bodies
 }

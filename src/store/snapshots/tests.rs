@@ -51,7 +51,7 @@ fn a_snapshot_has_what_a_fork_has_so_far() {
     assert_eq!(ids.iter().map(|(_, run)| run.len()).sum::<u64>(), before.events_with_id());
 
     let mut blocks = Vec::new();
-    let exported = here.store.export(None, None, &mut |block| {
+    let exported = here.store.export(&Default::default(), &mut |block| {
         blocks.push(block.encode());
         Ok(())
     });

@@ -78,6 +78,12 @@ const ROWS: &[(&str, &[&str])] = &[
     ("GET /internal/erasures", &["backup"]),
     ("GET /internal/inventory", &["backup"]),
     ("POST /internal/restore", &[]),
+    ("POST /internal/scrub", &["operator"]),
+    ("GET /internal/lost", &["backup"]),
+    ("POST /internal/repair", &[]),
+    ("POST /internal/give-up", &[]),
+    ("POST /internal/hold-upgrade", &["operator"]),
+    ("POST /internal/finish-upgrade", &["operator"]),
 ];
 
 /// Callers that the node knows. Where they are not admitted, they get `403`.

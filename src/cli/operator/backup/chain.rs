@@ -20,7 +20,7 @@ use super::walk::{Sum, Walk};
 use crate::shards::Excerpt;
 
 /// The excerpts of a chain, in the order of their IDs. Holds one block of each link in memory.
-pub(super) struct Chain {
+pub(in crate::cli::operator) struct Chain {
     /// Oldest first.
     earlier: Vec<Link>,
     last: Link,
@@ -44,7 +44,7 @@ impl Chain {
     ///
     /// # Errors
     /// Unless they are exactly one chain.
-    pub(super) fn open(paths: &[PathBuf]) -> Result<Chain, String> {
+    pub(in crate::cli::operator) fn open(paths: &[PathBuf]) -> Result<Chain, String> {
         let readers = paths.iter().map(|path| Reader::open(path)).collect::<Result<_, _>>()?;
         let mut earlier: Vec<Link> = in_order(readers)?.into_iter().map(Link::new).collect();
         let mut last = earlier.pop().ok_or("no backup is named")?;
@@ -73,11 +73,11 @@ impl Chain {
     }
 
     /// Number of bytes read so far.
-    pub(super) fn offset(&self) -> u64 {
+    pub(in crate::cli::operator) fn offset(&self) -> u64 {
         self.earlier.iter().chain([&self.last]).map(|link| link.reader.offset()).sum()
     }
 
-    pub(super) fn size(&self) -> u64 {
+    pub(in crate::cli::operator) fn size(&self) -> u64 {
         self.earlier.iter().chain([&self.last]).map(|link| link.reader.size()).sum()
     }
 
@@ -89,7 +89,7 @@ impl Chain {
     }
 
     /// `None` once all links are read and checked to their ends.
-    pub(super) fn next(&mut self) -> Result<Option<Excerpt>, String> {
+    pub(in crate::cli::operator) fn next(&mut self) -> Result<Option<Excerpt>, String> {
         let Chain { earlier, last, inventory, sources } = self;
         for (number, link) in (0..).zip(earlier.iter_mut()) {
             link.refill(|id| inventory.position(id).is_some_and(|at| sources[at] == number))?;

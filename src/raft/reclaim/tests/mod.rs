@@ -1,11 +1,11 @@
 //! Reclaiming on real files: what is removed, what stays, and which readers it waits for.
 
 mod halted;
+mod repair;
 mod seal;
 mod sim;
 mod wipe;
 
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::turn::Turn;
 use super::*;
 use crate::conversation::{Action, Command, CompactRange, Location, Outcome, Switch};
-use crate::journal::{FrameKind, segment_file};
+use crate::journal::FrameKind;
 use crate::raft::node::Node;
 use crate::raft::recovery::local_snapshot::LocalSnapshotGuard;
 use crate::raft::testing::{
@@ -44,17 +44,8 @@ pub(super) async fn settle(node: &Node) {
     node.checkpoint().await;
 }
 
-/// Changes one bit of a message in the journal.
-pub(super) fn damage(dir: &Path, location: &Location) {
-    let path = dir.join("journal").join(segment_file(location.segment));
-    let file = std::fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
-    let mut byte = [0];
-    file.read_exact_at(&mut byte, location.offset.into()).unwrap();
-    file.write_all_at(&[byte[0] ^ 1], location.offset.into()).unwrap();
-}
-
 fn before(floor: u32) -> Vacated {
-    Vacated { floor, ..Vacated::default() }
+    Vacated::new(floor, [].into())
 }
 
 fn digests(node: &Node) -> Vec<(u64, u128)> {
@@ -225,24 +216,8 @@ async fn a_segment_is_kept_until_earlier_readers_have_finished() {
     assert!(oldest(&node) > 1);
     assert!(direct(&old[0]).is_err(), "an old location is an error, never other bytes");
     let reading = store.reading();
-    assert_eq!(store.bodies(&reading, &locations()).unwrap().len(), 5);
+    assert_eq!(store.bodies(&reading, &id(2), &locations()).unwrap().len(), 5);
     node.shutdown().await;
-}
-
-/// Otherwise each pass would write the same data again for nothing, until the disk is full.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_message_keeps_its_segment_and_those_after_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = filled(dir.path()).await;
-    let location = locations(&group_of(&node, 2).store, 2, 1)[0];
-    damage(dir.path(), &location);
-
-    let failed = node.reclaim().await;
-    assert!(matches!(failed, Err(ReclaimError::Store(StoreError::Damaged { segment: 1, .. }))), "{failed:?}");
-    let end = node.journal.end();
-    assert_eq!(node.reclaim().await.unwrap(), None);
-    assert_eq!(node.journal.end(), end, "nothing is written for it any more");
-    node.stop_without_checkpoint().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

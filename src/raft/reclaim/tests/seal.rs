@@ -11,9 +11,8 @@ use super::super::ReclaimError;
 use super::{CONVERSATIONS, churn, digests, filled, oldest, settle};
 use crate::clock::now_ms;
 use crate::conversation::{Action, Command, Outcome, Switch};
-use crate::journal::sealed::block_of;
 use crate::journal::sim::{Op, Rng, SimDisk, Survival};
-use crate::journal::{Disk, FIRST_SEALED, Options, Position, segment_file};
+use crate::journal::{Disk, FIRST_SEALED, Options};
 use crate::raft::node::Node;
 use crate::raft::testing::{
     GROUPS, append, crash, dump, dump_all, group_of, id, journal_options, locations, lose_index, numbered,
@@ -22,15 +21,15 @@ use crate::raft::testing::{
 use crate::store::{Failure, StoreError};
 
 /// The files that hold the messages of a conversation.
-fn files_of(node: &Node, n: usize) -> BTreeSet<u32> {
+pub(super) fn files_of(node: &Node, n: usize) -> BTreeSet<u32> {
     locations(&group_of(node, n).store, n, u64::MAX).iter().map(|body| body.segment).collect()
 }
 
-fn is_sealed(node: &Node, n: usize) -> bool {
+pub(super) fn is_sealed(node: &Node, n: usize) -> bool {
     files_of(node, n).first().is_some_and(|file| *file >= FIRST_SEALED)
 }
 
-fn sealed_files(node: &Node) -> BTreeSet<u32> {
+pub(super) fn sealed_files(node: &Node) -> BTreeSet<u32> {
     node.journal.sealed().stats().unwrap().into_keys().collect()
 }
 
@@ -166,16 +165,16 @@ fn options() -> Options {
     Options { segment_bytes: 64 << 10, ..journal_options() }
 }
 
-async fn start_sealing(disk: &SimDisk, dir: &Path) -> Node {
+pub(super) async fn start_sealing(disk: &SimDisk, dir: &Path) -> Node {
     let node = start_on(Arc::new(disk.clone()), dir, options(), Failure::default(), 1).await;
     node.allow_sealing();
     node
 }
 
 /// So many conversations that each group fills two sealed files. Every third one has the word "quince".
-const SIMULATED: usize = 4 * GROUPS as usize;
+pub(super) const SIMULATED: usize = 4 * GROUPS as usize;
 
-async fn start_filled(disk: &SimDisk, dir: &Path) -> Node {
+pub(super) async fn start_filled(disk: &SimDisk, dir: &Path) -> Node {
     let node = start_sealing(disk, dir).await;
     for n in 0..SIMULATED {
         say(&node, n, if n % 3 == 0 { "quince" } else { "medlar" }, 32).await;
@@ -186,33 +185,6 @@ async fn start_filled(disk: &SimDisk, dir: &Path) -> Node {
 fn has_quince(disk: &SimDisk) -> bool {
     let files = disk.list().unwrap().into_iter().filter_map(|name| disk.contents(&name));
     files.map(unpacked).any(|bytes| memchr::memmem::find(&bytes, b"quince").is_some())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_block_is_named_and_never_served() {
-    let disk = SimDisk::new();
-    let dir = tempfile::tempdir().unwrap();
-    let node = start_filled(&disk, dir.path()).await;
-    node.wipe().await.unwrap();
-    let store = group_of(&node, 2).store.clone();
-    let bodies = locations(&store, 2, u64::MAX);
-    let neighbour = (6..SIMULATED).find(|n| files_of(&node, *n) == files_of(&node, 2)).unwrap();
-    let (block, _) = block_of(Position { segment: bodies[0].segment, offset: bodies[0].offset });
-    let file = segment_file(block.segment);
-    disk.flip_bit(&file, block.offset as usize + 100, 0);
-
-    let error = store.bodies(&store.reading(), &bodies).unwrap_err().to_string();
-    assert!(error.contains(&format!("{file} at offset {}", block.offset)), "{error}");
-    assert_eq!(store.bodies(&store.reading(), &locations(&store, neighbour, 32)).unwrap().len(), 32);
-
-    write(&node, neighbour, Action::Erase).await;
-    let mut wipe = None;
-    let failed = node.reclaimer.wipe(&mut wipe).await;
-    assert!(matches!(failed, Err(ReclaimError::Store(StoreError::Damaged { .. }))), "{failed:?}");
-    let held_up = node.reclaimer.wipe(&mut wipe).await.unwrap_err().to_string();
-    assert!(held_up.contains(&file), "{held_up}");
-    drop(store);
-    crash(node).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

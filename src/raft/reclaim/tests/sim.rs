@@ -301,7 +301,7 @@ fn numbers_in(bytes: &[u8]) -> BTreeSet<u64> {
 fn texts(node: &Node, n: usize) -> Vec<String> {
     let store = &group_of(node, n).store;
     let reading = store.reading();
-    let bodies = store.bodies(&reading, &locations(store, n, u64::MAX)).unwrap();
+    let bodies = store.bodies(&reading, &id(n), &locations(store, n, u64::MAX)).unwrap();
     bodies
         .iter()
         .map(|body| {

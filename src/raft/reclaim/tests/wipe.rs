@@ -7,19 +7,17 @@ use std::time::Duration;
 use support::files::is_in_a_file;
 use tokio::time::timeout;
 
-use super::super::ReclaimError;
 use super::super::wipe::retry_pause;
-use super::{churn, damage, settle};
+use super::{churn, settle};
 use crate::clock::now_ms;
 use crate::conversation::{Action, Command, Outcome};
-use crate::journal::segment_file;
 use crate::raft::node::Node;
 use crate::raft::testing::{
-    PATIENCE, append, check_lists, crash, dump, dump_all, fill, group_of, hold_up, id, locations, lose_index,
-    put, start, stop, write,
+    PATIENCE, append, check_lists, crash, dump, dump_all, fill, group_of, hold_up, id, lose_index, put,
+    start, stop, write,
 };
 use crate::raft::types::Proposal;
-use crate::store::{StoreError, WipeReport};
+use crate::store::WipeReport;
 
 const CONVERSATIONS: usize = 9;
 
@@ -236,25 +234,6 @@ async fn what_a_removed_replica_left_is_scheduled_and_wiped() {
     assert!(report.due_at.is_none() && report.has_wiped(1, 0) && !is_in_a_file(dir.path(), "quince"));
     assert_eq!(others(&node), before);
     stop(node).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_message_holds_a_wipe_up_by_name() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = filled(dir.path()).await;
-    node.checkpoint().await;
-    let location = locations(&group_of(&node, 2).store, 2, 1)[0];
-    damage(dir.path(), &location);
-
-    let mut wipe = None;
-    let failed = node.reclaimer.wipe(&mut wipe).await;
-    assert!(matches!(failed, Err(ReclaimError::Store(StoreError::Damaged { .. }))), "{failed:?}");
-    let written = || node.shared.metrics.reclaim_written_bytes_total.get();
-    let before = written();
-    let held_up = node.reclaimer.wipe(&mut wipe).await.unwrap_err().to_string();
-    assert!(held_up.contains(&segment_file(location.segment)), "{held_up}");
-    assert_eq!(written(), before, "nothing is written for it any more");
-    node.stop_without_checkpoint().await;
 }
 
 #[test]

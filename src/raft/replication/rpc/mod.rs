@@ -4,7 +4,10 @@
 //! Every request names its group and its replica, so a node that lost its data cannot respond for the replica
 //! it used to hold. Large commands are not copied, neither when a request is encoded nor when it is decoded.
 
+pub(crate) mod bodies;
+
 use std::collections::HashMap;
+use std::io;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
@@ -33,6 +36,10 @@ pub(crate) mod method {
     pub(crate) const COMMITS: u16 = 8;
     pub(crate) const CONFIRM: u16 = 9;
     pub(crate) const CONFIRM_ALL: u16 = 10;
+    /// Since protocol 15.
+    pub(crate) const BODIES: u16 = 11;
+    /// A compressed request of [`SNAPSHOT_BLOCKS`]. Since protocol 15.
+    pub(crate) const SNAPSHOT_COMPRESSED: u16 = 12;
 }
 
 /// Commands up to this size are copied into the buffer of their header. A part of its own would cost more
@@ -40,6 +47,11 @@ pub(crate) mod method {
 const INLINE_BYTES: usize = 256;
 /// The most entries or blocks in one request. Decoding rejects more.
 const ITEMS_MAX: u32 = 1 << 20;
+
+/// The fastest level of zstd, since compression must not slow a transfer down.
+const COMPRESSION_LEVEL: i32 = 1;
+/// The most bytes of a decompressed request: no segment is larger.
+const DECOMPRESSED_BYTES_MAX: u32 = 1 << 30;
 
 /// The replica that a request is for. These fields follow the version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -441,6 +453,23 @@ pub(crate) fn decode_blocks(
         blocks.push(take_part(body, &mut reader)?);
     }
     Ok((session, number, blocks))
+}
+
+/// Compresses a whole request: the version, its length, and one zstd frame.
+pub(crate) fn compress(request: &[Bytes]) -> io::Result<Bytes> {
+    let request = request.concat();
+    let mut out = vec![VERSION];
+    out.extend_from_slice(&(request.len() as u32).to_le_bytes());
+    out.append(&mut zstd::bulk::compress(&request, COMPRESSION_LEVEL)?);
+    Ok(out.into())
+}
+
+pub(crate) fn decompress(body: &[u8]) -> Result<Bytes, RecordError> {
+    let mut reader = Reader::new("compressed request", body);
+    reader.version()?;
+    let len = reader.u32()?.min(DECOMPRESSED_BYTES_MAX);
+    let request = zstd::bulk::decompress(reader.rest(), len as usize);
+    request.map(Bytes::from).map_err(|_| reader.error("no zstd frame of that length"))
 }
 
 /// Everything was sent: asks the receiver to install the snapshot.

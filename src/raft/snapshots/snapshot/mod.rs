@@ -18,7 +18,7 @@ use crate::journal::{FrameKind, Position};
 use crate::raft::log::codec;
 use crate::raft::log::log_store::LogStore;
 use crate::raft::types::{self, StoredMembership, TypeConfig};
-use crate::store::{Applied, Block, GroupStore, Resume, StoreError};
+use crate::store::{Applied, Block, GroupStore, Receiver, StoreError};
 
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, GroupSnapshot>;
@@ -104,13 +104,15 @@ pub(crate) async fn install(
     if store.applied().is_some_and(|here| here.index >= at.index) {
         return Ok(());
     }
-    let import = match source {
+    let mut import = match source {
         GroupSnapshot::Received(import) => *import,
         GroupSnapshot::Local(source) => copy(source, store, log).await?,
     };
+    import.flush().await?;
     let commit = encode_commit(at, &meta.last_membership);
     log.forbid_local_snapshot();
     log.write_synced(FrameKind::ImportCommit, &commit).await?;
+    let arrivals = import.take_arrivals();
     let (base, frames) = import.committed();
     let membership = commit[codec::SOME_LOG_ID_BYTES..].to_vec().into();
     let installed = Installed { base, applied: at, membership, frames };
@@ -119,6 +121,8 @@ pub(crate) async fn install(
     let read = move |at: Position, len| journal.read(at.segment, at.offset, len);
     let task = tokio::task::spawn_blocking(move || installed.load(&store, &read)).await;
     task.map_err(|e| io::Error::other(format!("install task: {e}")))??;
+    // The index refers to the sealed files now. A wipe that waits for this import must see them.
+    drop(arrivals);
     log.end_import();
     Ok(())
 }
@@ -130,7 +134,7 @@ async fn copy(
     log: &LogStore,
 ) -> Result<Import, StoreError> {
     let mut import = Import::begin(log.clone(), store, None, 0).await?;
-    let mut export = Export::start(source, None, None);
+    let mut export = Export::start(source, Receiver::default());
     while let Some(blocks) = export.next().await? {
         import.write(blocks).await?;
     }
@@ -145,14 +149,13 @@ pub(crate) struct Export {
 }
 
 impl Export {
-    /// Exports everything that changed after log index `base`, except what an interrupted transfer has
-    /// brought.
-    pub(crate) fn start(source: Arc<GroupStore>, base: Option<u64>, resume: Option<Resume>) -> Self {
+    /// Exports everything that the receiver lacks.
+    pub(crate) fn start(source: Arc<GroupStore>, to: Receiver) -> Self {
         let (tx, batches) = mpsc::channel(1);
         tokio::task::spawn_blocking(move || {
             let mut batch = Vec::new();
             let mut bytes = 0;
-            let exported = source.export(base, resume.as_ref(), &mut |block: Block| {
+            let exported = source.export(&to, &mut |block: Block| {
                 let block = block.encode();
                 bytes += block.len();
                 batch.push(block);

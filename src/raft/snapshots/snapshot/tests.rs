@@ -58,7 +58,7 @@ async fn an_incomplete_snapshot_is_rejected() {
         Ok(())
     };
     let store = group_of(&source, 0).store.clone();
-    store.export(None, None, &mut collect).unwrap();
+    store.export(&Receiver::default(), &mut collect).unwrap();
     blocks.remove(0);
     let location = FrameLocation { segment: 0, offset: 0 };
     let mut damaged = blocks.into_iter().map(|block| Ok((location, block)));
@@ -216,7 +216,7 @@ async fn an_interrupted_install_is_finished_by_recovery() {
     let here = store.applied().unwrap().index;
     let (at, membership) = source.persisted_state();
     let mut import = Import::begin(log.clone(), store, Some(here), at.unwrap().index).await.unwrap();
-    let mut export = Export::start(source.clone(), Some(here), None);
+    let mut export = Export::start(source.clone(), Receiver { base: Some(here), ..Receiver::default() });
     while let Some(blocks) = export.next().await.unwrap() {
         import.write(blocks).await.unwrap();
     }

@@ -1,0 +1,190 @@
+//! `fastpaca scrub` and `fastpaca repair`: find damage on all nodes now, and deal with messages that no replica
+//! has.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::{ArgGroup, Args};
+use http::Method;
+use serde_json::Value;
+
+use super::backup::Chain;
+use super::cluster::disk_state;
+use crate::cli::client::{Client, NodeArgs, encoded};
+use crate::cli::quorum::STATUS_PATH;
+use crate::cli::show::{number, on_one_line};
+use crate::cli::{EXIT_INCOMPLETE, Failed, progress, show};
+use crate::config::Config;
+use crate::shards::TaskReport;
+
+/// How often the nodes are asked whether they have finished.
+const POLL: Duration = Duration::from_millis(250);
+
+/// After this many bytes of a backup, the nodes get time to write them. They keep only twice as many in memory.
+const WAITING_BYTES_MAX: usize = 64 << 20;
+
+/// The reports of the members, by their names.
+pub(super) type Reports = BTreeMap<String, TaskReport>;
+
+#[derive(Debug, Args)]
+pub(crate) struct ScrubArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// Do not scrub: only show what the nodes have found so far.
+    #[arg(long)]
+    list: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("how").required(true).args(["from_backup", "give_up"])))]
+pub(crate) struct RepairArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// Take the lost messages from this backup, or from all files of a chain. Nothing else changes.
+    #[arg(long, value_name = "PATH", num_args = 1..)]
+    from_backup: Vec<PathBuf>,
+    /// Redact the lost messages of these conversations. This cannot be undone.
+    #[arg(long, value_name = "ID", num_args = 1..)]
+    give_up: Vec<String>,
+}
+
+pub(crate) async fn scrub(args: &ScrubArgs, config: &Config) -> Result<String, Failed> {
+    let client = args.node.client(config)?;
+    if args.list {
+        return report(&client, &client.read(STATUS_PATH).await?).await;
+    }
+    // A node that misses this is named by the report.
+    delegate(&client, Method::POST, "/internal/scrub", Bytes::new()).await?;
+    report(&client, &until_idle(&client, "scrubbing").await?).await
+}
+
+pub(crate) async fn repair(args: &RepairArgs, config: &Config) -> Result<String, Failed> {
+    let client = args.node.client(config)?;
+    for id in &args.give_up {
+        give_up(&client, id).await?;
+    }
+    if args.from_backup.is_empty() {
+        return Ok(String::new());
+    }
+    offer(&client, &args.from_backup).await?;
+    report(&client, &until_idle(&client, "repairing").await?).await
+}
+
+/// Has all members do a task.
+pub(super) async fn delegate(
+    client: &Client,
+    method: Method,
+    path: &str,
+    body: Bytes,
+) -> Result<Reports, Failed> {
+    let reports = client.patiently(method, path, body).await?;
+    Ok(serde_json::from_slice(&reports).map_err(|error| format!("{path}: {error}"))?)
+}
+
+/// The errors in the reports, such as `node-2: out of reach`.
+pub(super) fn errors(reports: &Reports) -> Vec<String> {
+    reports.iter().filter_map(|(name, report)| Some(format!("{name}: {}", report.error.as_ref()?))).collect()
+}
+
+async fn list_lost(client: &Client) -> Result<Reports, Failed> {
+    delegate(client, Method::GET, "/internal/lost", Bytes::new()).await
+}
+
+/// Sends the nodes what a backup has of the conversations with lost messages. They take what they lack.
+async fn offer(client: &Client, paths: &[PathBuf]) -> Result<(), Failed> {
+    let reports = list_lost(client).await?;
+    let mut chain = Chain::open(paths)?;
+    let bar = progress::bytes("reading", chain.size());
+    let mut taken = 0;
+    let mut waiting_bytes = 0;
+    while let Some(excerpt) = chain.next()? {
+        bar.set_position(chain.offset());
+        if reports.values().any(|report| report.lost.contains_key(&excerpt.id)) {
+            for piece in excerpt.commands {
+                if waiting_bytes > WAITING_BYTES_MAX {
+                    until_idle(client, "repairing").await?;
+                    waiting_bytes = 0;
+                }
+                waiting_bytes += piece.command.len();
+                let reports = delegate(client, Method::POST, "/internal/repair", piece.command).await?;
+                taken += reports.values().map(|report| report.repaired).max().unwrap_or(0);
+            }
+        }
+    }
+    bar.finish_and_clear();
+    Ok(show::put(format!("messages taken from the backup: {taken}\n").as_bytes())?)
+}
+
+async fn give_up(client: &Client, id: &str) -> Result<(), Failed> {
+    let path = format!("/internal/give-up?id={}", encoded(id));
+    let reports = delegate(client, Method::POST, &path, Bytes::new()).await?;
+    let id = on_one_line(id);
+    let Some(done) = reports.values().find(|report| !report.redacted.is_empty() || report.others > 0) else {
+        let errors = errors(&reports);
+        let why =
+            if errors.is_empty() { "no message is known to be lost".to_owned() } else { errors.join("; ") };
+        return Err(format!("{id}: nothing was given up: {why}").into());
+    };
+    for seq in &done.redacted {
+        show::put(format!("{id}: redacted event {seq}\n").as_bytes())?;
+    }
+    if done.others > 0 {
+        let what = "a summary, a reply, a queued message or a checkpoint";
+        let why =
+            format!("{id}: {what} is lost too, and cannot be redacted: erase the conversation to give it up");
+        return Err(Failed { why, code: EXIT_INCOMPLETE });
+    }
+    Ok(())
+}
+
+/// Waits until no node scrubs or repairs any more, and returns the status of the cluster.
+async fn until_idle(client: &Client, doing: &'static str) -> Result<Value, Failed> {
+    let bar = progress::counting(doing, Some(100));
+    loop {
+        let status: Value = client.read(STATUS_PATH).await?;
+        let busy = nodes(&status).filter(|node| node["disk"]["busy"] == true);
+        let Some(percent) = busy.map(|node| number(&node["disk"]["scrub_percent"])).min() else {
+            bar.finish_and_clear();
+            return Ok(status);
+        };
+        bar.set_position(percent.max(bar.position()));
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Prints the state of each disk, and the conversations that no replica has whole. Fails unless all is well.
+async fn report(client: &Client, status: &Value) -> Result<String, Failed> {
+    let reports = list_lost(client).await?;
+    let mut text = String::new();
+    for node in nodes(status).filter(|node| node["disk"].is_object()) {
+        let name = on_one_line(node["name"].as_str().unwrap_or_default());
+        text += &format!("{name}: {}\n", disk_state(&node["disk"]).unwrap_or_else(|| "no damage".to_owned()));
+    }
+    let mut lost = BTreeMap::<&str, Vec<String>>::new();
+    for (name, report) in &reports {
+        for (id, files) in &report.lost {
+            lost.entry(id).or_default().push(format!("{name}: {}", files.join(", ")));
+        }
+    }
+    for (id, files) in &lost {
+        text += &format!("lost\t{}\t{}\n", on_one_line(id), on_one_line(&files.join("; ")));
+    }
+    show::put(text.as_bytes())?;
+    let mut problems = errors(&reports);
+    if !lost.is_empty() {
+        problems.push(format!("conversations that no replica in reach has whole: {}", lost.len()));
+    } else if nodes(status).any(|node| number(&node["disk"]["damaged_files"]) > 0) {
+        problems.push("some files are not repaired yet".to_owned());
+    }
+    if problems.is_empty() {
+        return Ok(String::new());
+    }
+    let why = format!("{} (see lost_messages in docs/operations.md)", problems.join("; "));
+    Err(Failed { why, code: EXIT_INCOMPLETE })
+}
+
+fn nodes(status: &Value) -> impl Iterator<Item = &Value> {
+    status["nodes"].as_array().into_iter().flatten()
+}

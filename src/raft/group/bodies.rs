@@ -1,0 +1,104 @@
+//! Gets the bodies that are damaged here from the other replicas of the group, and serves theirs.
+//!
+//! Any replica may respond, leader or not: the asking one verifies each body against its own record. A node of
+//! release 0.3.0 rejects the call, which leaves it open whether it has the body.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::runtime::Handle;
+
+use super::Group;
+use crate::conversation::{ConversationId, Location};
+use crate::peer::{CallError, Rejected};
+use crate::raft::replication::rpc::Address;
+use crate::raft::replication::rpc::bodies::{self, BodiesRequest};
+use crate::store::{Found, OwnCopy, Replicas, by_block};
+
+/// About how many bytes one call asks for.
+const CALL_BYTES: usize = 1 << 20;
+/// How long a replica may take to read them.
+const CALL_LIMIT: Duration = Duration::from_secs(10);
+
+impl Replicas for Group {
+    fn fill(&self, id: &ConversationId, locations: &[Location], found: &mut Found) {
+        let mut others = self.voters();
+        others.append(&mut self.learners());
+        others.remove(&self.replica);
+        if others.is_empty() {
+            return;
+        }
+        let mut first = 0;
+        for portion in by_block(locations, CALL_BYTES) {
+            let lacking = (first..).zip(portion).filter(|(at, _)| found.bodies[*at].is_none());
+            let lacking: Vec<(usize, &Location)> = lacking.collect();
+            first += portion.len();
+            if !lacking.is_empty() {
+                Handle::current().block_on(self.ask_all(&others, id, &lacking, found));
+            }
+        }
+    }
+}
+
+impl Group {
+    /// Asks all `others` at the same time, until each body is found or all have responded. `lacking` has the
+    /// bodies with their places in `found`.
+    async fn ask_all(
+        &self,
+        others: &super::Members,
+        id: &ConversationId,
+        lacking: &[(usize, &Location)],
+        found: &mut Found,
+    ) {
+        let request = &BodiesRequest {
+            id: id.clone(),
+            applied: self.store.applied().map_or(0, |at| at.index),
+            wanted: lacking.iter().map(|(_, body)| (body.len, body.crc)).collect(),
+        };
+        let ask = |(&replica, &node): (&u64, &u128)| async move {
+            let to = Address { group: self.number(), replica };
+            (node, self.node.network.bodies(node, to, request, CALL_LIMIT).await)
+        };
+        let mut responses: FuturesUnordered<_> = others.iter().map(ask).collect();
+        let mut may_pass = false;
+        while let Some((node, response)) = responses.next().await {
+            match response {
+                Ok(copies) => {
+                    for ((at, location), copy) in lacking.iter().zip(copies) {
+                        match copy {
+                            OwnCopy::Whole(body) if location.is_of(&body) => found.bodies[*at] = Some(body),
+                            OwnCopy::Damaged => {}
+                            OwnCopy::Whole(_) | OwnCopy::Unknown => may_pass = true,
+                        }
+                    }
+                }
+                Err(CallError::NotSent(_)) => found.unreachable.push(node),
+                Err(CallError::Lost(_) | CallError::Rejected(_)) => may_pass = true,
+            }
+            if lacking.iter().all(|(at, _)| found.bodies[*at].is_some()) {
+                return;
+            }
+        }
+        found.may_pass |= may_pass;
+    }
+
+    /// Serves another replica's request. [`OwnCopy::Unknown`] tells it that the body was removed since it
+    /// looked it up.
+    pub(in crate::raft) async fn serve_bodies(&self, request: BodiesRequest) -> Result<Bytes, Rejected> {
+        let store = self.store.clone();
+        let is_behind = store.applied().is_none_or(|at| at.index < request.applied);
+        let read = tokio::task::spawn_blocking(move || store.own_copies(&request.id, &request.wanted)).await;
+        let copies = read.map_err(|error| Rejected(error.to_string()))?;
+        let mut copies = copies.map_err(|error| Rejected(error.to_string()))?;
+        if is_behind {
+            // What this replica has not got yet, it cannot have whole.
+            copies
+                .iter_mut()
+                .filter(|copy| **copy == OwnCopy::Unknown)
+                .for_each(|copy| *copy = OwnCopy::Damaged);
+        }
+        Ok(bodies::encode_response(&copies))
+    }
+}

@@ -1,0 +1,54 @@
+//! What operators see of this node's disk, and what they can do about damage.
+
+use serde::{Deserialize, Serialize};
+
+use super::Node;
+use crate::conversation::ConversationId;
+use crate::store::file_name;
+
+/// The state of a node's scrubs and repairs. Nodes exchange it as JSON.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DiskStatus {
+    /// How much of the current scrub is done.
+    pub scrub_percent: u32,
+    /// When the last scrub ended, as a Unix time in milliseconds.
+    pub scrubbed_ms: Option<u64>,
+    /// Whether a repair is running, or a scrub that an operator has asked for.
+    pub is_busy: bool,
+    pub damaged_files: u64,
+    /// Since the node started.
+    pub repaired_files: u64,
+    /// Conversations with a damaged message that no replica in reach has.
+    pub lost_conversations: u64,
+    /// Why the last repair failed.
+    pub repair_error: Option<String>,
+}
+
+impl Node {
+    /// Scrubs all files now, without the pauses of a scrub in the background. Returns immediately.
+    pub fn scrub(&self) {
+        self.scrubber.hurry();
+    }
+
+    pub fn disk_status(&self) -> DiskStatus {
+        let damage = &self.shared.damage;
+        let metrics = &self.shared.metrics;
+        DiskStatus {
+            // In this order, because a scrub ends by asking for a repair, whose results come below.
+            is_busy: self.scrubber.is_hurrying() || damage.is_repairing(),
+            scrub_percent: self.scrubber.percent(),
+            scrubbed_ms: self.scrubber.finished_ms(),
+            damaged_files: metrics.damaged_files.get() as u64,
+            repaired_files: metrics.repaired_files_total.get(),
+            lost_conversations: metrics.lost_conversations.get() as u64,
+            repair_error: damage.failure(),
+        }
+    }
+
+    /// The conversations with a damaged message that no replica in reach has, each with the files' names.
+    pub fn lost_conversations(&self) -> impl Iterator<Item = (ConversationId, Vec<String>)> {
+        let lost = self.shared.damage.findings().lost.into_iter();
+        lost.map(|(id, files)| (id, files.into_iter().map(file_name).collect()))
+    }
+}

@@ -1,0 +1,41 @@
+//! An operator sees when an upgrade becomes final, and can hold it.
+
+use fastpaca::peer::PROTOCOLS;
+use serde_json::json;
+use support::client::Client;
+use support::process::Process;
+use support::{small_node, test_dir, until};
+
+use crate::run::{asking, fails, succeeds};
+
+fn status(server: &Process) -> String {
+    succeeds(&mut asking(server, &["cluster", "status"]))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgrade_that_is_held_does_not_become_final() {
+    let dir = test_dir();
+    let node = small_node(&dir).with_env("FASTPACA_NODE_NAME", "only");
+    let previous = PROTOCOLS.1 - 1;
+    node.clone()
+        .with_env("TEST_FASTPACA_PROTOCOLS", format!("{previous}-{previous}"))
+        .start()
+        .unwrap()
+        .stop();
+
+    let mut server = node.start().unwrap();
+    until("the status has the time", async || status(&server).contains("The upgrade becomes final at 2"))
+        .await;
+    succeeds(&mut asking(&server, &["cluster", "hold-upgrade"]));
+    server.stop();
+
+    let server = node.start().unwrap();
+    let client = Client::of(&server);
+    let view = client.get("/v1/cluster").await.expect(200).json;
+    assert_eq!(view["upgrade"], json!({"final_at": null, "waits_for": [], "held_by": ["only"]}));
+    assert_eq!(view["nodes"][0]["protocol"][1], previous, "so nothing can require the new version");
+
+    succeeds(&mut asking(&server, &["cluster", "finish-upgrade"]));
+    assert!(!status(&server).contains("The upgrade"));
+    assert!(fails(&mut asking(&server, &["cluster", "hold-upgrade"]), 1).contains("final already"));
+}
