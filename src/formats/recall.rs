@@ -114,6 +114,7 @@ pub struct Searched {
     /// The search has not looked at the messages before this seq.
     pub before: Option<u64>,
     pub has_skipped_trimmed: bool,
+    pub has_skipped_damaged: bool,
 }
 
 /// A result of the tool while it is written.
@@ -161,6 +162,7 @@ impl<C: Fn(&str) -> u64> Recalled<C> {
         result.extend(searched.before.map(|seq| format!(" To search older messages, add before={seq}.")));
         let trimmed = " Archived messages were not searched, but can be read by seq.";
         result.extend(searched.has_skipped_trimmed.then_some(trimmed));
+        result.extend(searched.has_skipped_damaged.then_some(" Damaged messages were not searched."));
         result
     }
 

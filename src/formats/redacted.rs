@@ -77,8 +77,8 @@ pub fn stand_in(body: &str) -> Option<NewMessage> {
     })
 }
 
-/// Makes the placeholder for a message whose body is lost. The log knows only its number of parts, and whether
-/// the system or a user sent it. Any other message becomes the assistant's.
+/// Makes the placeholder for a message whose body is lost. The log knows only its number of parts, and
+/// whether the system or a user sent it. Any other message becomes the assistant's.
 pub fn stand_in_for_lost(meta: &MessageMeta) -> Option<NewMessage> {
     let role = match meta.role {
         RoleKind::System => "system",

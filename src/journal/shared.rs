@@ -440,7 +440,8 @@ impl JournalState {
         }
     }
 
-    /// Files were written or removed. Whether appends are possible again is left to the next check of the space.
+    /// Files were written or removed. Whether appends are possible again is left to the next check of the
+    /// space.
     pub(super) fn measure_free_bytes(&self, disk: &dyn Disk) {
         // If the disk does not respond, the last known value remains.
         if let Ok(free_bytes) = disk.free_bytes() {

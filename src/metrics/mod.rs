@@ -282,7 +282,8 @@ metrics! {
     reclaimed_bytes_total: Counter() = "fastpaca_reclaimed_bytes_total",
     /// Bytes that were written again so that files could be removed.
     reclaim_written_bytes_total: Counter() = "fastpaca_reclaim_written_bytes_total",
-    /// Reads and scrubs that found a file damaged or missing. Each file counts once for each start of the node.
+    /// Reads and scrubs that found a file damaged or missing. Each file counts once for each start of the
+    /// node.
     damaged_reads_total: Counter() = "fastpaca_damaged_reads_total",
     /// Damaged or missing files that are not repaired yet.
     damaged_files: Gauge() = "fastpaca_damaged_files",

@@ -38,7 +38,8 @@ pub(super) struct Cluster {
 
 #[derive(Serialize, ToSchema)]
 struct Upgrade {
-    /// When the upgrade becomes final, unless a request makes it final earlier. Null while it waits or is held.
+    /// When the upgrade becomes final, unless a request makes it final earlier. Null while it waits or is
+    /// held.
     #[schema(format = DateTime)]
     final_at: Option<String>,
     /// The nodes that are not upgraded yet.

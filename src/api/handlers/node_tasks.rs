@@ -1,5 +1,5 @@
-//! `/internal/...`: the tasks that `fastpaca scrub`, `repair` and `cluster` give to every member. Each response
-//! has the members' reports by their names.
+//! `/internal/...`: the tasks that `fastpaca scrub`, `repair` and `cluster` give to every member. Each
+//! response has the members' reports by their names.
 
 use axum::extract::State;
 use axum::response::Response;

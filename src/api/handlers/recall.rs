@@ -98,6 +98,7 @@ async fn scan(
         };
         let page = events(scope, id, query, options).await?;
         searched.has_skipped_trimmed |= page.scan.is_some_and(|scan| scan.has_skipped_trimmed);
+        searched.has_skipped_damaged |= page.scan.is_some_and(|scan| scan.has_skipped_damaged);
         searched.before = if page.has_more { page.last_read() } else { None };
         let converted = converted.clone();
         let read =

@@ -1,5 +1,5 @@
-//! `fastpaca scrub` and `fastpaca repair`: find damage on all nodes now, and deal with messages that no replica
-//! has.
+//! `fastpaca scrub` and `fastpaca repair`: find damage on all nodes now, and deal with messages that no
+//! replica has.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,7 +22,8 @@ use crate::shards::TaskReport;
 /// How often the nodes are asked whether they have finished.
 const POLL: Duration = Duration::from_millis(250);
 
-/// After this many bytes of a backup, the nodes get time to write them. They keep only twice as many in memory.
+/// After this many bytes of a backup, the nodes get time to write them. They keep only twice as many in
+/// memory.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// The reports of the members, by their names.

@@ -1,7 +1,7 @@
 //! Gets the bodies that are damaged here from the other replicas of the group, and serves theirs.
 //!
-//! Any replica may respond, leader or not: the asking one verifies each body against its own record. A node of
-//! release 0.3.0 rejects the call, which leaves it open whether it has the body.
+//! Any replica may respond, leader or not: the asking one verifies each body against its own record. A node
+//! of release 0.3.0 rejects the call, which leaves it open whether it has the body.
 
 use std::time::Duration;
 

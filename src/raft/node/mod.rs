@@ -105,8 +105,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Lets snapshots travel compressed, and seals them as they arrive. Call it once no node can be rolled back
-    /// to a release without that.
+    /// Lets snapshots travel compressed, and seals them as they arrive. Call it once no node can be rolled
+    /// back to a release without that.
     pub fn compress_snapshots(&self) {
         self.shared.compresses_snapshots.store(true, std::sync::atomic::Ordering::Relaxed);
     }

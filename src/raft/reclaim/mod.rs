@@ -194,7 +194,8 @@ impl Reclaimer {
     /// Runs passes regularly.
     pub(crate) async fn serve(self: Arc<Self>) {
         if self.journal.sealed().were_written() {
-            // Missing files are found without waiting for a scrub. If this survey fails, so will that of a pass.
+            // Missing files are found without waiting for a scrub. If this survey fails, so will that of a
+            // pass.
             let _one_at_a_time = self.passing.lock().await;
             let _ = self.look().await;
         }
@@ -282,8 +283,8 @@ impl Reclaimer {
         }
     }
 
-    /// Stops the node if a scrub or a repair has found its index damaged. They hold no group's lock, so a record
-    /// that is merely missing may have left with its replica.
+    /// Stops the node if a scrub or a repair has found its index damaged. They hold no group's lock, so a
+    /// record that is merely missing may have left with its replica.
     fn stop_if_index_is_damaged(&self, error: &ReclaimError) {
         if let ReclaimError::Store(error @ (StoreError::Index(_) | StoreError::Disagrees { .. })) = error
             && error.wants_rebuild()
@@ -435,8 +436,8 @@ impl Reclaimer {
         Ok(seen)
     }
 
-    /// Lists the sealed files and surveys the index. Notes the files in use that are missing or have a damaged
-    /// header.
+    /// Lists the sealed files and surveys the index. Notes the files in use that are missing or have a
+    /// damaged header.
     async fn survey_files(
         self: &Arc<Self>,
         sample_bytes: u64,
@@ -484,8 +485,8 @@ impl Reclaimer {
         Ok(survey)
     }
 
-    /// Returns a function for blocking work to call with the bytes that it has read. It waits for the pace, and
-    /// fails once the node stops.
+    /// Returns a function for blocking work to call with the bytes that it has read. It waits for the pace,
+    /// and fails once the node stops.
     fn paced<'a>(&'a self, pace: &'a Pace) -> impl FnMut(usize) -> Result<(), StoreError> + 'a {
         let handle = Handle::current();
         let mut unpaid = 0;

@@ -1,9 +1,9 @@
 //! Receives snapshots: limits how many are received at the same time, and finds the transfer that a request
 //! belongs to.
 //!
-//! The received blocks are written to the journal, see [`crate::raft::snapshots::import`]. Without room on the
-//! disk, a transfer is dropped and later ones are rejected, so that this node stays able to vote and to reclaim.
-//! The leader keeps trying.
+//! The received blocks are written to the journal, see [`crate::raft::snapshots::import`]. Without room on
+//! the disk, a transfer is dropped and later ones are rejected, so that this node stays able to vote and to
+//! reclaim. The leader keeps trying.
 
 use std::collections::HashMap;
 use std::sync::Arc;

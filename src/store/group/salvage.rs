@@ -1,4 +1,5 @@
-//! Bodies that are damaged here: finding them, getting them elsewhere, and helping other replicas with theirs.
+//! Bodies that are damaged here: finding them, getting them elsewhere, and helping other replicas with
+//! theirs.
 //!
 //! Locations differ between replicas, so a body is asked for by its conversation, length and checksum. These
 //! come from this replica's own record. So nothing is accepted but the bytes that were appended, and nothing
@@ -210,8 +211,8 @@ impl GroupStore {
         Ok(taken)
     }
 
-    /// The events of a conversation that have one of these `bodies`. Of a message's copies it has only one, since
-    /// a redaction reaches the others. Does IO.
+    /// The events of a conversation that have one of these `bodies`. Of a message's copies it has only one,
+    /// since a redaction reaches the others. Does IO.
     pub(crate) fn events_with(
         &self,
         id: &ConversationId,

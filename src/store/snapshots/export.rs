@@ -148,8 +148,8 @@ impl Exporter<'_> {
         by_block(&locations, BODIES_BLOCK_BYTES).try_for_each(|block| {
             let new: Vec<Location> = block.iter().copied().filter(|at| *at != Location::default()).collect();
             let found = self.store.bodies_uncached(id, &new)?;
-            // The receiver may have the last good copy, which the snapshot would replace. A receiver of release
-            // 0.3.0, which accepts no gap, never says that it has none.
+            // The receiver may have the last good copy, which the snapshot would replace. A receiver of
+            // release 0.3.0, which accepts no gap, never says that it has none.
             let is_uncertain = found.may_pass || found.unreachable.contains(&self.receiver);
             if let Some(error) = found.lack(&new).filter(|_| is_uncertain) {
                 return Err(error);
