@@ -46,7 +46,7 @@ impl Fallback {
             let attempt = text.as_deref().filter(|_| text != previous).and_then(Attempt::in_receipt);
             if let Some(attempt) = attempt.filter(|attempt| attempt.model == model) {
                 fallback.attempt.keeps_roles |= attempt.keeps_roles;
-                fallback.steps.extend(attempt.step.rewrites().then_some((attempt.step, at)));
+                fallback.add(attempt.step, at);
             }
             previous = text;
         }
@@ -57,8 +57,16 @@ impl Fallback {
     pub fn trying(mut self, attempt: Attempt, messages: usize) -> Fallback {
         let keeps_roles = self.attempt.keeps_roles || attempt.step == Step::Strict;
         self.attempt = Attempt { keeps_roles, ..attempt };
-        self.steps.extend(attempt.step.rewrites().then_some((attempt.step, messages)));
+        self.add(attempt.step, messages);
         self
+    }
+
+    fn add(&mut self, step: Step, end: usize) {
+        if step.rewrites() {
+            // It covers all that the same step has covered before.
+            self.steps.retain(|(earlier, _)| *earlier != step);
+            self.steps.push((step, end));
+        }
     }
 
     /// What the window's receipt ends with. `None` for an ordinary request.

@@ -21,6 +21,8 @@ use crate::stored::Stored;
 const GUARDED: [&str; 2] = ["\"guardContent\"", "\"guard_content\""];
 /// In the user's decision on a call, as a `UIMessage` and as a `ModelMessage` has it.
 const DECIDED: [&str; 2] = ["\"approval-responded\"", "\"tool-approval-response\""];
+/// Most calls of one round whose results are looked for, which keeps the cost linear.
+const WAITING_MAX: usize = 1_024;
 /// Some providers reject an empty result.
 const NO_OUTPUT: &str = "(no output)";
 
@@ -149,6 +151,8 @@ struct Writer {
     /// Calls are numbered in their order. So their IDs depend on no seq, and suit the strictest provider.
     call_count: usize,
     waiting: Vec<Waiting>,
+    /// Whether another speaker has followed the assistant, whose next call then begins a new round.
+    has_round_ended: bool,
     /// The speaker's own parts in the current step, and its results or records.
     said: Parts,
     results: Parts,
@@ -165,6 +169,7 @@ impl Writer {
         parts: &[MessagePart<'_>],
         rewrite: Rewrite,
     ) -> Vec<String> {
+        self.has_round_ended |= author != Speaker::Assistant;
         let mut speaker = author;
         let mut has_result = false;
         for part in parts {
@@ -235,6 +240,9 @@ impl Writer {
     }
 
     fn call(&mut self, call: &Call<'_>, rewrite: Rewrite) {
+        if mem::take(&mut self.has_round_ended) || self.waiting.len() == WAITING_MAX {
+            self.waiting.clear();
+        }
         self.call_count += 1;
         let id = format!("call{:05}", self.call_count);
         let name = &call.name;
