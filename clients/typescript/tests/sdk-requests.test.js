@@ -129,6 +129,20 @@ for (const [what, script, setup, act] of [
   });
 }
 
+for (const [what, options, response] of [
+  ["its response names", {}, [{ type: "response-metadata", modelId: "claude-opus-5-5" }]],
+  ["`family` states", { family: "claude" }, []],
+]) {
+  test(`under an alias, a cut leaves out the reasoning of the model that ${what}`, async () => {
+    const script = [...reads(6), says("Read."), ...reads(6)].map((parts) => [...response, ...parts]);
+    const { app, page } = await open(script, { context: 6_000, options });
+    app.model.modelId = "smart";
+    for (const text of ["One", "Two", "Three"]) await page.ask(text);
+    await app.assertShows(page);
+    assert.deepEqual([app.rejected, /omitted/.test(JSON.stringify(app.prompts))], [[], true]);
+  });
+}
+
 test("a step that is rejected as too long is shortened and sent once more, and no tool runs twice", async (t) => {
   t.mock.method(console, "warn", () => {});
   for (const [turns, script] of [

@@ -7,9 +7,11 @@ export interface WindowFields {
   receipt?: string;
   billed_tokens?: number;
   reserved_tokens?: number;
+  /** The model behind an alias, as its response has named it. */
+  model_id?: string;
 }
 
-const FIELDS = ["pinned", "receipt", "billed_tokens", "reserved_tokens"];
+const FIELDS = ["pinned", "receipt", "billed_tokens", "reserved_tokens", "model_id"];
 
 /** `undefined` if nothing else is left. */
 export function withoutWindow(metadata: any): any {

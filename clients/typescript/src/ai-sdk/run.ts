@@ -95,7 +95,7 @@ export class Run {
     const first = billed_tokens ? { ...this.first, billed_tokens } : { receipt: this.first.receipt };
     // In a later request, the reply will not follow what the application has put after the window.
     return {
-      first,
+      first: { ...first, model_id: this.servedBy },
       fallback: this.window.fallback && this.window.receipt,
       tools: this.tools,
       messages: [...this.window.request.messages, ...this.tail.messages],
@@ -215,9 +215,19 @@ export class Run {
   }
 
   /** The server drops the reasoning in the log that is bound to an older prefix. This does it for the run. */
-  private notePrefixChanged(): void {
+  private async notePrefixChanged(): Promise<void> {
     this.hasChanged = true;
-    if (this.window.binds_reasoning) this.tail.messages = withoutReasoning(this.tail.messages);
+    const { client, id } = this.context;
+    // Until a reply is stored, the server knows only the alias.
+    const model = this.window.roles === "joined" ? this.servedBy : undefined;
+    const { binds_reasoning } = model ? await client.window(id, { model, at_version: 0 }) : this.window;
+    if (binds_reasoning) this.tail.messages = withoutReasoning(this.tail.messages);
+  }
+
+  /** The model that the last response has named, if the call has another name for it. */
+  private get servedBy(): string | undefined {
+    const named = this.results.at(-1)?.response.modelId;
+    return named === this.room.model ? undefined : named;
   }
 
   private async attempt(): Promise<Attempt> {
@@ -239,7 +249,7 @@ export class Run {
     // Nothing may come between the window and this run's messages.
     this.window = await this.read({ ...room, at_version: this.hasTail ? this.window.version : undefined });
     this.room = room;
-    if (before && this.prefix() !== before) this.notePrefixChanged();
+    if (before && this.prefix() !== before) await this.notePrefixChanged();
   }
 
   /** A bill above the context cannot be that of one request, and one below our count may lack the cached tokens. */
@@ -263,7 +273,7 @@ export class Run {
   private async cut(): Promise<void> {
     const available = this.available();
     await this.shrinkWindow(Math.min(available / 2, Math.max(available / 4, available - this.tail.tokens)));
-    this.notePrefixChanged();
+    await this.notePrefixChanged();
     const left = available - this.window.used_tokens;
     const messages =
       this.tail.tokens > left
