@@ -193,7 +193,7 @@ async fn half_full_with_messages_it_takes_changes_for_ever() {
         let path = "/v1/conversations/changed/metadata";
         let response = client.request(Method::PATCH, path, Some(&patch)).await.unwrap();
         if response.status == 200 {
-            replaced = replaced + 1;
+            replaced += 1;
             rejected_since = None;
             continue;
         }

@@ -1,4 +1,4 @@
-"""Runs three short chats against a real model, and reports rejections, the error of our counts and the use of the cache.
+"""Runs three short chats against a real model. Reports rejections, the error of our counts and the use of the cache.
 
     ANTHROPIC_API_KEY=... make test-provider MODEL=claude-sonnet-5-5
     OPENAI_API_KEY=... make test-provider MODEL=gpt-5.6

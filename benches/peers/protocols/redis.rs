@@ -44,7 +44,7 @@ impl Client {
         while left > 0 {
             let (number, end) = self.number(at).await?;
             let kind = self.inbox[at];
-            left = left - 1;
+            left -= 1;
             at = end;
             if kind == b'*' {
                 left += number;

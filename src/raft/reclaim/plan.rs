@@ -377,8 +377,8 @@ mod tests {
                 let turn = journal.turn(goal.floor).expect("there is room for it");
                 let room = journal.room(journal.free_bytes);
                 prop_assert!(turn.writes <= room);
-                turns = turns + 1;
-                writes = writes + turn.writes;
+                turns += 1;
+                writes += turn.writes;
                 journal.prepared_bytes = room - turn.writes + turn.frees;
                 journal.free_bytes = 0;
                 journal.segments.retain(|segment| segment.segment >= turn.floor);

@@ -116,7 +116,7 @@ impl Controller {
         if now - self.window_begun >= WINDOW {
             self.adjust();
             self.latencies.clear();
-            self.window = self.window + 1;
+            self.window += 1;
             self.window_begun = now;
             self.bytes = 0;
         }

@@ -23,13 +23,11 @@ impl GroupStore {
     ) -> Result<(Vec<Trimmable>, Option<ConversationId>), StoreError> {
         let mut found = Vec::new();
         let mut last = None;
-        let mut looked = 0;
-        for head in self.index.heads_after(after) {
+        for (looked, head) in self.index.heads_after(after).enumerate() {
             let head = head?;
             if looked == limit {
                 return Ok((found, last));
             }
-            looked += 1;
             if head.progress()?.may_be_trimmed(keep) {
                 let trimmable = self.read(&head.id, |c, history| {
                     let trim = c.trimmable(&head.id, history, keep)?;
