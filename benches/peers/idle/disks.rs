@@ -100,11 +100,8 @@ fn appends_while_scrubbing(
     for _ in 0..common.rounds() {
         let without = appends()?;
         block_on(async {
-            Connection::open(address)
-                .await?
-                .call(format_args!("POST /internal/scrub"), "", b"")
-                .await
-                .map(drop)
+            Connection::open(address).await?.call(format_args!("POST /internal/scrub"), "", b"").await?;
+            Ok(())
         })?;
         rounds.push([without, appends()?]);
         ended_early += usize::from(!is_scrubbing()?);
