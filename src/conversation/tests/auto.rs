@@ -496,6 +496,19 @@ fn a_task_that_overflows_is_shortened_and_stays_so() {
 }
 
 #[test]
+fn an_overflow_outlasts_an_edit_of_an_earlier_message() {
+    let mut chat = Agent::new(0, |billed_input, _| billed_input).chat;
+    let turn = || crate::testing::append(vec![said(300), text(300)]);
+    (0..10).for_each(|_| drop(chat.apply(turn())));
+    chat.apply(Action::Overflow { max_tokens: RESERVED + 3_000 });
+    chat.apply(turn());
+    let limited = request(&chat).used_tokens;
+    chat.apply(Action::Edit(Box::new(crate::testing::edit_of(3, said(299)))));
+    assert!(chat.current().last_seq() > 22 && limited < 5_000, "{limited}");
+    assert_eq!(request(&chat).used_tokens, limited);
+}
+
+#[test]
 fn an_overflow_shortens_the_user_message_of_an_open_turn() {
     let mut chat = begun(AUTO);
     chat.apply(append(vec![said(10), text(10), said(5_000), call(1, 10), result(1, 10)]));

@@ -127,8 +127,9 @@ impl<'p> Planner<'p> {
                 if has_pinned { transcript.pinned(planner.first_seq(), messages_max)? } else { Vec::new() };
             if is_replayed {
                 planner.opening = transcript.opening(query.reserved_tokens.unwrap_or(0))?;
-                planner.changed_after = view.last_change()?.last_seq;
-                planner.overflow = planner.overflow_since(planner.changed_after)?;
+                let changed = view.last_change()?;
+                planner.changed_after = changed.last_seq;
+                planner.overflow = planner.overflow_since(changed.made_after)?;
             }
             let task = Task { opening: &planner.opening, limit: planner.task_limit()? };
             let task = behaviour.pins_task.then_some(task);

@@ -26,6 +26,8 @@ pub(super) struct Changed {
     pub(super) version: u64,
     /// Seq of the newest message when something changed that comes before messages that are still shown.
     pub(super) last_seq: u64,
+    /// The newest message when that change was made, by its newest seq.
+    pub(super) made_after: u64,
 }
 
 /// A report that a provider rejected a request as too long.
@@ -117,11 +119,12 @@ impl<'a> View<'a> {
                 let is_lifted =
                     matches!(&change.kind, ChangeKind::Compaction(summary) if summary.to_seq > upto_seq);
                 let reaches_copies = is_lifted || last_seq > 0 && last_seq + 1 >= oldest_original;
+                let made_after = self.log.relations()?.newest_form(last_seq, self.last_seq);
                 let last_seq = if reaches_copies { last_seq.max(copied_upto) } else { last_seq };
-                return Ok(Changed { version: newest, last_seq });
+                return Ok(Changed { version: newest, last_seq, made_after });
             }
         }
-        Ok(Changed { version: newest, last_seq: 0 })
+        Ok(Changed { version: newest, last_seq: 0, made_after: 0 })
     }
 
     /// The newest overflow that was reported since the message at `since_seq`. A report follows its message to
