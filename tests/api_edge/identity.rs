@@ -59,7 +59,7 @@ impl Chat {
         let begun = self.send(Method::PUT, &path, json!({"format": "openai-chat"})).await.expect(201).json;
         self.post("events", json!({"if_replying": "queue", "event": queued})).await.expect(202);
         let end = format!("{path}/end?writer={}", begun["writer"].as_str().unwrap());
-        self.post(&end, json!({"events": [reply]})).await.expect(201);
+        self.post(&end, json!({"events": [reply]})).await.expect(200);
     }
 
     async fn get(&self, rest: &str) -> Response {

@@ -18,9 +18,12 @@ pub struct Rewrite {
     pub version: u64,
     pub rewound: Option<(u64, u64)>,
     pub appended: (u64, u64),
-    /// The copies of events that it has rewound itself, each with the seq that its first one had before.
-    pub kept: Vec<((u64, u64), u64)>,
+    /// The copies of events that it has rewound itself.
+    pub kept: Vec<Kept>,
 }
+
+/// The first and the last seq of some copies, and the seq that the first one had before.
+type Kept = ((u64, u64), u64);
 
 /// What follows a version.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -92,10 +95,10 @@ fn kept(
     before: u64,
     rewound: (u64, u64),
     appended: (u64, u64),
-) -> Result<Vec<((u64, u64), u64)>, HistoryError> {
+) -> Result<Vec<Kept>, HistoryError> {
     let relations = log.relations()?;
     let places = Places::of(relations.runs(rewound.0, rewound.1, &Transcript::at(log, before)?.skipped));
-    let mut kept: Vec<((u64, u64), u64)> = Vec::new();
+    let mut kept: Vec<Kept> = Vec::new();
     for copies in relations.runs(appended.0, appended.1, &RewoundSet::NONE) {
         for old in places.within(copies.original, copies.len) {
             let from_seq = copies.seq + (old.original - copies.original);
