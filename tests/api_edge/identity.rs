@@ -79,7 +79,7 @@ impl Chat {
     }
 
     async fn is_due(&self) -> bool {
-        self.client.get(&self.id).await.expect(200).json["queue"] == "due"
+        self.get("queue").await.expect(200).json["queue"] == "due"
     }
 }
 
@@ -181,7 +181,7 @@ impl Walk {
         match self.rng.below(24) {
             _ if self.transcript.is_empty() => self.say().await?,
             0..7 => self.say().await?,
-            7..11 => self.edit().await,
+            7..11 => self.edit().await?,
             11..14 => {
                 let to_seq = 1 + self.rng.below(self.log.len());
                 self.chat.post("switch", json!({"to_seq": to_seq})).await;
@@ -240,9 +240,10 @@ impl Walk {
         check(kind != Kind::Call || self.chat.awaits_results().await, "a new call awaits no result")
     }
 
-    async fn edit(&mut self) {
+    async fn edit(&mut self) -> Checked {
         let (seq, name) = *self.rng.pick(&self.transcript);
-        self.chat.edit(seq, self.text_for(name)).await;
+        let response = self.chat.edit(seq, self.text_for(name)).await;
+        check(!response.is_success() || !self.redacted.contains(&name), "a redacted message is edited")
     }
 
     async fn rewind(&mut self) -> Checked {
@@ -321,7 +322,7 @@ impl Walk {
 
     /// Reads the new events and the transcript, and notes what has followed what.
     async fn read(&mut self) {
-        for event in self.chat.events(&format!("from_seq={}", self.log.len() + 1)).await {
+        for event in self.chat.events(&format!("versions=true&from_seq={}", self.log.len() + 1)).await {
             // A redacted message has no metadata.
             let of_original = || self.log[event["copy_of"].as_u64().unwrap() as usize - 1];
             let name = event["metadata"]["name"].as_u64().map_or_else(of_original, |name| name as Name);

@@ -103,6 +103,7 @@ impl Action {
                 has_key: edit.idempotency.is_some(),
                 checks_guard: true,
                 depends_on_rules: true,
+                follows_copies: true,
                 ..none
             },
             Action::PatchMetadata { .. }

@@ -5,7 +5,7 @@
 //! and a [relation](crate::record::relations) lets redactions and patched metadata reach it. It points at
 //! that event's body, which keeps the command small however much it copies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -199,6 +199,17 @@ impl<'a> Copier<'a> {
 }
 
 impl ChangeTo<'_> {
+    /// The events that were redacted, and the copies that were made of their placeholders.
+    pub(super) fn redacted_events(&self) -> Result<BTreeSet<u64>, HistoryError> {
+        let mut redacted = self.log().redacted(..)?;
+        if self.follows_copies() {
+            let relations = self.log().relations()?;
+            let originals = Vec::from_iter(redacted.iter().map(|seq| relations.original(*seq)));
+            redacted.extend(relations.instances_of(originals));
+        }
+        Ok(redacted)
+    }
+
     /// Plans the messages of a write with its copies between them, after the event `last_kept`.
     pub(crate) fn plan_with_copies(
         &self,

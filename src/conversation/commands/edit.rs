@@ -130,7 +130,7 @@ impl ChangeTo<'_> {
         let relations = self.relations()?;
         let new = self.entry.locations[0];
         let transcript = log.transcript()?;
-        let redacted = log.redacted(..)?;
+        let redacted = self.redacted_events()?;
         let mut events = log.events();
         let shown = |seq: u64| relations.instances(seq).into_iter().rfind(|it| transcript.contains(*it));
         let mut is_same =

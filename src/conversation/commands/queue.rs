@@ -173,11 +173,13 @@ impl ChangeTo<'_> {
     fn interrupted_upto(&self, seen_by_proposer: u64) -> Result<u64, HistoryError> {
         let conversation = &*self.conversation;
         let log = self.log();
-        let Some(oldest) = conversation.awaited_calls().next() else { return Ok(0) };
+        if conversation.awaited_calls().next().is_none() {
+            return Ok(0);
+        }
         if self.follows_copies() && log.has_closed_calls(conversation.version)? {
             return Ok(conversation.last_seq);
         }
-        let redacted = log.redacted(oldest..)?;
+        let redacted = self.redacted_events()?;
         let redacted = conversation.awaited_calls().filter(|seq| redacted.contains(seq)).max();
 
         let replies = &conversation.replies;
