@@ -296,6 +296,23 @@ groups:
           summary: "{{ $labels.instance }}: log entries in an hour that replicas had acknowledged and lost above 0"
           description: "Is {{ $value | humanize }}. a disk lost what it had confirmed: `acknowledged_entries_lost` in the log names the node; replace that disk, or turn off its volatile write cache."
           runbook_url: "docs/operations.md#entries_lost"
+      - alert: FastpacaDiskDamage
+        expr: "(fastpaca_damaged_files > 0 or increase(fastpaca_damaged_reads_total[1h])) > 0"
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: damaged files that were found in an hour, or are not repaired yet above 0"
+          description: "Is {{ $value | humanize }}. the node repairs them from other replicas: run `fastpaca scrub` to find all damage now, and check the disk's health."
+          runbook_url: "docs/operations.md#disk_damage"
+      - alert: FastpacaLostMessagesCritical
+        expr: "(fastpaca_lost_conversations) > 0"
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: conversations with a damaged message that no replica in reach has above 0"
+          description: "Is {{ $value | humanize }}. replace no node: start those that are down, list the conversations with `fastpaca scrub`, and run `fastpaca repair --from-backup`."
+          runbook_url: "docs/operations.md#lost_messages"
       - alert: FastpacaErasureLate
         expr: "(fastpaca_erasure_late_seconds) > 0"
         labels:

@@ -53,11 +53,16 @@ fn read(node: &Node, n: usize) -> Result<Vec<Bytes>, StoreError> {
     }
 }
 
+/// Where in its file a conversation's first body begins, or the sealed block that has it.
+fn first_body(node: &Node, n: usize) -> Position {
+    let Location { segment, offset, .. } = locations(&group_of(node, n).store, n, 1)[0];
+    let position = Position { segment, offset };
+    if segment < FIRST_SEALED { position } else { block_of(position).0 }
+}
+
 /// Flips a bit of a conversation's first body, and returns the file. A second call restores it.
 fn flip(disk: &SimDisk, node: &Node, n: usize) -> u32 {
-    let Location { segment, offset, .. } = locations(&group_of(node, n).store, n, 1)[0];
-    let offset =
-        if segment < FIRST_SEALED { offset } else { block_of(Position { segment, offset }).0.offset };
+    let Position { segment, offset } = first_body(node, n);
     let name = if node.journal.set_aside().contains(&segment) { set_aside_file } else { segment_file };
     disk.flip_bit(&name(segment), offset as usize + 50, 0);
     node.shared.forget_before(FIRST_SEALED);
@@ -134,7 +139,10 @@ async fn a_lost_block_holds_up_only_the_erasures_that_need_its_file() {
     let far = (2..SIMULATED).step_by(GROUPS.into()).find(|n| ![2, near].contains(n)).unwrap();
     let file = flip(&disk, &node, 2);
     let error = read(&node, 2).unwrap_err().to_string();
-    assert!(error.contains(&format!("{} at offset 24", segment_file(file))), "{error}");
+    assert!(
+        error.contains(&format!("{} at offset {}", segment_file(file), first_body(&node, 2).offset)),
+        "{error}"
+    );
     assert_eq!(read(&node, near).unwrap().len(), 32);
 
     let written = node.shared.metrics.reclaim_written_bytes_total.get();
@@ -283,7 +291,7 @@ async fn the_power_may_fail_at_every_step_of_a_repair() {
         let node = start_sealing(&disk, dir.path()).await;
         replica.serve(&node);
         let sealed = flip(&disk, &node, 1);
-        let Location { segment, offset, .. } = locations(&group_of(&node, SIMULATED).store, SIMULATED, 1)[0];
+        let Position { segment, offset } = first_body(&node, SIMULATED);
         flip(&disk, &node, SIMULATED);
         disk.lose_power_after(cut);
         assert!(read(&node, 1).is_ok() && read(&node, SIMULATED).is_err());
