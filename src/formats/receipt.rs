@@ -84,22 +84,25 @@ pub(crate) fn removed_from(metadata: &str) -> Cow<'_, str> {
 /// has signed reasoning or the ID of one of OpenAI's items, it gets a receipt that matches none of them.
 pub fn without_request(body: &str) -> Cow<'_, str> {
     let is_signed = |part: &&str| inspect_part(part).is_ok_and(|facts| facts.kind.is_signed());
-    let is_item = |stored: &Stored<'_>| {
-        let has_own_id = stored.extra_field("id").is_some_and(|id| id.starts_with("\"msg_"));
-        has_own_id && stored.role == "assistant"
-            || stored.parts.iter().any(|part| part.contains("\"itemId\""))
-    };
-    let Some(stored) =
-        Stored::read(body).filter(|stored| stored.parts.iter().any(is_signed) || is_item(stored))
-    else {
+    if !names_an_item(body) && !Stored::read(body).is_some_and(|stored| stored.parts.iter().any(is_signed)) {
         return body.into();
-    };
-    let metadata = with_field(stored.metadata, &["window", "receipt"], Some(r#""foreign""#));
-    let message = with_field(body, &["metadata"], Some(&metadata));
+    }
+    let message = as_foreign(body);
     message[1..message.len() - 1].to_owned().into()
 }
 
-/// Whether a stored message has the receipt of [`without_request`]. A view may have filtered it.
+/// Whether a message, as sent or as stored, has the ID of an item that OpenAI has a copy of.
+pub(crate) fn names_an_item(message: &str) -> bool {
+    let has_own_id = get_field(message, "id").is_some_and(|id| id.starts_with("\"msg_"));
+    has_own_id && get_field(message, "role") == Some(r#""assistant""#) || message.contains("\"itemId\"")
+}
+
+/// A message as an object, with the receipt of one that is no longer what its provider has returned.
+pub(crate) fn as_foreign(message: &str) -> String {
+    with_field(message, &["metadata", "window", "receipt"], Some(r#""foreign""#))
+}
+
+/// Whether a stored message has the receipt of [`as_foreign`].
 pub(crate) fn is_foreign(body: &[u8]) -> bool {
     memchr::memmem::find(body, br#""receipt":"foreign""#).is_some()
 }

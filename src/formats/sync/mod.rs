@@ -34,6 +34,7 @@ use self::gist::{Relation, merged};
 use self::known::Known;
 use crate::Format;
 use crate::intake::{Message, Rejected};
+use crate::receipt::{as_foreign, names_an_item};
 
 /// The history that a caller holds.
 #[derive(Clone, Copy, Debug)]
@@ -358,6 +359,8 @@ impl<'a> Planner<'_, 'a> {
         let rewound = self.aligned.base_left.iter().filter(|at| lists.events[**at].is_rewound);
         let rewound: BTreeMap<u64, usize> =
             rewound.filter_map(|at| Some((lists.stored(*at).id?, *at))).collect();
+        let dropped = self.in_transcript(self.end..lists.events.len());
+        let dropped_ids: BTreeSet<u64> = dropped.filter_map(|at| lists.stored(at).id).collect();
         let lacked = |at: &usize| self.again(*at, None, None);
         for position in positions.iter().copied() {
             let earlier = lists.sent(position).id.and_then(|id| rewound.get(&id));
@@ -366,7 +369,10 @@ impl<'a> Planner<'_, 'a> {
                 continue;
             }
             let Some(Known { before, event, after }) = self.known.get(&position) else {
-                let json = messages[position].into();
+                let json = messages[position];
+                // No relation records this edit, and with the item's ID the model would read the old text.
+                let is_edit = lists.sent(position).id.is_some_and(|id| dropped_ids.contains(&id));
+                let json = if is_edit && names_an_item(json) { as_foreign(json).into() } else { json.into() };
                 plan.new.push(NewEvent {
                     position: Some(position),
                     copy_of: None,

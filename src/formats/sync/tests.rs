@@ -477,3 +477,16 @@ fn the_translation_of_a_log_is_in_step_with_it() {
         }
     }
 }
+
+#[test]
+fn a_reply_that_a_sync_edits_is_no_longer_its_providers() {
+    let reply = |id: &str, text: &str| {
+        let part = json!({"type": "text", "text": text, "providerMetadata": {"openai": {"itemId": "msg_1"}}});
+        json!({"id": id, "role": "assistant", "parts": [part]})
+    };
+    let log = Log::plain(&[message("q1"), reply("a", "At nine.")]);
+    for (id, receipt) in [("a", json!("foreign")), ("regenerated", Value::Null)] {
+        let (_, new) = log.sync(&[message("q1"), reply(id, "At ten.")], Format::AiSdk, "rewind").unwrap();
+        assert_eq!(new[0]["metadata"]["window"]["receipt"], receipt, "{id}");
+    }
+}

@@ -55,9 +55,9 @@ pub(super) fn all<'a>(
     if matches!(format, Format::Anthropic | Format::Bedrock) {
         move_directives(&mut arranged.turns, messages, notes);
     }
-    let is_plain =
+    let has_only_texts =
         format != Format::OpenaiResponses && arranged.system.iter().chain(&arranged.turns).all(is_plain);
-    let displaced_by = if is_plain { 0 } else { parts(arranged, messages, target, cut_to, notes) };
+    let displaced_by = if has_only_texts { 0 } else { parts(arranged, messages, target, cut_to, notes) };
     roles::mend(&mut arranged.turns, messages, target);
     displaced_by
 }
