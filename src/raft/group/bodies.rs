@@ -102,3 +102,62 @@ impl Group {
         Ok(bodies::encode_response(&copies))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt;
+
+    use crate::raft::testing::{Cluster, append, id, locations, put};
+    use crate::store::Found;
+
+    const TEXTS: [&str; 2] = ["the first message", "the second message"];
+
+    /// Overwrites a byte of this text in a node's journal.
+    fn damage(cluster: &Cluster, node: usize, text: &str) {
+        for segment in std::fs::read_dir(cluster.dirs[node].path().join("journal")).unwrap() {
+            let path = segment.unwrap().path();
+            let bytes = std::fs::read(&path).unwrap_or_default();
+            if let Some(offset) = bytes.windows(text.len()).position(|window| window == text.as_bytes()) {
+                let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
+                file.write_all_at(b"?", offset as u64).unwrap();
+                return file.sync_all().unwrap();
+            }
+        }
+        panic!("no segment has {text:?}");
+    }
+
+    async fn read_on_leader(cluster: &Cluster) -> Found {
+        let store = cluster.leader().group.store.clone();
+        let read = move || store.scanned_bodies(&store.reading(), &id(0), &locations(&store, 0, u64::MAX));
+        tokio::task::spawn_blocking(read).await.unwrap().unwrap()
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn each_body_comes_from_the_one_replica_that_has_it_whole() {
+        let cluster = Cluster::start().await;
+        cluster.leader().write(0, put()).await;
+        cluster.leader().write(0, append(&TEXTS.map(String::from), None)).await;
+        cluster.agree(1).await;
+        for node in 0..3 {
+            cluster.node(node).checkpoint().await;
+        }
+        let whole = read_on_leader(&cluster).await.bodies;
+        for (node, text) in [(0, 0), (0, 1), (1, 0), (2, 1)] {
+            damage(&cluster, node, TEXTS[text]);
+        }
+        assert_eq!(read_on_leader(&cluster).await.bodies, whole);
+        assert!(!cluster.leader().shared.damage.files().is_empty());
+
+        cluster.cut(2);
+        let found = read_on_leader(&cluster).await;
+        assert_eq!(found.bodies, [None, whole[1].clone()]);
+        assert_eq!(found.unreachable, [3]);
+
+        cluster.heal(2);
+        damage(&cluster, 2, TEXTS[0]);
+        let found = read_on_leader(&cluster).await;
+        assert_eq!(found.bodies, [None, whole[1].clone()]);
+        assert!(found.unreachable.is_empty() && !found.may_pass, "{found:?}");
+        cluster.stop().await;
+    }
+}

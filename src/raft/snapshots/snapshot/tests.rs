@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::*;
 use crate::conversation::{Action, ConversationId, FrameLocation, Switch};
@@ -150,13 +151,26 @@ async fn a_lagging_replica_loses_what_was_erased_meanwhile() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_transfer_continues_where_it_stopped() {
-    let cluster = Cluster::start().await;
+    interrupt_a_transfer(method::SNAPSHOT_BLOCKS).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_compressed_transfer_continues_where_it_stopped() {
+    interrupt_a_transfer(method::SNAPSHOT_COMPRESSED).await;
+}
+
+async fn interrupt_a_transfer(carrier: u16) {
+    let mut cluster = Cluster::start().await;
+    let compresses = carrier == method::SNAPSHOT_COMPRESSED;
+    for node in 0..3 {
+        cluster.node(node).shared.compresses_snapshots.store(compresses, Ordering::Relaxed);
+    }
     cluster.cut(2);
     cluster.fill(0..12).await;
     cluster.leader().purge().await;
     let mut blocks = 0;
     cluster.net.judge(move |_, call| {
-        let is_block = call.method == method::SNAPSHOT_BLOCKS;
+        let is_block = call.method == carrier;
         blocks += u32::from(is_block);
         if is_block && [3, 11].contains(&blocks) { Fate::Lost } else { Fate::Served }
     });
@@ -166,6 +180,8 @@ async fn an_interrupted_transfer_continues_where_it_stopped() {
     cluster.agree(12).await;
     let announced = announced(&cluster);
     assert!(announced.iter().filter(|(_, resumed)| *resumed).count() >= 1, "{announced:?}");
+    cluster.restart(2).await;
+    cluster.agree(12).await;
     cluster.stop().await;
 }
 
