@@ -30,7 +30,7 @@ export async function route(request: Request): Promise<ReadableStream<UIMessageC
   await chat.append(...(await chat.messages<{ role: string }>()));
   await chat.append(JSON.parse("{}"), JSON.parse("{}"));
   const { version } = await chat.sync([{ role: "user", content: "Hello" }], { rewind: true });
-  await chat.reply(async () => complete(await chat.request()), { if_version: version });
+  await chat.reply(async () => complete({ model: "m", ...(await chat.request()) }), { if_version: version });
   const sized = fp.conversation("chat-2", {
     format: "anthropic",
     policy: "auto",
