@@ -198,9 +198,9 @@ export function path(conversation: string, rest = "", query: object = {}): strin
   return `/v1/conversations/${segment(conversation)}${rest}${queryString(query)}`;
 }
 
-/** The server reads digits in a path as a seq, and `fetch` would resolve dots, so such IDs go into the query. */
+/** The server reads digits in a path as a seq, so such an ID goes into the query. */
 export function eventPath(conversation: string, event: number | string, rest = ""): string {
-  return typeof event === "string" && /^([+-]?\d+|\.\.?|by-id)$/.test(event)
+  return typeof event === "string" && /^([+-]?\d+|by-id)$/.test(event)
     ? path(conversation, `/events/by-id${rest}`, { id: event })
     : path(conversation, `/events/${segment(String(event))}${rest}`);
 }

@@ -215,7 +215,8 @@ test("under auto, instructions stay apart from a summary if stored messages have
   await chat.append(user("One"), assistant("Yes"));
   await fp.compact(chat.id, async () => "GIST", 1);
   await chat.append(user(["A", "B", "C", "D"].map((text) => ({ type: "text", text, cache_control: hour }))));
-  assert.deepEqual((await chat.request()).system[0], { type: "text", text: "Be brief." });
+  const request = await chat.request();
+  assert.deepEqual([request.system[0].text, JSON.stringify(request).match(/cache_control/g).length], ["Be brief.", 4]);
 });
 
 test("a synced list's system prompt reaches the model, and its breakpoints count", async () => {
