@@ -419,7 +419,8 @@ fn open_webui(id: &str, day: u64, leaf: &str, messages: &[(&str, &str, &str)]) -
         (id.to_string(), json!({"parentId": parent, "role": role, "content": text}))
     };
     let history = json!({"currentId": leaf, "messages": Value::from_iter(messages.iter().map(message))});
-    json!({"id": id, "title": "Trip", "updated_at": 1_700_000_000 + day * 86_400, "chat": {"history": history}})
+    let [created_at, updated_at] = [0, day].map(|day| 1_700_000_000 + day * 86_400);
+    json!({"id": id, "title": "Trip", "created_at": created_at, "updated_at": updated_at, "chat": {"history": history}})
 }
 
 const TRIP: [(&str, &str, &str); 7] = [
@@ -617,6 +618,7 @@ async fn what_the_owner_saw_arrives_without_markup() {
         "(hm) | dalle_text2im{\"input\":\"draw\"} = failed | step-start | **Hi**\n\nDear Noor\n```\n:::writing\n```",
     ];
     assert_eq!(desk.parts("g").await, parts);
+    desk.post("g/events", json!({"event": {"role": "user", "content": "Go on."}})).await;
     let request = desk.get("g/window?format=ai-sdk").await["request"].to_string();
     assert!(request.contains("a,b") && !request.contains("application/"), "{request}");
     assert_eq!(desk.parts("l").await, [r#"Booking. | user: "Not Friday!""#]);

@@ -132,7 +132,9 @@ impl<'a> ConversationFields<'a> {
                 DEFAULT_SETTINGS.iter().find(|(of, _)| is_new && *of == name).map(|(_, json)| *json);
             (name, given.or_else(|| in_file.map(RawValue::get).or(default).map(str::to_owned)))
         });
-        let fields = settings.chain([("metadata", metadata), ("created_at", written(self.created_at))]);
+        // The server never dates the last change before the creation.
+        let created_at = written(self.created_at).or_else(|| written(self.updated_at.filter(|_| is_new)));
+        let fields = settings.chain([("metadata", metadata), ("created_at", created_at)]);
         let fields = fields.filter_map(|(name, value)| Some(format!(r#""{name}":{}"#, value?)));
         format!("{{{}}}", Vec::from_iter(fields).join(","))
     }

@@ -52,6 +52,7 @@ pub(super) struct Existing {
     pub(super) version: u64,
     pub(super) last_seq: u64,
     metadata: Option<Box<RawValue>>,
+    pub(super) created_at: Box<RawValue>,
     pub(super) updated_at: Box<RawValue>,
 }
 

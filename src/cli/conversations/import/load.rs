@@ -148,6 +148,7 @@ impl<'a, M> Load<'a, M> {
             in_file: fields.updated(),
             stored: &stored,
             here: date(existing.updated_at.get()),
+            created_at: date(existing.created_at.get()),
             marker,
             interrupted: get_field(existing.metadata(), IMPORTING).and_then(integer),
         };
@@ -170,11 +171,11 @@ impl<'a, M> Load<'a, M> {
             );
             return Ok(false);
         }
-        let mut settings = self.options.given_settings();
+        let settings = self.options.given_settings();
         if !settings.is_empty() {
-            // The conversation keeps its place in listings.
-            settings.push(format!(r#""updated_at":{}"#, existing.updated_at));
             self.put(settings).await?;
+            // The conversation keeps its place in listings. A request that changes settings ignores this date.
+            self.put(vec![format!(r#""updated_at":{}"#, existing.updated_at)]).await?;
         }
         if merge.is_older {
             return Ok(false);

@@ -30,6 +30,7 @@ pub(super) struct Sides<'a, M> {
     pub(super) stored: &'a Stored,
     /// When the conversation last changed.
     pub(super) here: Option<Timestamp>,
+    pub(super) created_at: Option<Timestamp>,
     pub(super) marker: Option<&'a Marker>,
     /// The value of [`IMPORTING`](super::marker::IMPORTING), if an import was interrupted.
     pub(super) interrupted: Option<u64>,
@@ -118,7 +119,10 @@ impl<M> Sides<'_, M> {
             || known.iter().flatten().filter_map(|at| self.stored.messages[*at].created_at).max();
         let last_ms = match self.marker {
             Some(marker) => marker.updated_at_ms,
-            None if self.is_untouched() => self.here.map(Timestamp::as_millisecond),
+            // If the last file had no date of creation, both dates are that of its import.
+            None if self.is_untouched() && self.here != self.created_at => {
+                self.here.map(Timestamp::as_millisecond)
+            }
             None => newest_message().map(Timestamp::as_millisecond),
         };
         let age = Some(in_file.as_millisecond()).cmp(&last_ms);
