@@ -39,6 +39,11 @@ const optionsOf = ({ context_tokens, output_tokens, summarises }) => ({
 const toolsOf = ({ tools, tools_ttl }) =>
   Object.entries(tools).map(([name, description], at) => ({ name, description, ttl: at < 2 && tools_ttl }));
 
+function runTool(turn, crate) {
+  turn.ran.push(crate);
+  return turn.results[crate];
+}
+
 const FORMATS = {
   anthropic: {
     tool: (definition) => ({ ...definition, input_schema: SCHEMA }),
@@ -87,29 +92,31 @@ async function withPackage(turn) {
   const tools = toolsOf(turn).map(({ ttl, ...definition }) => ({ ...api.tool(definition), ...mark(ttl) }));
   if (turn.recalls) tools.push(chat.recallTool());
   const instructions = marked(turn.instructions, turn.instructions_ttl);
-  const call = async (signal) =>
-    api.call({ model, tools, stream: turn.streams, ...(await chat.request({ instructions, tools })) }, turn, signal);
+  const call = (request, signal) => api.call({ model, tools, stream: turn.streams, ...request }, turn, signal);
+  const stream = async (signal) => call(await chat.request({ instructions, tools }), signal);
 
   /** Stores the model's response, and returns its messages. */
   async function respond() {
     if (turn.streams) {
-      const { status, seqs } = await (await chat.reply(call)).wait();
+      const { status, seqs } = await (await chat.reply(stream)).wait();
       const events = status === "completed" ? await Array.fromAsync(chat.events({ from_seq: seqs[0], format })) : [];
       return events.map(({ message }) => message);
     }
-    const response = await call().catch(async (error) =>
-      (await chat.reportOverflow(error)) ? call() : Promise.reject(error),
-    );
-    await chat.append(api.messages(response), format === "anthropic" ? {} : { usage: response.usage });
-    return api.messages(response);
+    return api.messages(await chat.complete(call, { instructions, tools }));
   }
 
-  if (!turn.regenerates) await chat.append({ role: "user", content: marked(turn.text, turn.ttl) });
+  if (turn.image) {
+    const image = { type: "image_url", image_url: { url: `data:image/png;base64,${turn.image}` } };
+    const content = [{ type: "text", text: turn.text }, image];
+    await chat.append([{ role: "user", content }], { format: "openai-chat" });
+  } else if (!turn.regenerates) {
+    await chat.append({ role: "user", content: marked(turn.text, turn.ttl) });
+  }
   for (let calls; (calls = (await respond()).flatMap(api.calls)).length > 0;) {
     await chat.append(
       api.results(
         await Promise.all(
-          calls.map(async ([id, input]) => [id, turn.results[input.crate] ?? (await chat.recall(input))]),
+          calls.map(async ([id, input]) => [id, input.crate ? runTool(turn, input.crate) : await chat.recall(input)]),
         ),
       ),
     );
@@ -128,7 +135,7 @@ async function withAISDK(turn) {
         description,
         inputSchema: jsonSchema(SCHEMA),
         providerOptions: mark(ttl),
-        execute: ({ crate }) => turn.results[crate],
+        execute: ({ crate }) => runTool(turn, crate),
       },
     ]),
   );
@@ -142,6 +149,8 @@ async function withAISDK(turn) {
     role: "user",
     parts: [{ type: "text", text: turn.text, providerMetadata: mark(turn.ttl) }],
   };
+  if (turn.image)
+    message.parts.push({ type: "file", mediaType: "image/png", url: `data:image/png;base64,${turn.image}` });
   const body = JSON.parse(
     JSON.stringify({ id: turn.chat, message, trigger: turn.regenerates ? "regenerate-message" : "submit-message" }),
   );
@@ -174,7 +183,7 @@ const run = name === "ai-sdk" ? withAISDK : withPackage;
 const server = createServer(async (request, response) => {
   const turn = await json(request);
   const error = turn && (await run(turn).catch((error) => error.stack ?? String(error)));
-  response.end(JSON.stringify({ error, isSummarising: isSummarising() }));
+  response.end(JSON.stringify({ error, ran: turn?.ran, isSummarising: isSummarising() }));
 });
 server.listen(0, "127.0.0.1", () => console.log(`http://127.0.0.1:${server.address().port}`));
 process.stdin.on("end", () => process.exit()).resume();

@@ -1,26 +1,30 @@
 """An application for each package and adapter, written as the manual shows, on the providers' real SDKs."""
 
 import asyncio
+import base64
 import json
 import os
 import subprocess
 import urllib.request
 from collections.abc import Callable
 from dataclasses import asdict
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
 import agents
 import anthropic
 import fastpaca.openai_agents
+import httpx2
 import openai
 import pydantic_ai
-from fastpaca import Fastpaca
+from fastpaca import Conversation, Fastpaca
+from fastpaca._formats import read_response
 from fastpaca.langchain import FastpacaMiddleware
 from fastpaca.pydantic_ai import FastpacaHistory
 from langchain.agents import create_agent
 from langchain.chat_models import init_chat_model
-from langchain_core.messages import SystemMessage
+from langchain_core.messages import HumanMessage, SystemMessage
 from langchain_core.tools import StructuredTool
 from prompts import MODELS
 from protocols import Json
@@ -28,6 +32,7 @@ from pydantic_ai.models.anthropic import AnthropicModel
 from pydantic_ai.models.openai import OpenAIChatModel, OpenAIResponsesModel
 from pydantic_ai.providers.anthropic import AnthropicProvider
 from pydantic_ai.providers.openai import OpenAIProvider
+from tool_calls import calls_in, result_messages, tool_definition
 from turns import OUTPUT_TOKENS, SUMMARISER, Application, Turn
 
 # No framework may report to its maker.
@@ -37,12 +42,17 @@ agents.set_tracing_disabled(True)
 CLAUDES = ["claude-sonnet-5-5", "claude-sonnet-4-6", "claude-sonnet-4-5"]
 GPTS = ["gpt-5.6", "gpt-5.5", "gpt-4.1"]
 GATEWAY = "anthropic/claude-sonnet-4.6"
-SCHEMA = {"type": "object", "properties": {"crate": {"type": "string"}}, "required": ["crate"]}
+PIXEL = "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mP8z8BQDwAEhQGAhKmMIQAAAABJRU5ErkJggg=="
 ENCRYPTED: Any = ["reasoning.encrypted_content"]
 
 
 def format_of(model: str) -> Any:
-    return "anthropic" if model in CLAUDES else "openai-responses" if MODELS[model].thinking else "openai-chat"
+    return MODELS[model].format
+
+
+def picture(name: str) -> str:
+    """A PNG of one pixel. Readers ignore the name at its end."""
+    return base64.b64encode(base64.b64decode(PIXEL) + name.encode()).decode()
 
 
 def thinking(model: str) -> Any:
@@ -66,6 +76,8 @@ def tools_of(turn: Turn) -> list[tuple[str, str, Json]]:
 
 
 class InPython:
+    can_stream = True
+
     def __init__(self, fp: Fastpaca, url: str) -> None:
         self.fp = fp
         self.url = url
@@ -92,7 +104,7 @@ class InPython:
 
 
 class Python(InPython):
-    models = (*CLAUDES, *GPTS, GATEWAY)
+    models: tuple[str, ...] = (*CLAUDES, *GPTS, GATEWAY)
 
     def run(self, turn: Turn) -> None:
         setup = turn.setup
@@ -100,12 +112,12 @@ class Python(InPython):
         chat = self.fp.conversation(
             turn.chat, format, model=setup.model, output_tokens=OUTPUT_TOKENS, **self.options(turn)
         )
-        tools = [self.tool(format, *tool) for tool in tools_of(turn)] + ([chat.recall_tool()] if setup.recalls else [])
+        tools = [tool_definition(format, name, description) | mark for name, description, mark in tools_of(turn)]
+        tools += [chat.recall_tool()] if setup.recalls else []
         instructions = marked(turn, setup.instructions, setup.instructions_ttl)
 
-        def call() -> Any:
-            request = chat.request(instructions, tools=tools) | {"model": setup.model, "tools": tools}
-            request["stream"] = turn.streams
+        def call(request: Json) -> Any:
+            request |= {"model": setup.model, "tools": tools, "stream": turn.streams}
             if format == "anthropic":
                 return self.anthropic.messages.create(
                     max_tokens=OUTPUT_TOKENS, thinking=thinking(setup.model), **request
@@ -120,50 +132,51 @@ class Python(InPython):
         def respond() -> list[Json]:
             """Stores the model's response, and returns its messages."""
             if turn.streams:
-                outcome = chat.reply(call).wait()
+                outcome = chat.reply(lambda: call(chat.request(instructions, tools=tools))).wait()
                 return outcome["messages"] if outcome["status"] == "completed" else []
-            try:
-                response = call()
-            except (anthropic.APIError, openai.APIError) as error:
-                if not chat.report_overflow(error):
-                    raise
-                response = call()
-            if format == "anthropic":
-                chat.append(response)
-                return [response.to_dict()]
-            messages = response.output if format == "openai-responses" else [response.choices[0].message]
-            chat.append(messages, usage=response.usage)
+            messages, _ = read_response(chat.complete(call, instructions, tools=tools), format)
             return [message.to_dict() for message in messages]
 
-        if not turn.regenerates:
+        if turn.image:
+            image = {"type": "image_url", "image_url": {"url": f"data:image/png;base64,{turn.image}"}}
+            chat.append({"role": "user", "content": [{"type": "text", "text": turn.text}, image]}, format="openai-chat")
+        elif not turn.regenerates:
             chat.append({"role": "user", "content": marked(turn, turn.text, turn.ttl)})
-        while calls := self.calls(respond()):
-            results = {
-                id: turn.results[input["crate"]] if "crate" in input else chat.recall(input) for id, input in calls
-            }
-            chat.append(self.results(format, results))
+        while calls := calls_in(respond()):
+            chat.append(result_messages(format, run_tools(turn, chat, calls)))
 
-    def tool(self, format: str, name: str, description: str, mark: Json) -> Json:
-        if format == "anthropic":
-            return {"name": name, "description": description, "input_schema": SCHEMA, **mark}
-        function = {"name": name, "description": description, "parameters": SCHEMA}
-        return {"type": "function", **mark} | ({"function": function} if format == "openai-chat" else function)
 
-    def calls(self, messages: list[Json]) -> list[tuple[str, Json]]:
-        blocks = [block for m in messages if isinstance(m.get("content"), list) for block in m["content"]]
-        return [
-            *((block["id"], block["input"]) for block in blocks if block["type"] == "tool_use"),
-            *((item["call_id"], json.loads(item["arguments"])) for item in messages if "call_id" in item),
-            *((c["id"], json.loads(c["function"]["arguments"])) for m in messages for c in m.get("tool_calls") or []),
-        ]
+class Http(InPython):
+    """The Python package without an SDK, for the families of models that no other application calls."""
 
-    def results(self, format: str, results: dict[str, str]) -> list[Json]:
-        if format == "openai-chat":
-            return [{"role": "tool", "tool_call_id": id, "content": text} for id, text in results.items()]
-        if format == "openai-responses":
-            return [{"type": "function_call_output", "call_id": id, "output": text} for id, text in results.items()]
-        blocks = [{"type": "tool_result", "tool_use_id": id, "content": text} for id, text in results.items()]
-        return [{"role": "user", "content": blocks}]
+    can_stream = False
+    models = tuple(name for name in MODELS if name not in (*CLAUDES[1:], *GPTS[1:], GATEWAY, SUMMARISER))
+
+    def run(self, turn: Turn) -> None:
+        setup = turn.setup
+        format = format_of(setup.model)
+        options = self.options(turn) | {"model": setup.model, "output_tokens": OUTPUT_TOKENS}
+        chat = self.fp.conversation(turn.chat, format, **options)
+        tools = [tool_definition(format, *tool) for tool in setup.tools.items()] + [chat.recall_tool()]
+        route = {"anthropic": "messages", "openai-chat": "completions", "openai-responses": "responses"}.get(format)
+
+        def call(request: Json) -> Json:
+            request |= {"model": setup.model, "tools": tools, "max_tokens": OUTPUT_TOKENS}
+            return dict(self.http.post(f"{self.url}/{route or format}", json=request).raise_for_status().json())
+
+        if not turn.regenerates:
+            chat.append({"role": "user", "content": turn.text}, format="openai-chat")
+        while calls := calls_in(read_response(chat.complete(call, setup.instructions, tools=tools), format)[0]):
+            chat.append(result_messages(format, run_tools(turn, chat, calls)))
+
+    @cached_property
+    def http(self) -> httpx2.Client:
+        return httpx2.Client(trust_env=False, timeout=120)
+
+
+def run_tools(turn: Turn, chat: Conversation[Any], calls: list[tuple[str, str]]) -> dict[str, str]:
+    inputs = {id: json.loads(arguments) for id, arguments in calls}
+    return {id: turn.run_tool(each["crate"]) if "crate" in each else chat.recall(each) for id, each in inputs.items()}
 
 
 class LangChain(InPython):
@@ -171,7 +184,7 @@ class LangChain(InPython):
 
     def run(self, turn: Turn) -> None:
         def look_up(crate: str) -> str:
-            return turn.results[crate]
+            return turn.run_tool(crate)
 
         setup = turn.setup
         history = FastpacaMiddleware(self.fp, **self.options(turn))
@@ -188,7 +201,9 @@ class LangChain(InPython):
             system_prompt=SystemMessage(marked(turn, setup.instructions, setup.instructions_ttl)),
             middleware=[history],
         )
-        arguments: Any = {"messages": [turn.text]}, {"configurable": {"thread_id": turn.chat}}
+        image = {"type": "image", "base64": turn.image, "mime_type": "image/png"}
+        message = HumanMessage([{"type": "text", "text": turn.text}, image]) if turn.image else turn.text
+        arguments: Any = {"messages": [message]}, {"configurable": {"thread_id": turn.chat}}
         if turn.streams:
             history.reply(agent, *arguments).wait()
         else:
@@ -200,7 +215,7 @@ class PydanticAI(InPython):
 
     def run(self, turn: Turn) -> None:
         async def look_up(crate: str) -> str:
-            return turn.results[crate]
+            return turn.run_tool(crate)
 
         setup = turn.setup
         history = FastpacaHistory(self.fp, **self.options(turn))
@@ -212,10 +227,14 @@ class PydanticAI(InPython):
             capabilities=[history],
         )
 
-        async def stream() -> None:
-            await (await history.reply(agent, turn.text, conversation_id=turn.chat)).wait()
+        prompt: Any = turn.text
+        if turn.image:
+            prompt = [turn.text, pydantic_ai.BinaryContent(base64.b64decode(turn.image), media_type="image/png")]
 
-        self.runner.run(stream() if turn.streams else agent.run(turn.text, conversation_id=turn.chat))
+        async def stream() -> None:
+            await (await history.reply(agent, prompt, conversation_id=turn.chat)).wait()
+
+        self.runner.run(stream() if turn.streams else agent.run(prompt, conversation_id=turn.chat))
 
     def model(self, turn: Turn) -> Any:
         setup = turn.setup
@@ -239,7 +258,7 @@ class OpenAIAgents(InPython):
 
     def run(self, turn: Turn) -> None:
         async def look_up(crate: str) -> str:
-            return turn.results[crate]
+            return turn.run_tool(crate)
 
         setup = turn.setup
         session = fastpaca.openai_agents.FastpacaSession(turn.chat, self.fp, **self.options(turn))
@@ -261,16 +280,22 @@ class OpenAIAgents(InPython):
             tools=tools + ([fastpaca.openai_agents.recall_tool()] if setup.recalls else []),
         )
 
-        async def stream() -> None:
-            await (await session.reply(agent, turn.text, max_turns=50)).wait()
+        input: Any = turn.text
+        if turn.image:
+            image = {"type": "input_image", "image_url": f"data:image/png;base64,{turn.image}", "detail": "auto"}
+            input = [{"role": "user", "content": [{"type": "input_text", "text": turn.text}, image]}]
 
-        self.runner.run(stream() if turn.streams else session.run(agent, turn.text, max_turns=50))
+        async def stream() -> None:
+            await (await session.reply(agent, input, max_turns=50)).wait()
+
+        self.runner.run(stream() if turn.streams else session.run(agent, input, max_turns=50))
 
 
 class TypeScript:
     """Calls `applications.js`, in a directory in which Node finds the package and the SDKs."""
 
     name = "typescript"
+    can_stream = True
     models: tuple[str, ...] = Python.models
     directory: Path
 
@@ -293,7 +318,9 @@ class TypeScript:
     def run(self, turn: Turn) -> None:
         model = turn.setup.model
         more = {"format": format_of(model), "thinking": thinking(model), "output_tokens": OUTPUT_TOKENS}
-        if error := self.ask(asdict(turn) | asdict(turn.setup) | more).get("error"):
+        outcome = self.ask(asdict(turn) | asdict(turn.setup) | more)
+        turn.ran.extend(outcome["ran"])
+        if error := outcome.get("error"):
             raise RuntimeError(error)
 
     def is_summarising(self) -> bool:

@@ -60,6 +60,8 @@ class Chat:
         self.accepted_setup: Setup | None = None
         self.is_billed = False
         self.has_overflowed = False
+        # Why the last turn has failed.
+        self.error = ""
 
     def __enter__(self) -> "Chat":
         return self
@@ -71,7 +73,8 @@ class Chat:
     def run(self, calls: int, changes: bool) -> None:
         """Goes on for that many model calls. Each kind of action and change is used before any is repeated."""
         end = len(self.calls) + calls
-        actions = self.shuffled(lambda: [self.ask] * 12 + [self.regenerate] * 2 + [self.switch, self.fork])
+        edits = [self.edit] if changes else []
+        actions = self.shuffled(lambda: [self.ask] * 12 + [self.regenerate] * 2 + [self.switch, self.fork, *edits])
         setups = self.shuffled(self.changes)
         self.ask()
         for step, action in enumerate(actions):
@@ -164,29 +167,47 @@ class Chat:
             text = f"{id} {script.prose(script.size(40, 900))}"
             ttl = pick([None, None, "5m", "1h"]) if is_marked else None
         results = script.plan_turn(list(setup.tools))
-        streams = pick([True, False])
-        self.turns[id] = turn = Turn(self.id, setup, id, text, ttl, streams, bool(again), results)
-        if stops := streams and self.random.random() < 0.15:
-            last = pick([says for says in script.plan if says.text])
-            last.midway = partial(self.stop, last.id)
+        streams = pick([True, False]) and self.application.can_stream
+        stopped = None
+        if streams and self.random.random() < 0.15:
+            stopped = pick([says for says in script.plan if says.text])
+            stopped.midway = partial(self.stop, stopped.id)
+        self.take(Turn(self.id, setup, id, text, ttl, streams, bool(again), results), stopped)
+
+    def ask_plainly(self, rounds: int = 0, streams: bool = False, image: str | None = None) -> list[Call]:
+        """A short turn in which nothing is left to chance. Returns its calls."""
+        id = self.script.name("question")
+        results = self.script.plan_plain_turn(next(iter(self.setup.tools)), rounds)
+        start = len(self.calls)
+        self.take(Turn(self.id, self.setup, id, f"{id} Go on.", None, streams, False, results, image))
+        return self.calls[start:]
+
+    def take(self, turn: Turn, stopped: Says | None = None) -> None:
+        """Runs a turn that the script has planned, and checks its calls."""
+        setup = self.setup
+        self.turns[turn.id] = turn
+        self.error = ""
         self.provider.contexts[setup.model] = setup.context_tokens - setup.overstated_tokens
         unnamed = Block("system", "tool", " manual" * setup.unnamed_tokens)
         self.provider.more_tools = [unnamed] if setup.unnamed_tokens else []
 
         try:
             self.application.run(turn)
-            assert last.id in self.stopped if stops else not script.plan, "the turn ended early"
+            assert stopped.id in self.stopped if stopped else not self.script.plan, "the turn ended early"
         except Exception as error:
+            self.error = repr(error)
             # Any other rejection is a fault by itself.
             outcome = self.provider.calls[-1].outcome if self.provider.calls else None
             if not isinstance(outcome, Rejected) or outcome.rule == "size":
-                self.fault("failed turn", repr(error))
+                self.fault("failed turn", self.error)
+        if len(set(turn.ran)) < len(turn.ran):
+            self.fault("a tool ran twice", str(turn.ran))
         self.pace_summary()
         calls = [call for call in self.provider.calls if call.prompt.model.name != SUMMARISER]
         for call in calls[len(self.calls) :]:
-            self.check(call)
+            self.check(call, turn)
             self.calls.append(call)
-        self.is_billed &= not stops
+        self.is_billed &= not stopped
 
     def stop(self, id: str) -> None:
         url = f"{self.fp.url}/v1/conversations/{self.id}/replies/current/stream?as=text"
@@ -227,15 +248,21 @@ class Chat:
     def fault(self, kind: str, detail: str) -> None:
         self.faults.append((kind, f"call {len(self.calls)} of {self.id}, {self.setup.model}: {detail}"))
 
-    def check(self, call: Call) -> None:
+    def check(self, call: Call, turn: Turn) -> None:
         prompt = call.prompt
         setup = self.setup
         last = self.calls[-1] if self.calls else None
         is_surprise = setup.overstated_tokens or (setup.unnamed_tokens and not self.is_billed)
+        is_retry = last is not None and isinstance(last.outcome, Rejected)
+        if prompt.blocks and not any(block.role == "user" and turn.id in block.content for block in prompt.blocks):
+            self.fault("no question", f"the request lacks {turn.id}")
         if isinstance(call.outcome, Rejected):
-            if call.outcome.rule != "size" or not is_surprise:
+            # A step of the fallback may break a known rule, such as that an open turn keeps its reasoning.
+            if self.provider.hidden_rule and (call.outcome.rule == "hidden" or is_retry):
+                pass
+            elif call.outcome.rule != "size" or not is_surprise:
                 self.fault(call.outcome.rule, str(call.outcome))
-            elif last and isinstance(last.outcome, Rejected):
+            elif is_retry:
                 self.fault("rejected twice", str(call.outcome))
             else:
                 self.counts["overflows"] += 1
@@ -244,22 +271,14 @@ class Chat:
         is_same_setup = self.accepted_setup == setup
         self.is_billed = True
         self.accepted_setup = setup
-        # Unnamed tools do not unpin the task. So the output may lack room when no result can be shortened further.
-        results = [prompt.tokens_of(block) for block in prompt.blocks if block.kind == "result"]
-        is_minimal = setup.unnamed_tokens and results and max(results) < 80
-        if prompt.tokens + prompt.max_tokens > setup.context_tokens and not is_surprise and not is_minimal:
+        if prompt.tokens + prompt.max_tokens > setup.context_tokens and not is_surprise:
             self.fault("no room for the output", f"{prompt.tokens} of {setup.context_tokens} tokens")
         if is_same_setup and last and isinstance(last.outcome, Bill) and extends(prompt, last.prompt):
             self.counts["extensions"] += 1
             # OpenAI reports multiples of 128.
             is_miss = last.outcome.input >= CACHED_TOKENS_MIN and call.outcome.cache_read <= last.outcome.input - 128
-            if is_miss and not self.has_gap(last.prompt):
+            if is_miss:
                 self.fault("cache miss", f"{call.outcome} after {last.outcome}")
-
-    def has_gap(self, prompt: Prompt) -> bool:
-        """Whether a response without reasoning follows one with bound thinking, which the next reply then displaces."""
-        bound = prompt.bound_thinking()
-        return bool(bound and self.lost_reasoning(replace(prompt, blocks=prompt.blocks[bound[0][0] :])))
 
     def cached_share(self) -> float:
         bills = [call.outcome for call in self.calls if isinstance(call.outcome, Bill)]

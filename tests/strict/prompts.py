@@ -1,6 +1,6 @@
 """What a provider makes of a request, whatever its protocol: blocks, their tokens, the rules, and the cache.
 
-Written from the documentation of Anthropic and OpenAI, and not from Fastpaca's code, so that it can find faults there.
+Written from the documentation of the providers, and not from Fastpaca's code, so that it can find faults there.
 The providers do not document most error texts: these are the ones that their users report.
 """
 
@@ -19,6 +19,7 @@ CACHED_TOKENS_MIN = 1_024
 @dataclass(frozen=True)
 class Model:
     name: str
+    format: str
     # Tokens for each one of `count`. Near what others have measured, and not what Fastpaca assumes.
     ratio: float
     # "bound" is Claude's preserved thinking. With "manual", the model thinks only at the start of a turn.
@@ -35,30 +36,38 @@ class Model:
 MODELS = {
     model.name: model
     for model in [
-        Model("claude-sonnet-5-5", 1.53, "bound"),
-        Model("claude-sonnet-4-6", 1.12, "adaptive"),
-        Model("claude-sonnet-4-5", 1.17, "manual", reads_earlier_turns_reasoning=False),
-        Model("claude-haiku-4-5", 1.17, None),
-        Model("gpt-5.6", 1.02, "encrypted"),
-        Model("gpt-5.5", 0.98, "encrypted", reads_earlier_turns_reasoning=False),
-        Model("gpt-4.1", 1.01, None),
+        Model("claude-sonnet-5-5", "anthropic", 1.53, "bound"),
+        Model("claude-sonnet-4-6", "anthropic", 1.12, "adaptive"),
+        Model("claude-sonnet-4-5", "anthropic", 1.17, "manual", reads_earlier_turns_reasoning=False),
+        Model("claude-haiku-4-5", "anthropic", 1.17, None),
+        Model("gpt-5.6", "openai-responses", 1.02, "encrypted"),
+        Model("gpt-5.5", "openai-responses", 0.98, "encrypted", reads_earlier_turns_reasoning=False),
+        Model("gpt-4.1", "openai-chat", 1.01, None),
         # A gateway with Chat Completions, in front of Bedrock.
-        Model("anthropic/claude-sonnet-4.6", 1.12, None, joins_tool_blocks=False),
+        Model("anthropic/claude-sonnet-4.6", "openai-chat", 1.12, None, joins_tool_blocks=False),
+        Model("google/gemini-3-flash-preview", "openai-chat", 1.05, None),
+        Model("deepseek-v4-pro", "openai-chat", 1.02, None),
+        Model("mistral-large-latest", "openai-chat", 1.03, None),
+        Model("gemini-3-pro-preview", "gemini", 1.05, None),
+        Model("us.anthropic.claude-opus-5-5-v1:0", "bedrock", 1.53, "bound"),
+        Model("us.anthropic.claude-sonnet-4-5-v1:0", "bedrock", 1.17, "manual", reads_earlier_turns_reasoning=False),
+        Model("us.meta.llama4-maverick-17b-instruct-v1:0", "bedrock", 1.01, None),
     ]
 }
 
 
 class Rejected(Exception):
-    def __init__(self, rule: str, message: str) -> None:
+    def __init__(self, rule: str, message: str, status: int = 400) -> None:
         super().__init__(message)
         self.rule = rule
+        self.status = status
 
 
 @dataclass(frozen=True)
 class Block:
     role: str
-    kind: Literal["tool", "text", "call", "result", "reasoning"]
-    # Of reasoning, its signature.
+    kind: Literal["tool", "text", "image", "call", "result", "reasoning"]
+    # Of reasoning, its signature. Of an image, its base64.
     content: str
     # Of a call or result, the call's.
     id: str = ""
@@ -182,7 +191,7 @@ def check_thinking(prompt: Prompt) -> None:
                     f'"drop_block". {cause}.',
                 )
             previous = signature.id
-    turn = prompt.blocks[prompt.turn :]
+    turn = [block for block in prompt.blocks[prompt.turn :] if block.kind != "image"]
     if prompt.model.thinking == "manual" and turn and turn[0].kind != "reasoning":
         raise Rejected(
             "missing thinking",

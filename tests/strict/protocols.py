@@ -1,17 +1,21 @@
 """Anthropic's Messages, and OpenAI's Chat Completions and Responses: requests as blocks, and responses as JSON.
 
-Only text, function tools and reasoning are known. Anything else is rejected.
+Only text, images, function tools and reasoning are known. Anything else is rejected.
 """
 
 import json
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from itertools import pairwise
 from typing import Any
 
-from prompts import Bill, Block, Prompt, Rejected, Signature
+from prompts import Bill, Block, Prompt, Rejected, Signature, digest
 
 Json = dict[str, Any]
+
+# Gemini accepts this in place of the signature of a call that it has not made.
+SKIP_SIGNATURE = "skip_thought_signature_validator"
 
 
 @dataclass
@@ -33,6 +37,10 @@ class Output:
         return [piece for piece in re.split(r"(?= )", self.text, maxsplit=1) if piece]
 
 
+def gemini_signature(output: Output) -> str:
+    return f"gemini{digest(output.id) * 4}"
+
+
 def require(condition: object, message: str) -> None:
     if not condition:
         raise Rejected("form", message)
@@ -51,6 +59,11 @@ def parts(content: str | list[Json] | None) -> list[Json]:
 
 
 def text(role: str, part: Json) -> Block:
+    """Also reads an image."""
+    if part["type"] in ("image", "image_url", "input_image"):
+        source = part.get("source") or part["image_url"]
+        data = source if isinstance(source, str) else source.get("data") or source["url"]
+        return Block(role, "image", data.split(",")[-1], ttl=ttl(part))
     require(part["type"] in ("text", "input_text", "output_text"), f"Input tag '{part['type']}' is not expected")
     only(part, "type", "text", "cache_control", "citations", "annotations", "logprobs")
     return Block(role, "text", part["text"], ttl=ttl(part))
@@ -93,7 +106,10 @@ class Messages:
             only(message, "role", "content")
             require(message["role"] in ("user", "assistant"), f'messages: Unexpected role "{message["role"]}".')
             require(message["content"], "all messages must have non-empty content")
-            blocks += [self.block(message["role"], part) for part in parts(message["content"])]
+            own = [self.block(message["role"], part) for part in parts(message["content"])]
+            blocks += own
+            if "4-5" in request["model"] and any(block.kind == "reasoning" for block in own):
+                require(own[0].kind == "reasoning", "If a message has thinking blocks, the first block must be one.")
             require(blocks[-1].kind != "reasoning", "The final block in an assistant message cannot be `thinking`.")
         require(all(b.content.strip() for b in blocks if b.kind == "text"), "text content blocks must be non-empty")
         return with_automatic_caching(blocks, request)
@@ -105,10 +121,13 @@ class Messages:
                 return Block(role, "reasoning", part["signature"])
             case "tool_use":
                 only(part, "type", "id", "name", "input", "caller", "cache_control")
+                require(re.fullmatch(r"[\w-]{1,64}", part["id"], re.ASCII), "tool_use.id: String should match pattern")
                 return call(part["id"], part["name"], part["input"], ttl(part))
             case "tool_result":
                 only(part, "type", "tool_use_id", "content", "is_error", "cache_control")
-                return result(part["tool_use_id"], part.get("content"), part)
+                block = result(part["tool_use_id"], part.get("content"), part)
+                require(block.content.strip() or not part.get("is_error"), "content cannot be empty if `is_error`")
+                return block
         return text(role, part)
 
     def check_size(self, prompt: Prompt, context: int) -> None:
@@ -192,18 +211,38 @@ class Completions(OpenAI):
     )
 
     def blocks(self, request: Json) -> list[Block]:
+        self.check_family(request["model"], request["messages"])
         blocks = [tool(each["function"], each) for each in request.get("tools", [])]
         for message in request["messages"]:
             role = message["role"]
             content = message.get("content")
             calls = message.get("tool_calls") or []
             require(content is not None or calls, "Invalid value for 'content': expected a string, got null.")
+            require(message.get("tool_calls") != [], "Invalid 'tool_calls': empty array.")
+            require(all(len(each["id"]) <= 40 for each in calls), "Invalid 'tool_calls[0].id': string too long.")
             if role == "tool":
                 blocks.append(result(message["tool_call_id"], content, message))
                 continue
             blocks += [text(role, part) for part in parts(content or None)]
             blocks += [call(c["id"], c["function"]["name"], json.loads(c["function"]["arguments"])) for c in calls]
         return with_automatic_caching(blocks, request)
+
+    def check_family(self, model: str, messages: list[Json]) -> None:
+        """The rules of other vendors' models with this protocol."""
+        roles = [message["role"] for message in messages]
+        for at, message in enumerate(messages):
+            calls = message.get("tool_calls") or []
+            is_open = "user" not in roles[at:]
+            if "gemini" in model and calls and is_open:
+                require("thought_signature" in json.dumps(calls[0]), "Function call is missing a thought_signature.")
+            if "deepseek" in model and calls and (is_open or calls[0]["id"].startswith("deepseek")):
+                require("reasoning_content" in message, "The `reasoning_content` must be passed back to the API.")
+            if "mistral" in model:
+                only(message, "role", "content", "tool_calls", "tool_call_id", "name")
+                require(all(re.fullmatch("[A-Za-z0-9]{9}", c["id"]) for c in calls), "Tool call id must have length 9.")
+        if "mistral" in model:
+            unexpected = {("tool", "user"), ("tool", "system"), ("assistant", "system")} & set(pairwise(roles))
+            require(not unexpected and roles[-1] in ("user", "tool"), f"Unexpected order of roles: {unexpected}")
 
     def check_size(self, prompt: Prompt, context: int) -> None:
         if (total := prompt.tokens + prompt.max_tokens) > context:
@@ -215,17 +254,25 @@ class Completions(OpenAI):
             )
 
     def whole(self, output: Output) -> Json:
-        calls = [
-            {"id": f"call_{output.id}_{at}", "type": "function", "function": {"name": n, "arguments": json.dumps(i)}}
+        calls: list[Json] = [
+            {"id": self.call_id(output, at), "type": "function", "function": {"name": n, "arguments": json.dumps(i)}}
             for at, (n, i) in enumerate(output.calls)
         ]
         message = {"role": "assistant", "content": output.text or None, "refusal": None}
+        if "deepseek" in output.model:
+            message["reasoning_content"] = output.thought
+        if "gemini" in output.model and calls:
+            calls[0]["extra_content"] = {"google": {"thought_signature": gemini_signature(output)}}
         choice = {"index": 0, "message": message, "finish_reason": "stop"}
         if calls:
             choice |= {"message": message | {"tool_calls": calls}, "finish_reason": "tool_calls"}
         usage = self.usage(output, "prompt_tokens", "completion_tokens")
         head = {"id": f"chatcmpl-{output.id}", "object": "chat.completion", "created": 1, "model": output.model}
         return head | {"choices": [choice], "usage": usage}
+
+    def call_id(self, output: Output, at: int) -> str:
+        id = f"{'deepseek' if 'deepseek' in output.model else 'call'}_{output.id}_{at}"
+        return digest(id)[:9] if "mistral" in output.model else id
 
     def chunks(self, output: Output, request: Json) -> Iterator[Json]:
         whole = self.whole(output)
@@ -262,6 +309,9 @@ class Responses(OpenAI):
             match item.get("type", "message"):
                 case "message":
                     only(item, "type", "id", "status", "role", "content", "phase")
+                    prefix = "output_" if item["role"] == "assistant" else "input_"
+                    kinds = [part["type"] for part in item["content"]] if isinstance(item["content"], list) else []
+                    require(all(kind.startswith(prefix) for kind in kinds), f"Invalid value: {kinds}.")
                     blocks += [text(item["role"], part) for part in parts(item["content"])]
                 case "reasoning":
                     only(item, "type", "id", "status", "summary", "content", "encrypted_content")

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+from clouds import Converse, GenerateContent
 from prompts import (
     MODELS,
     Bill,
@@ -21,8 +22,14 @@ from prompts import (
 )
 from protocols import Completions, Json, Messages, Output, Responses
 
-Protocol = Messages | Completions | Responses
-PROTOCOLS: dict[str, Protocol] = {"messages": Messages(), "completions": Completions(), "responses": Responses()}
+Protocol = Messages | Completions | Responses | GenerateContent
+PROTOCOLS: dict[str, Protocol] = {
+    "messages": Messages(),
+    "completions": Completions(),
+    "responses": Responses(),
+    "bedrock": Converse(),
+    "gemini": GenerateContent(),
+}
 
 
 @dataclass
@@ -54,6 +61,8 @@ class Provider(ThreadingHTTPServer):
         self.contexts: dict[str, int] = {}
         # Tools that a gateway adds to each request with tools.
         self.more_tools: list[Block] = []
+        # A rule that Fastpaca cannot know. It raises `Rejected`.
+        self.hidden_rule: Callable[[Prompt, Json], None] | None = None
         threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
 
     def __exit__(self, *exception: object) -> None:
@@ -66,6 +75,8 @@ class Provider(ThreadingHTTPServer):
         prompt = Prompt(MODELS[request["model"]], [], limit)
         try:
             prompt.blocks = self.more_tools * ("tools" in request) + protocol.blocks(request)
+            if self.hidden_rule:
+                self.hidden_rule(prompt, request)
             check_pairing(prompt, protocol.unanswered, protocol.unasked)
             check_breakpoints(prompt)
             check_thinking(prompt)
@@ -79,7 +90,9 @@ class Provider(ThreadingHTTPServer):
 
 def output_of(says: Says, prompt: Prompt, bill: Bill) -> Output:
     model = prompt.model
-    thinks = model.thinking and not (model.thinking == "manual" and prompt.blocks[prompt.turn :])
+    thinks = model.thinking and not (
+        model.thinking == "manual" and any(b.kind != "image" for b in prompt.blocks[prompt.turn :])
+    )
     signature = prompt.sign(says.id, says.thinking_tokens) if thinks else None
     thought = "" if model.thinking == "bound" else "Let me see. " * (says.thinking_tokens // 5)
     tokens = round(model.ratio * count(says.text + json.dumps(says.calls))) + says.thinking_tokens * bool(thinks)
@@ -100,7 +113,7 @@ class Handler(BaseHTTPRequestHandler):
             except Rejected as rejected:
                 if request.get("stream") and isinstance(protocol, Responses) and rejected.rule == "size":
                     return self.stream(protocol.failed_chunks(rejected, request["model"]))
-                return self.respond(400, protocol.error(rejected))
+                return self.respond(rejected.status, protocol.error(rejected))
             says = self.server.script(prompt)
             output = output_of(says, prompt, bill)
             if not request.get("stream"):
@@ -112,6 +125,8 @@ class Handler(BaseHTTPRequestHandler):
     def begin(self, status: int, type: str) -> None:
         self.send_response_only(status)
         self.send_header("content-type", type)
+        # The SDKs would wait, and repeat a request that has failed with 500.
+        self.send_header("x-should-retry", "false")
         self.end_headers()
 
     def respond(self, status: int, body: Json) -> None:

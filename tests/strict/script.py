@@ -64,9 +64,15 @@ class Script:
         self.plan.append(self.says(self.size(80, 500), []))
         return results
 
+    def plan_plain_turn(self, tool: str, rounds: int) -> dict[str, str]:
+        """Like `plan_turn`, with one call in each round and only short texts."""
+        crates = [self.name("crate") for _ in range(rounds)]
+        self.plan = [*(self.says(0, [(tool, {"crate": crate})]) for crate in crates), self.says(20, [])]
+        return {crate: self.prose(20) for crate in crates}
+
     def respond(self, prompt: Prompt, may_recall: bool) -> Says:
         if self.wanted:
-            self.plan[:0] = self.read_on(prompt.blocks[-1].content)
+            self.check_recalled(prompt.blocks[-1].content)
         elif may_recall and len(self.plan) == 1 and self.random.random() < 0.25:
             self.plan[:0] = self.search(prompt)
         return self.plan.pop(0)
@@ -78,19 +84,12 @@ class Script:
         if not (lost := sorted({(crate, serial) for crate, serial in known if serial not in shown})):
             return []
         crate, self.wanted = self.random.choice(lost)
-        return [self.says(0, [("recall_conversation", {"query": f'"{crate} has"'})])]
+        return [self.says(0, [("recall_conversation", {"query": f"Which serial does {crate} have?"})])]
 
-    def read_on(self, result: str) -> list[Says]:
-        """Follows the recall tool's own advice until its result has the serial."""
-        place = re.search(r"seq (\d+), from", result)
-        offset = re.search(r"offset=(\d+)", result) or ("pass its seq" in result and re.search(r"offset (\d+)", result))
+    def check_recalled(self, result: str) -> None:
+        """The first page must have the serial, unless the window has no room for a whole page."""
         if str(self.wanted) in result:
             self.recalled += 1
-        elif "characters omitted" in result:
-            pass  # The window has no room for a whole page.
-        elif place and offset:
-            return [self.says(0, [("recall_conversation", {"seq": int(place[1]), "offset": int(offset[1])})])]
-        else:
+        elif "characters omitted" not in result:
             self.fault(f"{self.wanted} is not in {result!r}")
         self.wanted = None
-        return []

@@ -1,40 +1,29 @@
 """Whole chats through every client, against the strict provider. `SEEDS=N` runs N of each, and `SEED=N` replays one."""
 
 import os
-import shutil
-import subprocess
-from pathlib import Path
 
 import pytest
-from applications import APPLICATIONS, TypeScript
+from applications import APPLICATIONS, Http
 from chats import Chat
 from fastpaca import Fastpaca
 from record import BACKUP, KEY, SETUPS, command
 
-PACKAGE = Path(__file__).parents[2] / "clients/typescript"
 SEEDS = [os.environ["SEED"]] if "SEED" in os.environ else [str(n + 1) for n in range(int(os.environ.get("SEEDS", 1)))]
 
 pytestmark = [
-    pytest.mark.parametrize("client", APPLICATIONS),
+    pytest.mark.usefixtures("typescript"),
     # The provider has older models on purpose.
     pytest.mark.filterwarnings("ignore:.*is deprecated"),
 ]
 
 
-@pytest.fixture(scope="module", autouse=True)
-def typescript(tmp_path_factory):
-    """Builds the package into a project. Node finds the SDKs in the directory above that."""
-    outer = tmp_path_factory.mktemp("typescript")
-    (outer / "node_modules").symlink_to(PACKAGE / "node_modules")
-    TypeScript.directory = project = outer / "project"
-    subprocess.run(["tsc", "--project", PACKAGE, "--outDir", project / "node_modules/fastpaca/dist"], check=True)
-    shutil.copy(PACKAGE / "package.json", project / "node_modules/fastpaca")
-    shutil.copy(Path(__file__).with_name("applications.js"), project)
-    (project / "package.json").write_text('{"type": "module"}')
-
-
 @pytest.fixture(scope="module", params=SEEDS)
 def seed(request):
+    return request.param
+
+
+@pytest.fixture(params=APPLICATIONS)
+def client(request):
     return request.param
 
 
@@ -63,7 +52,7 @@ def test_a_long_chat_is_accepted_cached_and_recalled_through_every_change(fp, cl
         chat.run(200, changes=True)
     counts = chat.counts
     assert chat.cached_share() > 0.5 and counts["extensions"] > 50 and counts["overflows"], (counts, chat.faults)
-    assert chat.script.recalled
+    assert chat.script.recalled and counts["edits"]
     assert_no_faults(chat)
 
 
@@ -83,6 +72,15 @@ def test_every_request_after_an_edit_is_accepted(fp, client, seed):
             action()
             chat.ask()
     assert chat.counts["edits"] == 4
+    assert_no_faults(chat)
+
+
+def test_a_chat_is_accepted_by_every_family_of_models_in_turn(fp, seed):
+    with Chat(fp, "http", seed, Http) as chat:
+        for model in chat.random.sample(Http.models * 2, 2 * len(Http.models)):
+            chat.change(model=model)
+            chat.run(12, changes=False)
+            chat.edit()
     assert_no_faults(chat)
 
 

@@ -10,15 +10,23 @@ SCHEMA = {"type": "object", "properties": {"crate": {"type": "string"}}, "requir
 def tool_definition(format: str, name: str, description: str) -> Json:
     if format == "anthropic":
         return {"name": name, "description": description, "input_schema": SCHEMA}
+    if format == "bedrock":
+        return {"toolSpec": {"name": name, "description": description, "inputSchema": {"json": SCHEMA}}}
     function = {"name": name, "description": description, "parameters": SCHEMA}
+    if format == "gemini":
+        return {"functionDeclarations": [function]}
     return {"type": "function"} | ({"function": function} if format == "openai-chat" else function)
 
 
 def calls_in(messages: list[Json]) -> list[tuple[str, str]]:
-    """The ID of each call, and its arguments as JSON text."""
+    """The ID of each call, and its arguments as JSON text. Gemini's calls get their position and name as an ID."""
     blocks = [block for m in messages if isinstance(m.get("content"), list) for block in m["content"]]
+    uses = [block["toolUse"] for block in blocks if "toolUse" in block]
+    functions = [part["functionCall"] for m in messages for part in m.get("parts", []) if "functionCall" in part]
     return [
-        *((block["id"], json.dumps(block["input"])) for block in blocks if block["type"] == "tool_use"),
+        *((block["id"], json.dumps(block["input"])) for block in blocks if block.get("type") == "tool_use"),
+        *((use["toolUseId"], json.dumps(use["input"])) for use in uses),
+        *((f"{at} {function['name']}", json.dumps(function["args"])) for at, function in enumerate(functions)),
         *((item["call_id"], item["arguments"]) for item in messages if "call_id" in item),
         *((call["id"], call["function"]["arguments"]) for m in messages for call in m.get("tool_calls") or []),
     ]
@@ -29,5 +37,11 @@ def result_messages(format: str, results: dict[str, str]) -> list[Json]:
         return [{"role": "tool", "tool_call_id": id, "content": text} for id, text in results.items()]
     if format == "openai-responses":
         return [{"type": "function_call_output", "call_id": id, "output": text} for id, text in results.items()]
+    if format == "gemini":
+        responses = [{"name": id.split()[1], "response": {"output": text}} for id, text in results.items()]
+        return [{"role": "user", "parts": [{"functionResponse": response} for response in responses]}]
+    if format == "bedrock":
+        outputs = [{"toolUseId": id, "content": [{"text": text}]} for id, text in results.items()]
+        return [{"role": "user", "content": [{"toolResult": output} for output in outputs]}]
     blocks = [{"type": "tool_result", "tool_use_id": id, "content": text} for id, text in results.items()]
     return [{"role": "user", "content": blocks}]

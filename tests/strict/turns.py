@@ -41,9 +41,19 @@ class Turn:
     regenerates: bool
     # What the tools return, by crate.
     results: dict[str, str]
+    # A PNG in base64, for the user message.
+    image: str | None = None
+    # The crates for which a tool has run.
+    ran: list[str] = field(default_factory=list)
+
+    def run_tool(self, crate: str) -> str:
+        self.ran.append(crate)
+        return self.results[crate]
 
 
 class Application(Protocol):
+    can_stream: bool
+
     @property
     def models(self) -> Sequence[str]:
         """The first is the usual one."""
