@@ -181,6 +181,8 @@ async fn interrupt_a_transfer(carrier: u16) {
     let announced = announced(&cluster);
     assert!(announced.iter().filter(|(_, resumed)| *resumed).count() >= 1, "{announced:?}");
     cluster.restart(2).await;
+    // Without heartbeats, only a write tells it what is committed.
+    cluster.leader().fill(1).await;
     cluster.agree(12).await;
     cluster.stop().await;
 }
