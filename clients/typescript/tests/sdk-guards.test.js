@@ -112,7 +112,7 @@ test("a chunk of an unknown type is kept, with a warning", async (t) => {
 
 for (const [what, change, error] of [
   ["version 5", (step) => ({ ...step, model: { specificationVersion: "v2" } }), /AI SDK 5, omit `context_tokens`/],
-  ["a step without its messages", (step) => ({ ...step, messages: undefined }), /no steps or messages/],
+  ["a step without the earlier ones", (step) => ({ ...step, steps: undefined }), /gets no steps/],
   ["a new kind of messages", (step) => ({ ...step, injectedMessages: [] }), /would not get the step's `injected/],
   ["a step that does not tell what is new", (step) => ({ ...step, model: {}, responseMessages: undefined }), /new mes/],
 ]) {

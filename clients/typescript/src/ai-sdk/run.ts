@@ -226,7 +226,7 @@ export class Run {
 
   /** The model that the last response has named, if the call has another name for it. */
   private get servedBy(): string | undefined {
-    const named = this.results.at(-1)?.response.modelId;
+    const named = this.results.at(-1)?.response?.modelId;
     return named === this.room.model ? undefined : named;
   }
 

@@ -67,12 +67,13 @@ const initialCounts = new WeakMap<object, number>();
 /** The argument of `prepareStep`, with the lists of messages that version 6 lacks. It also lacks `instructions`. */
 export function stepOf(step: Step): Step {
   const { steps, messages, model } = step;
-  if (!Array.isArray(steps) || !Array.isArray(messages)) throw unsupported("`prepareStep` gets no steps or messages");
+  if (!Array.isArray(steps)) throw unsupported("`prepareStep` gets no steps");
   if (Object(model).specificationVersion === "v2") throw unsupported("with AI SDK 5, omit `context_tokens`");
   const unknown = Object.keys(step).find((name) => /messages$/i.test(name) && !MESSAGE_FIELDS.includes(name));
   if (unknown) throw unsupported(`the model would not get the step's \`${unknown}\``);
   if (step.initialMessages && step.responseMessages) return step;
-  if (Object(model).specificationVersion !== "v3") throw unsupported("`prepareStep` does not tell the new messages");
+  if (Object(model).specificationVersion !== "v3" || !messages)
+    throw unsupported("`prepareStep` does not tell the new messages");
   // Before the first step, the SDK has only added the results of approved calls, after the message that approves them.
   const hasResults = messages.at(-1)?.role === "tool" && messages.at(-2)?.role === "tool";
   const count = initialCounts.get(steps) ?? messages.length - Number(hasResults);
