@@ -74,7 +74,8 @@ fn read_by(source: &Path, is_library: bool) -> Vec<PathBuf> {
     let lists = lists.filter(|list| list.extension().is_some_and(|extension| extension == "d"));
     let builds = lists.filter_map(|list| {
         let text = fs::read_to_string(&list).ok()?;
-        // Each file has a line of its own, as a rule without prerequisites. `.ci/check/tests` compiles with Clippy.
+        // Each file has a line of its own, as a rule without prerequisites. `.ci/check/tests` compiles with
+        // Clippy.
         let read = text.lines().filter_map(|line| Some(PathBuf::from(line.strip_suffix(':')?)));
         let read = Vec::from_iter(read.filter(|file| !file.ends_with("clippy.toml")));
         // A library's tests read more, and make no `.rlib`.

@@ -1,7 +1,8 @@
 //! What each family of models requires of a request.
 //!
 //! A format says how a request is spelled, but many models share a format, and it is the model that rejects a
-//! history. [`FAMILIES`] has all that is known about them. `docs/api/requests.md` has the same table for users.
+//! history. [`FAMILIES`] has all that is known about them. `docs/api/requests.md` has the same table for
+//! users.
 
 use fastpaca_conversation::ReasoningRule;
 
@@ -164,8 +165,8 @@ impl Model {
         Ok(model)
     }
 
-    /// The model of a read. A stated `family` overrides what its `name` shows. Claude without any version then
-    /// counts as the newest.
+    /// The model of a read. A stated `family` overrides what its `name` shows. Claude without any version
+    /// then counts as the newest.
     pub fn of(name: Option<&str>, family: Option<Model>) -> Model {
         let named = name.map(Model::named).unwrap_or_default();
         let Some(family) = family else { return named };

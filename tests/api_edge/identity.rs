@@ -1,7 +1,8 @@
 //! A message stays the same message when edits and switches give it new seqs.
 //!
 //! The walk names messages by any seq that they have had. Its model knows nothing of copies: only each
-//! message's name, and what has happened to it. `FASTPACA_SEED=N` replays a seed, and `SEEDS=N` runs that many.
+//! message's name, and what has happened to it. `FASTPACA_SEED=N` replays a seed, and `SEEDS=N` runs that
+//! many.
 
 use std::collections::BTreeSet;
 

@@ -53,8 +53,8 @@ impl Frame {
         })
     }
 
-    /// Stands for all frames of an edit, a switch or a sync with copies. The client gives the events that it has
-    /// their new seqs, and reads those that it lacks.
+    /// Stands for all frames of an edit, a switch or a sync with copies. The client gives the events that it
+    /// has their new seqs, and reads those that it lacks.
     pub(crate) fn rewrite(Rewrite { version, rewound, appended, kept }: Rewrite) -> Frame {
         Frame::new("rewrite", version, 256, |json| {
             if let Some((from_seq, to_seq)) = rewound {

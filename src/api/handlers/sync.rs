@@ -174,9 +174,9 @@ impl Syncing<'_> {
         }
     }
 
-    /// The user message at the position `turn` of a write may be one that waits in the queue. So the queue joins
-    /// first, and the next attempt compares it too. Results before that message must reach their calls, and may
-    /// let it join by themselves.
+    /// The user message at the position `turn` of a write may be one that waits in the queue. So the queue
+    /// joins first, and the next attempt compares it too. Results before that message must reach their calls,
+    /// and may let it join by themselves.
     async fn join_before(
         &mut self,
         write: &Write,

@@ -402,8 +402,8 @@ impl ChangeTo<'_> {
     }
 }
 
-/// The seqs of a write's messages, if their IDs show that it repeats an earlier write that may rewind. `keeps`
-/// is the current seq of the event that it rewinds to.
+/// The seqs of a write's messages, if their IDs show that it repeats an earlier write that may rewind.
+/// `keeps` is the current seq of the event that it rewinds to.
 fn repetition(
     write: &Write,
     keeps: Option<u64>,

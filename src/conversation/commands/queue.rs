@@ -56,8 +56,8 @@ impl Write {
         self.messages.iter().any(begins_turn) && self.messages.iter().any(uses_tools)
     }
 
-    /// The position of its first user message, if that has no ID and the write only appends. Apply cannot tell
-    /// whether such a message is one that waits in the queue.
+    /// The position of its first user message, if that has no ID and the write only appends. Apply cannot
+    /// tell whether such a message is one that waits in the queue.
     pub fn first_turn_without_id(&self) -> Option<usize> {
         let only_appends = !self.may_rewind() && self.copies.is_empty();
         self.messages.iter().position(begins_turn).filter(|at| only_appends && self.event_id(*at).is_none())

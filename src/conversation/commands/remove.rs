@@ -1,8 +1,8 @@
 //! Removes messages from the transcript and from every branch.
 //!
-//! What belongs to a message goes with it: its other texts, and if asked its tool calls and results. Otherwise
-//! these would take its place in the tree, and return as versions. Each is recorded as a removed version, so
-//! that readers of the history need not know this rule.
+//! What belongs to a message goes with it: its other texts, and if asked its tool calls and results.
+//! Otherwise these would take its place in the tree, and return as versions. Each is recorded as a removed
+//! version, so that readers of the history need not know this rule.
 
 use std::collections::BTreeSet;
 
@@ -104,7 +104,8 @@ impl ChangeTo<'_> {
         ranges.find(|(from_seq, to_seq)| *from_seq < from || to < *to_seq)
     }
 
-    /// Removes a range of the transcript. A summary that has a part of it ends, since it may repeat that part.
+    /// Removes a range of the transcript. A summary that has a part of it ends, since it may repeat that
+    /// part.
     pub(super) fn remove(&mut self, range: (u64, u64), along: Along) -> Result<Effects, Stopped> {
         let log = self.log();
         let others = self.removed_along(range, &log.transcript()?.skipped, along)?;

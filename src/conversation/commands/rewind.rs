@@ -128,8 +128,8 @@ impl ChangeTo<'_> {
 
     /// The seq that a message has now, if an edit or a switch has given it another one since.
     ///
-    /// Clients also replace an event by rewinding to its seq minus 1. After an edit, that is the old seq of the
-    /// last message. Only a client that names the version is known to mean the former.
+    /// Clients also replace an event by rewinding to its seq minus 1. After an edit, that is the old seq of
+    /// the last message. Only a client that names the version is known to mean the former.
     fn current_seq(&self, seq: u64) -> Result<u64, Stopped> {
         let guard = &self.entry.command.guard;
         let transcript = self.transcript_at(guard.stopped_at)?;

@@ -70,7 +70,8 @@ impl Lineage {
         Ok(lineage)
     }
 
-    /// Removes those of the source's `removed` nodes that the changes so far, which `of_fork` has read, leave.
+    /// Removes those of the source's `removed` nodes that the changes so far, which `of_fork` has read,
+    /// leave.
     fn remove(
         &mut self,
         removed: &RewoundSet,

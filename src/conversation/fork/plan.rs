@@ -145,8 +145,8 @@ impl Conversation {
         seqs.into_iter().map(|seq| events.get(seq).cloned()).collect()
     }
 
-    /// The seqs of those events whose bodies a fork with the first `at_seq` events gets with a newer instance of
-    /// their messages.
+    /// The seqs of those events whose bodies a fork with the first `at_seq` events gets with a newer instance
+    /// of their messages.
     pub fn with_newer_copy(
         &self,
         id: &ConversationId,

@@ -30,7 +30,8 @@ use crate::messages::part::REDACTED_PART;
 use crate::messages::side::{Side, user_speaks};
 use crate::{Conversation, ConversationId};
 
-/// Most events of the last round that are read: each call may be a message, with its reasoning and its result.
+/// Most events of the last round that are read: each call may be a message, with its reasoning and its
+/// result.
 const ROUND_EVENTS_MAX: usize = 4 * MAX_PENDING_CALLS;
 
 /// What an event does to the calls before it.
@@ -102,7 +103,8 @@ impl Log<'_> {
             || results.into_iter().any(|result| relations.current(result, &transcript).is_none()))
     }
 
-    /// The newest message of the last round that has a call without a result, unless the user has spoken since.
+    /// The newest message of the last round that has a call without a result, unless the user has spoken
+    /// since.
     fn newest_waiting(self, transcript: &Transcript<'_>) -> Result<Option<u64>, HistoryError> {
         let mut events = self.events();
         let mut resolved = BTreeSet::new();

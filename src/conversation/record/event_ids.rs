@@ -91,8 +91,8 @@ impl Conversation {
         self.generation.events_with_id
     }
 
-    /// The newest originals without a recorded ID, up to a number of originals and of bytes. A message that was
-    /// appended without its format has its ID only in its body.
+    /// The newest originals without a recorded ID, up to a number of originals and of bytes. A message that
+    /// was appended without its format has its ID only in its body.
     pub fn events_without_id(
         &self,
         id: &ConversationId,

@@ -97,7 +97,8 @@ impl Relations {
         })
     }
 
-    /// The newest form of an event's message up to `upto_seq`. It is the event itself if there is no later one.
+    /// The newest form of an event's message up to `upto_seq`. It is the event itself if there is no later
+    /// one.
     pub(crate) fn newest_form(&self, seq: u64, upto_seq: u64) -> u64 {
         self.forms(seq).into_iter().rfind(|form| (seq..=upto_seq).contains(form)).unwrap_or(seq)
     }

@@ -48,7 +48,8 @@ pub(crate) struct Queue {
     /// Set from a join until the conversation goes on.
     pub(crate) joined: Option<Joined>,
     /// `None` until a message is queued under [`Rules::Protocol15`](crate::Rules). Until then, a reply is due
-    /// as long as `joined` is set. The queue keeps this choice, so that plain appends need not name any rules.
+    /// as long as `joined` is set. The queue keeps this choice, so that plain appends need not name any
+    /// rules.
     pub(crate) unanswered: Option<Unanswered>,
 }
 

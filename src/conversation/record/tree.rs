@@ -179,9 +179,10 @@ impl Tree<'_> {
         Ok(superseded)
     }
 
-    /// The originals of the other texts that an event's message has had, through edits in place and revisions.
-    /// A message of the transcript has all of them. Any other has those that it has replaced. But the old text
-    /// of a message that the transcript still has is only one version of it, and has only its own revisions.
+    /// The originals of the other texts that an event's message has had, through edits in place and
+    /// revisions. A message of the transcript has all of them. Any other has those that it has replaced. But
+    /// the old text of a message that the transcript still has is only one version of it, and has only its
+    /// own revisions.
     pub fn other_texts(&self, seq: u64) -> Result<BTreeSet<u64>, HistoryError> {
         let original = self.relations.original(seq);
         self.other_texts_of(&RewoundSet::from_iter([(original, original)]))
@@ -210,7 +211,8 @@ impl Tree<'_> {
                 let of_text = (text, 0, false)..=(text, u64::MAX, true);
                 let others = older.range(of_text.clone()).chain(newer.range(of_text).filter(|_| is_shown));
                 for (_, other, _) in others.filter(|(.., is_edit)| has_edits || !is_edit) {
-                    // A text that the transcript has must stay, such as one that the user has switched back to.
+                    // A text that the transcript has must stay, such as one that the user has switched back
+                    // to.
                     if !originals.contains(*other) && shown.get(*other).is_none() && found.insert(*other) {
                         unvisited.push(*other);
                     }

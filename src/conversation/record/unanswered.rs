@@ -16,7 +16,8 @@ const FORMS_MAX: usize = 1_024;
 pub(crate) struct Unanswered {
     /// Oldest first.
     forms: Vec<Form>,
-    /// The newest message of the model. The relation of a copy comes only after the other events of its write.
+    /// The newest message of the model. The relation of a copy comes only after the other events of its
+    /// write.
     replied_seq: u64,
     pub(crate) phase: Phase,
 }

@@ -127,8 +127,8 @@ impl<'a> View<'a> {
         Ok(Changed { version: newest, last_seq: 0, made_after: 0 })
     }
 
-    /// The newest overflow that was reported since the message at `since_seq`. A report follows its message to
-    /// that message's newest copy.
+    /// The newest overflow that was reported since the message at `since_seq`. A report follows its message
+    /// to that message's newest copy.
     pub(super) fn overflow(&self, since_seq: u64) -> Result<Option<Overflow>, HistoryError> {
         let mut oldest_seq = since_seq;
         for change in self.log.changes(..=self.version)?.rev() {

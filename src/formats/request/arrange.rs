@@ -341,7 +341,8 @@ impl<'a> Arranger<'a> {
     }
 
     /// Adds a turn of the user, the system or a tool. Leading system messages and those of a summary go into
-    /// the system prompt instead. The planner relies on that for signed reasoning: see `moves_to_front` there.
+    /// the system prompt instead. The planner relies on that for signed reasoning: see `moves_to_front`
+    /// there.
     fn push_as_other(
         &mut self,
         at: usize,

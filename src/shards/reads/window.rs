@@ -30,7 +30,8 @@ const REQUEST_BYTES_MAX: u64 = 20_000_000;
 const RUNS_READ_MAX: usize = 8;
 /// Most messages that a [`Forecast`] has counted again. An older billed input is only used for its surplus.
 const RECOUNTED_MESSAGES: usize = 32;
-/// Most messages that are read to find a model's name. A response may be several, and a stopped one may lack it.
+/// Most messages that are read to find a model's name. A response may be several, and a stopped one may lack
+/// it.
 const REPLIES_READ_MAX: usize = 4;
 
 /// Returns the window, unless it takes more than `bytes_max` in a response between nodes even without media.

@@ -174,7 +174,8 @@ impl<'a, M> Load<'a, M> {
         let settings = self.options.given_settings();
         if !settings.is_empty() {
             self.put(settings).await?;
-            // The conversation keeps its place in listings. A request that changes settings ignores this date.
+            // The conversation keeps its place in listings. A request that changes settings ignores this
+            // date.
             self.put(vec![format!(r#""updated_at":{}"#, existing.updated_at)]).await?;
         }
         if merge.is_older {

@@ -5,7 +5,7 @@
 //! erased:
 //!
 //! ```text
-//! {"digest":"ba7816bf8f01cfea414140de5dae2223","below_version":85,"erased_at":"2026-11-21T08:00:00Z","group":7}
+//! {"digest":"ba7816bf8f01cfea414140de5dae2223","below_version":85,"erased_at":"...","group":7}
 //! {"erasures":1}
 //! ```
 //!

@@ -155,8 +155,8 @@ const SIGNED_REASONING: &str = "reasoning-signed";
 
 /// Reads what planning needs from the JSON of one part: its kind, and whether it is a tool call or a result.
 ///
-/// The kind is the part's `type`, with four exceptions: blank texts, signed reasoning, asynchronous calls, and
-/// calls of user interfaces that have no result yet. These get kinds of their own.
+/// The kind is the part's `type`, with four exceptions: blank texts, signed reasoning, asynchronous calls,
+/// and calls of user interfaces that have no result yet. These get kinds of their own.
 ///
 /// The id of a call is the first of `tool_call_id`, `tool_use_id`, `toolCallId`, `toolUseId`, `call_id`,
 /// `approval_request_id` and `id` that is a string or a number. It is looked up in the part first, then in

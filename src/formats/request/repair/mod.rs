@@ -121,7 +121,8 @@ fn move_directives<'a>(turns: &mut Vec<Turn<'a>>, messages: &[Message<'a>], note
     turns.retain(|turn| !is(turn, Speaker::System) || !turn.is_empty());
 }
 
-/// Claude accepts the signed block of a summary only at the very beginning, even if older messages are pinned.
+/// Claude accepts the signed block of a summary only at the very beginning, even if older messages are
+/// pinned.
 fn move_compaction<'a>(turns: &mut [Turn<'a>], messages: &[Message<'a>], notes: &mut Notes<'a>) {
     let is_it = |turn: &Turn<'_>| messages[turn.at].summary && turn.begins_with_compaction();
     if let Some(position @ 1..) = turns.iter().position(is_it) {

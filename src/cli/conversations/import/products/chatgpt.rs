@@ -1,8 +1,8 @@
 //! Reads a chat of ChatGPT's `conversations.json`.
 //!
-//! `mapping` has a node for every step of a reply. The steps that ChatGPT shows above a reply (thoughts, code,
-//! canvas documents, and calls of plugins and image tools) become its first parts. Those that it hides are
-//! left out.
+//! `mapping` has a node for every step of a reply. The steps that ChatGPT shows above a reply (thoughts,
+//! code, canvas documents, and calls of plugins and image tools) become its first parts. Those that it hides
+//! are left out.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -308,8 +308,9 @@ impl Library {
         library
     }
 
-    /// Adds the replies that showed generated files, and that the export omits. Each follows one of the user's
-    /// messages that have no reply: the last one before it, or else the first. `unanswered` are their nodes.
+    /// Adds the replies that showed generated files, and that the export omits. Each follows one of the
+    /// user's messages that have no reply: the last one before it, or else the first. `unanswered` are their
+    /// nodes.
     fn add_omitted(&self, chat: &mut Chat, mut unanswered: Vec<usize>, left_out: &mut LeftOut) {
         let Some(messages) = chat.id.as_ref().and_then(|id| self.by_chat.get(id)) else { return };
         let ids: HashSet<&String> = chat.nodes.iter().map(|node| &node.id).collect();
