@@ -95,8 +95,8 @@ class LangChainModel(BaseChatModel):
         return ChatResult(generations=[ChatGeneration(message=reply)])
 
 
-def langchain_turns(store: dict[str, Any], thread: str, history: list[Past]) -> Turn:
-    """`store` has the agent's middleware and checkpointer. The first turn also stores `history`."""
+def langchain_turns(store: dict[str, Any], thread: str, history: list[Past], **options: Any) -> Turn:
+    """`store` has the agent's middleware and checkpointer, and `options` go to `invoke`. Turn one stores `history`."""
     model = LangChainModel()
     agent = create_agent(model, [look_up], system_prompt=INSTRUCTIONS, **store)
     unsaved: list[Any] = []
@@ -105,7 +105,7 @@ def langchain_turns(store: dict[str, Any], thread: str, history: list[Past]) -> 
         unsaved += [ToolMessage(result, tool_call_id=call), AIMessage(reply)]
 
     def turn(asked: str) -> int:
-        agent.invoke({"messages": [*unsaved, HumanMessage(asked)]}, {"configurable": {"thread_id": thread}})
+        agent.invoke({"messages": [*unsaved, HumanMessage(asked)]}, {"configurable": {"thread_id": thread}}, **options)
         unsaved.clear()
         return model.seen
 

@@ -29,9 +29,10 @@ from langgraph.checkpoint.postgres import PostgresSaver  # type: ignore[import-n
 TURNS = 5
 
 
-def worker(url: str, thread: str, history: list[Past]) -> Turn:
+def worker(url: str, thread: str, history: list[Past], **options: Any) -> Turn:
     middleware = FastpacaMiddleware(Fastpaca(url), context_tokens=CONTEXT_TOKENS)
-    return langchain_turns({"middleware": [middleware], "checkpointer": FastpacaSaver(middleware)}, thread, history)
+    store = {"middleware": [middleware], "checkpointer": FastpacaSaver(middleware)}
+    return langchain_turns(store, thread, history, **options)
 
 
 def add_steps(url: str, thread: str, count: int) -> None:
@@ -83,6 +84,8 @@ def main() -> None:
         warm = worker(url, thread, history)
         # The first turns import the history, and read it once.
         report("warm", [both(warm) for _ in range(2 + TURNS)][2:])
+        at_exit = worker(url, thread, [], durability="exit")
+        report('warm, with `durability="exit"` for Fastpaca', [both(at_exit) for _ in range(1 + TURNS)][1:])
         for before, steps in zip([0, *given.steps], given.steps, strict=False):
             add_steps(url, thread, steps - before)
             report(f"cold, after {steps:,} steps", [both(worker(url, thread, [])) for _ in range(TURNS)])

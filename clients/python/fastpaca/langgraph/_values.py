@@ -18,6 +18,8 @@ from langgraph.checkpoint.serde.base import SerializerProtocol
 from langgraph.types import Overwrite, Send
 
 from .._adapters.langchain_messages import MARK, original
+from .._adapters.run import EVENTS_MAX
+from .._cache import clone
 from .._http import Refused
 from ._entries import (
     Base,
@@ -61,7 +63,10 @@ class Message:
     node: Node
     # To compare with. It is never handed out, since graphs change messages in place.
     value: BaseMessage
-    data: tuple[str, bytes]
+    # What a read returns a clone of. It differs from `value` if the message was redacted during a run.
+    stored: BaseMessage
+    # Of `stored`. A message that comes from an event is serialised only when that is needed.
+    data: tuple[str, bytes] | None
 
 
 @dataclass
@@ -210,18 +215,22 @@ class Values:
                 return known.node
         # Some values, such as tuples, do not equal what they are read back as.
         data = self.serde.dumps_typed(message)
-        if same := next((known for known in candidates if known.data == data), None):
+        if same := next((known for known in candidates if self._data_of(known) == data), None):
             return same.node
         key = new_key()
         self._entries.put(data_entries(key, data, message.id))
         node = Node(Kind.MESSAGE, MessageDetail(key, message.type, message.id, getattr(message, "tool_call_id", None)))
-        self._known.copies[key] = self._remember(node, data)
+        self._known.copies[key] = self._remember(node, self.serde.loads_typed(data), data)
         self._has_news = True
         return node
 
-    def _remember(self, node: Node, data: tuple[str, bytes]) -> Message:
-        message = self._known.by_key[node.detail.key] = Message(node, self.serde.loads_typed(data), data)
-        self._entries.bytes += 1_000 + 2 * len(data[1])
+    def _data_of(self, message: Message) -> tuple[str, bytes]:
+        message.data = message.data or self.serde.dumps_typed(message.stored)
+        return message.data
+
+    def _remember(self, node: Node, value: BaseMessage, data: tuple[str, bytes] | None = None) -> Message:
+        message = self._known.by_key[node.detail.key] = Message(node, value, value, data)
+        self._entries.bytes += 1_000 + (2 * len(data[1]) if data else 0)
         # A strict serialiser returns a dictionary for a class that it does not allow.
         if isinstance(message.value, BaseMessage):
             self._known.by_id.setdefault(node.detail.id, []).append(message)
@@ -270,7 +279,8 @@ class Values:
         if id not in self._known.redacted:
             return None
         # A run that began before the redaction still has the text.
-        message.data = self.serde.dumps_typed(placeholder(message.node))
+        message.stored = placeholder(message.node)
+        message.data = None
         return Node(Kind.EVENT, self._known.redacted[id])
 
     def _replace(self, key: str, node: Node) -> None:
@@ -288,7 +298,7 @@ class Values:
         known.first_seq = min(known_from, from_seq)
         for first, last in [*ranges, (known_from + len(known.events), None)]:
             try:
-                events = [event async for event in chat.events(first, last)]
+                events = [event async for event in chat.events(first, last, limit=EVENTS_MAX)]
             except Refused as rejection:
                 if rejection.code != "not_found":
                     raise
@@ -346,12 +356,13 @@ class Values:
 
     def _load_message(self, key: str, node: Node) -> None:
         if self._is_copy(key):
-            self._known.copies[key] = self._remember(node, self._data(self._stored(node)))
+            data = self._data(self._stored(node))
+            self._known.copies[key] = self._remember(node, self.serde.loads_typed(data), data)
             return
         source = self._stored(node) if key in self._entries.nodes else None
         event = source and self._known.events.get(source.detail)
         mark = self.decode(source.children[0]) if source and source.children else None
-        self._remember(node, self.serde.dumps_typed(with_mark(event, mark) if event else placeholder(node)))
+        self._remember(node, with_mark(event, mark) if event else placeholder(node))
 
     def _is_copy(self, key: str) -> bool:
         return key in self._entries.nodes and self._stored(Node(Kind.STORED, key)).kind in (Kind.DATA, Kind.PIECES)
@@ -370,7 +381,10 @@ class Values:
         kind, detail, children = node
         match kind:
             case Kind.MESSAGE:
-                return self.serde.loads_typed(self._known.by_key[detail.key].data)
+                message = self._known.by_key[detail.key]
+                # A serialiser with another list of allowed classes may read what this one has left as a dictionary.
+                is_read = isinstance(message.stored, BaseMessage)
+                return clone(message.stored) if is_read else self.serde.loads_typed(self._data_of(message))
             case Kind.DATA | Kind.PIECES:
                 return self.serde.loads_typed(self._data(node))
             case Kind.STORED if self._stored(node).kind in (Kind.DATA, Kind.PIECES):
@@ -407,7 +421,7 @@ class Values:
         """The loaded entry that a node refers to, for a conversation that lacks the events."""
         if node.kind != Kind.MESSAGE:
             return [Entry(node.detail, self._stored(node))]
-        return data_entries(node.detail.key, self._known.by_key[node.detail.key].data, node.detail.id)
+        return data_entries(node.detail.key, self._data_of(self._known.by_key[node.detail.key]), node.detail.id)
 
 
 def digest_of(data: tuple[str, bytes]) -> bytes:
