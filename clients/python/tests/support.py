@@ -102,10 +102,21 @@ def unpadded(value):
     return re.sub(r" stock[^'\"]*", "", str(value))
 
 
+def without_markers(seen):
+    """For a model that it does not know, an adapter joins a marker with the user messages next to it."""
+    kept = []
+    for entry in seen:
+        if MARKER not in str(entry):
+            kept.append(entry)
+        elif isinstance(entry, tuple):
+            kept += [(*entry[:-1], text) for text in entry[-1].split("\n\n") if MARKER not in text]
+    return kept
+
+
 def assert_window_of(whole, seen, required):
     """`seen` has the `required` entries of `whole`, and others at most once and in their order."""
     whole = list(map(unpadded, whole))
-    seen = [unpadded(entry) for entry in seen if MARKER not in str(entry)]
+    seen = list(map(unpadded, without_markers(seen)))
     rest = iter(whole)
     assert all(entry in rest for entry in seen), f"{seen}\nis not part of\n{whole}"
     assert seen[-1:] == whole[-1:] and all(unpadded(entry) in seen for entry in required), f"{seen}\nof\n{whole}"

@@ -13,7 +13,7 @@ from agents_under_test import INSTRUCTIONS, LangChain, OpenAIAgents, PydanticAI
 from fastpaca import Refused
 from langgraph.checkpoint.memory import InMemorySaver
 from pydantic_ai import ImageUrl
-from support import GIF, MARKER, PHOTO, assistant, until, user
+from support import GIF, PHOTO, assistant, until, user, without_markers
 
 SYSTEM = ("system", INSTRUCTIONS)
 AGENTS = {
@@ -175,7 +175,7 @@ def test_pinned_and_shortened_messages_of_another_writer_reach_the_model_once(cr
     agent = create(context_tokens=3_000)
     agent.ask("And now?", pages=1)
     for seen in agent.inputs:
-        seen = [entry for entry in seen if MARKER not in entry[1]]
+        seen = without_markers(seen)
         assert seen[:2] == [SYSTEM, ("user", "Count the stock.")] and texts(seen, "user").count("And now?") == 1
         assert "page-0: stock" in seen[2][1] and "page-1:" not in str(seen) and str(seen).count("stock") < 2_100
         assert_paired(seen)

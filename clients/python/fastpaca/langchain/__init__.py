@@ -40,7 +40,7 @@ from .._receipts import changed, receipt_of
 from .._runtime import Work
 from .._types import ConversationOptions, ReplyOptions
 from . import _framework
-from ._call import as_requested, describe, repaired_state, shape_of, with_cache
+from ._call import as_requested, describe, repaired_state, shape_of, unsafe_steps, with_cache
 from ._framework import is_blocking, shown
 from ._parallel import alone
 from ._roles import Messages
@@ -328,10 +328,7 @@ class Call:
 
     async def retry(self, error: Exception) -> ModelRequest[Any] | None:
         """A shorter or plainer request, or `None` if there is none that could help."""
-        # What earlier middleware has changed or left out is found by IDs, which a rewritten message may lack.
-        requested = set(map(id, self._request.messages))
-        is_filtered = any(id(message) not in requested for message in self._step.given)
-        skips = ("clean", "files", "text") if is_filtered else ()
+        skips = unsafe_steps(self._request.messages, self._step)
         shape = shape_of(self._system)
         window = await self._step.chat.retry(self.recovery, error, self._receipt, self._described, shape, skips=skips)
         return await self._with(window) if window else None

@@ -100,6 +100,17 @@ def as_requested(window: list[BaseMessage], messages: Sequence[BaseMessage], ste
     return result + added.get(None, [])
 
 
+def unsafe_steps(messages: Sequence[BaseMessage], step: Step) -> list[str]:
+    """The steps of the fallback after which `as_requested` could not repeat what earlier middleware has done."""
+    requested = {message.id or id(message): message for message in messages}
+    pairs = [(message, requested.get(message.id or id(message))) for message in step.given]
+    if any(sent is not None and sent != own for own, sent in pairs):
+        # These give the calls other IDs than a changed message has.
+        return ["clean", "files", "text"]
+    # This splits a reply, and one of its pieces has no ID by which it could be left out.
+    return ["text"] if any(sent is None for _, sent in pairs) else []
+
+
 def with_cache(request: ModelRequest[Any], ttl: CacheTtl | None) -> ModelRequest[Any]:
     """Caches the conversation, unless the application has a breakpoint for that, or has used all four."""
     model: Any = request.model
