@@ -155,7 +155,7 @@ class Http(InPython):
     def run(self, turn: Turn) -> None:
         setup = turn.setup
         format = format_of(setup.model)
-        options = self.options(turn) | {"model": setup.model, "output_tokens": OUTPUT_TOKENS}
+        options: Json = self.options(turn) | {"model": setup.model, "output_tokens": OUTPUT_TOKENS}
         chat = self.fp.conversation(turn.chat, format, **options)
         tools = [tool_definition(format, *tool) for tool in setup.tools.items()] + [chat.recall_tool()]
         route = {"anthropic": "messages", "openai-chat": "completions", "openai-responses": "responses"}.get(format)
