@@ -44,8 +44,8 @@ const ACCOUNT: [&str; 19] = [
     "model_not_found",
 ];
 /// Local model servers respond with 500 if the model's chat template rejects the messages.
-const TEMPLATE: [&str; 6] =
-    ["template", "jinja", "roles must", "system message", "tool call", "no user query"];
+const TEMPLATE: [&str; 7] =
+    ["template", "jinja", "while executing", "roles must", "system message", "tool call", "no user query"];
 /// An error inside a stream has no status, but says that it is of this kind.
 const INVALID: [&str; 5] =
     ["invalid_request", "invalid_argument", "invalid_prompt", "validationexception", "badrequest"];
