@@ -22,8 +22,10 @@ pub const TOOL: &str = "recall_conversation";
 const HEADING: &str = "Recalled from this conversation:";
 /// An application may wrap a result in JSON. The heading must begin within this many bytes.
 const HEADING_OFFSET_MAX: usize = 40;
-/// A hit in a call or its result repeats this much of the call, which usually has the path or the query.
-const CALL_BYTES: usize = 150;
+/// A hit in a call or its result repeats the beginning of the call, which usually has the path or the query.
+/// That ends with the first argument after the lower of these sizes.
+const CALL_BYTES_MIN: usize = 40;
+const CALL_BYTES_MAX: usize = 150;
 /// Room for the heading and the last lines.
 const FRAME_TOKENS: u64 = 90;
 
@@ -62,11 +64,18 @@ impl Recallable {
         Some(Recallable { seq, written_at: written_at.unwrap_or_default(), text, sections })
     }
 
-    /// Introduces the text from this character on. `context` continues that sentence.
-    fn label(&self, offset: usize, context: &str) -> String {
+    /// Introduces a page that begins at this character.
+    fn page_label(&self, offset: usize) -> String {
         let date = self.written_at.strftime("%a %Y-%m-%d %H:%M UTC");
         let length = self.text.chars().count();
-        format!("\n\nseq {} ({date}), from offset {offset} of {length} characters{context}:\n", self.seq)
+        format!("\n\nseq {} ({date}), from offset {offset} of {length} characters:\n", self.seq)
+    }
+
+    /// Introduces a hit that begins at this byte. It is shorter, so that more hits fit.
+    fn hit_label(&self, start: usize, context: &str) -> String {
+        let date = self.written_at.strftime("%a %Y-%m-%d");
+        let offset = self.text[..start].chars().count();
+        format!("\n\nseq {} ({date}), offset {offset}{context}:\n", self.seq)
     }
 }
 
@@ -82,7 +91,7 @@ fn calls_of(messages: &[Recallable]) -> BTreeMap<(usize, usize), &str> {
                 let end = sections.get(index + 1).map_or(text.len(), |(next, _)| *next);
                 by_id.insert(
                     id,
-                    text[*start..text.floor_char_boundary(end.min(start + CALL_BYTES))].trim_end(),
+                    text[*start..text.floor_char_boundary(end.min(start + CALL_BYTES_MAX))].trim_end(),
                 );
             }
             by_section.extend(by_id.get(id).map(|call| ((at, *start), *call)));
@@ -93,10 +102,12 @@ fn calls_of(messages: &[Recallable]) -> BTreeMap<(usize, usize), &str> {
 
 /// Names the call that a hit in this section belongs to, unless the hit begins with it.
 fn context(section: &(usize, Option<ToolPart>), hit_start: usize, call: &str) -> String {
-    let call = call.replace('\n', " ");
+    let call = call.trim_start_matches("[assistant calls ").replacen(']', "", 1).replace('\n', " ");
+    let argument_end = call.match_indices("\",").map(|(at, _)| at + 1).find(|end| *end > CALL_BYTES_MIN);
+    let call = &call[..argument_end.unwrap_or(call.len())];
     match section {
-        (_, Some(ToolPart::Result(_))) => format!(", in the result of {call}"),
-        (start, _) if *start < hit_start => format!(", in {call}"),
+        (_, Some(ToolPart::Result(_))) => format!(", result of {call}"),
+        (start, _) if *start < hit_start => format!(", call of {call}"),
         _ => String::new(),
     }
 }
@@ -143,7 +154,7 @@ impl<C: Fn(&str) -> u64> Recalled<C> {
             let section = message.sections.iter().rfind(|(section, _)| *section <= start);
             let context = section
                 .and_then(|section| Some(context(section, start, calls.get(&(passage.text, section.0))?)));
-            let label = message.label(message.text[..start].chars().count(), &context.unwrap_or_default());
+            let label = message.hit_label(start, &context.unwrap_or_default());
             let hit = label + message.text[passage.bytes.clone()].trim_end();
             let fitting = self.fitting(&hit);
             if fitting.len() < hit.len() && next > offset {
@@ -179,7 +190,7 @@ impl<C: Fn(&str) -> u64> Recalled<C> {
         let next = offset + page.chars().count();
         let more =
             if next < length { format!("\n\nTo continue, pass offset={next}.") } else { String::new() };
-        format!("{HEADING}{}{page}{more}", message.label(offset, ""))
+        format!("{HEADING}{}{page}{more}", message.page_label(offset))
     }
 
     /// The result of a call that has neither a search nor a seq.

@@ -55,7 +55,7 @@ async fn a_model_follows_the_placeholder_to_what_was_cleared() {
     }
     assert_eq!((found[0], found.len()), (17, 30), "the best hit comes first, and each comes once");
     let best = recall(&client, &id, "q=REPORT-17&max_tokens=300").await;
-    assert!(best.contains(r#"in the result of [assistant calls list] {"query":"files"}:"#), "{best}");
+    assert!(best.contains(r#"result of list {"query":"files"}:"#), "{best}");
     assert!(!recall(&client, &id, "q=REPORT-17&before=37").await.contains("report-17"));
 }
 
@@ -68,7 +68,7 @@ async fn a_hit_has_the_date_of_its_message() {
     client.post(&id, json!({"create": {}, "event": event})).await.expect(201);
     for query in ["q=When+did+the+knees+start+hurting%3F", "seq=1"] {
         let text = recall(&client, &id, query).await;
-        assert!(text.contains("seq 1 (Tue 2025-03-04 19:00 UTC)"), "{text}");
+        assert!(text.contains("seq 1 (Tue 2025-03-04"), "{text}");
     }
 }
 
