@@ -369,7 +369,7 @@ fn seq_of(event: &Value) -> u64 {
 }
 
 #[tokio::test]
-async fn a_call_that_ran_after_an_edit_is_closed_on_the_old_branch_but_not_in_a_fork_at_it() {
+async fn a_call_that_ran_after_an_edit_is_closed_on_the_old_branch() {
     let mut chat = Chat::of(json!([user("Pay teh bill."), call("I pay.")])).await;
     chat.edit(1, user("Pay the bill.")).await.expect(200);
     assert!(chat.awaits_results().await);
@@ -381,10 +381,17 @@ async fn a_call_that_ran_after_an_edit_is_closed_on_the_old_branch_but_not_in_a_
     }
     // Such a call holds no queue.
     chat.post("events", json!({"if_replying": "queue", "event": user("Well?")})).await.expect(201);
+}
 
-    let fork = Chat { client: chat.client.clone(), id: fresh("fork"), history: Vec::new() };
-    fork.client.put(&fork.id, json!({"fork_of": {"id": chat.id, "at_seq": 7}})).await.expect(201);
-    assert!(fork.awaits_results().await);
+#[tokio::test]
+async fn a_fork_at_a_call_retries_it_also_after_an_edit() {
+    let mut chat = Chat::of(json!([user("Pay teh bill."), call("I pay."), result("paid")])).await;
+    chat.edit(1, user("Pay the bill.")).await.expect(200);
+    for at_seq in [2, 5] {
+        let fork = Chat { client: chat.client.clone(), id: fresh("fork"), history: Vec::new() };
+        fork.client.put(&fork.id, json!({"fork_of": {"id": chat.id, "at_seq": at_seq}})).await.expect(201);
+        assert!(fork.awaits_results().await, "{at_seq}");
+    }
 }
 
 #[tokio::test]

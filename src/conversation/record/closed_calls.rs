@@ -14,13 +14,14 @@
 //! 7  copy of 2                   has no result, but has run as 4
 //! ```
 //!
-//! So this reads what has followed each [form](super::identity) of the message with the calls. Only a rewind
-//! or a fork that a client has asked for opens them again, since that is how a tool is retried.
+//! So this reads what has followed each [form](super::identity) of the message with the calls. A rewind that
+//! a client has asked for opens them again, since that is how a tool is retried. So does a fork at them,
+//! which lacks what followed. It reads only the history, so a restored copy gives the same answer.
 
 use std::collections::BTreeSet;
 
 use super::history::Log;
-use super::relations::Relations;
+use super::relations::{RelationKind, Relations};
 use super::runs::{History, HistoryError};
 use super::transcript::{ChangedRange, Transcript};
 use crate::messages::kinds::needs_result;
@@ -49,6 +50,8 @@ struct Cut {
     range: (u64, u64),
     /// A client has asked for this rewind. It is no part of an edit or a switch.
     is_explicit: bool,
+    /// It is the rewind of an edit in place, which appends all the events again.
+    is_edit: bool,
 }
 
 impl Conversation {
@@ -92,7 +95,11 @@ impl Log<'_> {
             }
             let is_cut = |seq: u64| (cut.range.0..=cut.range.1).contains(&seq);
             call.take_if(|call| is_cut(*call));
-            lost.extend(shown.extract_if(.., |(seq, _)| is_cut(*seq)));
+            if cut.is_edit {
+                shown.retain(|(seq, _)| !is_cut(*seq));
+            } else {
+                lost.extend(shown.extract_if(.., |(seq, _)| is_cut(*seq)));
+            }
             if cut.is_explicit && call.is_some() {
                 lost.clear();
             }
@@ -139,18 +146,16 @@ impl Log<'_> {
         for change in self.changes(..=version)? {
             let (after_seq, change) = change?;
             let is_explicit = matches!(change.kind.range(), Some(ChangedRange::Rewound(_)));
-            cuts.extend(change.kind.gap().map(|range| Cut { after_seq, range, is_explicit }));
+            cuts.extend(change.kind.gap().map(|range| Cut { after_seq, range, is_explicit, is_edit: false }));
         }
         // An edit or a switch appends a related event directly after its rewind.
         for at_one_seq in cuts.chunk_by_mut(|cut, next| cut.after_seq == next.after_seq) {
             let Some(last) = at_one_seq.last_mut().filter(|last| last.after_seq < last_seq) else { continue };
-            last.is_explicit &= relations.at(last.after_seq + 1).is_none_or(|next| !next.repeats());
+            let next = relations.at(last.after_seq + 1);
+            last.is_edit = last.is_explicit && next.is_some_and(|next| next.kind == RelationKind::Edited);
+            last.is_explicit &= next.is_none_or(|next| !next.repeats());
         }
-        let empty = |after_seq, is_explicit| Cut { after_seq, range: (0, 0), is_explicit };
-        if let Some(at_seq) = self.conversation.forked_at().filter(|at_seq| *at_seq <= last_seq) {
-            cuts.insert(cuts.partition_point(|cut| cut.after_seq < at_seq), empty(at_seq, true));
-        }
-        cuts.push(empty(last_seq, false));
+        cuts.push(Cut { after_seq: last_seq, range: (0, 0), is_explicit: false, is_edit: false });
         Ok(cuts)
     }
 }
