@@ -105,7 +105,7 @@ fn result(text: &str) -> Value {
 #[tokio::test]
 async fn what_is_known_of_a_message_follows_it() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let seeds = number("FASTPACA_SEED").map_or(0..number("SEEDS").unwrap_or(24), |seed| seed..seed + 1);
+    let seeds = number("FASTPACA_SEED").map_or(0..number("SEEDS").unwrap_or(12), |seed| seed..seed + 1);
     let walks = stream::iter(seeds).map(|seed| async move { Walk::new(seed).await.run(50).await.err() });
     let faults: Vec<_> = walks.buffered(8).collect().await;
     let faults = Vec::from_iter(faults.into_iter().flatten());

@@ -11,11 +11,13 @@ use crate::api::error::body::Range;
 #[derive(ToSchema)]
 pub(crate) struct Conversation {
     id: String,
-    #[schema(minimum = 1, maximum = 9_007_199_254_740_991_u64)]
-    token_budget: u64,
-    #[schema(exclusive_minimum = 0, maximum = 1)]
-    trigger_ratio: f64,
-    policy: Policy,
+    /// Absent for a token, like the other settings.
+    #[schema(minimum = 1, maximum = 9_007_199_254_740_991_u64, nullable = false)]
+    token_budget: Option<u64>,
+    #[schema(exclusive_minimum = 0, maximum = 1, nullable = false)]
+    trigger_ratio: Option<f64>,
+    #[schema(nullable = false)]
+    policy: Option<Policy>,
     metadata: Map<String, Value>,
     status: Status,
     /// 0 at creation. Every event and every other change adds 1.
@@ -379,8 +381,9 @@ pub(crate) struct Message {
     /// With `q`.
     #[schema(nullable = false)]
     hit: Option<Hit>,
-    #[schema(maximum = 4_294_967_295_u64)]
-    token_count: u64,
+    /// Absent in the view `text` of a token.
+    #[schema(maximum = 4_294_967_295_u64, nullable = false)]
+    token_count: Option<u64>,
     #[schema(format = DateTime)]
     inserted_at: String,
 }

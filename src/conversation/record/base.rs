@@ -40,7 +40,7 @@ pub struct Compared<E> {
     /// If it is on another branch, the original of the message that it follows there. 0 if it is the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follows: Option<u64>,
-    /// It was appended since, as a copy or an edit of an event of the base.
+    /// It was appended since, as a copy or an edit of a message that is older than the base version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repeats_base: bool,
     /// If it is the text that the base had, the seq of the edit that is listed in its place.
@@ -135,9 +135,10 @@ impl Conversation {
                 let text = Compared::of(events.get(old)?.event(old), Age::Earlier, relations);
                 old_texts.push(Compared { edited_to: Some(seq), ..text });
             }
+            let is_old = || relations.texts(seq).any(|text| text <= base_end);
             listed.push(Compared {
                 is_rewound: !now.contains(seq),
-                repeats_base: age == Age::Later && now.contains(seq) && in_base(seq).is_some(),
+                repeats_base: age == Age::Later && now.contains(seq) && is_old(),
                 ..Compared::of(events.get(seq)?.event(seq), age, relations)
             });
         }
