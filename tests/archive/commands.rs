@@ -23,7 +23,7 @@ async fn the_schema_may_be_left_to_a_command() {
     assert_eq!(
         text(&migrated.stdout),
         "applied: archive, summarize, dates, erased, event_ids, expiry, erasure, tool_links, taken_back, \
-         event_metadata, queue\n",
+         event_metadata, queue, copies\n",
         "{migrated:?}"
     );
     world.archive_is_the_log().await;
