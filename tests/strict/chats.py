@@ -277,8 +277,13 @@ class Chat:
             self.counts["extensions"] += 1
             # OpenAI reports multiples of 128.
             is_miss = last.outcome.input >= CACHED_TOKENS_MIN and call.outcome.cache_read <= last.outcome.input - 128
-            if is_miss:
+            if is_miss and not self.has_gap(last.prompt):
                 self.fault("cache miss", f"{call.outcome} after {last.outcome}")
+
+    def has_gap(self, prompt: Prompt) -> bool:
+        """Whether a response without reasoning follows one with bound thinking, which the next reply then displaces."""
+        bound = prompt.bound_thinking()
+        return bool(bound and self.lost_reasoning(replace(prompt, blocks=prompt.blocks[bound[0][0] :])))
 
     def cached_share(self) -> float:
         bills = [call.outcome for call in self.calls if isinstance(call.outcome, Bill)]
