@@ -245,9 +245,9 @@ async fn a_lost_node_is_named_in_one_row_with_what_to_do() {
     }
 }
 
-/// A node of the first version does not show the values of its machine.
+/// Not every platform reports the values of its machine.
 #[test]
-fn an_older_node_is_judged_by_what_it_shows() {
+fn a_node_is_judged_by_what_it_shows() {
     let mock = Mock::serving(|| {
         let metrics = "process_resident_memory_bytes 900\nfastpaca_available_memory_bytes 1000\nprocess_cpu_seconds_total 5\n\
                        fastpaca_available_cores 2\n";
@@ -257,12 +257,10 @@ fn an_older_node_is_judged_by_what_it_shows() {
     let output = advise_with(&["check", "--interval", "1", "--node", &url, "--format", "json"], &[]);
     let seen = verdict(&output, 1);
     assert_eq!(finding(&seen, "memory")["value"], 0.9);
-    // The node is on this machine, so the command measures the rest itself.
-    let is_told =
-        |list: &str| seen[list].as_array().unwrap().iter().any(|one| one["threshold"] == "host_cpu");
-    assert!(is_told("findings") || is_told("headroom"), "{seen}");
-    let unknown = seen["unknown"].as_array().unwrap().iter().find(|one| one["threshold"] == "cpu_throttled");
-    assert_eq!(unknown.unwrap()["essential"], false);
+    for threshold in ["host_cpu", "cpu_throttled"] {
+        let unknown = seen["unknown"].as_array().unwrap().iter().find(|one| one["threshold"] == threshold);
+        assert_eq!(unknown.unwrap()["essential"], false, "{threshold}");
+    }
 }
 
 #[test]
