@@ -103,12 +103,12 @@ fn size_section(plan: &Plan) -> Section {
     let days = plan.workload.retention_days;
     let lost = if plan.nodes > 1 { "with one node lost" } else { "at the peak" };
     let section = section.paragraph(format!(
-        "CPU is {lost}. Disk is after {days} days; reclaiming and erasing need {} more. An erasure then \
-         writes {} in {}, and many at once up to {} in {}. A full backup takes {} of one core.",
+        "CPU is {lost}. Disk is after {days} days; reclaiming and erasing need {} more. Erasing \
+         writes {} to {} in {} to {}; a full backup takes {} of one core.",
         bytes(disk.reclaim_bytes),
         bytes(disk.erase_bytes),
-        span(disk.erase_seconds.ceil()),
         bytes(disk.erase_bytes_most),
+        span(disk.erase_seconds.ceil()),
         span(disk.erase_seconds_most.ceil()),
         span(disk.backup_seconds.ceil()),
     ));

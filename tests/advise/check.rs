@@ -58,8 +58,8 @@ fn send(server: &Process, method: &str, path: &str, body: &Value) -> String {
 }
 
 /// Thresholds that other programs on the machine can cross for a moment.
-const MACHINE: [&str; 7] =
-    ["fsync", "append_latency", "window_latency", "cpu", "host_cpu", "host_memory", "cpu_throttled"];
+const MACHINE: [&str; 8] =
+    ["fsync", "append_latency", "window_latency", "cpu", "host_cpu", "host_memory", "cpu_throttled", "disk"];
 
 /// Values that an unused server does not have.
 const IDLE: [&str; 4] = ["append_latency", "window_latency", "fsync", "disk_days"];

@@ -124,6 +124,8 @@ async fn a_sample_decides_whether_the_whole_index_is_surveyed() {
     }
     settle(&node).await;
     let reclaimer = &node.reclaimer;
+    // Keeps the wipe for the erasures below from surveying, too.
+    let passing = reclaimer.passing.lock().await;
     let surveyed = || reclaimer.surveyed.swap(0, Ordering::Relaxed);
     assert_eq!(reclaimer.reclaim_what_pays(1).await.unwrap(), None, "all of it is live");
     assert_eq!(surveyed(), 1);
@@ -139,6 +141,7 @@ async fn a_sample_decides_whether_the_whole_index_is_surveyed() {
     settle(&node).await;
     assert!(reclaimer.reclaim_what_pays(1).await.unwrap().is_some());
     assert_eq!(surveyed(), 1 + usize::from(GROUPS), "only a whole survey is planned with");
+    drop(passing);
     node.shutdown().await;
 }
 
