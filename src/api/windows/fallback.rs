@@ -6,6 +6,7 @@ use super::response::WindowResponse;
 use super::{Asked, WindowParams, read, shown, write};
 use crate::api::error::ApiError;
 use crate::conversation::ConversationId;
+use crate::formats::Format;
 use crate::formats::converted::ConvertedTools;
 use crate::formats::fallback::{Attempt, Fallback, ModelKey, Plain, Retry, Step};
 use crate::formats::json::get_field;
@@ -40,11 +41,13 @@ pub(super) async fn retry(
     if retry.is_chosen {
         return respond(&window, params, retry.from, 0);
     }
-    let rejected = respond(&window, params, retry.from.previous(), 0).ok().map(|response| prompt(&response));
+    let format = params.target.map(|target| target.format);
+    let rejected = respond(&window, params, retry.from.previous(), 0).ok();
+    let rejected = rejected.map(|response| prompt(&response, format));
     for step in retry.steps().filter(|step| *step != Step::Half) {
         // A step may leave nothing to send, for example of a reply that only has reasoning.
         if let Ok(response) = respond(&window, params, step, 0)
-            && Some(prompt(&response)) != rejected
+            && Some(prompt(&response, format)) != rejected
         {
             return Ok(response);
         }
@@ -66,10 +69,13 @@ pub(super) async fn retry(
 }
 
 /// The fields of a response that decide what the provider gets.
-fn prompt(response: &WindowResponse) -> [Option<String>; 3] {
+fn prompt(response: &WindowResponse, format: Option<Format>) -> [Option<String>; 3] {
     let json = response.with_sections_as("");
     let json = String::from_utf8_lossy(&json);
-    ["request", "messages", "roles"].map(|name| get_field(&json, name).map(str::to_owned))
+    let field = |name: &str| get_field(&json, name).map(str::to_owned);
+    // In any other format, the request already has its roles arranged.
+    let is_arranged_by_client = matches!(format, None | Some(Format::AiSdk));
+    [field("request"), field("messages"), field("roles").filter(|_| is_arranged_by_client)]
 }
 
 /// Rewrites the messages of a window without gaps, and notes that.
