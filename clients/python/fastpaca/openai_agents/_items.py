@@ -191,7 +191,8 @@ async def rejoined(chat: Chat, messages: list[Json]) -> list[Json]:
     for message in messages:
         while restored and restored[-1] < message["seq"]:
             joined.append(by_seq[restored.pop()])
-        joined.append(message if "to_seq" in message else by_seq[message["seq"]])
+        # The fallback may have made several messages of one seq.
+        joined.append(message if "to_seq" in message or is_rewritten(message) else by_seq[message["seq"]])
     return joined
 
 
