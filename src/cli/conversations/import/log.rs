@@ -58,7 +58,8 @@ impl<'a> Begun<'a> {
         let metadata = settings.metadata(options, None);
         let newer = existing.as_ref().filter(|existing| settings.is_outdated_by(existing));
         let mut kept = Vec::new();
-        if let Some(newer) = newer {
+        // The last change of a deleted one is that an earlier import has deleted it.
+        if let Some(newer) = newer.filter(|newer| !is_deleted || newer.status != "tombstoned") {
             let differs = metadata.as_ref().is_some_and(|metadata| metadata != newer.metadata());
             let own = [("metadata", differs), ("expiry", settings.expiry().is_some())];
             let own = own.into_iter().filter(|(_, differs)| *differs);
