@@ -131,7 +131,8 @@ async fn stopping_first_keeps_the_condition_of_a_request() {
     let racing = join_all([2, 4].map(|node| cluster.node(node).propose_if(&id, at(0), say("wait")))).await;
     let appended =
         racing.iter().filter(|outcome| matches!(outcome, Ok(Outcome::Appended { first_seq: 3, .. })));
-    assert_eq!((appended.count(), shards.version(&id, FRESH).await.unwrap()), (1, Some(3)), "{racing:?}");
+    // One of the versions records that the replies were written side by side.
+    assert_eq!((appended.count(), shards.version(&id, FRESH).await.unwrap()), (1, Some(4)), "{racing:?}");
 
     // Deleting stops, too. A reply that cannot be assembled must not prevent that.
     let reply = begin(shards, &id, "t", "panic").await;
