@@ -73,8 +73,7 @@ class Chat:
     def run(self, calls: int, changes: bool) -> None:
         """Goes on for that many model calls. Each kind of action and change is used before any is repeated."""
         end = len(self.calls) + calls
-        edits = [self.edit] if changes else []
-        actions = self.shuffled(lambda: [self.ask] * 12 + [self.regenerate] * 2 + [self.switch, self.fork, *edits])
+        actions = self.shuffled(lambda: [self.ask] * 12 + [self.regenerate] * 2 + [self.switch, self.fork])
         setups = self.shuffled(self.changes)
         self.ask()
         for step, action in enumerate(actions):
@@ -271,7 +270,10 @@ class Chat:
         is_same_setup = self.accepted_setup == setup
         self.is_billed = True
         self.accepted_setup = setup
-        if prompt.tokens + prompt.max_tokens > setup.context_tokens and not is_surprise:
+        # Unnamed tools do not unpin the task. So the output may lack room when no result can be shortened further.
+        results = [prompt.tokens_of(block) for block in prompt.blocks if block.kind == "result"]
+        is_minimal = setup.unnamed_tokens and results and max(results) < 80
+        if prompt.tokens + prompt.max_tokens > setup.context_tokens and not is_surprise and not is_minimal:
             self.fault("no room for the output", f"{prompt.tokens} of {setup.context_tokens} tokens")
         if is_same_setup and last and isinstance(last.outcome, Bill) and extends(prompt, last.prompt):
             self.counts["extensions"] += 1

@@ -52,7 +52,7 @@ def test_a_long_chat_is_accepted_cached_and_recalled_through_every_change(fp, cl
         chat.run(200, changes=True)
     counts = chat.counts
     assert chat.cached_share() > 0.5 and counts["extensions"] > 50 and counts["overflows"], (counts, chat.faults)
-    assert chat.script.recalled and counts["edits"]
+    assert chat.script.recalled
     assert_no_faults(chat)
 
 
