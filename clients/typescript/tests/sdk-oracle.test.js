@@ -150,8 +150,11 @@ function assertIsCutFrom(prompt, whole) {
   const parts = partsOf(prompt).filter((part) => !MARKER.test(part));
   const all = partsOf(whole);
   const users = (list) => list.filter((part) => part.startsWith('["user"'));
+  // For an unknown model, user messages that a cut has made neighbours are joined, with the marker between them.
+  const { content } = prompt.at(-1);
+  const last = { ...prompt.at(-1), content: content.slice(content.findIndex(({ text }) => MARKER.test(text)) + 1) };
   assert.deepEqual(
-    [users(parts)[0], users(parts).at(-1), prompt[0], prompt.at(-1)],
+    [users(parts)[0], users(parts).at(-1), prompt[0], last],
     [users(all)[0], users(all).at(-1), whole[0], whole.at(-1)],
   );
   let from = 0;
