@@ -245,6 +245,8 @@ class Chat:
             pass
 
     def fault(self, kind: str, detail: str) -> None:
+        if self.setup.unnamed_tokens and kind in ("size", "no room for the output"):
+            self.counts["too large beside unnamed tools"] += 1
         self.faults.append((kind, f"call {len(self.calls)} of {self.id}, {self.setup.model}: {detail}"))
 
     def check(self, call: Call, turn: Turn) -> None:
