@@ -19,9 +19,7 @@ lint: tools ## The part of `make check` that compiles nothing.
 fix: ## Format, apply what the lints suggest, and regenerate the generated pages.
 	cargo clippy --locked --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt
-	"$$(dirname "$$(.ci/install/python-packages)")/ruff" check --fix --quiet
-	"$$(dirname "$$(.ci/install/python-packages)")/ruff" format --quiet
-	git ls-files -z '*.ts' '*.tsx' '*.js' '*.mjs' | PATH=$$(.ci/install/npm-packages) xargs -0 prettier --write --log-level warn
+	.ci/check/lint --fix
 	BLESS=1 cargo test --locked --test config --test advise --test docs
 	BLESS=1 cargo test --locked --test cli the_documentation
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use super::{advise, has, passes, path, printed};
+use super::{advise, has, nginx, passes, printed};
 
 /// Files for one node and for three, the latter with an archive.
 pub(super) fn written(nodes: &str) -> tempfile::TempDir {
@@ -133,12 +133,7 @@ fn nginx_takes_the_configuration() {
     each(|dir, _| {
         let pid = format!("pid {};", dir.join("nginx.pid").display());
         let printed = passes(
-            Command::new("nginx")
-                .env("PATH", path())
-                .args(["-t", "-q", "-g", &pid, "-p"])
-                .arg(dir)
-                .arg("-c")
-                .arg(dir.join("nginx.conf")),
+            nginx().args(["-t", "-q", "-g", &pid, "-p"]).arg(dir).arg("-c").arg(dir.join("nginx.conf")),
         );
         assert!(!printed.contains("[emerg]") && !printed.contains("[warn]"), "{printed}");
     });

@@ -45,9 +45,8 @@ fn printed(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The path in which to look for tools. Not every user has the system's directories in it.
-fn path() -> String {
-    format!("{}:/usr/sbin", std::env::var("PATH").unwrap_or_default())
+fn nginx() -> Command {
+    Command::new(support::skip::find("nginx").expect("the test has checked that it is installed"))
 }
 
 /// Runs a tool that must succeed, and returns its output.

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Child;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::files::written;
-use super::{has, path};
+use super::{has, nginx};
 use support::client::Client;
 use support::ports::free_port;
 use support::process::Process;
@@ -28,8 +28,8 @@ impl Nginx {
         let paths = kinds.map(|kind| format!("{kind}_temp_path {kind};")).concat();
         let http = format!("http {{ {paths} client_body_timeout {}ms;", DEFAULT_PAUSE.as_millis());
         fs::write(dir.join("nginx.conf"), config.replace("http {", &http)).unwrap();
-        let mut nginx = Command::new("nginx");
-        nginx.env("PATH", path()).args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(dir);
+        let mut nginx = nginx();
+        nginx.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(dir);
         Nginx(nginx.args(["-g", "daemon off; master_process off; pid nginx.pid;"]).spawn().unwrap())
     }
 }

@@ -34,8 +34,11 @@ pub(crate) struct Browser {
 impl Browser {
     /// Returns `None` and skips the test if Chromium is not installed.
     pub(crate) async fn open() -> Option<Browser> {
+        if !support::skip::has(PROGRAM) {
+            return None;
+        }
         let profile = tempfile::tempdir().unwrap();
-        let started = Command::new(PROGRAM)
+        let mut child = Command::new(PROGRAM)
             .args([
                 "--headless=new",
                 "--no-sandbox",
@@ -48,11 +51,8 @@ impl Browser {
             .arg("about:blank")
             .stdout(Stdio::null())
             .stderr(Stdio::null())
-            .spawn();
-        let Ok(mut child) = started else {
-            support::skip::skip(&format!("Install {PROGRAM}."));
-            return None;
-        };
+            .spawn()
+            .unwrap();
         let url = page_url(&mut child, &profile.path().join("DevToolsActivePort")).await;
         let (socket, _) = connect_async(url).await.unwrap();
         let complaints = Vec::new();

@@ -10,6 +10,7 @@ use futures_util::{StreamExt, stream};
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::{Response, text_of};
+use support::messages::user;
 use support::rng::Rng;
 
 use crate::harness::{CONVERSATIONS, Client, fresh};
@@ -82,10 +83,6 @@ impl Chat {
     async fn is_due(&self) -> bool {
         self.get("queue").await.expect(200).json["queue"] == "due"
     }
-}
-
-fn user(text: &str) -> Value {
-    json!({"role": "user", "content": text})
 }
 
 fn reply(text: &str) -> Value {

@@ -2,14 +2,11 @@
 
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::messages::user;
 
 use crate::harness::{CONVERSATIONS, Client, fresh};
 
 const CLAUDE: &str = "claude-opus-5-5";
-
-fn user(text: &str) -> Value {
-    json!({"role": "user", "content": text})
-}
 
 fn thinking(signature: &str, window: &Value) -> Value {
     let content = json!([{"type": "thinking", "thinking": "", "signature": signature}, {"type": "text", "text": "Yes."}]);

@@ -21,6 +21,7 @@ from typing import Any
 import anthropic
 import openai
 from fastpaca import Conversation, Fastpaca, Refused
+from fastpaca._formats import read_response
 from script import SENTENCES
 from tool_calls import calls_in, result_messages, tool_definition
 
@@ -118,12 +119,6 @@ class Model:
         billed, details, output = (getattr(response.usage, name, None) or 0 for name in names)
         return response, Usage(billed, getattr(details, "cached_tokens", None) or 0, output)
 
-    def messages_of(self, response: Any) -> list[dict[str, Any]]:
-        if self.format == "anthropic":
-            return [response.to_dict()]
-        messages = response.output if self.format == "openai-responses" else [response.choices[0].message]
-        return [message.to_dict() for message in messages]
-
 
 class Chat:
     def __init__(self, fp: Fastpaca, id: str, model: Model) -> None:
@@ -157,7 +152,8 @@ class Chat:
     def respond(self) -> None:
         try:
             for _ in range(ROUNDS_MAX):
-                calls = calls_in(self.model.messages_of(self.complete()))
+                messages, _ = read_response(self.complete(), self.model.format)
+                calls = calls_in([message.to_dict() for message in messages])
                 if not calls:
                     return
                 self.report.tool_calls += len(calls)
