@@ -49,7 +49,8 @@ pub enum Rules {
     Protocol7,
     /// Those of nodes from then on, up to release 0.3.0.
     Protocol8,
-    /// Rewinds, removals and the queue follow a message through its copies and edits.
+    /// Rewinds, removals and the queue follow a message through its copies and edits. Edits and switches
+    /// copy a limited number of messages.
     Protocol15,
 }
 

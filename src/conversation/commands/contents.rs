@@ -98,7 +98,7 @@ impl Action {
                 skips_cache: matches!(change.step, ReplyStep::Pack { .. }),
                 ..none
             },
-            Action::Switch(_) => Contents { checks_guard: true, ..none },
+            Action::Switch(_) => Contents { checks_guard: true, follows_copies: true, ..none },
             Action::Edit(edit) => Contents {
                 has_key: edit.idempotency.is_some(),
                 checks_guard: true,

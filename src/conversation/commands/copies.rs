@@ -24,6 +24,9 @@ use crate::record::rejection::{Rejection, Stopped};
 use crate::record::relations::{RelationKind, Relations};
 use crate::record::runs::{EventRun, HistoryError};
 
+/// Most messages that an edit or a switch appends again. Its group applies nothing else meanwhile.
+pub(crate) const COPIES_MAX: u64 = 100_000;
+
 /// The events that a write appends again.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Copies {
@@ -199,6 +202,17 @@ impl<'a> Copier<'a> {
 }
 
 impl ChangeTo<'_> {
+    /// Rejects an edit or a switch that `exceeds` [`COPIES_MAX`]. Older rules have no such limit.
+    pub(super) fn limit_copies(&self, exceeds: bool) -> Result<(), Stopped> {
+        if exceeds && self.follows_copies() {
+            let message = format!(
+                "an edit or a switch moves at most {COPIES_MAX} messages: fork the conversation there instead"
+            );
+            return Err(Rejection::InvalidRange { message, covering: None }.into());
+        }
+        Ok(())
+    }
+
     /// The events that were redacted, and the copies that were made of their placeholders.
     pub(super) fn redacted_events(&self) -> Result<BTreeSet<u64>, HistoryError> {
         let mut redacted = self.log().redacted(..)?;

@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use super::apply::{Applying, ChangeTo, Effects};
 use super::command::Idempotency;
-use super::copies::{Copier, FromBodies, PlannedCopy};
+use super::copies::{COPIES_MAX, Copier, FromBodies, PlannedCopy};
 use super::encoding::commands::{read_idempotency, write_idempotency};
 use super::outcome::{Outcome, Written};
 use super::plan::Plan;
@@ -164,6 +164,8 @@ impl ChangeTo<'_> {
         let Applying { command, outside, locations, .. } = *self.entry;
         let relations = self.relations()?;
         let transcript = self.log().transcript()?;
+        let newest_kept = transcript.skipped.before_newest(COPIES_MAX, transcript.last_seq);
+        self.limit_copies(old_seq <= newest_kept)?;
         let mut from_bodies = edit.from_bodies.clone();
         let calls = self.conversation.calls.ids();
         from_bodies.call_ids.extend(calls.map(|(seq, part, id)| ((relations.original(seq), part), id)));

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::apply::{Applying, ChangeTo, Effects};
-use super::copies::{Copier, FromBodies};
+use super::copies::{COPIES_MAX, Copier, FromBodies};
 use super::outcome::{Outcome, Written};
 use super::plan::Plan;
 use super::remove::Along;
@@ -103,6 +103,7 @@ impl ChangeTo<'_> {
         let target = Path::new(&branch, relations);
         let current = Path::new(&self.log().transcript()?, relations);
         let common = target.common(&current);
+        self.limit_copies(target.len - common > COPIES_MAX)?;
         let first_copy = conversation.last_seq + 1;
         // Where an event of the branch is after the switch.
         let moved = |seq: u64| match target.position_of(seq)? {

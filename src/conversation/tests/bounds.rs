@@ -1,4 +1,4 @@
-//! Tests how much history is read to plan a window.
+//! Tests how much history a window reads, and how much an edit or a switch copies.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::super::*;
-use super::{Harness, append, put, text};
+use super::{Harness, append, edit_of, put, text};
 
 /// A history that counts how many runs of messages are read.
 struct Counting<'a> {
@@ -91,4 +91,26 @@ fn messages_that_a_policy_skips_are_not_read() {
     let (plan, runs) = runs_read(&harness, &WindowQuery::default(), 1_280);
     assert_eq!(plan.unwrap().messages.len(), 4);
     assert!(runs <= 8, "{runs} runs");
+}
+
+#[test]
+fn an_edit_or_a_switch_that_would_move_too_many_messages_is_rejected() {
+    let mut harness = long_conversation(101_000);
+    let switch = |to_seq| Action::Switch(Switch { to_seq, knows_revisions: true, ..Switch::default() });
+    let edit = |seq| {
+        let message = NewMessage { body: Bytes::from_static(b"another text"), ..text(1) };
+        Action::Edit(Box::new(edit_of(seq, message)))
+    };
+    let is_too_many = |outcome| match outcome {
+        Outcome::Rejected(Rejection::InvalidRange { message, .. }) => message.contains("at most 100000"),
+        _ => false,
+    };
+    assert!(is_too_many(harness.apply(edit(1_000))));
+    assert!(matches!(harness.apply(edit(1_001)), Outcome::Written(_)));
+    harness.apply(Action::rewind(999, None));
+    assert!(is_too_many(harness.apply(switch(1_001))));
+    assert_eq!(harness.current().last_seq, 201_000);
+
+    harness.rules = Rules::Protocol8;
+    assert!(matches!(harness.apply(switch(1_001)), Outcome::Written(_)));
 }
