@@ -1,9 +1,9 @@
 //! What this node knows of damage to its files: which files have some, and which conversations no replica
 //! has whole.
 //!
-//! Whoever meets damage notes the file here, and so wakes the repair (`raft/reclaim/repair.rs`). A file stays
-//! noted until it is removed. `damaged.json` has the files' numbers, so that a restart hides nothing. It has
-//! no conversation IDs, which an erasure would have to remove.
+//! A read that meets damage notes the file here, which wakes `raft/reclaim/repair.rs`. A file stays noted
+//! until it is removed. `damaged.json` has the files' numbers, so that a restart hides nothing. It has no
+//! conversation IDs, which an erasure would have to remove.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;

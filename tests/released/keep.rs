@@ -134,7 +134,7 @@ async fn keep_this_version() {
     let mut server = node.start().unwrap();
     with_ids.extend(chats::finished(&Client::of(&server), "kept-saved").await);
     chats::leave_open(&Client::of(&server), "open-saved").await;
-    // This makes the last checkpoint. Whoever opens the data has to apply all that follows from the log.
+    // This makes the last checkpoint. A later release has to apply all that follows from the log.
     server.stop();
     let mut server = node.start().unwrap();
     let client = Client::of(&server);

@@ -110,7 +110,7 @@ impl Compaction {
         else {
             return Ok(None);
         };
-        // The removal of rounds finds rewound ones by itself.
+        // The command that removes rounds also finds rewound ones.
         if self.options.has_whole_rounds && scope.app.shards.requires_protocol(PROTOCOL_15) {
             return Ok(None);
         }

@@ -42,7 +42,7 @@ impl Exported {
         let of_queue = format!("{path}/queue");
         for _ in 0..ATTEMPTS {
             let Page { version, messages } = match rescue.get(&of_queue).await {
-                // The export finds out by itself that its conversation was erased.
+                // The export's next read notices that the conversation was erased.
                 Err(ClientError::Rejected { status: 404, .. }) => break,
                 response => parse(&response?, &of_queue)?,
             };
@@ -54,7 +54,7 @@ impl Exported {
             }
             let newer: Described = parse(&rescue.get(&path).await?, &path)?;
             if newer.conversation.created_at != described.conversation.created_at {
-                // The export finds out by itself that its conversation was erased.
+                // The export's next read notices that the conversation was erased.
                 return Ok(Exported::default());
             }
             exported.newer = Some(newer);

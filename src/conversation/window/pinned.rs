@@ -25,7 +25,7 @@ const OPENING_MESSAGES_MAX: usize = 16;
 const ROOM_AFTER_TASK_MIN: u64 = 256;
 
 /// No tokenizer makes a text this many times as long as its count. A task that is a smaller part of the
-/// budget cannot overflow by itself.
+/// budget cannot cause an overflow alone.
 const UNDERCOUNT_MAX: u64 = 4;
 
 /// How a log begins.
@@ -38,7 +38,7 @@ pub(super) struct Opening {
 }
 
 impl Opening {
-    /// The limit of an overflow that the task has caused by itself. Unlike other limits, it outlasts
+    /// The limit of an overflow that the task alone has caused. Unlike other limits, it outlasts
     /// summaries, because the task does.
     pub(super) fn limit(&self, view: &View<'_>, budget: u64) -> Result<Option<u64>, HistoryError> {
         match self.task.last() {
