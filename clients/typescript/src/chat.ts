@@ -77,7 +77,7 @@ export interface ChatOptions extends Settings, Room, Pick<RequestOptions, "cache
   fallback?: boolean;
 }
 
-export class Chat<F extends Format = Format> {
+export class Chat {
   private readonly format?: Format;
   private readonly summariser?: Summarise;
   private readonly cacheTtl?: RequestOptions["cache_ttl"];
@@ -153,8 +153,10 @@ export class Chat<F extends Format = Format> {
   /**
    * The next request for the model, to spread into the call of its SDK. Pass `instructions` here: given to the
    * SDK, they would replace the summaries. `tools` are only counted, so pass them to the SDK too.
+   *
+   * The result is `any`, unless you name the format, as in `request<"anthropic">()`.
    */
-  async request<Of extends Format = F>(options: RequestOptions & { format?: Of } = {}): Promise<ModelRequest<Of>> {
+  async request<F extends Format = Format>(options: RequestOptions = {}): Promise<ModelRequest<F>> {
     const { request, receipt } = await this.requestWithReceipt({ ...options, ...this.receipts.retry });
     this.receipts.add(receipt);
     return request;
@@ -439,7 +441,7 @@ export class Chat<F extends Format = Format> {
   }
 
   /** Copies the first `atSeq` events, or all, to a new conversation. */
-  async fork(id: string, atSeq?: number): Promise<Chat<F>> {
+  async fork(id: string, atSeq?: number): Promise<Chat> {
     await this.client.fork(this.id, id, atSeq);
     return new Chat(this.client, id, this.options);
   }

@@ -95,7 +95,7 @@ export class Fastpaca {
   }
 
   /** A handle for one conversation. Sends nothing: the first append creates it. */
-  conversation<F extends Format = Format>(id: string, options: ChatOptions & { format?: F } = {}): Chat<F> {
+  conversation(id: string, options: ChatOptions = {}): Chat {
     return new Chat(this, id, options);
   }
 

@@ -51,6 +51,8 @@ export class Recovery {
   query: { retry?: string } = {};
   /** What the last report has recorded. */
   overflow?: Overflow;
+  /** Whether the last error is a rejection that a plainer request may cure. */
+  mayFallBack = false;
   private firstRejection: unknown;
   private hasRetried = false;
 
@@ -65,11 +67,12 @@ export class Recovery {
     if (this.hasRetried && isRefused(error, "no_fallback")) return false;
     this.error = error;
     const advice = await this.advice(error).catch(() => undefined);
+    this.mayFallBack = advice?.reason === "invalid" && this.caller.fallback !== false;
     if (advice === undefined) return false;
     this.overflow = advice.overflow;
     if (advice.reason === "invalid") this.error = this.firstRejection ??= error;
     this.query = advice.retry ? { retry: advice.retry } : {};
-    this.hasRetried ||= advice.retry !== null;
+    this.hasRetried ||= advice.retry !== null || this.mayFallBack;
     return advice.retry !== null;
   }
 

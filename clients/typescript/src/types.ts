@@ -116,7 +116,7 @@ interface RequestFields {
   "ai-sdk": { system?: any; messages: any[] };
 }
 
-/** What to spread into the call of a provider's SDK. `any` if the format is known only when the program runs. */
+/** What to spread into the call of a provider's SDK. `any` unless `F` names a format. */
 export type ModelRequest<F extends Format> = Format extends F ? any : RequestFields[F];
 
 /** A window with `format`. */

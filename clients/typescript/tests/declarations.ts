@@ -109,10 +109,20 @@ export async function hooks(fp: Fastpaca) {
 
 export async function requestsHaveTheFieldsOfTheirFormat(fp: Fastpaca): Promise<void> {
   const chat = fp.conversation("chat-1", { format: "openai-responses" });
-  const { input } = await chat.request();
-  const { contents } = await chat.request({ format: "gemini" });
+  const { input } = await chat.request<"openai-responses">();
+  const { contents } = await chat.request<"gemini">({ format: "gemini" });
   // @ts-expect-error: a request is no list of messages
-  const list: object[] = await chat.request();
+  const list: object[] = await chat.request<"openai-responses">();
   // @ts-expect-error: that is a field of other formats
-  console.log((await chat.request()).messages, input, contents, list);
+  console.log((await chat.request<"openai-responses">()).messages, input, contents, list);
+}
+
+/** Programs for release 0.3.0 rely on a request of the type `any`, and on one type for all chats. */
+export async function releasedProgramsCompile(fp: Fastpaca, model?: string): Promise<void> {
+  let chat = fp.conversation("chat-1", { format: "openai-responses" });
+  chat = fp.conversation("chat-2", { format: "openai-chat" });
+  const request = await chat.request();
+  request.model = model;
+  await openai.chat.completions.create(request);
+  await openai.chat.completions.create({ model, ...(await chat.request({ format: "openai-chat" })) });
 }

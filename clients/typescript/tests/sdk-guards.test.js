@@ -1,5 +1,5 @@
 // What must never go wrong silently under the real AI SDK: the input of an approved tool, what is hidden from the model,
-// a stale tab, and a version of the SDK that behaves otherwise than the adapter assumes.
+// a stale tab, and what other versions of the SDK send.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -110,24 +110,21 @@ test("a chunk of an unknown type is kept, with a warning", async (t) => {
   assert.match(warn.mock.calls[0].arguments[0], /unknown type future/);
 });
 
-for (const [what, change, error] of [
-  ["version 5", (step) => ({ ...step, model: { specificationVersion: "v2" } }), /AI SDK 5, omit `context_tokens`/],
-  ["a step without the earlier ones", (step) => ({ ...step, steps: undefined }), /gets no steps/],
-  ["a new kind of messages", (step) => ({ ...step, injectedMessages: [] }), /would not get the step's `injected/],
-  ["a step that does not tell what is new", (step) => ({ ...step, model: {}, responseMessages: undefined }), /new mes/],
-]) {
-  test(`an SDK that breaks an assumption gets an error, and no model is called: ${what}`, async () => {
-    const errors = [];
-    const onError = ({ error }) => errors.push(error.message);
-    const stream = streamed((call) => ({ ...call, onError, prepareStep: (step) => call.prepareStep(change(step)) }));
-    const app = new App([], { context: CONTEXT, stream });
-    await (await app.page()).ask("Hello");
-    await app.settled();
-    assert.deepEqual([app.prompts, texts(await app.stored())], [[], ["Hello"]]);
-    assert.match(errors.join(), /works with AI SDK 6\.0 to 7/);
-    assert.match(errors.join(), error);
-  });
-}
+test("with `context_tokens`, the model of version 5 gets an error, and is not called", async () => {
+  const errors = [];
+  const onError = ({ error }) => errors.push(error.message);
+  const model = { specificationVersion: "v2" };
+  const stream = streamed((call) => ({
+    ...call,
+    onError,
+    prepareStep: (step) => call.prepareStep({ ...step, model }),
+  }));
+  const app = new App([], { context: CONTEXT, stream });
+  await (await app.page()).ask("Hello");
+  await app.settled();
+  assert.deepEqual([app.prompts, texts(await app.stored())], [[], ["Hello"]]);
+  assert.match(errors.join(), /works with AI SDK 6\.0 to 7.*AI SDK 5, omit `context_tokens`/);
+});
 
 test("an agent gets the instructions of `turn`", async () => {
   for (const context of [undefined, CONTEXT]) {

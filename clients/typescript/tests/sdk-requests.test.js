@@ -189,6 +189,40 @@ for (const [when, script, isBad] of [
   });
 }
 
+for (const [what, cause, kept] of [
+  ["reasoning", /"reasoning"/, /"toolName":"query"/],
+  ["a file", /iVBOR/, /"toolName":"query"/],
+  ["a call", /"tool-call"/, /Record: the tool query returned[^\]]*\]\\n0 rows/],
+]) {
+  test(`a rejection of the run's own steps is recovered from, and no tool runs twice: ${what}`, async (t) => {
+    const warn = t.mock.method(console, "warn", () => {});
+    const { app, page } = await open([calls("query", "photo"), calls("look"), says("Seven.")]);
+    const data = "iVBORw0KGgo";
+    app.tools.photo.execute = () => ({ image: data });
+    if (!ai.isAtLeast("7"))
+      app.tools.photo.toModelOutput = () => ({
+        type: "content",
+        value: [{ type: "image-data", mediaType: "image/png", data }],
+      });
+    rejects(app, (prompt) => cause.test(prompt));
+    await page.ask("One");
+    await app.assertShows(page);
+    assert.deepEqual([app.ran, page.lastMessage.parts.at(-1).text], [["query", "look"], "Seven."]);
+    assert.match(warn.mock.calls.map((call) => call.arguments[0]).join(), /was rejected.*E1234/);
+    assert.match(app.lastPrompt, kept);
+    assert.doesNotMatch(
+      app.prompts
+        .at(-1)
+        .map(({ role }) => role)
+        .join(),
+      /user,user/,
+    );
+    assert.doesNotMatch(JSON.stringify(app.prompts), /FOR THE PAGE/);
+    await page.ask("Two");
+    await app.assertShows(page);
+  });
+}
+
 test("a request that no fallback helps fails with the provider's error, immediately with `fallback: false`", async () => {
   for (const fallback of [false, true]) {
     const { app, page } = await open([], { options: { fallback }, ui: { onError: (error) => error.message } });

@@ -5,17 +5,35 @@ import { readable, readerOf } from "../streams.js";
 import type { Prompt } from "./request.js";
 import { Model, ModelCall, modelPrompt } from "./sdk.js";
 
-/** The SDK offers no other hook between a rejection and the end of its stream. `refit` makes the next request. */
-export function withRecovery(model: Model, recovery: Recovery, refit: () => Promise<Prompt>): Model {
+/** The attempts of one step. */
+export interface Retries {
+  /** Makes the next request as the server has advised. */
+  refit(): Promise<Prompt>;
+  /** The requests to try after those of the server. */
+  lastResorts(): Iterator<Prompt, void>;
+}
+
+/** The SDK offers no other hook between a rejection and the end of its stream. */
+export function withRecovery(model: Model, recovery: Recovery, retries: Retries): Model {
   // The SDK repeats a call after other errors, such as a 429, with the prompt that it knows.
   let prompt: ModelCall["prompt"] | undefined;
+  const lastResorts = retries.lastResorts();
+  let lastResort: Prompt | undefined;
+  const shouldRetry = async (error: unknown) => {
+    if ((await recovery.shouldRetry(error)) && !lastResort) return true;
+    if (!recovery.mayFallBack) return false;
+    const next = lastResorts.next();
+    if (!next.done) lastResort = next.value;
+    return !next.done;
+  };
   const doStream = async (call: ModelCall) => {
     let result!: Awaited<ReturnType<Model["doStream"]>>;
-    const stream = await recovering(async (isRetry) => {
-      if (isRetry) prompt = await modelPrompt(model, await refit(), call.abortSignal);
+    const open = async (isRetry: boolean) => {
+      if (isRetry) prompt = await modelPrompt(model, lastResort ?? (await retries.refit()), call.abortSignal);
       result = await model.doStream({ ...call, prompt: prompt ?? call.prompt });
       return readerOf(result.stream);
-    }, recovery);
+    };
+    const stream = await recovering(open, recovery, shouldRetry);
     return { ...result, stream: readable(stream, stream.close) };
   };
   const bound = (value: unknown) => (typeof value === "function" ? value.bind(model) : value);

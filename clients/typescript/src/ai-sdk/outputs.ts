@@ -2,6 +2,7 @@
 // result, as `toolMetadata.modelOutput`, and the server uses that for recall and summaries. Pages never get it.
 
 import { callsOf, toolNameOf, UIMessage } from "./message.js";
+import { modelOutputOf } from "./sdk.js";
 import type { Chunk } from "./stream.js";
 import type { Tools } from "./tools.js";
 
@@ -28,7 +29,7 @@ export async function* withModelOutputs(
       continue;
     }
     // The SDK reports an error of the conversion itself, and the result of a tool that has run must still be stored.
-    const convert = async () => textOf(await tool.toModelOutput({ toolCallId, input: call.input, output }));
+    const convert = async () => textOf(await modelOutputOf(tool, { toolCallId, input: call.input, output }));
     const modelOutput = await convert().catch(() => "");
     yield { ...chunk, toolMetadata: { ...(chunk.toolMetadata ?? call.toolMetadata), modelOutput } };
   }

@@ -8,6 +8,7 @@ import { explainDenials, restoreApproved } from "./approvals.js";
 import { checkWindow } from "./check.js";
 import { callsOf, toolNameOf, UIMessage } from "./message.js";
 import { converting } from "./outputs.js";
+import { modelOutputOf } from "./sdk.js";
 import { cutOutput } from "./shorten.js";
 import type { Stored } from "./store.js";
 import type { Tools } from "./tools.js";
@@ -122,7 +123,7 @@ async function applyToModelOutput(
     const call = JSON.parse(json);
     const wasWhole = isWhole(result, call);
     const length = result.output.value?.length;
-    const converted = await Object(tools[result.toolName]).toModelOutput(call);
+    const converted = await modelOutputOf(tools[result.toolName], call);
     result.output = wasWhole
       ? converted
       : isFitted && length <= CUT_CHARACTERS_MAX

@@ -14,6 +14,7 @@ import { withBreakpoints } from "./breakpoints.js";
 import { checkSteps } from "./check.js";
 import type { WindowFields } from "./metadata.js";
 import { withRecovery } from "./model.js";
+import { plainerForms, withJoinedUserMessages } from "./plain.js";
 import type { Sent } from "./receipt.js";
 import { Prompt, promptOf, shortenedUserMessages } from "./request.js";
 import { Call, contentOf, roomOf } from "./room.js";
@@ -72,6 +73,9 @@ export class Run {
   private retry: Recovery["query"] = {};
   /** That of the newest step. */
   private recovery?: Recovery;
+  /** What that step was sent, before the server's fallback changed it. */
+  private rejected?: { window: NextRequest; retry: Recovery["query"] };
+  private isPlain = false;
   private first: WindowFields = {};
   private hasChanged = false;
   private checked = 0;
@@ -129,8 +133,11 @@ export class Run {
     const caller = { http: client.http, id, room: () => this.room, fallback: options.fallback };
     const recovery = new Recovery(caller, () => this.attempt());
     this.recovery = recovery;
-    const refit = () => this.refit(recovery).then(() => this.prompt(call.instructions));
-    const model = withRecovery(await resolved(call.model, step.model), recovery, refit);
+    this.rejected = undefined;
+    const model = withRecovery(await resolved(call.model, step.model), recovery, {
+      refit: () => this.refit(recovery).then(() => this.prompt(call.instructions)),
+      lastResorts: () => this.withPlainerTail(call.instructions),
+    });
     return { ...own, instructions: system, system, messages, model };
   }
 
@@ -161,7 +168,8 @@ export class Run {
     if (!this.hasTail) return { system, messages };
     const previousEnd = tail.messages.length > this.fresh ? messages.length - 1 - this.fresh : head.length - 1;
     const others = [typeof system === "object" ? system : [], Object.values(this.room.tools ?? {})].flat();
-    return { system, messages: withBreakpoints(messages, head.length - 1, previousEnd, others) };
+    const sent = withBreakpoints(messages, head.length - 1, previousEnd, others);
+    return { system, messages: this.isPlain ? withJoinedUserMessages(sent, head.length + after.length) : sent };
   }
 
   private async fit(room: Room, fresh: ModelMessage[]): Promise<void> {
@@ -236,12 +244,25 @@ export class Run {
   }
 
   private async refit({ query, overflow }: Recovery): Promise<void> {
+    this.rejected = overflow ? undefined : (this.rejected ?? { window: this.window, retry: this.retry });
     this.retry = query;
     if (overflow) this.limit = overflow.max_tokens;
     await this.readAgain(this.room);
     // A receipt in place of the token repeats exactly its step.
     if (query.retry) this.retry = { retry: this.window.receipt };
     if (overflow && this.hasTail) await this.cut();
+  }
+
+  /** No other window has helped, so the cause may be in this run's own steps. */
+  private *withPlainerTail(instructions: Step["instructions"]): Generator<Prompt, void> {
+    for (const messages of plainerForms(this.tail.messages)) {
+      this.window = this.rejected?.window ?? this.window;
+      this.retry = this.rejected?.retry ?? this.retry;
+      this.tail = { ...this.tail, messages };
+      this.isPlain = true;
+      this.hasChanged = true;
+      yield this.prompt(instructions);
+    }
   }
 
   private async readAgain(room: Room): Promise<void> {

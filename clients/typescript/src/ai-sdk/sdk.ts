@@ -1,4 +1,4 @@
-// What the adapter assumes about the AI SDK beyond its messages, and how versions 6 and 7 differ. Each assumption is
+// What the adapter assumes about the AI SDK beyond its messages, and how its versions differ. Each assumption is
 // checked where it is used, so an untested version either works or gets an error that names the supported ones.
 
 import type { LanguageModel, ModelMessage, PrepareStepFunction, ToolSet } from "ai";
@@ -54,6 +54,24 @@ export function unsupported(why: string): Error {
 
 export function isKnownChunk(type: string): boolean {
   return (CHUNK_TYPES as readonly string[]).includes(type) || type.startsWith("data-");
+}
+
+/** Version 5 has only an experimental agent. The application has loaded the SDK already. */
+export async function isVersion5(): Promise<boolean> {
+  try {
+    const { ToolLoopAgent, Experimental_Agent } = await import("ai");
+    return !ToolLoopAgent && Boolean(Experimental_Agent);
+  } catch {
+    return false;
+  }
+}
+
+/** Calls a tool's `toModelOutput`, which gets only the output in version 5. */
+export async function modelOutputOf(
+  tool: unknown,
+  call: { toolCallId?: string; input: unknown; output: unknown },
+): Promise<any> {
+  return Object(tool).toModelOutput((await isVersion5()) ? call.output : call);
 }
 
 /** The call that `onStart` reports. Version 6 has its instructions in `system`. */

@@ -11,7 +11,7 @@ import type { Sent } from "./receipt.js";
 import { Prompt, promptOf } from "./request.js";
 import { Call, roomOf } from "./room.js";
 import { Added, Run, RunContext } from "./run.js";
-import { callOf, Step, stepOf } from "./sdk.js";
+import { callOf, isVersion5, Step, stepOf } from "./sdk.js";
 import type { Chunk } from "./stream.js";
 import type { Tools } from "./tools.js";
 
@@ -43,8 +43,12 @@ export async function unfitted(
   const preamble_id = digest([instructions, staysApart(normalised("ai-sdk", call.instructions), cache_ttl), tools]);
   const window = await read({ model, preamble_id, recall: Object.hasOwn(tools ?? {}, RECALL_TOOL) || undefined });
   const callbacks = { ...(prepareStep && { prepareStep }), ...(onStart && { onStart, experimental_onStart: onStart }) };
+  const prompt = promptOf(window, call.instructions);
+  // Version 5 takes only a text as `system`.
+  const isMisplaced = typeof prompt.system === "object" && (await isVersion5());
+  const moved = isMisplaced && { messages: [prompt.system, ...prompt.messages].flat(), allowSystemInMessages: true };
   return {
-    prompt: { ...promptOf(window, call.instructions), ...callbacks },
+    prompt: { ...(moved || prompt), ...callbacks },
     sentBefore: () => sentWith(window, call),
     room: {},
     tools: call.tools,
