@@ -175,21 +175,24 @@ impl Term {
             return (end..=last)
                 .any(|at| text.get(at..).is_some_and(|rest| rest.starts_with(second.as_bytes())));
         }
-        let begins = at == 0 || !is_in_word(at - 1);
+        let follows_escape = text[..at].ends_with(br"\n") || text[..at].ends_with(br"\t");
+        let begins = at == 0 || !is_in_word(at - 1) || follows_escape;
         let ends = !is_in_word(end) || text[end] == b's' && !is_in_word(end + 1);
         !first.is_ascii() || first.len() >= 6 || begins && (first.len() >= 4 || ends)
     }
 }
 
-/// Moves a passage to the end if better ones have most of its text. An agent reads the same file many times.
+/// Moves a passage to the end if better ones have over a third of its text. An agent reads the same file many times.
 fn repetitions_last(passages: impl Iterator<Item = Passage>, texts: &[&str]) -> Vec<Passage> {
     let mut seen = BTreeSet::new();
     let (mut new, repeated): (Vec<_>, Vec<_>) = passages.partition(|passage| {
-        let words = texts[passage.text][passage.bytes.clone()].split(is_separator);
+        // The arguments of a call are JSON, in which the same text has escapes.
+        let lines = texts[passage.text][passage.bytes.clone()].split("\\n");
+        let words = lines.flat_map(|line| line.split("\\t")).flat_map(|piece| piece.split(is_separator));
         let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
         let triples: BTreeSet<[&str; 3]> =
             words.windows(3).map(|three| [three[0], three[1], three[2]]).collect();
-        let is_new = 2 * triples.intersection(&seen).count() <= triples.len();
+        let is_new = 3 * triples.intersection(&seen).count() <= triples.len();
         if is_new {
             seen.extend(triples);
         }
@@ -310,6 +313,15 @@ mod tests {
         let at = |text| hits.iter().rposition(|hit| *hit == text).unwrap();
         assert!(hits[0] == file && at(texts[0]) < at(file), "{hits:?}");
         assert_eq!(ranked("YouTube", &texts), [texts[6]]);
+    }
+
+    #[test]
+    fn escapes_in_the_arguments_of_a_call_separate_words() {
+        let file = "red port\nblue port\n\tgreen port";
+        let call = r"red port\nblue port\n\tgreen port";
+        assert_eq!(ranked("blue", &[call]), [call]);
+        let hits = ranked("port", &["The port is open.", "-", file, "-", call]);
+        assert_eq!((hits[0], hits.last()), (call, Some(&file)));
     }
 
     #[test]
