@@ -431,7 +431,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "shutdown_timeout_ms",
         default: Some("25000"),
         example: "",
-        doc: "Time to finish requests, close streams and checkpoint before the process exits anyway. Keep \
+        doc: "Time to finish requests, close streams and save the index before the process exits anyway. Keep \
               it below your supervisor's kill timeout.",
         field: |c| Field::Millis(&mut c.shutdown_timeout, TIMEOUT),
     },
@@ -458,7 +458,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "checkpoint_bytes",
         default: Some("64MiB"),
         example: "",
-        doc: "Journal bytes after which a checkpoint is made; a restart replays at most about twice as much.",
+        doc: "Journal bytes after which an index checkpoint is made; a restart replays at most about twice as much.",
         field: |c| Field::Size(&mut c.checkpoint_bytes, MIB..=64 * GIB),
     },
     Setting {
@@ -466,7 +466,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "checkpoint_interval_ms",
         default: Some("30000"),
         example: "",
-        doc: "Time after which a checkpoint is made if anything changed.",
+        doc: "Time after which an index checkpoint is made if anything changed.",
         field: |c| Field::Millis(&mut c.checkpoint_interval, TIMEOUT),
     },
     Setting {
@@ -530,7 +530,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "record_cache_bytes",
         default: Some("48MiB"),
         example: "",
-        doc: "Memory for conversation records. If changed records alone take more, the next checkpoint is made early.",
+        doc: "Memory for conversation records. If changed records alone take more, the next index checkpoint is made early.",
         field: |c| Field::Size(&mut c.record_cache_bytes, CACHE),
     },
     Setting {
