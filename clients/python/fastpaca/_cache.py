@@ -16,7 +16,7 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from decimal import Decimal
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 
 from ._formats import encode
 from ._types import Json, ModelCall
@@ -30,6 +30,9 @@ IDLE_SECONDS = 600
 # The memory of Python's objects for a message and its conversion, or for an entry, beyond their text.
 OVERHEAD_BYTES = 5_000
 IMMUTABLE = {str, int, float, bool, type(None), bytes, datetime, timedelta, Decimal}
+CONTAINERS = {dict, list}
+MODEL_SLOTS = {"__dict__", "__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__"}
+set_slot = object.__setattr__
 
 
 class Message(dict[str, Any]):
@@ -47,34 +50,42 @@ def derived(message: Json, make: Callable[..., T], *arguments: Hashable) -> T:
     """`make(message, *arguments)`, which runs only once for a message of the cache."""
     if type(message) is not Message:
         return make(message, *arguments)
-    key = (make, *arguments)
+    key = (make, *arguments) if arguments else make
     if key not in message.derived:
         message.derived[key] = make(message, *arguments)
     result: T = message.derived[key]
     return result
 
 
-def clone(value: T) -> T:
+def clone(value: Any) -> Any:
     """Like `deepcopy`, and several times as fast. A framework and its hooks may change the messages that they get."""
-    given: Any = value
-    new: Any
-    if (kind := type(given)) is list:
-        new = [item if type(item) in IMMUTABLE else clone(item) for item in given]
-        return cast(T, new)
+    if (kind := type(value)) is list:
+        return [item if type(item) in IMMUTABLE else clone(item) for item in value]
     if kind is dict:
-        new = fields = given.copy()
-    elif is_plain_dataclass(cast(Hashable, kind)):
+        new = fields = value.copy()
+    elif is_plain_model(kind) and not value.__pydantic_extra__:
+        # As `value.__copy__()`, which takes three times as long.
         new = object.__new__(kind)
-        (fields := new.__dict__).update(given.__dict__)
-    elif hasattr(kind, "__pydantic_fields_set__") and not given.__pydantic_extra__:
-        new = given.__copy__()
-        fields = new.__dict__
+        set_slot(new, "__dict__", fields := value.__dict__.copy())
+        set_slot(new, "__pydantic_fields_set__", value.__pydantic_fields_set__.copy())
+        set_slot(new, "__pydantic_extra__", None if value.__pydantic_extra__ is None else {})
+        set_slot(new, "__pydantic_private__", None)
+    elif is_plain_dataclass(kind):
+        new = object.__new__(kind)
+        (fields := new.__dict__).update(value.__dict__)
     else:
         return copy.deepcopy(value)
     for name, item in fields.items():
-        if type(item) not in IMMUTABLE:
-            fields[name] = clone(item)
-    return cast(T, new)
+        if (kind := type(item)) not in IMMUTABLE:
+            fields[name] = item.copy() if kind in CONTAINERS and not item else clone(item)
+    return new
+
+
+@functools.lru_cache
+def is_plain_model(kind: type) -> bool:
+    """Whether it is a Pydantic model with no other state than `clone` knows of."""
+    slots = {name for each in kind.__mro__ for name in vars(each).get("__slots__", ())}
+    return slots == MODEL_SLOTS and not getattr(kind, "__private_attributes__", True)
 
 
 @functools.lru_cache
@@ -91,6 +102,8 @@ class Entry:
     read_for: ReadFor | None = None
     # The version at which a run has left the conversation with a finished turn.
     finished_at: int | None = None
+    # Identifies the messages that its framework had then.
+    finished_with: Hashable = None
     size: int = 0
     used_at: float = 0
 

@@ -19,6 +19,7 @@ from pydantic_ai import (
     TextPart,
     Tool,
     ToolCallPart,
+    UploadedFile,
 )
 from pydantic_ai.capabilities import Capability
 from pydantic_ai.models.function import FunctionModel
@@ -56,6 +57,22 @@ def test_images_are_stored_once_and_signatures_come_back(fastpaca, chat, framewo
         assert agent.raw[1].content == [image] and agent.raw[2].content[0]["signature"] == "c2ln"
     else:
         assert agent.raw[0].parts[1].content[0].data == IMAGE and agent.raw[1].parts[0].signature == "c2ln"
+
+
+@pytest.mark.parametrize(
+    ("framework", "file"),
+    [
+        (LangChain, {"type": "file", "file_id": "file-abc"}),
+        (OpenAIAgents, {"role": "user", "content": [{"type": "input_file", "file_id": "file-abc"}]}),
+        (PydanticAI, UploadedFile("file-abc", "openai")),
+    ],
+    ids=["langchain", "agents", "pydantic-ai"],
+)
+def test_a_message_that_only_names_an_uploaded_file_reaches_the_model(fastpaca, framework, file):
+    agent = framework(fastpaca)
+    for prompt in ([file], "And now?"):
+        agent.ask(prompt)
+        assert "file-abc" in repr(agent.raw)
 
 
 @pytest.mark.parametrize("framework", [LangChain, PydanticAI])

@@ -8,13 +8,14 @@ import random
 import subprocess
 import sys
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Annotated, TypedDict
 
 import pytest
 from fastpaca import Fastpaca, Refused, _server
 from fastpaca.langchain import FastpacaMiddleware
-from fastpaca.langgraph import FastpacaSaver, _entries
+from fastpaca.langgraph import FastpacaSaver, _entries, _thread
 from langchain.agents import create_agent
 from langchain.agents.middleware import HumanInTheLoopMiddleware
 from langchain_core.messages import AIMessage, AIMessageChunk, HumanMessage, RemoveMessage, convert_to_messages
@@ -333,6 +334,41 @@ def test_storage_grows_with_the_steps_and_a_warm_worker_reads_only_what_is_new(f
     fastpaca.url = proxy.url
     agent.get_state(config)
     assert 0 < len(proxy.received) < 5_000
+
+
+def test_a_turn_with_a_tool_takes_fourteen_requests(fastpaca, proxy, monkeypatch):
+    monkeypatch.setattr("fastpaca._reply.HEARTBEAT_SECONDS", 20)
+    monkeypatch.setattr(_thread, "WAIT_SECONDS", 20)
+    shop = Agent(fastpaca)
+    requests = []
+    proxy.fault = requests.append
+    fastpaca.url = proxy.url
+    for turn in range(3):
+        requests.clear()
+        shop.will(calls("look_up", first_id=turn), f"Reply {turn}.")
+        shop.agent.invoke({"messages": [f"Question {turn}."]}, shop.config, durability="sync")
+    assert len(requests) <= 14, requests
+    data = stored(fastpaca)
+    assert b"Question" not in data and b"Reply 1" not in data
+
+
+def test_waiting_writes_are_stored_without_a_checkpoint_and_fail_alone(fastpaca, monkeypatch):
+    graph = StateGraph(Counter).add_node("work", lambda state: {}).add_edge(START, "work")
+    graph = graph.compile(saver := FastpacaSaver(fastpaca))
+    graph.invoke({"count": 0}, thread := {"configurable": {"thread_id": "chat"}})
+    config = graph.get_state(thread).config
+    mirror = saver._thread("chat")
+    mirror._should_wait = True
+    saver.put_writes(config, [("count", 1)], "alone")
+
+    monkeypatch.setattr(_thread, "WAIT_SECONDS", 0.3)
+    mirror._should_wait = True
+    with ThreadPoolExecutor() as pool:
+        good = pool.submit(saver.put_writes, config, [("count", 2)], "good")
+        bad = pool.submit(saver.put_writes, config, [("count", object())], "bad")
+    assert good.exception() is None and isinstance(bad.exception(), TypeError)
+    writes = FastpacaSaver(fastpaca).get_tuple(thread).pending_writes
+    assert writes == [("alone", "count", 1), ("good", "count", 2)]
 
 
 class Counter(TypedDict):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import functools
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Hashable, Iterable
 from contextlib import aclosing
 from typing import Any
 
@@ -35,6 +35,21 @@ class Chat(AsyncConversation[Any]):
     @finished_at.setter
     def finished_at(self, version: int) -> None:
         self._client._cache.get(self.id).finished_at = version
+
+    def note_finished(self, version: int, messages: Hashable) -> None:
+        """Sets `finished_at`, for a framework whose messages may since have changed."""
+        entry = self._client._cache.get(self.id)
+        entry.finished_at = version
+        entry.finished_with = messages
+
+    def finished_with(self, messages: Hashable) -> int | None:
+        entry = self._client._cache.get(self.id)
+        return entry.finished_at if entry.finished_with == messages else None
+
+    def window_since(self, moment: float) -> list[Json]:
+        """The messages of the last window, if this process has read it after that `time.monotonic()`."""
+        entry = self._client._cache.get(self.id)
+        return entry.messages if entry.used_at > moment else []
 
     def count_for(self, model: str | None) -> None:
         self._count_for(model)

@@ -21,6 +21,7 @@ JsonPath = list[str | int]
 # Strings of this length are stored only in the parts, and not again in the original.
 SHARED_LENGTH_MIN = 100
 FILES = ("file", "file-data", "file-url", "image-data", "image-url")
+SORTED = json.JSONEncoder(sort_keys=True)
 URL_SAFE = str.maketrans("+/", "-_")
 
 
@@ -69,7 +70,7 @@ def has_reasoning(message: Json) -> bool:
 
 
 def digest(value: Any) -> str:
-    return hashlib.sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()[:24]
+    return hashlib.sha256(SORTED.encode(value).encode()).hexdigest()[:24]
 
 
 def event(framework: str, id: str, role: str, parts: list[Json], original: Any) -> Json:
@@ -140,6 +141,11 @@ def at(value: Any, path: JsonPath) -> Any:
 
 def text(words: str, type: str = "text") -> Json:
     return {"type": type, "text": words}
+
+
+def attachment() -> Json:
+    """Stands for content that has no part, such as a file in a provider's store. Windows leave out empty messages."""
+    return text("[attachment]")
 
 
 def file(data: str, media_type: str) -> Json:

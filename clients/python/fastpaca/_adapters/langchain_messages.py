@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Sequence
 from typing import Any
 
@@ -16,7 +17,7 @@ from langchain_core.messages import (
 )
 from pydantic_core import to_jsonable_python
 
-from .._cache import clone
+from .._cache import clone, derived
 from .._receipts import with_receipt
 from .._types import Json
 from . import events as shared
@@ -27,21 +28,27 @@ MARK = "fastpaca"
 # Where models keep what they must get back during a tool round: Claude directly and on Bedrock, and Gemini.
 REASONING_BLOCKS = ("thinking", "redacted_thinking", "reasoning_content")
 SIGNATURES = "__gemini_function_call_thought_signatures__"
+ROLES: dict[Any, str] = {HumanMessage: "user", AIMessage: "assistant", ToolMessage: "tool"}
+NAMED_ROLES = {"human": "user", "user": "user", "ai": "assistant", "assistant": "assistant"}
 INTERRUPTED = "Interrupted. The tool may or may not have run."
 
 
-def is_instruction(message: BaseMessage) -> bool:
-    is_named_so = isinstance(message, ChatMessage) and message.role in ("system", "developer")
-    return is_named_so or isinstance(message, SystemMessage)
+@functools.lru_cache
+def base_of(kind: type) -> type | None:
+    """Each step looks at the whole history, and `isinstance` is slow for Pydantic's classes."""
+    return next((base for base in (*ROLES, ChatMessage, SystemMessage) if issubclass(kind, base)), None)
 
 
-def role_of(message: BaseMessage) -> str:
-    roles = {"human": "user", "user": "user", "ai": "assistant", "assistant": "assistant"}
-    if isinstance(message, ChatMessage):
-        return roles.get(message.role, "system")
+def is_instruction(message: Any) -> bool:
+    base = base_of(type(message))
+    return base is SystemMessage or (base is ChatMessage and message.role in ("system", "developer"))
+
+
+def role_of(message: Any) -> str:
+    if (base := base_of(type(message))) is ChatMessage:
+        return NAMED_ROLES.get(message.role, "system")
     # Any other kind, such as a `FunctionMessage`, must be hidden from the user like a system message.
-    kinds = {HumanMessage: "user", AIMessage: "assistant", ToolMessage: "tool"}
-    return next((role for kind, role in kinds.items() if isinstance(message, kind)), "system")
+    return ROLES.get(base, "system")
 
 
 def to_event(message: BaseMessage) -> Json:
@@ -73,6 +80,8 @@ def to_parts(message: BaseMessage) -> list[Json]:
     if isinstance(message, AIMessage):
         calls = jsonable([*message.tool_calls, *message.invalid_tool_calls])
         parts += [shared.tool_call(call["id"] or "", call["name"] or "tool", call["args"]) for call in calls]
+    if not parts and role_of(message) == "user" and any(b["type"] != "text" for b in message.content_blocks):
+        return [shared.attachment()]
     return parts or [shared.text("")]
 
 
@@ -92,10 +101,10 @@ def from_events(events: list[Json]) -> list[BaseMessage]:
 
 def from_event(event: Json, role: str, parts: list[Json]) -> list[BaseMessage]:
     """The original message. One that the window has changed, or another writer has appended, is rebuilt."""
+    if message := derived(event, original):
+        return [message]
     words = shared.text_of(parts)
     id = event.get("id")
-    if message := original(event):
-        return [message]
     if (kept := shared.shortened(FRAMEWORK, event)) and role == "user":
         return messages_from_dict([kept])
     if role == "assistant" and parts:
@@ -138,27 +147,29 @@ def paired(messages: list[BaseMessage], state: Sequence[BaseMessage]) -> list[Ba
 
     The log has results in the order in which the tools finished, and none for a tool that failed or was cancelled.
     """
-    rounds: list[tuple[BaseMessage, list[ToolMessage]]] = []
+    rounds: list[tuple[BaseMessage, list[str], list[ToolMessage]]] = []
     results_by_call: dict[str | None, list[ToolMessage]] = {}
+    message: Any
     for message in messages:
-        if isinstance(message, ToolMessage) and message.tool_call_id in results_by_call:
+        if base_of(type(message)) is ToolMessage and message.tool_call_id in results_by_call:
             results_by_call[message.tool_call_id].append(message)
         else:
-            rounds.append((message, []))
-            results_by_call.update((call, rounds[-1][1]) for call in call_ids(message))
+            rounds.append((message, calls := call_ids(message), []))
+            for call in calls:
+                results_by_call[call] = rounds[-1][2]
     positions = {message.id: at for at, message in enumerate(state)}
     ordered = []
-    for message, results in rounds:
-        calls = call_ids(message)
-        answered = {result.tool_call_id for result in results}
-        results += [ToolMessage(INTERRUPTED, tool_call_id=id, status="error") for id in calls if id not in answered]
-        results.sort(key=lambda result: (positions.get(result.id, len(state)), calls.index(result.tool_call_id)))
+    for message, calls, results in rounds:
+        if len(calls) > 1 or len(results) != len(calls):
+            answered = {result.tool_call_id for result in results}
+            results += [ToolMessage(INTERRUPTED, tool_call_id=id, status="error") for id in calls if id not in answered]
+            results.sort(key=lambda result: (positions.get(result.id, len(state)), calls.index(result.tool_call_id)))
         ordered += [message, *results]
     return ordered
 
 
-def call_ids(message: BaseMessage) -> list[str]:
-    if not isinstance(message, AIMessage):
+def call_ids(message: Any) -> list[str]:
+    if base_of(type(message)) is not AIMessage or not (message.tool_calls or message.invalid_tool_calls):
         return []
     return [call["id"] or "" for call in message.tool_calls] + [
         id for call in message.invalid_tool_calls if (id := call["id"])

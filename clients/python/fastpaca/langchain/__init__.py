@@ -28,6 +28,7 @@ from .. import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summar
 from .._adapters import Run, Store
 from .._adapters.langchain_messages import (
     MARK,
+    base_of,
     from_events,
     is_instruction,
     joined,
@@ -357,8 +358,8 @@ class Call:
         step.chat.check_budget(window.get("over_budget"))
         await step.check_turn(window["messages"])
         stored = [step.edits.get(message.id, message) for message in from_events(window["messages"])]
-        messages = [message for message in stored if not isinstance(message, SystemMessage)]
-        system = joined(self._system + [message for message in stored if isinstance(message, SystemMessage)])
+        messages = [message for message in stored if base_of(type(message)) is not SystemMessage]
+        system = joined(self._system + [message for message in stored if base_of(type(message)) is SystemMessage])
         requested = as_requested(messages, self._request.messages, step)
         receipt = changed(receipt_of(window)) if step.edits or requested is not messages else receipt_of(window)
         self._receipt = window.get("receipt")

@@ -7,6 +7,7 @@ that to the events since the last model call.
 
 from __future__ import annotations
 
+import hashlib
 import itertools
 import uuid
 import weakref
@@ -15,6 +16,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import aclosing
 from typing import Any, TypedDict, cast
 
+import ormsgpack
 from langchain_core.messages import BaseMessage, ToolMessage
 
 from .._adapters import Chat, Run
@@ -75,7 +77,7 @@ class Step(Run):
         super().__init__(chat, metadata=metadata)
         self.given: list[BaseMessage] = state["messages"]
         messages = list(filter(is_stored, self.given))
-        marks = [state.get("fastpaca_stored"), *(message.response_metadata.get(MARK) for message in messages)]
+        marks = itertools.chain([state.get("fastpaca_stored")], (m.response_metadata.get(MARK) for m in messages))
         seed = next((mark["seed"] for mark in marks if mark and "seed" in mark), None)
         # Until a mark has the seed, the ID of a first message differs from that of an earlier attempt.
         self._has_new_ids = seed is None and bool(messages) and not messages[0].id
@@ -103,7 +105,10 @@ class Step(Run):
     async def save(self, *, is_end: bool = False) -> None:
         """Makes the log end like the graph's messages. Repeating it does nothing."""
         await self.check()
-        await self.chat.inline_files([m.content for m in self.messages if role_of(m) == "user"])
+        blocks = (message for message in self.messages if type(message.content) is not str)
+        await self.chat.inline_files([message.content for message in blocks if role_of(message) == "user"])
+        if not is_end and await self._continue_finished():
+            return
         replied = max((at + 1 for at, message in enumerate(self.messages) if role_of(message) != "user"), default=0)
         has_history = any(role_of(message) == "assistant" for message in self.messages)
         if self._needs_turn():
@@ -116,8 +121,23 @@ class Step(Run):
             await self._save_input(self.messages, is_end)
 
     async def save_end(self) -> None:
-        if not await self.save_response(is_end=True):
+        if version := await self.save_response(is_end=True):
+            self.chat.note_finished(version, self._identity(len(self.messages)))
+        else:
             await self.save(is_end=True)
+
+    async def _continue_finished(self) -> bool:
+        """Saves a user message without reading the log, if it follows a turn that this process has finished."""
+        if self.reply is not None or len(self.messages) < 2 or role_of(asked := self.messages[-1]) != "user":
+            return False
+        finished = self._mark and self.chat.finished_with(self._identity(len(self.messages) - 1))
+        if not (finished and (version := await self._append_if_new(to_event(asked), if_version=finished))):
+            return False
+        self.base = {"version": version, "digests": ""}
+        return True
+
+    def _identity(self, count: int) -> tuple[str | None, str]:
+        return self.messages[count - 1].id, self._digest(count)
 
     async def save_pause(self) -> None:
         """Saves the calls that wait for an approval, so that queued messages wait for their results."""
@@ -220,7 +240,8 @@ class Step(Run):
 
     def _find_mark(self, saved: Mark | None) -> tuple[int, Mark]:
         """The newest mark, and the number of messages that it covers."""
-        for at, message in reversed(list(enumerate(self.messages))):
+        for at in reversed(range(len(self.messages))):
+            message = self.messages[at]
             if saved and saved.get("id") == message.id and saved.get("conversation", self.chat.id) == self.chat.id:
                 return at + 1, saved
             if (mark := message.response_metadata.get(MARK)) and mark.get("conversation") == self.chat.id:
@@ -455,7 +476,13 @@ def with_ids(messages: list[BaseMessage], seed: str) -> list[BaseMessage]:
 
 
 def digest(messages: Sequence[BaseMessage]) -> str:
-    return shared.digest(jsonable([[message.content, getattr(message, "tool_calls", None)] for message in messages]))
+    """Every step digests the whole history, so this avoids JSON. An outdated digest only costs one read of the log."""
+    contents = [(message.content, message.__dict__.get("tool_calls")) for message in messages]
+    try:
+        data = ormsgpack.packb(contents, option=ormsgpack.OPT_SORT_KEYS)
+    except TypeError:
+        return shared.digest(jsonable(contents))
+    return hashlib.blake2b(data, digest_size=12).hexdigest()
 
 
 def is_edited(event: Json, message: BaseMessage) -> bool:

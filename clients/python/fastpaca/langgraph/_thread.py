@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, TypeVar, cast
 
 from langchain_core.runnables import RunnableConfig
@@ -40,6 +42,23 @@ Place = tuple[str, str]
 Keeps = Callable[[Place, Mapping[str, Any]], bool]
 # The metadata of a checkpoint that was pruned, except for what a later `DeltaChannel` is rebuilt from.
 PRUNED = Node(Kind.DICT, ())
+# LangGraph saves a task's writes in the background, and then its step's checkpoint. So the writes wait this long to
+# share that request. Each occupies one of LangGraph's threads, so only a few may wait.
+WAIT_SECONDS = 0.025
+WAITING_MAX = 3
+
+
+@dataclass(eq=False)
+class Writes:
+    """Those of one task, on their way to the server."""
+
+    detail: WritesDetail
+    values: Sequence[Any]
+    is_stored: bool = False
+
+    def encode(self, values: Values) -> Node:
+        channels = [channel for _, channel in self.detail.targets]
+        return Node(Kind.WRITES, self.detail, tuple(map(values.encode, self.values, channels)))
 
 
 class Saved:
@@ -109,6 +128,9 @@ class Thread:
         self._had_entries = False
         # What this process has merged into the conversation's metadata.
         self._metadata: Mapping[str, Any] = {}
+        self._waiting: list[Writes] = []
+        # False if the last wait was in vain, as when LangGraph saves a checkpoint only after its writes.
+        self._should_wait = False
         self._forget()
 
     def _forget(self) -> None:
@@ -276,6 +298,7 @@ class Thread:
         conversation_metadata: Mapping[str, Any],
     ) -> bool:
         """Returns whether it has completed a pause."""
+        self._should_wait |= bool(self._waiting)
 
         async def work(values: Values) -> bool:
             if parent_id:
@@ -303,9 +326,11 @@ class Thread:
             rest = {name: value for name, value in checkpoint.items() if name != "channel_values"}
             children = (values.inline(rest), values.inline(metadata), *channels.values())
             detail = CheckpointDetail(namespace, checkpoint["id"], parent_id, tuple(channels))
-            await self._send(values, Node(Kind.CHECKPOINT, detail, children))
+            begins_run = metadata.get("source") == "input"
+            waiting = self._waiting if parent_id else []
+            await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
             self._saved[namespace, checkpoint["id"]].is_loaded = True
-            is_merged = self._metadata == conversation_metadata and metadata.get("source") != "input"
+            is_merged = self._metadata == conversation_metadata and not begins_run
             # The middleware merges it itself.
             if not (is_merged or self._refers):
                 await self._chat.update(metadata=conversation_metadata)
@@ -317,16 +342,29 @@ class Thread:
     async def put_writes(
         self, serde: Serde, place: Place, writes: Sequence[tuple[str, Any]], task: str, path: str
     ) -> bool:
-        """Returns whether they have completed a pause."""
+        """Returns, once they are stored, whether they have completed a pause."""
+        targets = tuple((WRITES_IDX_MAP.get(channel, at), channel) for at, (channel, _) in enumerate(writes))
+        own = Writes(WritesDetail(*place, task, path, targets), [value for _, value in writes])
 
         async def work(values: Values) -> bool:
+            if own.is_stored:
+                return False
             self._check_not_erased()
-            targets = tuple((WRITES_IDX_MAP.get(channel, at), channel) for at, (channel, _) in enumerate(writes))
-            children = tuple(values.encode(value, channel) for channel, value in writes)
-            await self._send(values, Node(Kind.WRITES, WritesDetail(*place, task, path, targets), children))
+            await self._send(values, own.encode(values), [other for other in self._waiting if other is not own])
+            own.is_stored = True
             return any(channel == INTERRUPT for channel, _ in writes) and self._is_paused(place)
 
-        return await self._run(serde, work)
+        # No checkpoint follows an interrupt or an error.
+        if any(index < 0 for index, _ in targets):
+            return await self._run(serde, work)
+        self._waiting.append(own)
+        try:
+            if self._should_wait and len(self._waiting) <= WAITING_MAX:
+                await self._unlocked.until(lambda: own.is_stored, WAIT_SECONDS)
+                self._should_wait = own.is_stored or self._lock.locked()
+            return not own.is_stored and await self._run(serde, work)
+        finally:
+            self._waiting.remove(own)
 
     def _check_not_erased(self) -> None:
         """The run has the whole state in memory, and would store it again."""
@@ -334,11 +372,21 @@ class Thread:
             message = f"the checkpoints of {self._chat.id!r} were erased or deleted during this run"
             raise Refused(409, {"error": "erased", "message": message})
 
-    async def _send(self, values: Values, node: Node) -> None:
-        await values.settle()
-        self._entries.put([Entry(key := new_key(), node)])
+    async def _send(self, values: Values, node: Node, waiting: Sequence[Writes], *, begins_run: bool = False) -> None:
+        """Also stores the writes that are `waiting`. If that fails, their callers try themselves, and get the error."""
+        taken: dict[Writes, Node] = {}
+        for writes in list(waiting):
+            with suppress(Exception):
+                if not writes.is_stored:
+                    taken[writes] = writes.encode(values)
+        await values.settle(begins_run=begins_run)
+        entries = [Entry(new_key(), each) for each in (*taken.values(), node)]
+        self._entries.put(entries)
         await self._entries.send()
-        self._index(key, node)
+        for entry in entries:
+            self._index(entry.key, entry.node)
+        for writes in taken:
+            writes.is_stored = True
         self._had_entries = True
 
     def _put_head(self, values: Values) -> None:

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import copy
 import hashlib
+import itertools
+import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
@@ -17,10 +19,11 @@ from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, System
 from langgraph.checkpoint.serde.base import SerializerProtocol
 from langgraph.types import Overwrite, Send
 
-from .._adapters.langchain_messages import MARK, original
+from .._adapters.langchain_messages import MARK, base_of, original
 from .._adapters.run import EVENTS_MAX
-from .._cache import clone
+from .._cache import clone, derived
 from .._http import Refused
+from .._types import Json
 from ._entries import (
     Base,
     Entries,
@@ -51,7 +54,14 @@ ITEM_BYTES_MIN = 1_024
 DEPTH_MAX = 8
 # How many lists of a thread may grow at the same time, as those of parallel subgraphs do, and still share their items.
 CHAINS_MAX = 64
+# Larger copies are worth a request, to see whether the middleware has stored their messages already.
+COPY_BYTES_MAX = 16 << 10
+# So many small values stay in memory, so that the next run need not fetch them.
+RECENT_MAX = 16
+RECENT_BYTES_MAX = 2_048
 ERASED = "erased"
+# Looking up a member of an enum is slow.
+MESSAGE = Kind.MESSAGE
 SCALARS = {str, int, float, bool, bytes, type(None)}
 ROLES = ("human", "user", "ai", "assistant", "system", "developer")
 # The attribute in which each of these may have messages.
@@ -86,6 +96,12 @@ class Known:
     redacted: dict[str, int] = field(default_factory=dict)
     # The events are consecutive from this seq on.
     first_seq: int = 0
+    # False if a copy or an input was added since the log was last read.
+    is_settled: bool = True
+    # An older window may have messages that were since erased.
+    created_at: float = field(default_factory=time.monotonic)
+    # By key: the newest small values that this process has stored.
+    recent: dict[str, Node] = field(default_factory=dict)
     # By their digest.
     blobs: dict[bytes, Node] = field(default_factory=dict)
     # By first item: the key and the items of the newest chain.
@@ -100,8 +116,8 @@ class Values:
         self._known = known
         self.serde = serde
         self._refers = refers
-        self._fetched: dict[str, Node] = {}
-        self._has_news = False
+        self._fetched = dict(known.recent)
+        self._copied_bytes = 0
 
     def encode(self, value: Any, channel: str) -> Node:
         return self._split(value, DEPTH_MAX, self._refers and channel == "messages") or self._blob(value)
@@ -152,11 +168,25 @@ class Values:
             return Node(Kind.LIST, None, (self._blob(value[0]), self._input(value[1])))
         if not is_input and set(map(type, value)) <= SCALARS:
             return None
-        parts = [self._split(item, depth - 1, is_input) for item in value]
+        parts = [self._split(item, depth - 1, is_input) for item in value[:1]]
+        same = self._unchanged(parts[0], value) if parts and parts[0] else ()
+        parts += [*same[1:], *(self._split(item, depth - 1, is_input) for item in value[max(len(same), 1) :])]
         if not any(parts):
             return None
         items = self._filled(parts, value)
         return Node(Kind.LIST, None, items) if len(items) <= INLINE_ITEMS else self._chain(items)
+
+    def _unchanged(self, first: Node, items: Iterable[Any]) -> tuple[Node, ...]:
+        """The nodes of the leading messages that the last list with the same first item has too."""
+        _, old = self._known.chains.get(first, (None, ()))
+        by_key = self._known.by_key
+        count = 0
+        for node, item in zip(old, items, strict=False):
+            known = by_key.get(node.detail.key) if node.kind == MESSAGE else None
+            if known is None or not is_same(known.value, item):
+                break
+            count += 1
+        return old[:count]
 
     def _filled(self, parts: list[Node | None], values: Iterable[Any]) -> tuple[Node, ...]:
         return tuple(part or self._blob(value) for part, value in zip(parts, values, strict=False))
@@ -176,13 +206,16 @@ class Values:
         if digest not in self._known.blobs:
             self._entries.put(data_entries(key := new_key(), node.detail))
             self._known.blobs[digest] = Node(Kind.STORED, key)
+            if size <= RECENT_BYTES_MAX:
+                self._known.recent = dict([*self._known.recent.items(), (key, node)][-RECENT_MAX:])
         return self._known.blobs[digest]
 
     def _chain(self, items: tuple[Node, ...]) -> Node:
         """Stores only what follows the items that the last list with the same first item has too."""
         base, old = self._known.chains.get(items[0], (None, ())) if items else (None, ())
-        shared = next((at for at, (a, b) in enumerate(zip(old, items, strict=False)) if a != b), None)
-        shared = min(len(old), len(items)) if shared is None else shared
+        shared = min(len(old), len(items))
+        if old[:shared] != items[:shared]:
+            shared = next(at for at in range(shared) if old[at] != items[at])
         if not shared == len(old) == len(items) or base is None:
             chain = Node(Kind.CHAIN, Base(base, shared), items[shared:])
             self._entries.put([Entry(base := new_key(), chain)])
@@ -221,22 +254,23 @@ class Values:
         self._entries.put(data_entries(key, data, message.id))
         node = Node(Kind.MESSAGE, MessageDetail(key, message.type, message.id, getattr(message, "tool_call_id", None)))
         self._known.copies[key] = self._remember(node, self.serde.loads_typed(data), data)
-        self._has_news = True
+        self._known.is_settled = False
+        self._copied_bytes += len(data[1])
         return node
 
     def _data_of(self, message: Message) -> tuple[str, bytes]:
         message.data = message.data or self.serde.dumps_typed(message.stored)
         return message.data
 
-    def _remember(self, node: Node, value: BaseMessage, data: tuple[str, bytes] | None = None) -> Message:
+    def _remember(self, node: Node, value: Any, data: tuple[str, bytes] | None = None) -> Message:
         message = self._known.by_key[node.detail.key] = Message(node, value, value, data)
         self._entries.bytes += 1_000 + (2 * len(data[1]) if data else 0)
         # A strict serialiser returns a dictionary for a class that it does not allow.
-        if isinstance(message.value, BaseMessage):
+        if base_of(type(value)) or isinstance(value, BaseMessage):
             self._known.by_id.setdefault(node.detail.id, []).append(message)
-            self._known.by_content[hash(repr(message.value.content))] = message.value
-        if isinstance(message.value, AIMessage):
-            self._known.by_call.update((call["id"], message.value) for call in message.value.tool_calls)
+            self._known.by_content[hash_of(message.value.content)] = message.value
+        for call in value.tool_calls if base_of(type(value)) is AIMessage else ():
+            self._known.by_call[call["id"]] = value
         return message
 
     def _input(self, content: Any) -> Node:
@@ -246,20 +280,46 @@ class Values:
         if key is None:
             self._entries.put(data_entries(key := new_key(), self.serde.dumps_typed(content)))
             self._known.inputs[key] = copy.deepcopy(content)
-            self._has_news = True
+            self._known.is_settled = False
         return Node(Kind.INPUT, key)
 
     def _content_of_message(self, content: Any) -> Node | None:
-        message = self._known.by_content.get(hash(repr(content)))
+        message = self._known.by_content.get(hash_of(content))
         is_it = message is not None and equal(message.content, content)
         return Node(Kind.PART, None, (self._message(message),)) if message and is_it else None
 
-    async def settle(self) -> None:
-        """Replaces copies with references, where the message or its event exists by now."""
+    async def settle(self, *, begins_run: bool = False) -> None:
+        """Replaces copies with references, where the message or its event exists by now.
+
+        The middleware's windows usually have the new events. A copy may wait for the next one, because a redaction
+        removes it. An input may wait only if a run `begins_run` with it, and so has yet to store it.
+        """
         known = self._known
-        if not (self._refers and self._has_news):
+        if not self._refers or known.is_settled:
             return
-        await self._read_events(known.first_seq or 1)
+        is_current = self._follow_window()
+        self._replace_copies()
+        if not is_current or self._copied_bytes > COPY_BYTES_MAX or (known.inputs and not begins_run):
+            await self._read_events(known.first_seq or 1)
+            self._replace_copies()
+            known.is_settled = True
+
+    def _follow_window(self) -> bool:
+        """Takes new events from the middleware's last window. Returns whether none of its events is left unknown."""
+        known = self._known
+        window = self._entries.chat.window_since(known.created_at)
+        if not (window and known.first_seq):
+            return False
+        next_seq = known.first_seq + len(known.events)
+        newer = list(itertools.takewhile(lambda event: event["seq"] >= next_seq, reversed(window)))
+        for seq, event in enumerate(reversed(newer), next_seq):
+            if event["seq"] != seq or "to_seq" in event or derived(event, original) is None:
+                return False
+            self._note_event(event)
+        return True
+
+    def _replace_copies(self) -> None:
+        known = self._known
         for key, content in list(known.inputs.items()):
             if part := self._content_of_message(content):
                 self._replace(key, part)
@@ -304,13 +364,17 @@ class Values:
                     raise
                 return
             for event in events:
-                message = known.events[event["seq"]] = original(event)
-                if message is not None and message.id:
-                    known.seqs.setdefault(message.id, []).append(event["seq"])
-                    known.by_content.setdefault(hash(repr(message.content)), message)
-                    self._entries.bytes += 1_000 + len(str(message.content))
-                if event.get("erased") and "id" in event:
-                    known.redacted[event["id"]] = event["seq"]
+                self._note_event(event)
+
+    def _note_event(self, event: Json) -> None:
+        known = self._known
+        message = known.events[event["seq"]] = derived(event, original)
+        if message is not None and message.id:
+            known.seqs.setdefault(message.id, []).append(event["seq"])
+            known.by_content.setdefault(hash_of(message.content), message)
+            self._entries.bytes += 1_000 + len(str(message.content))
+        if event.get("erased") and "id" in event:
+            known.redacted[event["id"]] = event["seq"]
 
     async def load(self, roots: Iterable[Node], *, only_messages: bool = False) -> None:
         """Reads what `decode` needs for these nodes, and learns which messages and lists they have."""
@@ -348,7 +412,8 @@ class Values:
             if key is not None and (target := nodes.get(key) or self._fetched.get(key)):
                 children = (target,)
                 if target.kind == Kind.CHAIN:
-                    self._note_chain(key, children := self._entries.items(target))
+                    self._note_chain(key, items := self._entries.items(target))
+                    children = tuple(n for n in items if n.kind != MESSAGE or n.detail.key not in self._known.by_key)
             elif key is not None and key in nodes and is_wanted:
                 lacking.append(key)
             waiting += [(child, is_wanted) for child in children]
@@ -383,7 +448,7 @@ class Values:
             case Kind.MESSAGE:
                 message = self._known.by_key[detail.key]
                 # A serialiser with another list of allowed classes may read what this one has left as a dictionary.
-                is_read = isinstance(message.stored, BaseMessage)
+                is_read = base_of(type(message.stored)) or isinstance(message.stored, BaseMessage)
                 return clone(message.stored) if is_read else self.serde.loads_typed(self._data_of(message))
             case Kind.DATA | Kind.PIECES:
                 return self.serde.loads_typed(self._data(node))
@@ -429,6 +494,10 @@ def digest_of(data: tuple[str, bytes]) -> bytes:
     return type.encode() + hashlib.sha256(content).digest()
 
 
+def hash_of(content: Any) -> int:
+    return hash(content if type(content) is str else repr(content))
+
+
 def equal(a: Any, b: Any) -> bool:
     try:
         return bool(a == b)
@@ -439,7 +508,9 @@ def equal(a: Any, b: Any) -> bool:
 
 def is_same(a: BaseMessage, b: BaseMessage) -> bool:
     """As `a == b`, but several times faster."""
-    return type(a) is type(b) and equal(vars(a), vars(b)) and equal(a.__pydantic_extra__, b.__pydantic_extra__)
+    if type(a) is not type(b) or type(a) is dict:
+        return False
+    return equal((a.__dict__, a.__pydantic_extra__), (b.__dict__, b.__pydantic_extra__))
 
 
 def replaced(value: Any, name: str, new: Any) -> Any:

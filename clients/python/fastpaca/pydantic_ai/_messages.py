@@ -88,7 +88,9 @@ def to_event(role: str, parts: list[Json], message: m.ModelMessage) -> Json:
 
 
 def prompt_parts(prompt: m.UserPromptPart) -> list[Json]:
-    return list(content_parts([prompt.content] if isinstance(prompt.content, str) else prompt.content))
+    content = [prompt.content] if isinstance(prompt.content, str) else prompt.content
+    parts = list(content_parts(content))
+    return [shared.attachment()] if content and not parts else parts
 
 
 def content_parts(content: Sequence[object]) -> Iterator[Json]:
