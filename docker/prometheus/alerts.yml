@@ -302,7 +302,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: damaged files that were found in an hour, or are not repaired yet above 0"
-          description: "Is {{ $value | humanize }}. the node repairs them from other replicas: run `fastpaca scrub` to find all damage now, and check the disk's health."
+          description: "Is {{ $value | humanize }}. run `fastpaca scrub`, which finds all damage now and repairs what another replica has, and check the disk's health."
           runbook_url: "docs/operations.md#disk_damage"
       - alert: FastpacaLostMessagesCritical
         expr: "(fastpaca_lost_conversations) > 0"

@@ -19,11 +19,20 @@ pub(super) struct Listing<'a> {
     page: usize,
     cursor: Option<String>,
     ended: bool,
+    unsearched: Unsearched,
 }
 
 impl<'a> Listing<'a> {
     pub(super) fn of(client: &'a Client) -> Listing<'a> {
-        Listing { client, rescue: None, filter: String::new(), page: PAGE, cursor: None, ended: false }
+        Listing {
+            client,
+            rescue: None,
+            filter: String::new(),
+            page: PAGE,
+            cursor: None,
+            ended: false,
+            unsearched: Unsearched::default(),
+        }
     }
 
     /// Lists the groups that can be read, instead of failing if one cannot.
@@ -61,10 +70,11 @@ impl<'a> Listing<'a> {
             let limit = self.page;
             let cursor = cursor.unwrap_or_default();
             let query = format!("limit={limit}{}{cursor}", self.filter);
-            let Page { conversations, next_cursor } = match self.rescue {
+            let Page { conversations, next_cursor, trimmed, damaged } = match self.rescue {
                 Some(rescue) => rescue.list(&query).await?,
                 None => self.client.read(&format!("{PATH}?{query}")).await?,
             };
+            self.unsearched.warn(trimmed, damaged);
             self.cursor = next_cursor;
             self.ended = self.cursor.is_none();
             // A page can be empty although more follow.
@@ -73,6 +83,24 @@ impl<'a> Listing<'a> {
             }
         }
         Ok(None)
+    }
+}
+
+/// The reasons for which a search has left out messages so far.
+#[derive(Default)]
+pub(super) struct Unsearched(Vec<&'static str>);
+
+impl Unsearched {
+    /// Warns of what a page has left out, once for each reason.
+    pub(super) fn warn(&mut self, trimmed: bool, damaged: bool) {
+        let reasons =
+            [(trimmed, "only the archive has them"), (damaged, "they are damaged: run `fastpaca scrub`")];
+        for (applies, why) in reasons {
+            if applies && !self.0.contains(&why) {
+                self.0.push(why);
+                super::remark(&format!("some messages were not searched, because {why}"));
+            }
+        }
     }
 }
 

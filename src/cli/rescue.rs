@@ -107,7 +107,9 @@ impl<'a> Rescue<'a> {
         {
             self.lose_without_quorum(&status)?;
         }
-        if matches!(error, ClientError::Rejected { status: 500, .. }) {
+        // Of the internal errors, only that of a lost message says what to do.
+        if matches!(&error, ClientError::Rejected { status: 500, said, .. } if !said.contains("fastpaca scrub"))
+        {
             return Ok("the node cannot read it: see its log, and try another node".to_owned());
         }
         Ok(cause_of(&error))

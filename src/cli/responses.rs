@@ -65,6 +65,22 @@ pub(super) struct Page {
     /// Null on the last page. The field is required, so that other JSON does not pass for a last page.
     #[serde(deserialize_with = "Option::deserialize")]
     pub(super) next_cursor: Option<String>,
+    #[serde(default)]
+    pub(super) trimmed: bool,
+    #[serde(default)]
+    pub(super) damaged: bool,
+}
+
+/// A page of the events that a search has found.
+#[derive(Debug, Deserialize)]
+pub(super) struct FoundEvents {
+    pub(super) events: Vec<Box<RawValue>>,
+    pub(super) next_cursor: Option<u64>,
+    pub(super) has_more: bool,
+    #[serde(default)]
+    pub(super) trimmed: bool,
+    #[serde(default)]
+    pub(super) damaged: bool,
 }
 
 /// An event of the log, or a message of a window.

@@ -1,8 +1,10 @@
 //! What operators do about disks: lost messages on a single node, and a new node without room.
 
 use std::fs;
+use std::path::{Path, PathBuf};
 
 use reqwest::Method;
+use serde_json::json;
 use support::client::{Client, text_of};
 use support::files::{files, is_in_a_file};
 use support::process::START_MAX;
@@ -10,27 +12,34 @@ use support::{sealing, small_node, test_dir, until, word};
 
 use crate::run::{asking, fails, succeeds, text};
 
+fn sealed_files(data_dir: &Path) -> Vec<PathBuf> {
+    let mut sealed = files(data_dir);
+    sealed.retain(|file| file.extension().is_some_and(|extension| extension == "sealed"));
+    sealed
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_messages_come_from_a_backup_or_are_given_up() {
     let dir = test_dir();
     let node = sealing(small_node(&dir));
     let mut server = node.start().unwrap();
     let client = Client::of(&server);
-    let [saved, redacted, unsaved] = [(); 3].map(|()| word());
+    let [saved, redacted, redacted_while_lost, unsaved] = [(); 4].map(|()| word());
     client.create("old").await;
     client.append("old", &saved).await.expect(201);
     client.append("old", &redacted).await.expect(201);
+    client.append("old", &redacted_while_lost).await.expect(201);
     let backup = dir.path().join("backup");
     succeeds(asking(&server, &["backup"]).arg(&backup));
     client.request(Method::DELETE, "/v1/conversations/old/events/2", None).await.unwrap().expect(202);
     client.create("new").await;
     client.append("new", &unsaved).await.expect(201);
+    client.append("new", "Also unsaved.").await.expect(201);
     client.wipe_until_sealed().await;
     assert!(succeeds(&mut asking(&server, &["scrub"])).ends_with(": no damage\n"));
 
     server.stop();
-    let mut sealed = files(node.data_dir());
-    sealed.retain(|file| file.extension().is_some_and(|extension| extension == "sealed"));
+    let sealed = sealed_files(node.data_dir());
     let [flipped, missing] = &sealed[..] else { panic!("each conversation takes one file: {sealed:?}") };
     let mut bytes = fs::read(flipped).unwrap();
     bytes[50] ^= 1;
@@ -51,24 +60,59 @@ async fn lost_messages_come_from_a_backup_or_are_given_up() {
     let found = client.get("/v1/conversations?q=later").await.expect(200).json;
     assert_eq!(found["conversations"].as_array().unwrap().len(), 2);
     assert_eq!(client.get("/v1/conversations/new/events?q=absent").await.expect(200).json["damaged"], true);
+    for search in [&["list", "--search", "absent"][..], &["events", "new", "--search", "absent"]] {
+        let warned = text(&asking(&server, search).output().unwrap().stderr);
+        assert!(warned.contains("not searched, because they are damaged"), "{search:?}: {warned}");
+    }
+    let failed = client.get("/v1/conversations/old/events/1").await.expect(500);
+    assert!(failed.json["error"] == "internal" && failed.text.contains("fastpaca scrub"), "{}", failed.text);
     client.wipe().await;
+    let redaction = client.request(Method::DELETE, "/v1/conversations/old/events/3", None).await.unwrap();
+    let erasure = format!("/v1/erasures/{}", redaction.expect(202).json["erasure"]);
+    until("the erasure says why it waits", async || client.get(&erasure).await.text.contains("damaged"))
+        .await;
 
-    // The backup has no placeholder for the redacted message, and its text must not return.
-    let repaired = asking(&server, &["repair", "--from-backup"]).arg(&backup).output().unwrap();
-    assert!(text(&repaired.stdout).starts_with("messages taken from the backup: 1\n"), "{repaired:?}");
-    let said = succeeds(&mut asking(&server, &["repair", "--give-up", "old", "new"]));
-    assert_eq!(said, "old: redacted event 2\nnew: redacted event 1\n");
+    // The later backup lacks both conversations. The first one has the text of both redacted messages.
+    let later = dir.path().join("later");
+    let left_out = asking(&server, &["backup", "--since"]).args([&backup, &later]).output().unwrap();
+    assert!(text(&left_out.stderr).contains("left out old: A message is damaged"), "{left_out:?}");
+    let repaired = asking(&server, &["repair", "--from-backup"]).args([&backup, &later]).output().unwrap();
+    assert!(text(&repaired.stdout).starts_with("messages taken from the backup: 2\n"), "{repaired:?}");
+    let given_up = asking(&server, &["repair", "--give-up", "old", "new"]).output().unwrap();
+    assert_eq!(given_up.status.code(), Some(1), "the first has nothing to give up");
+    assert_eq!(text(&given_up.stdout), "new: redacted event 1\nnew: redacted event 2\n");
     let old = client.log("old").await;
     let new = client.log("new").await;
-    assert_eq!([text_of(&old[0]), text_of(&old[2]), text_of(&new[1])], [&saved, "Later.", "Later."]);
-    assert!(old[1]["erased"] == true && new[0]["erased"] == true && new[0]["role"] == "user");
+    assert_eq!([text_of(&old[0]), text_of(&old[3]), text_of(&new[2])], [&saved, "Later.", "Later."]);
+    assert!([&old[1], &old[2], &new[0]].iter().all(|it| it["erased"] == true && it["role"] == "user"));
     assert!(fails(&mut asking(&server, &["repair", "--give-up", "old"]), 1).contains("no message is known"));
 
     until("the files are gone", async || client.metric("fastpaca_damaged_files").await == 0.0).await;
     client.wipe().await;
-    assert!(!is_in_a_file(node.data_dir(), &redacted) && !is_in_a_file(node.data_dir(), &unsaved));
+    assert!(![redacted, redacted_while_lost, unsaved].iter().any(|word| is_in_a_file(node.data_dir(), word)));
     succeeds(&mut asking(&server, &["scrub"]));
     succeeds(asking(&server, &["backup"]).arg(dir.path().join("whole")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_given_up_of_a_conversation_with_a_lost_summary() {
+    let dir = test_dir();
+    let node = sealing(small_node(&dir));
+    let mut server = node.start().unwrap();
+    let client = Client::of(&server);
+    client.create("chat").await;
+    client.append("chat", "Hello.").await.expect(201);
+    let summary = json!({"from_seq": 1, "to_seq": 1, "summary": "A greeting."});
+    client.post("/v1/conversations/chat/compact", &summary).await.expect(200);
+    client.wipe_until_sealed().await;
+    server.stop();
+    sealed_files(node.data_dir()).iter().for_each(|file| fs::remove_file(file).unwrap());
+
+    let server = node.start().unwrap();
+    let client = Client::of(&server);
+    client.get("/v1/conversations/chat/events").await.expect(500);
+    assert!(fails(&mut asking(&server, &["repair", "--give-up", "chat"]), 3).contains("a summary"));
+    assert_eq!(client.get("/v1/conversations/chat").await.expect(200).json["version"], 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -39,3 +39,20 @@ async fn an_upgrade_that_is_held_does_not_become_final() {
     assert!(!status(&server).contains("The upgrade"));
     assert!(fails(&mut asking(&server, &["cluster", "hold-upgrade"]), 1).contains("final already"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgrade_that_cannot_be_finished_stays_held() {
+    let dirs = [test_dir(), test_dir()];
+    let previous = PROTOCOLS.1 - 1;
+    let old = small_node(&dirs[0]).with_env("TEST_FASTPACA_PROTOCOLS", format!("{previous}-{previous}"));
+    let old = old.start().unwrap();
+    let new = small_node(&dirs[1])
+        .with_env("FASTPACA_NODE_NAME", "new")
+        .with_env("FASTPACA_CLUSTER_SEED", old.address().to_string());
+    let new = new.start().unwrap();
+    succeeds(&mut asking(&new, &["cluster", "hold-upgrade"]));
+
+    assert!(fails(&mut asking(&new, &["cluster", "finish-upgrade"]), 1).contains("held"));
+    let view = Client::of(&new).get("/v1/cluster").await.expect(200).json;
+    assert!(view["upgrade"]["held_by"].as_array().unwrap().contains(&json!("new")), "{view}");
+}

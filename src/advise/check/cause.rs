@@ -48,8 +48,7 @@ fn beyond(signal: Signal, node: &str, observed: &Observed) -> Option<(&'static T
 
 fn because(node: &str, observed: &Observed) -> String {
     let found: Vec<_> = CAUSES.iter().filter_map(|cause| beyond(*cause, node, observed)).collect();
-    let describe =
-        |(threshold, value): &(&Threshold, f64)| format!("{} is {}", threshold.title, threshold.show(*value));
+    let describe = |(threshold, value): &(&Threshold, f64)| threshold.stating(*value);
     match found.as_slice() {
         [] => "neither disk, CPU, memory nor limits explain it: look at the requests (size of windows, budgets, batches) and at the links between nodes".to_owned(),
         [first, rest @ ..] => {

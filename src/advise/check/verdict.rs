@@ -141,7 +141,6 @@ fn finding(threshold: &Threshold, seen: &Seen, value: f64, observed: &Observed) 
         Level::Now => threshold.now.unwrap_or_default(),
         _ => threshold.soon.unwrap_or_default(),
     };
-    let title = threshold.title;
     let beyond = threshold.worse.beyond();
     Finding {
         threshold: threshold.id,
@@ -150,7 +149,7 @@ fn finding(threshold: &Threshold, seen: &Seen, value: f64, observed: &Observed) 
         value,
         limit,
         sustained,
-        what: format!("{title} is {}, {beyond} {}", threshold.show(value), threshold.show(limit)),
+        what: format!("{}, {beyond} {}", threshold.stating(value), threshold.show(limit)),
         action: action(threshold.signal, &seen.of, observed),
         by: seen.by.clone(),
     }

@@ -142,6 +142,12 @@ impl Threshold {
         self.soon.or(self.now).expect("a test sees that every row has one")
     }
 
+    /// Says that the signal has this value.
+    pub fn stating(&self, value: f64) -> String {
+        let number_of = if matches!(self.unit, Unit::Messages | Unit::Count) { "the number of " } else { "" };
+        format!("{number_of}{} is {}", self.title, self.show(value))
+    }
+
     pub fn show(&self, value: f64) -> String {
         use super::units;
         match self.unit {

@@ -301,7 +301,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         expr: Some("fastpaca_damaged_files > 0 or increase(fastpaca_damaged_reads_total[1h])"),
         soon: Some(0.0),
         minutes: 0,
-        action: "the node repairs them from other replicas: run `fastpaca scrub` to find all damage now, and check the disk's health",
+        action: "run `fastpaca scrub`, which finds all damage now and repairs what another replica has, and check the disk's health",
         source: "a disk that has damaged one file may damage more",
         ..DEFAULTS
     },

@@ -185,7 +185,7 @@ fn describe(span: &mut Span, method: &Method, path: &str, status: u16, request_i
 fn log_error(error: &ApiError, conversation_id: Option<&str>, request_id: &str) {
     let error_code = error.code();
     match error {
-        ApiError::Internal(detail) => {
+        ApiError::Lost(detail) | ApiError::Internal(detail) => {
             tracing::error!(event = "request_failed", conversation_id, request_id, error_code, detail);
         }
         ApiError::UnknownOutcome(detail) | ApiError::Unavailable(detail) => {

@@ -151,6 +151,8 @@ pub(crate) enum ApiError {
         message: &'static str,
         retry_after_ms: u64,
     },
+    /// A message is damaged, and no replica in reach has it. The text is only for the log.
+    Lost(String),
     /// An error of the server. The text is only for the log.
     Internal(String),
     /// Not applied; safe to retry.
@@ -251,7 +253,7 @@ impl ApiError {
                 (StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type")
             }
             ApiError::RateLimited { .. } => (StatusCode::TOO_MANY_REQUESTS, "rate_limited"),
-            ApiError::Internal(_) => (StatusCode::INTERNAL_SERVER_ERROR, "internal"),
+            ApiError::Lost(_) | ApiError::Internal(_) => (StatusCode::INTERNAL_SERVER_ERROR, "internal"),
             ApiError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
             ApiError::ArchiveUnavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "archive_unavailable"),
             ApiError::UnknownOutcome(_) => (StatusCode::SERVICE_UNAVAILABLE, "unknown_outcome"),
@@ -384,6 +386,10 @@ impl ApiError {
                  bytes: compact the source into fewer or shorter summaries, or fork at a lower at_seq"
             ),
             ApiError::RateLimited { message, .. } => (*message).into(),
+            ApiError::Lost(_) => {
+                "A message is damaged, and no replica in reach has it: an operator must run `fastpaca scrub`"
+                    .into()
+            }
             ApiError::Internal(_) => "Internal error; the log has the details under this request_id".into(),
             ApiError::Unavailable(why) => format!("Not applied, safe to retry: {why}"),
             ApiError::ArchiveUnavailable(why) => {
@@ -436,7 +442,7 @@ impl ApiError {
             ApiError::Erased { retry_after_ms } | ApiError::RateLimited { retry_after_ms, .. } => {
                 body.retry_after_ms = Some(*retry_after_ms);
             }
-            ApiError::Internal(_) | ApiError::UnknownOutcome(_) => {
+            ApiError::Lost(_) | ApiError::Internal(_) | ApiError::UnknownOutcome(_) => {
                 body.request_id = Some(request_id.to_owned())
             }
             _ => {}
@@ -553,6 +559,7 @@ impl From<ReadError> for ApiError {
             ReadError::VersionInFuture { .. } => ApiError::InvalidRequest(error.to_string()),
             ReadError::WindowTooLarge { bytes_max } => ApiError::WindowTooLarge { limit_bytes: bytes_max },
             ReadError::ArchiveUnavailable(why) => ApiError::ArchiveUnavailable(why),
+            ReadError::Lost(detail) => ApiError::Lost(detail),
             ReadError::Internal(detail) => ApiError::Internal(detail),
         }
     }

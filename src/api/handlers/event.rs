@@ -77,18 +77,18 @@ pub(crate) async fn redact(
     conditions: Preconditions,
     VersionInBody(if_version): VersionInBody,
 ) -> Result<Response, ApiError> {
-    let (event, version) = named(&scope, &id, name.clone(), ReadOptions::default(), false).await?;
+    let Target { event, version, .. } = target(&scope, &id, name.clone(), ReadOptions::default()).await?;
     let first = conditions.propose(&scope, &id, if_version, redaction(&event, version)?).await?;
     let Outcome::Redacted { mut index, mut version, mut summaries } = first else {
         return Err(ApiError::unexpected(first));
     };
     // From now on `replace` adds no copy, so this finds all of them.
     for seq in others(&scope, &id, &name, event.seq, version).await? {
-        let (copy, _) = named(&scope, &id, EventName::Seq(seq), at_least(version), false).await?;
-        if is_erased(&copy.body) {
+        let copy = target(&scope, &id, EventName::Seq(seq), at_least(version)).await?;
+        if !copy.is_lost && is_erased(&copy.event.body) {
             continue;
         }
-        match scope.app.shards.propose(&id, redaction(&copy, version)?).await? {
+        match scope.app.shards.propose(&id, redaction(&copy.event, version)?).await? {
             Outcome::Redacted { index: at, version: now, summaries: covering } => {
                 index = at;
                 version = now;
@@ -102,6 +102,29 @@ pub(crate) async fn redact(
     let summaries = summaries.into_iter().map(Range::from).collect();
     let erased = ErasedWords { erasure: erasure_number(&id, index), version, summaries };
     Ok(response::json(StatusCode::ACCEPTED, &erased))
+}
+
+/// An event that is to be redacted.
+struct Target {
+    event: StoredEvent,
+    /// The version at which it was read.
+    version: u64,
+    /// Then its body is a placeholder already. It must still be redacted, or a repair would bring it back.
+    is_lost: bool,
+}
+
+async fn target(
+    scope: &Scope,
+    id: &ConversationId,
+    name: EventName,
+    options: ReadOptions,
+) -> Result<Target, ApiError> {
+    let read = named(scope, id, name.clone(), options, false).await;
+    let is_lost = matches!(read, Err(ApiError::Lost(_)));
+    let as_placeholder = |seq| EventsQuery { as_placeholders: true, ..EventsQuery::only(seq) };
+    let (event, version) =
+        if is_lost { read_named(scope, id, name, options, as_placeholder).await? } else { read? };
+    Ok(Target { event, version, is_lost })
 }
 
 /// The command that redacts an event, which was read at `version`. The message that stands in for it is made
@@ -120,7 +143,7 @@ async fn others(
     seq: u64,
     version: u64,
 ) -> Result<BTreeSet<u64>, ApiError> {
-    let query = EventsQuery { with_other_texts: true, ..EventsQuery::only(seq) };
+    let query = EventsQuery { with_other_texts: true, as_placeholders: true, ..EventsQuery::only(seq) };
     let page = scope.events(id, query, at_least(version)).await?;
     let mut others = BTreeSet::from_iter(page.events.into_iter().flat_map(|event| event.other_texts));
     if let EventName::Id(event_id) = name {
@@ -156,6 +179,17 @@ pub(super) async fn named(
     options: ReadOptions,
     with_versions: bool,
 ) -> Result<(StoredEvent, u64), ApiError> {
+    read_named(scope, id, name, options, |seq| EventsQuery { with_versions, ..EventsQuery::only(seq) }).await
+}
+
+/// Like [`named`], with the query that `query_for` makes for the event's seq.
+async fn read_named(
+    scope: &Scope,
+    id: &ConversationId,
+    name: EventName,
+    options: ReadOptions,
+    query_for: impl FnOnce(u64) -> EventsQuery,
+) -> Result<(StoredEvent, u64), ApiError> {
     let (seq, found_at, options) = match name {
         EventName::Seq(seq) => (Some(seq), None, options),
         EventName::Id(event_id) => {
@@ -163,7 +197,7 @@ pub(super) async fn named(
             (seq, options.min_version, options)
         }
     };
-    let query = EventsQuery { with_versions, ..EventsQuery::only(seq.ok_or(ApiError::NoSuchEvent)?) };
+    let query = query_for(seq.ok_or(ApiError::NoSuchEvent)?);
     let page = scope.events(id, query, options).await?;
     check_generation(&page, found_at)?;
     let event = page.events.into_iter().next().ok_or(ApiError::NoSuchEvent)?;

@@ -363,6 +363,7 @@ impl FromRequestParts<Scope> for EventsRequest {
             selection: branch.or(searched),
             with_versions: params.flag("versions", false)?,
             with_other_texts: false,
+            as_placeholders: false,
             search,
         };
         let wait = params.number("wait", 0..=WAIT_SECONDS_MAX)?.map(Duration::from_secs);

@@ -8,7 +8,8 @@ use serde_json::value::RawValue;
 use tokio::time::sleep;
 
 use crate::cli::client::{Client, ClientError, NodeArgs, encoded, path_of};
-use crate::cli::responses::{Conversation, parse};
+use crate::cli::listing::Unsearched;
+use crate::cli::responses::{Conversation, FoundEvents, parse};
 use crate::cli::{Failed, show};
 use crate::config::Config;
 use crate::formats::json::get_field;
@@ -84,10 +85,12 @@ pub(crate) async fn events(args: &EventsArgs, config: &Config) -> Result<String,
     let skip = if args.skip_taken_back || args.search.is_some() { "&include_taken_back=false" } else { "" };
     let versions = if args.versions { "&versions=true" } else { "" };
     let branch = args.branch.map(|seq| format!("&branch={seq}")).unwrap_or_default();
-    let search =
-        args.search.as_ref().map(|words| format!("&order=asc&q={}", encoded(words))).unwrap_or_default();
-    let query = format!("{from}{to}{skip}{versions}{branch}{search}");
-    print_range(&args.node.client(config)?, &args.id, &query, args.json).await?;
+    let filter = format!("{to}{skip}{versions}{branch}");
+    let client = args.node.client(config)?;
+    match &args.search {
+        Some(words) => print_found(&client, args, from, &format!("{filter}&q={}", encoded(words))).await?,
+        None => print_range(&client, &args.id, &format!("{from}{filter}"), args.json).await?,
+    }
     Ok(String::new())
 }
 
@@ -113,6 +116,26 @@ async fn print_range(client: &Client, id: &str, query: &str, json: bool) -> Resu
         print_event(&line, &path, json)?;
     }
     Ok(())
+}
+
+/// Prints the events that a search finds. It reads pages, since only they say what was not searched.
+async fn print_found(
+    client: &Client,
+    args: &EventsArgs,
+    mut from: String,
+    filter: &str,
+) -> Result<(), String> {
+    let mut unsearched = Unsearched::default();
+    loop {
+        let path = format!("{}/events?order=asc&{from}{filter}", path_of(&args.id));
+        let page: FoundEvents = client.read(&path).await.map_err(|error| error.about(&args.id))?;
+        for event in &page.events {
+            print_event(show::line(event.get().as_bytes()).trim_end().as_bytes(), &path, args.json)?;
+        }
+        unsearched.warn(page.trimmed, page.damaged);
+        let Some(cursor) = page.next_cursor.filter(|_| page.has_more) else { return Ok(()) };
+        from = format!("cursor={cursor}");
+    }
 }
 
 /// Prints an event. `path` names its source in errors.

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::disks::{delegate, errors};
-use crate::cli::client::{ATTEMPTS_APART, NodeArgs, encoded};
+use crate::cli::client::{ATTEMPTS_APART, Client, NodeArgs, encoded};
 use crate::cli::quorum::{Availability, STATUS_PATH as PATH};
 use crate::cli::show::on_one_line;
 use crate::cli::{Failed, show};
@@ -77,28 +77,57 @@ pub(crate) async fn run(args: &ClusterArgs, config: &Config) -> Result<String, F
             Ok(format!("{name} is no member any more\n"))
         }
         ClusterCommand::HoldUpgrade => {
-            let reports = delegate(&client, Method::POST, "/internal/hold-upgrade", Bytes::new()).await?;
-            // One node is enough.
-            if reports.values().all(|report| report.error.is_some()) {
-                return Err(errors(&reports).join("; ").into());
-            }
+            hold_upgrade(&client).await?;
             Ok("the upgrade is held: requests that need the new version get 503\n".to_owned())
         }
         ClusterCommand::FinishUpgrade => {
-            let reports = delegate(&client, Method::POST, "/internal/finish-upgrade", Bytes::new()).await?;
-            let mut state = String::new();
-            // The node learns of the new cluster state a moment later.
-            for _ in 0..SEEN_ATTEMPTS {
-                let status: Value = client.read(PATH).await?;
-                if status["upgrade"].is_null() {
-                    return Ok("the upgrade is final\n".to_owned());
-                }
-                state = upgrade_state(&status["upgrade"]);
-                tokio::time::sleep(ATTEMPTS_APART).await;
-            }
-            Err([vec![state], errors(&reports)].concat().join(" ").into())
+            finish_upgrade(&client).await?;
+            Ok("the upgrade is final\n".to_owned())
         }
     }
+}
+
+async fn hold_upgrade(client: &Client) -> Result<(), Failed> {
+    let reports = delegate(client, Method::POST, "/internal/hold-upgrade", Bytes::new()).await?;
+    // One node is enough.
+    if reports.values().all(|report| report.error.is_some()) {
+        return Err(errors(&reports).join("; ").into());
+    }
+    Ok(())
+}
+
+/// If this fails, an upgrade that was held stays held.
+async fn finish_upgrade(client: &Client) -> Result<(), Failed> {
+    let status: Value = client.read(PATH).await?;
+    let upgrade = &status["upgrade"];
+    if !names(&upgrade["waits_for"]).is_empty() {
+        return Err(upgrade_state(upgrade).into());
+    }
+    let Err(Failed { why, code }) = release_upgrade(client).await else { return Ok(()) };
+    if names(&upgrade["held_by"]).is_empty() {
+        return Err(Failed { why, code });
+    }
+    let why = match hold_upgrade(client).await {
+        Ok(()) => format!("{why} (the upgrade is held again)"),
+        Err(failed) => format!("{why} (the upgrade could not be held again: {})", failed.why),
+    };
+    Err(Failed { why, code })
+}
+
+/// Ends the hold on all nodes, and waits until the upgrade is final.
+async fn release_upgrade(client: &Client) -> Result<(), Failed> {
+    let reports = delegate(client, Method::POST, "/internal/finish-upgrade", Bytes::new()).await?;
+    let mut state = String::new();
+    // The node learns of the new cluster state a moment later.
+    for _ in 0..SEEN_ATTEMPTS {
+        let status: Value = client.read(PATH).await?;
+        if status["upgrade"].is_null() {
+            return Ok(());
+        }
+        state = upgrade_state(&status["upgrade"]);
+        tokio::time::sleep(ATTEMPTS_APART).await;
+    }
+    Err([vec![state], errors(&reports)].concat().join(" ").into())
 }
 
 fn node<'a>(status: &'a Value, name: &str) -> Option<&'a Value> {
@@ -161,25 +190,31 @@ fn table(status: &Value) -> String {
 
 /// What a node has found on its disk. `None` if nothing.
 pub(super) fn disk_state(disk: &Value) -> Option<String> {
-    let counts =
-        ["repaired_files", "damaged_files", "lost_conversations"].map(|field| (field, number(&disk[field])));
+    let counts = [
+        ("files repaired since its start", number(&disk["repaired_files"])),
+        ("damaged files", number(&disk["damaged_files"])),
+        ("lost conversations", number(&disk["lost_conversations"])),
+    ];
     let counts = counts.into_iter().filter(|(_, count)| *count > 0);
-    let mut facts: Vec<String> =
-        counts.map(|(field, count)| format!("{}: {count}", field.replace('_', " "))).collect();
+    let mut facts: Vec<String> = counts.map(|(what, count)| format!("{what}: {count}")).collect();
     facts.extend(
         disk["repair_error"].as_str().map(|why| format!("the last repair failed: {}", on_one_line(why))),
     );
     (!facts.is_empty()).then(|| facts.join(", "))
 }
 
+fn names(list: &Value) -> String {
+    Vec::from_iter(list.as_array().into_iter().flatten().map(text)).join(", ")
+}
+
 fn upgrade_state(upgrade: &Value) -> String {
-    let names =
-        |field: &str| Vec::from_iter(upgrade[field].as_array().into_iter().flatten().map(text)).join(", ");
-    let waits_for = names("waits_for");
-    if !names("held_by").is_empty() {
+    let waits_for = names(&upgrade["waits_for"]);
+    let is_held = !names(&upgrade["held_by"]).is_empty();
+    if !waits_for.is_empty() {
+        let held = if is_held { " It is also held." } else { "" };
+        format!("The upgrade is not final: it waits for {waits_for}.{held}")
+    } else if is_held {
         "The upgrade is held, until `fastpaca cluster finish-upgrade`.".to_owned()
-    } else if !waits_for.is_empty() {
-        format!("The upgrade is not final: it waits for {waits_for}.")
     } else if let Some(at) = upgrade["final_at"].as_str() {
         format!("The upgrade becomes final at {at}, or with the first request that needs the new version.")
     } else {

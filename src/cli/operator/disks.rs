@@ -10,12 +10,12 @@ use clap::{ArgGroup, Args};
 use http::Method;
 use serde_json::Value;
 
-use super::backup::Chain;
+use super::backup::Link;
 use super::cluster::disk_state;
 use crate::cli::client::{Client, NodeArgs, encoded};
 use crate::cli::quorum::STATUS_PATH;
 use crate::cli::show::{number, on_one_line};
-use crate::cli::{EXIT_INCOMPLETE, Failed, progress, show};
+use crate::cli::{EXIT_INCOMPLETE, Failed, progress, remark, show};
 use crate::config::Config;
 use crate::shards::TaskReport;
 
@@ -43,7 +43,7 @@ pub(crate) struct ScrubArgs {
 pub(crate) struct RepairArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Take the lost messages from this backup, or from all files of a chain. Nothing else changes.
+    /// Take the lost messages from these backups, full or incremental. Nothing else changes.
     #[arg(long, value_name = "PATH", num_args = 1..)]
     from_backup: Vec<PathBuf>,
     /// Redact the lost messages of these conversations. This cannot be undone.
@@ -63,11 +63,8 @@ pub(crate) async fn scrub(args: &ScrubArgs, config: &Config) -> Result<String, F
 
 pub(crate) async fn repair(args: &RepairArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
-    for id in &args.give_up {
-        give_up(&client, id).await?;
-    }
     if args.from_backup.is_empty() {
-        return Ok(String::new());
+        return give_up_all(&client, &args.give_up).await;
     }
     offer(&client, &args.from_backup).await?;
     report(&client, &until_idle(&client, "repairing").await?).await
@@ -93,16 +90,21 @@ async fn list_lost(client: &Client) -> Result<Reports, Failed> {
     delegate(client, Method::GET, "/internal/lost", Bytes::new()).await
 }
 
-/// Sends the nodes what a backup has of the conversations with lost messages. They take what they lack.
+/// Sends the nodes what the backups have of the conversations with lost messages. They take what they lack.
+///
+/// The files are not read as a chain: one that was made after the damage lacks just these conversations.
 async fn offer(client: &Client, paths: &[PathBuf]) -> Result<(), Failed> {
     let reports = list_lost(client).await?;
-    let mut chain = Chain::open(paths)?;
-    let bar = progress::bytes("reading", chain.size());
+    let files: Vec<Link> = paths.iter().map(|path| Link::open(path)).collect::<Result<_, _>>()?;
     let mut taken = 0;
     let mut waiting_bytes = 0;
-    while let Some(excerpt) = chain.next()? {
-        bar.set_position(chain.offset());
-        if reports.values().any(|report| report.lost.contains_key(&excerpt.id)) {
+    for mut file in files {
+        let bar = progress::bytes("reading", file.size());
+        while let Some(excerpt) = file.next()? {
+            bar.set_position(file.offset());
+            if !reports.values().any(|report| report.lost.contains_key(&excerpt.id)) {
+                continue;
+            }
             for piece in excerpt.commands {
                 if waiting_bytes > WAITING_BYTES_MAX {
                     until_idle(client, "repairing").await?;
@@ -113,9 +115,22 @@ async fn offer(client: &Client, paths: &[PathBuf]) -> Result<(), Failed> {
                 taken += reports.values().map(|report| report.repaired).max().unwrap_or(0);
             }
         }
+        bar.finish_and_clear();
     }
-    bar.finish_and_clear();
     Ok(show::put(format!("messages taken from the backup: {taken}\n").as_bytes())?)
+}
+
+/// Continues after a conversation that fails. The last failure is the command's.
+async fn give_up_all(client: &Client, ids: &[String]) -> Result<String, Failed> {
+    let mut last_failure = None;
+    for id in ids {
+        if let Err(failed) = give_up(client, id).await
+            && let Some(earlier) = last_failure.replace(failed)
+        {
+            remark(&earlier.why);
+        }
+    }
+    last_failure.map_or(Ok(String::new()), Err)
 }
 
 async fn give_up(client: &Client, id: &str) -> Result<(), Failed> {
@@ -133,8 +148,9 @@ async fn give_up(client: &Client, id: &str) -> Result<(), Failed> {
     }
     if done.others > 0 {
         let what = "a summary, a reply, a queued message or a checkpoint";
-        let why =
-            format!("{id}: {what} is lost too, and cannot be redacted: erase the conversation to give it up");
+        let why = format!(
+            "{id}: nothing was given up: {what} is lost, which only erasing the conversation removes"
+        );
         return Err(Failed { why, code: EXIT_INCOMPLETE });
     }
     Ok(())
@@ -175,15 +191,16 @@ async fn report(client: &Client, status: &Value) -> Result<String, Failed> {
     show::put(text.as_bytes())?;
     let mut problems = errors(&reports);
     if !lost.is_empty() {
-        problems.push(format!("conversations that no replica in reach has whole: {}", lost.len()));
+        let runbook = "see lost_messages in docs/operations.md";
+        problems
+            .push(format!("conversations that no replica in reach has whole: {} ({runbook})", lost.len()));
     } else if nodes(status).any(|node| number(&node["disk"]["damaged_files"]) > 0) {
-        problems.push("some files are not repaired yet".to_owned());
+        problems.push("some files are not repaired yet (see disk_damage in docs/operations.md)".to_owned());
     }
     if problems.is_empty() {
         return Ok(String::new());
     }
-    let why = format!("{} (see lost_messages in docs/operations.md)", problems.join("; "));
-    Err(Failed { why, code: EXIT_INCOMPLETE })
+    Err(Failed { why: problems.join("; "), code: EXIT_INCOMPLETE })
 }
 
 fn nodes(status: &Value) -> impl Iterator<Item = &Value> {

@@ -13,7 +13,7 @@ use crate::cluster::settings::NodeParts;
 use crate::cluster::state::{ClusterState, NodeId, NodeRecord};
 use crate::cluster::upgrade::Upgrade;
 use crate::conversation::{Action, Command, ConversationId, FrameLocation, Location, Outcome};
-use crate::formats::redacted::stand_in_for_lost;
+use crate::formats::redacted::{stand_in, stand_in_for_lost};
 use crate::peer::{CallError, Lane, Rejected};
 use crate::shards::placement::group_of;
 use crate::shards::{NodeTask, TaskReport};
@@ -24,8 +24,7 @@ const TASK_MAX: Duration = Duration::from_secs(25);
 /// Most conversations that a member lists.
 const LISTED_MAX: usize = 10_000;
 
-const UNCERTAIN: &str = "a replica that may have these messages does not respond: start or upgrade its node, \
-                         or remove that node from the cluster";
+const UNCERTAIN: &str = "a replica that may have these messages does not respond: start or upgrade its node";
 
 /// Does tasks here, and passes them to the other members.
 pub(in crate::cluster) struct Tasks {
@@ -107,11 +106,17 @@ impl Tasks {
         let (command, locations) = Command::decode(piece.clone(), FrameLocation::default()).map_err(text)?;
         let body = |at: &Location| piece.slice(at.offset as usize..(at.offset + at.len) as usize);
         let bodies: Vec<Bytes> = locations.iter().map(body).collect();
-        let taken = self.on_replica(&command.id, move |store, id| store.offer(id, &bodies)).await?;
-        Ok(taken.unwrap_or(0) as u64)
+        let taken = self.on_replica(&command.id, move |store, id| {
+            // For messages that were redacted after the backup.
+            let placeholders =
+                bodies.iter().filter_map(|body| Some(stand_in(str::from_utf8(body).ok()?)?.body));
+            store.offer(id, &Vec::from_iter(placeholders.chain(bodies.iter().cloned())))
+        });
+        Ok(taken.await?.unwrap_or(0) as u64)
     }
 
-    /// Redacts the events whose bodies no replica has. Every replica must have said so.
+    /// Redacts the events whose bodies no replica has. Every replica must have said so. Redacts nothing if
+    /// other bodies would stay lost.
     async fn give_up(&self, id: &ConversationId) -> Result<TaskReport, String> {
         let found = self.on_replica(id, |store, id| {
             // First, so that a later generation of the ID is not redacted.
@@ -125,7 +130,12 @@ impl Tasks {
             return Err(UNCERTAIN.to_owned());
         }
         let content = |at: &Location| (at.len, at.crc);
-        let mut others: HashSet<_> = assessment.lost.iter().map(content).collect();
+        let lost: HashSet<_> = assessment.lost.iter().map(content).collect();
+        let of_events = events.iter().map(|(_, meta)| content(&meta.location)).collect();
+        report.others = lost.difference(&of_events).count() as u64;
+        if report.others > 0 {
+            return Ok(report);
+        }
         for (seq, meta) in events {
             let stand_in = stand_in_for_lost(&meta).ok_or("the event has no placeholder")?;
             match self
@@ -138,10 +148,9 @@ impl Tasks {
                 Outcome::Redacted { .. } => report.redacted.push(seq),
                 other => return Err(format!("event {seq} was not redacted: {other:?}")),
             }
-            others.remove(&content(&meta.location));
         }
         self.parts.node.shared.damage.ask_for_repair();
-        Ok(TaskReport { others: others.len() as u64, ..report })
+        Ok(report)
     }
 
     /// Runs blocking work on this node's replica of a conversation's group. `None` if there is none.

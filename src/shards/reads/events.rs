@@ -12,6 +12,7 @@ use crate::conversation::{
 };
 use crate::formats::event_id::id_digest;
 use crate::formats::json::fields_of;
+use crate::formats::redacted::stand_in_for_lost;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::{BodyReader, next_batch};
 use crate::shards::{ChangePage, EventPage, EventsQuery, FoundEvent, ReadError, Selection, StoredEvent};
@@ -31,9 +32,11 @@ pub(super) async fn events(
 ) -> Result<Option<EventPage>, ReadError> {
     let planned = bodies.store.read(bodies.id, |c, context| plan(c, bodies.id, context, query))?;
     let Some((mut page, locations)) = planned.transpose()?.flatten() else { return Ok(None) };
-    let read =
-        bodies.read(page.events.iter().map(|event| event.seq).zip(locations).collect::<Vec<_>>().into_iter());
-    page.events.iter_mut().zip(read.await?).for_each(|(event, body)| fill(event, body, query.selection));
+    if !query.as_placeholders {
+        let wanted = Vec::from_iter(page.events.iter().map(|event| event.seq).zip(locations));
+        let read = bodies.read(wanted.into_iter()).await?;
+        page.events.iter_mut().zip(read).for_each(|(event, body)| fill(event, body, query.selection));
+    }
     if query.tail_offset.is_some() {
         page.events.reverse();
     }
@@ -118,6 +121,12 @@ pub(super) fn plan(
         // A shared version shows nothing that happened later. A copy of the log gets patches with the edits.
         event.rewound = !is_shared && !current.contains(event.seq);
         event.patch.take_if(|_| !is_shared && query.with_part_tokens);
+    }
+    if query.as_placeholders {
+        let messages = c.messages(id, context, metas.iter().map(|meta| meta.seq))?;
+        for (event, message) in events.iter_mut().zip(&messages) {
+            event.body = stand_in_for_lost(message).map(|stand_in| stand_in.body).unwrap_or_default();
+        }
     }
     if query.with_part_tokens {
         let counts = part_tokens(c, id, context, &metas)?;

@@ -12,6 +12,9 @@ use crate::shards::types::lists::{ListOrder, ListShare};
 use crate::shards::types::request::ReadRequest;
 use crate::shards::{Consistency, ErasurePage, ListPosition, ListQuery, ReadError, ReadOptions, Unavailable};
 
+/// Marks a [`ReadError::Lost`] among the internal errors, since older nodes would reject another variant.
+const LOST: &str = "lost: ";
+
 fn consistency(linearizable: bool) -> Consistency {
     if linearizable { Consistency::Linearizable } else { Consistency::Local }
 }
@@ -44,6 +47,7 @@ impl From<ReadError> for ReadFailed {
             ReadError::Unavailable(why) => Self::Unavailable(why.to_string()),
             ReadError::VersionInFuture { requested, current } => Self::VersionInFuture { requested, current },
             ReadError::WindowTooLarge { bytes_max } => Self::WindowTooLarge { bytes_max },
+            ReadError::Lost(why) => Self::Internal(format!("{LOST}{why}")),
             ReadError::Internal(why) => Self::Internal(why),
             ReadError::ArchiveUnavailable(why) => Self::ArchiveUnavailable(why),
         }
@@ -72,7 +76,10 @@ impl From<ReadResult> for ReadOutcome {
                 ReadError::VersionInFuture { requested, current }
             }
             ReadFailed::WindowTooLarge { bytes_max } => ReadError::WindowTooLarge { bytes_max },
-            ReadFailed::Internal(why) => ReadError::Internal(why),
+            ReadFailed::Internal(why) => match why.strip_prefix(LOST) {
+                Some(why) => ReadError::Lost(why.to_owned()),
+                None => ReadError::Internal(why),
+            },
             ReadFailed::ArchiveUnavailable(why) => ReadError::ArchiveUnavailable(why),
         }))
     }

@@ -46,7 +46,10 @@ pub enum ReadError {
     /// Part of what was asked for was trimmed, and the archive cannot be read at present.
     #[error("the archive cannot be read: {0}")]
     ArchiveUnavailable(String),
-    /// Data is damaged or unreadable. The text is for the log, not for the client.
+    /// A body is damaged, and no replica in reach has it. The text is for the log.
+    #[error("{0}")]
+    Lost(String),
+    /// Other data is damaged or unreadable. The text is for the log, not for the client.
     #[error("{0}")]
     Internal(String),
 }
@@ -158,6 +161,7 @@ impl From<StoreError> for ReadError {
         match error {
             error if error.is_unreadable() => Unavailable::Reported(error.to_string()).into(),
             StoreError::Damaged { may_pass: true, .. } => Unavailable::Damaged.into(),
+            StoreError::Damaged { .. } => Self::Lost(error.to_string()),
             StoreError::History(error @ HistoryError::NotCopied) => error.into(),
             error => Self::Internal(error.to_string()),
         }

@@ -277,6 +277,10 @@ pub struct EventsQuery {
     pub with_versions: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_other_texts: bool,
+    /// Read no bodies: each event has the placeholder that would replace it if it were lost. Older hosts
+    /// ignore this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub as_placeholders: bool,
     /// Return only the events that match. Without a selection, only the transcript is searched.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub search: Option<Box<Search>>,

@@ -67,7 +67,7 @@ pub(in crate::shards) async fn tend_replies(shards: Weak<ShardsState>, beats: Be
         let work = stream::iter(jobs).for_each_concurrent(CONCURRENT_MAX, |(due, job)| async move {
             // What fails is found again by the next scan.
             match shards.tend(&due.id, due.reply, job).await {
-                Err(ReplyError::Read(error @ ReadError::Internal(_))) => {
+                Err(ReplyError::Read(error @ (ReadError::Lost(_) | ReadError::Internal(_)))) => {
                     warn!(event = "reply_upkeep_failed", %error)
                 }
                 Err(error) => debug!(event = "reply_upkeep_deferred", %error),

@@ -20,7 +20,7 @@ use super::walk::{Sum, Walk};
 use crate::shards::Excerpt;
 
 /// The excerpts of a chain, in the order of their IDs. Holds one block of each link in memory.
-pub(in crate::cli::operator) struct Chain {
+pub(super) struct Chain {
     /// Oldest first.
     earlier: Vec<Link>,
     last: Link,
@@ -30,7 +30,8 @@ pub(in crate::cli::operator) struct Chain {
     sources: Vec<u32>,
 }
 
-struct Link {
+/// One backup file.
+pub(in crate::cli::operator) struct Link {
     reader: Reader,
     walk: Walk,
     waiting: VecDeque<Excerpt>,
@@ -44,7 +45,7 @@ impl Chain {
     ///
     /// # Errors
     /// Unless they are exactly one chain.
-    pub(in crate::cli::operator) fn open(paths: &[PathBuf]) -> Result<Chain, String> {
+    pub(super) fn open(paths: &[PathBuf]) -> Result<Chain, String> {
         let readers = paths.iter().map(|path| Reader::open(path)).collect::<Result<_, _>>()?;
         let mut earlier: Vec<Link> = in_order(readers)?.into_iter().map(Link::new).collect();
         let mut last = earlier.pop().ok_or("no backup is named")?;
@@ -73,12 +74,12 @@ impl Chain {
     }
 
     /// Number of bytes read so far.
-    pub(in crate::cli::operator) fn offset(&self) -> u64 {
-        self.earlier.iter().chain([&self.last]).map(|link| link.reader.offset()).sum()
+    pub(super) fn offset(&self) -> u64 {
+        self.earlier.iter().chain([&self.last]).map(Link::offset).sum()
     }
 
-    pub(in crate::cli::operator) fn size(&self) -> u64 {
-        self.earlier.iter().chain([&self.last]).map(|link| link.reader.size()).sum()
+    pub(super) fn size(&self) -> u64 {
+        self.earlier.iter().chain([&self.last]).map(Link::size).sum()
     }
 
     /// What the chain holds and lacks, once [`Self::next`] has returned `None`.
@@ -89,7 +90,7 @@ impl Chain {
     }
 
     /// `None` once all links are read and checked to their ends.
-    pub(in crate::cli::operator) fn next(&mut self) -> Result<Option<Excerpt>, String> {
+    pub(super) fn next(&mut self) -> Result<Option<Excerpt>, String> {
         let Chain { earlier, last, inventory, sources } = self;
         for (number, link) in (0..).zip(earlier.iter_mut()) {
             link.refill(|id| inventory.position(id).is_some_and(|at| sources[at] == number))?;
@@ -121,6 +122,26 @@ impl Link {
     fn new(reader: Reader) -> Link {
         let (walk, waiting, taken) = Default::default();
         Link { reader, walk, waiting, has_ended: false, taken }
+    }
+
+    /// Opens a file by itself, whatever chain it belongs to.
+    pub(in crate::cli::operator) fn open(path: &Path) -> Result<Link, String> {
+        Reader::open(path).map(Link::new)
+    }
+
+    /// Number of bytes read so far.
+    pub(in crate::cli::operator) fn offset(&self) -> u64 {
+        self.reader.offset()
+    }
+
+    pub(in crate::cli::operator) fn size(&self) -> u64 {
+        self.reader.size()
+    }
+
+    /// Returns each excerpt of the file in turn.
+    pub(in crate::cli::operator) fn next(&mut self) -> Result<Option<Excerpt>, String> {
+        self.refill(|_| true)?;
+        Ok(self.waiting.pop_front())
     }
 
     /// Reads blocks until an excerpt waits whose conversation `counts`, or the file ends.

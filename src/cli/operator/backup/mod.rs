@@ -24,7 +24,8 @@ use std::path::{Path, PathBuf};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 
-pub(super) use self::chain::Chain;
+use self::chain::Chain;
+pub(super) use self::chain::Link;
 use self::erased::Erased;
 use self::survey::Survey;
 use self::walk::{Sum, Walk};
