@@ -87,7 +87,7 @@ impl<'a, M> Load<'a, M> {
             None => Merge::of_all(self.tree),
         };
         let known = merge.seqs.iter().flatten().count() as u64;
-        self.done.appended = Appended { events: merge.seqs.len() as u64, known };
+        self.done.appended = Appended { events: known + merge.added.len() as u64, known };
         self.done.kept = std::mem::take(&mut merge.kept);
         self.done.unfinished = merge.unfinished;
         let mut marker = earlier.clone().unwrap_or_default();

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use super::archive::Archive;
 use super::json::Json;
 use super::markup::{IMAGE_FETCH, without_directives, without_markers};
-use super::message::{Attachment, Content, Message, Part, UNKNOWN_PARTS};
+use super::message::{Attachment, Content, Message, Part, STATUS_LINES, UNKNOWN_PARTS};
 use super::{Chat, LeftOut, Node};
 
 const LIBRARY_BYTES_MAX: u64 = 64 << 20;
@@ -51,9 +51,13 @@ pub(super) fn read(chat: Json<'_>, library: &Library, left_out: &mut LeftOut) ->
     for (at, parent) in parents.iter().enumerate() {
         parent.iter().for_each(|parent| children[*parent].push(at));
     }
+    // A reply that was stopped ends with a step. If it went on in the background, the rest is another branch.
+    let is_last = Vec::from_iter(
+        children.iter().map(|next| next.is_empty() || next.iter().any(|child| steps[*child].is_user)),
+    );
     for (at, parent) in parents.iter().enumerate() {
-        let has_result =
-            children[at].iter().any(|child| steps[*child].message.get("author.role").word() == "tool");
+        let has_result = !is_last[at]
+            && children[at].iter().any(|child| steps[*child].message.get("author.role").word() == "tool");
         let previous = parent.map(|parent| steps[parent].message).unwrap_or_default();
         let step = &mut steps[at];
         step.parts = parts_of(step.message, previous, has_result, left_out)?;
@@ -62,14 +66,13 @@ pub(super) fn read(chat: Json<'_>, library: &Library, left_out: &mut LeftOut) ->
         }
     }
 
+    let ends_message = |at: usize| is_last[at] || steps[at].stands_alone();
     let node = |(at, step): (usize, &Step<'_>)| {
         let created_at = step.message.get("create_time").date();
         let mut message = None;
-        // A reply that was stopped ends with a step.
-        if step.stands_alone() || children[at].iter().all(|child| steps[*child].is_user) {
+        if ends_message(at) {
             let ancestors = || std::iter::successors(parents[at], |at| parents[*at]).take(steps.len());
-            let before =
-                Vec::from_iter(ancestors().take_while(|at| !step.is_user && !steps[*at].stands_alone()));
+            let before = Vec::from_iter(ancestors().take_while(|at| !step.is_user && !ends_message(*at)));
             let parts = before.iter().rev().chain([&at]).flat_map(|at| steps[*at].parts.iter().cloned());
             let start = ancestors().nth(before.len()).filter(|start| steps[*start].is_user);
             let is_version =
@@ -117,6 +120,9 @@ fn parts_of(
     let is_hidden =
         metadata.get("is_visually_hidden_from_conversation").is_true() || kind.ends_with("_editable_context");
     let is_to_user = matches!(message.get("recipient").word(), "" | "all");
+    if ["finished_text", "image_gen_title"].iter().any(|name| metadata.get(name).text().is_some()) {
+        left_out.add(STATUS_LINES);
+    }
     let mut parts = Vec::new();
     match role {
         _ if message.is_missing() => return Ok(parts),
@@ -187,14 +193,8 @@ fn spoken(content: Json<'_>, metadata: Json<'_>, is_user: bool, left_out: &mut L
         parts.push(Part::File(Attachment { name: file.get("name").text(), media_type, content }));
     }
     match content.get("content_type").word() {
-        "thoughts" => {
-            let thoughts = content.get("thoughts").items();
-            let texts =
-                thoughts.filter_map(|it| it.get("content").text().or_else(|| it.get("summary").text()));
-            parts.extend(texts.map(Part::Reasoning));
-        }
-        // It only says how long the model has thought.
-        "reasoning_recap" => {}
+        "thoughts" => parts.extend(content.get("thoughts").items().filter_map(thought).map(Part::Reasoning)),
+        "reasoning_recap" => left_out.add(STATUS_LINES),
         _ if content.get("parts").is_array() => {
             for part in content.get("parts").items() {
                 match part.get("content_type").word() {
@@ -219,6 +219,14 @@ fn spoken(content: Json<'_>, metadata: Json<'_>, is_user: bool, left_out: &mut L
         metadata.get("content_references").items().flat_map(|reference| reference.get("items").items());
     parts.extend(older.chain(newer).filter_map(|page| Part::source(page.get("url"), page.get("title"))));
     parts
+}
+
+/// ChatGPT shows the summary of a thought as its heading.
+fn thought(thought: Json<'_>) -> Option<String> {
+    match (thought.get("summary").text(), thought.get("content").text()) {
+        (Some(heading), Some(text)) => Some(format!("**{heading}**\n\n{text}")),
+        (heading, text) => text.or(heading),
+    }
 }
 
 /// Counts what a reply showed, and what has no form in Markdown.

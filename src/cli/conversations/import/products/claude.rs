@@ -4,10 +4,13 @@
 //! place of each tool call, so it is used only if there are no blocks in `content`.
 
 use super::json::Json;
-use super::message::{Attachment, Content, Message, Part, UNKNOWN_PARTS, output_of};
+use super::message::{Attachment, Content, Message, Part, STATUS_LINES, UNKNOWN_PARTS, output_of};
 use super::{Chat, LeftOut, Node};
 
 pub(super) fn read(chat: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, String> {
+    if chat.get("summary").text().is_some() {
+        left_out.add("summaries of chats");
+    }
     let mut nodes = Vec::<Node<Message>>::new();
     let mut newest = (None, None);
     let id = chat.get("uuid").text();
@@ -78,7 +81,10 @@ fn parts_of(message: Json<'_>, left_out: &mut LeftOut) -> Vec<Part> {
                 let citations = block.get("citations").items().flat_map(|it| [it, it.get("details")]);
                 sources.extend(citations.filter_map(|page| Part::source(page.get("url"), page.get("title"))));
             }
-            "thinking" => parts.extend(block.get("thinking").text().map(Part::Reasoning)),
+            "thinking" => {
+                parts.extend(block.get("thinking").text().map(Part::Reasoning));
+                block.get("summaries").items().for_each(|_| left_out.add(STATUS_LINES));
+            }
             "tool_use" => {
                 open.push((block.get("id").text(), parts.len()));
                 parts.push(Part::tool(block.get("name").text(), block.get("input"), None));

@@ -4,7 +4,9 @@
 
 use super::json::Json;
 use super::markup::without_markers;
-use super::message::{Attachment, Content, ERRORS, Message, Part, SYSTEM_PROMPTS, UNKNOWN_PARTS, output_of};
+use super::message::{
+    Attachment, Content, ERRORS, Message, Part, RATINGS, SYSTEM_PROMPTS, UNKNOWN_PARTS, output_of,
+};
 use super::{Chat, LeftOut, Node};
 use crate::formats::json::Walk;
 
@@ -107,6 +109,9 @@ fn node(message: Json<'_>, left_out: &mut LeftOut) -> Result<Node<Message>, Stri
         left_out.add(ERRORS);
     } else if parts.len() == files {
         parts.extend(text(message.get("text")));
+    }
+    if message.get("feedback").is_object() {
+        left_out.add(RATINGS);
     }
     for attachment in message.get("attachments").items() {
         let pages = attachment.get("web_search.organic").items();

@@ -29,6 +29,8 @@ const READ_BY_ALL: [&str; 5] = ["image/png", "image/jpeg", "image/gif", "image/w
 pub(super) const UNKNOWN_PARTS: &str = "parts of an unknown type";
 pub(super) const ERRORS: &str = "error notices";
 pub(super) const SYSTEM_PROMPTS: &str = "system prompts";
+pub(super) const STATUS_LINES: &str = "status lines, such as how long a model has thought";
+pub(super) const RATINGS: &str = "ratings";
 
 pub(super) struct Message {
     role: &'static str,
@@ -132,6 +134,10 @@ impl Message {
     /// A reply that was stopped before it showed anything. It still counts among the versions.
     pub(super) fn stopped(at: Option<Timestamp>) -> Message {
         Message { role: "assistant", parts: Vec::new(), at, model: None }
+    }
+
+    pub(super) fn is_user(&self) -> bool {
+        self.role == "user"
     }
 
     pub(super) fn text_digest(&self) -> u64 {

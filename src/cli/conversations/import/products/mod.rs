@@ -14,6 +14,8 @@ mod message;
 mod open_webui;
 mod split;
 
+use std::collections::HashSet;
+
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -66,6 +68,24 @@ impl Chat {
             ("folder", self.folder.as_deref().map(Value::from)),
         ];
         values.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+    }
+
+    /// Keeps a failed reply as a blank version if the chat went on after it. Otherwise the next user message
+    /// would take its place among the versions of the reply.
+    fn keep_blank_versions(&mut self) {
+        let parents_of = |is_user: bool| -> HashSet<String> {
+            let has_role =
+                |node: &&Node<Message>| node.message.as_ref().map(Message::is_user) == Some(is_user);
+            self.nodes.iter().filter(has_role).filter_map(|node| node.parent.clone()).collect()
+        };
+        let answered = parents_of(false);
+        let continued = parents_of(true);
+        for node in &mut self.nodes {
+            let is_version = node.parent.as_ref().is_some_and(|parent| answered.contains(parent));
+            if node.message.is_none() && is_version && continued.contains(&node.id) {
+                node.message = Some(Message::stopped(None));
+            }
+        }
     }
 }
 
@@ -184,7 +204,8 @@ impl Import<'_, '_> {
             Product::LibreChat => librechat::read(json, left_out),
             Product::OpenWebUi => open_webui::read(json, left_out),
         };
-        let chat = chat.map_err(Stopped::Unfit)?;
+        let mut chat = chat.map_err(Stopped::Unfit)?;
+        chat.keep_blank_versions();
         let metadata = chat.metadata(product);
         let tree =
             Tree::new(chat.nodes, chat.leaf.as_deref(), |message| message.at).map_err(Stopped::Unfit)?;

@@ -8,7 +8,10 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::json::Json;
-use super::message::{Attachment, Content, ERRORS, Message, Part, SYSTEM_PROMPTS, UNKNOWN_PARTS, output_of};
+use super::message::{
+    Attachment, Content, ERRORS, Message, Part, RATINGS, STATUS_LINES, SYSTEM_PROMPTS, UNKNOWN_PARTS,
+    output_of,
+};
 use super::{Chat, LeftOut, Node};
 
 pub(super) fn read(record: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, String> {
@@ -80,23 +83,33 @@ fn read_message(message: Json<'_>, left_out: &mut LeftOut) -> Option<Message> {
     } else {
         read_content(&content, &mut parts);
     }
+    // The reply that Open WebUI has merged from those of several models.
+    parts.extend(message.get("merged.content").text().map(Part::Text));
+    for source in message.get("sources").items().chain(message.get("citations").items()) {
+        let pages = source.get("metadata").items();
+        parts.extend(pages.filter_map(|page| Part::source(page.get("source"), page.get("title"))));
+        source.get("document").items().for_each(|_| left_out.add("cited passages of documents"));
+    }
+    count_extras(message, left_out);
+    Message::new(role == "user", parts, message.get("timestamp").date(), message.get("model"))
+}
+
+/// Counts what Open WebUI keeps alongside a message, and what has no part here.
+fn count_extras(message: Json<'_>, left_out: &mut LeftOut) {
     if message.get("error").is_object() || message.get("error").is_true() {
         left_out.add(ERRORS);
     }
-    // The reply that Open WebUI has merged from those of several models.
-    parts.extend(message.get("merged.content").text().map(Part::Text));
-    message.get("embeds").items().for_each(|_| left_out.add("embedded pages"));
     if message.get("annotation").is_object() {
-        left_out.add("ratings");
+        left_out.add(RATINGS);
     }
-    let sources = message.get("sources").items().chain(message.get("citations").items());
-    for page in sources.flat_map(|source| source.get("metadata").items()) {
-        match Part::source(page.get("source"), page.get("title")) {
-            Some(source) => parts.push(source),
-            None => left_out.add("cited passages of documents"),
-        }
+    if message.get("originalContent").text().is_some() {
+        left_out.add("texts from before an edit");
     }
-    Message::new(role == "user", parts, message.get("timestamp").date(), message.get("model"))
+    let lists =
+        [("embeds", "embedded pages"), ("followUps", "suggested questions"), ("statusHistory", STATUS_LINES)];
+    for (name, kind) in lists {
+        message.get(name).items().for_each(|_| left_out.add(kind));
+    }
 }
 
 fn file(file: Json<'_>) -> Part {
