@@ -59,7 +59,8 @@ def derived(message: Json, make: Callable[..., T], *arguments: Hashable) -> T:
 
 def clone(value: Any) -> Any:
     """Like `deepcopy`, and several times as fast. A framework and its hooks may change the messages that they get."""
-    if (kind := type(value)) is list:
+    kind: Any = type(value)
+    if kind is list:
         return [item if type(item) in IMMUTABLE else clone(item) for item in value]
     if kind is dict:
         new = fields = value.copy()

@@ -18,7 +18,7 @@ from ._history import History
 from ._http import ATTEMPTS_MAX, Refused, Unreachable, log, path, present
 from ._pages import full_page
 from ._receipts import Requests, receipt_of
-from ._recovery import Recovery, report_overflow
+from ._recovery import Recovery, report_overflow, smaller_summary_input
 from ._reply import AsyncReply
 from ._types import (
     Appended,
@@ -512,12 +512,18 @@ class AsyncConversation(Generic[Request]):
         written = 0
         stale = 0
         done = None
-        while plan := await self._client._read_for_call(self.id, "compaction", call, {}):
+        query: Json = {}
+        while plan := await self._client._read_for_call(self.id, "compaction", call, query):
             if (plan["from_seq"], plan["to_seq"]) == done:
                 raise ValueError(f"the summary is too long: it may have {plan['max_tokens']} tokens")
             # Half a word for each token leaves room for other languages, and for models that count badly.
             prompt = PROMPT.format(words=max(1, plan["max_tokens"] // 2), transcript=plan["transcript"])
-            summary = await self._http.runtime.call(self._summarise, prompt)
+            try:
+                summary = await self._http.runtime.call(self._summarise, prompt)
+            except Exception as error:
+                if not (query := smaller_summary_input(error, plan, query)):
+                    raise
+                continue
             if not isinstance(summary, str) or not summary.strip():
                 raise ValueError(f"`summarise` must return text, but returned {summary!r:.80}")
             body = {name: plan[name] for name in ("from_seq", "to_seq", "read_version")} | {"summary": summary}

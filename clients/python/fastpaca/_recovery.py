@@ -16,6 +16,9 @@ if TYPE_CHECKING:
 # An error may quote the whole request.
 CHARACTERS_MAX = 2_048
 CAUSES_MAX = 8
+CHARACTERS_PER_TOKEN = 4
+# Every model accepts this much, so a rejection of less has another cause.
+SUMMARY_INPUT_MIN = 400
 # No other request helps against any other status.
 STATUSES = (400, 403, 404, 413, 422, 500)
 # The chunks of OpenAI Responses that precede the error of a stream.
@@ -103,6 +106,13 @@ async def report_overflow(chat: AsyncConversation[Any], receipt: str | None, err
         # The provider's error is the one that the caller must see.
         return False
     return True
+
+
+def smaller_summary_input(error: Exception, plan: Json, query: Json) -> Json:
+    """The query for a plan with about half of the input, if the summariser may have rejected this one for its size."""
+    input_tokens = min(len(plan["transcript"]) // CHARACTERS_PER_TOKEN, query.get("input_tokens", 1_000_000)) // 2
+    may_be_too_large = (describe(error) or {}).get("status") in (400, 413, 422)
+    return {"input_tokens": input_tokens} if may_be_too_large and input_tokens >= SUMMARY_INPUT_MIN else {}
 
 
 def warn_of_limits(chat: AsyncConversation[Any], overflow: Json) -> None:

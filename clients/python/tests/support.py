@@ -71,6 +71,9 @@ class Proxy(socketserver.ThreadingTCPServer):
 
         self.links.append(near)
         with socket.create_connection(self.upstream) as far, suppress(OSError):
+            # Otherwise a body waits 40 ms for the acknowledgement of its headers.
+            for side in (near, far):
+                side.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             threading.Thread(target=respond, daemon=True).start()
             while data := near.recv(65536):
                 if data.startswith((b"GET /", b"POST /", b"PUT /", b"PATCH /", b"DELETE /")):

@@ -72,10 +72,15 @@ def add_all(messages, writes):
     return add_messages(messages, [message for write in writes for message in write])
 
 
+def transcript_channel():
+    # With an older langgraph-checkpoint, the module exists, but its own imports fail.
+    return pytest.importorskip("langgraph.channels.transcript", exc_type=ImportError).TranscriptChannel(list)
+
+
 CHANNELS = {
     "list": lambda: add_messages,
     "delta": lambda: DeltaChannel(add_all, snapshot_frequency=5),
-    "transcript": lambda: pytest.importorskip("langgraph.channels.transcript").TranscriptChannel(list),
+    "transcript": transcript_channel,
 }
 
 

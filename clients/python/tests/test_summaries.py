@@ -66,6 +66,27 @@ def test_a_useless_model_is_not_called_for_ever(fastpaca, summary):
     assert len(prompts) == 1
 
 
+@pytest.mark.parametrize("characters_max", [5_000, 0])
+def test_a_summariser_that_rejects_its_input_gets_less(fp, characters_max):
+    class TooLong(Exception):
+        status_code = 400
+
+    def summarise(prompt):
+        sizes.append(len(prompt))
+        if len(prompt) > characters_max:
+            raise TooLong
+        return "All about stock."
+
+    sizes = []
+    chat = fp.conversation("chat", summarise=summarise, token_budget=4_000)
+    fill(chat, 300)
+    if characters_max:
+        assert chat.summarise() > 1 and not fp.window("chat").get("compaction_due")
+    else:
+        pytest.raises(TooLong, chat.summarise)
+    assert 1 <= sum(size > characters_max for size in sizes) <= 4
+
+
 def test_compact_stops_after_one_summary_and_skips_rewound_events(fp):
     seen = []
     chat = fp.conversation("chat", token_budget=100)
