@@ -16,7 +16,7 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from decimal import Decimal
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from ._formats import encode
 from ._types import Json, ModelCall
@@ -57,29 +57,32 @@ def derived(message: Json, make: Callable[..., T], *arguments: Hashable) -> T:
     return result
 
 
-def clone(value: Any) -> Any:
+def clone(value: T) -> T:
     """Like `deepcopy`, and several times as fast. A framework and its hooks may change the messages that they get."""
-    kind: Any = type(value)
+    given: Any = value
+    new: Any
+    kind: Any = type(given)
     if kind is list:
-        return [item if type(item) in IMMUTABLE else clone(item) for item in value]
+        new = [item if type(item) in IMMUTABLE else clone(item) for item in given]
+        return cast(T, new)
     if kind is dict:
-        new = fields = value.copy()
-    elif is_plain_model(kind) and not value.__pydantic_extra__:
-        # As `value.__copy__()`, which takes three times as long.
+        new = fields = given.copy()
+    elif is_plain_model(kind) and not given.__pydantic_extra__:
+        # As `given.__copy__()`, which takes three times as long.
         new = object.__new__(kind)
-        set_slot(new, "__dict__", fields := value.__dict__.copy())
-        set_slot(new, "__pydantic_fields_set__", value.__pydantic_fields_set__.copy())
-        set_slot(new, "__pydantic_extra__", None if value.__pydantic_extra__ is None else {})
+        set_slot(new, "__dict__", fields := given.__dict__.copy())
+        set_slot(new, "__pydantic_fields_set__", given.__pydantic_fields_set__.copy())
+        set_slot(new, "__pydantic_extra__", None if given.__pydantic_extra__ is None else {})
         set_slot(new, "__pydantic_private__", None)
     elif is_plain_dataclass(kind):
         new = object.__new__(kind)
-        (fields := new.__dict__).update(value.__dict__)
+        (fields := new.__dict__).update(given.__dict__)
     else:
         return copy.deepcopy(value)
     for name, item in fields.items():
         if (kind := type(item)) not in IMMUTABLE:
             fields[name] = item.copy() if kind in CONTAINERS and not item else clone(item)
-    return new
+    return cast(T, new)
 
 
 @functools.lru_cache

@@ -76,8 +76,11 @@ for (const context of [50_000, undefined]) {
     `a chat without a cut keeps all its reasoning: context ${context}`,
     { skip: !context && !ai.isAtLeast("7.1") },
     async () => {
+      // Older versions hide a tool's error from the page and the log, which would void the reasoning after it.
+      const onError = (error) => (ai.isAtLeast("7") ? String(error) : error.message);
       const { app, page } = await open([calls("look", "query"), calls("crash"), calls("pay"), calls("pick")], {
         context,
+        ui: ai.isAtLeast("7.1") ? {} : { onError },
       });
       await page.ask("One");
       await page.decide(true).then(() => page.idle());

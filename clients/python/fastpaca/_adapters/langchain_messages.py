@@ -40,12 +40,12 @@ def base_of(kind: type) -> type | None:
 
 
 def is_instruction(message: Any) -> bool:
-    base = base_of(type(message))
+    base = base_of(message.__class__)
     return base is SystemMessage or (base is ChatMessage and message.role in ("system", "developer"))
 
 
 def role_of(message: Any) -> str:
-    if (base := base_of(type(message))) is ChatMessage:
+    if (base := base_of(message.__class__)) is ChatMessage:
         return NAMED_ROLES.get(message.role, "system")
     # Any other kind, such as a `FunctionMessage`, must be hidden from the user like a system message.
     return ROLES.get(base, "system")
@@ -151,7 +151,7 @@ def paired(messages: list[BaseMessage], state: Sequence[BaseMessage]) -> list[Ba
     results_by_call: dict[str | None, list[ToolMessage]] = {}
     message: Any
     for message in messages:
-        if base_of(type(message)) is ToolMessage and message.tool_call_id in results_by_call:
+        if base_of(message.__class__) is ToolMessage and message.tool_call_id in results_by_call:
             results_by_call[message.tool_call_id].append(message)
         else:
             rounds.append((message, calls := call_ids(message), []))
@@ -169,7 +169,7 @@ def paired(messages: list[BaseMessage], state: Sequence[BaseMessage]) -> list[Ba
 
 
 def call_ids(message: Any) -> list[str]:
-    if base_of(type(message)) is not AIMessage or not (message.tool_calls or message.invalid_tool_calls):
+    if base_of(message.__class__) is not AIMessage or not (message.tool_calls or message.invalid_tool_calls):
         return []
     return [call["id"] or "" for call in message.tool_calls] + [
         id for call in message.invalid_tool_calls if (id := call["id"])

@@ -130,7 +130,7 @@ class Step(Run):
         """Saves a user message without reading the log, if it follows a turn that this process has finished."""
         if self.reply is not None or len(self.messages) < 2 or role_of(asked := self.messages[-1]) != "user":
             return False
-        finished = self._mark and self.chat.finished_with(self._identity(len(self.messages) - 1))
+        finished = self.chat.finished_with(self._identity(len(self.messages) - 1)) if self._mark else None
         if not (finished and (version := await self._append_if_new(to_event(asked), if_version=finished))):
             return False
         self.base = {"version": version, "digests": ""}

@@ -266,10 +266,10 @@ class Values:
         message = self._known.by_key[node.detail.key] = Message(node, value, value, data)
         self._entries.bytes += 1_000 + (2 * len(data[1]) if data else 0)
         # A strict serialiser returns a dictionary for a class that it does not allow.
-        if base_of(type(value)) or isinstance(value, BaseMessage):
+        if base_of(value.__class__) or isinstance(value, BaseMessage):
             self._known.by_id.setdefault(node.detail.id, []).append(message)
             self._known.by_content[hash_of(message.value.content)] = message.value
-        for call in value.tool_calls if base_of(type(value)) is AIMessage else ():
+        for call in value.tool_calls if base_of(value.__class__) is AIMessage else ():
             self._known.by_call[call["id"]] = value
         return message
 
@@ -506,8 +506,8 @@ def equal(a: Any, b: Any) -> bool:
         return False
 
 
-def is_same(a: BaseMessage, b: BaseMessage) -> bool:
-    """As `a == b`, but several times faster."""
+def is_same(a: Any, b: Any) -> bool:
+    """As `a == b` for messages, but several times faster. A strict serialiser may have left one as a dictionary."""
     if type(a) is not type(b) or type(a) is dict:
         return False
     return equal((a.__dict__, a.__pydantic_extra__), (b.__dict__, b.__pydantic_extra__))
