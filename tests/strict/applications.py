@@ -203,7 +203,8 @@ class LangChain(InPython):
         )
         image = {"type": "image", "base64": turn.image, "mime_type": "image/png"}
         message = HumanMessage([{"type": "text", "text": turn.text}, image]) if turn.image else turn.text
-        arguments: Any = {"messages": [message]}, {"configurable": {"thread_id": turn.chat}}
+        # Parallel tools store their results in the order in which they finish, which a seed could not replay.
+        arguments: Any = {"messages": [message]}, {"configurable": {"thread_id": turn.chat}, "max_concurrency": 1}
         if turn.streams:
             history.reply(agent, *arguments).wait()
         else:

@@ -245,8 +245,6 @@ class Chat:
             pass
 
     def fault(self, kind: str, detail: str) -> None:
-        if self.setup.unnamed_tokens and kind in ("size", "no room for the output"):
-            self.counts["too large beside unnamed tools"] += 1
         self.faults.append((kind, f"call {len(self.calls)} of {self.id}, {self.setup.model}: {detail}"))
 
     def check(self, call: Call, turn: Turn) -> None:
@@ -272,22 +270,13 @@ class Chat:
         is_same_setup = self.accepted_setup == setup
         self.is_billed = True
         self.accepted_setup = setup
-        # Unnamed tools do not unpin the task. So the output may lack room when no result can be shortened further.
-        results = [prompt.tokens_of(block) for block in prompt.blocks if block.kind == "result"]
-        is_minimal = setup.unnamed_tokens and results and max(results) < 80
-        if prompt.tokens + prompt.max_tokens > setup.context_tokens and not is_surprise and not is_minimal:
+        if prompt.tokens + prompt.max_tokens > setup.context_tokens and not is_surprise:
             self.fault("no room for the output", f"{prompt.tokens} of {setup.context_tokens} tokens")
         if is_same_setup and last and isinstance(last.outcome, Bill) and extends(prompt, last.prompt):
             self.counts["extensions"] += 1
             # OpenAI reports multiples of 128.
-            is_miss = last.outcome.input >= CACHED_TOKENS_MIN and call.outcome.cache_read <= last.outcome.input - 128
-            if is_miss and not self.has_gap(last.prompt):
+            if last.outcome.input >= CACHED_TOKENS_MIN and call.outcome.cache_read <= last.outcome.input - 128:
                 self.fault("cache miss", f"{call.outcome} after {last.outcome}")
-
-    def has_gap(self, prompt: Prompt) -> bool:
-        """Whether a response without reasoning follows one with bound thinking, which the next reply then displaces."""
-        bound = prompt.bound_thinking()
-        return bool(bound and self.lost_reasoning(replace(prompt, blocks=prompt.blocks[bound[0][0] :])))
 
     def cached_share(self) -> float:
         bills = [call.outcome for call in self.calls if isinstance(call.outcome, Bill)]

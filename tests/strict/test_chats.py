@@ -53,9 +53,6 @@ def test_a_long_chat_is_accepted_cached_and_recalled_through_every_change(fp, cl
     counts = chat.counts
     assert chat.cached_share() > 0.5 and counts["extensions"] > 50 and counts["overflows"], (counts, chat.faults)
     assert chat.script.recalled
-    # A known fault of the planner, which only this chat reaches: see `is_void` in window/billed_inputs.rs.
-    if (client, seed) == ("langchain", "1") and 0 < len(chat.faults) == counts["too large beside unnamed tools"]:
-        pytest.xfail("auto ignores the billed input if unnamed tools leave no room for the task")
     assert_no_faults(chat)
 
 
@@ -82,8 +79,12 @@ def test_a_chat_is_accepted_by_every_family_of_models_in_turn(fp, seed):
     with Chat(fp, "http", seed, Http) as chat:
         for model in chat.random.sample(Http.models * 2, 2 * len(Http.models)):
             chat.change(model=model)
+            first_call = f"call {len(chat.calls)} "
             chat.run(12, changes=False)
             chat.edit()
+            # Only a model's first bill shows by how much its tokenizer exceeds the estimate.
+            unknowable = ("no room for the output", first_call)
+            chat.faults = [(kind, at) for kind, at in chat.faults if (kind, at[: len(first_call)]) != unknowable]
     assert_no_faults(chat)
 
 

@@ -187,8 +187,7 @@ def test_a_rejection_within_a_turn_runs_no_tool_twice(chat, streams):
 
     impose(chat, newest_call, 400)
     assert not all(are_accepted(chat.ask_plainly(rounds=2, streams=streams)))
-    # The AI SDK's steps are not in the log before their run ends, so only the next turn can change them.
-    assert not chat.error or chat.id.startswith("ai-sdk")
+    assert not chat.error
     assert are_accepted(chat.ask_plainly())[-1] and not chat.error
 
 

@@ -342,6 +342,29 @@ fn after_an_overflow_the_request_fits_and_the_next_billed_inputs_restore_the_roo
 }
 
 #[test]
+fn the_task_is_shortened_while_tools_that_no_read_names_leave_no_room_beside_it() {
+    for base in [5_900, 6_500] {
+        let mut agent = Agent { has_receipts: true, ..Agent::new(0, |billed_input, _| billed_input) };
+        let rng = &mut Rng::new(11);
+        agent.add(said(2_000), 0);
+        agent.reply(text(10));
+        agent.base = base;
+        agent.add(said(20), 0);
+        agent.reply(text(10));
+        agent.requests.clear();
+        agent.work(20, 0, rng);
+        // A round is shortened without regard to markers. The margin of a request covers them.
+        assert!(agent.requests.iter().all(|(_, size)| *size <= BUDGET + 2 * 16), "{base}");
+        assert!(agent.cuts() < agent.requests.len());
+        let task_tokens = |agent: &Agent| request(&agent.chat).messages[1].token_count;
+        assert!((256..=1_000).contains(&task_tokens(&agent)), "{base}");
+        agent.base = 0;
+        agent.work(2, 0, rng);
+        assert_eq!(task_tokens(&agent), 2_000);
+    }
+}
+
+#[test]
 fn tools_that_no_read_names_keep_their_room_through_cuts_and_summaries() {
     let mut agent = Agent { has_receipts: true, ..Agent::new(0, |billed_input, _| billed_input) };
     let rng = &mut Rng::new(10);

@@ -216,6 +216,30 @@ fn an_older_model_keeps_the_reasoning_of_its_open_turn() {
 }
 
 #[test]
+fn the_reply_after_a_changed_one_does_not_change_the_requests_beginning() {
+    for (rule, kept) in [(ReasoningRule::Bound, 1), (ReasoningRule::NeededInOpenTurn, 2)] {
+        let mut chat = Chat::new(POLICIES[0], 1, true);
+        let ask = |chat: &mut Chat| chat.add(spoken(RoleKind::User, "text", ToolRef::None, 40));
+        ask(&mut chat);
+        chat.reply(text(10), |_| ());
+        ask(&mut chat);
+        let mut foreign = chat.unique(spoken(RoleKind::Other, "thinking", ToolRef::None, 30));
+        foreign.parts.extend(text(10).parts);
+        foreign.hints.receipt = Some(Receipt::FOREIGN);
+        chat.real.apply(append(vec![foreign]));
+        ask(&mut chat);
+        let query = WindowQuery { reasoning: Some(rule), ..chat.query };
+        let before = chat.real.window(&query).unwrap().messages;
+        chat.reply(text(10), |_| ());
+        ask(&mut chat);
+        let after = chat.real.window(&query).unwrap().messages;
+        assert!(after.starts_with(&before), "{rule:?}");
+        let whole = after.iter().filter(|of| of.edit == Edit::Whole);
+        assert_eq!(whole.filter(|of| chat.bound_to.contains_key(&of.location.crc)).count(), kept);
+    }
+}
+
+#[test]
 fn a_summary_that_moves_to_the_front_invalidates_the_reasoning_before_it() {
     for (role, is_kept) in [(RoleKind::System, false), (RoleKind::User, true)] {
         let mut chat = Chat::new(POLICIES[0], 1, true);

@@ -17,7 +17,8 @@
 //! but never lowers the stored counts. The first billed input's surplus is the *base*: it stands for what
 //! every request has, and only a lower billed input removes it. With receipts, later surplus that no file
 //! explains joins it. A round that cannot fit alongside the surplus that stays with it is shortened, as far
-//! as it can be. So a wrong billed input cannot block a conversation.
+//! as it can be. So a wrong billed input cannot block a conversation. If even that leaves no room for the
+//! base, the window is [`Crowded`], and the planner shortens the task.
 //!
 //! **Overflows.** A report that the provider rejected a request raises the base by all of the budget that
 //! exceeds the reported limit. So it causes a cut, and the next billed input corrects it. The user message of
@@ -95,6 +96,16 @@ pub(super) struct AutoCut {
     pub(super) smaller_rooms: Vec<(u64, u64)>,
     /// The part of the budget that the base and all other surplus take.
     pub(super) in_budget: u64,
+    pub(super) crowded: Option<Crowded>,
+}
+
+/// A round did not fit beside the base and the pinned messages. This lasts until the base has halved, so that
+/// the task is not shortened and restored with every other round.
+#[derive(Clone, Copy)]
+pub(super) struct Crowded {
+    /// The last message of that round.
+    pub(super) seq: u64,
+    pub(super) base: u64,
 }
 
 /// A round or a user message, as the replay needs it.
@@ -125,6 +136,7 @@ struct Window {
     has_base: bool,
     /// The base before an overflow raised it, until the next billed input. The rest was never billed.
     billed_base: Option<u64>,
+    crowded: Option<Crowded>,
 }
 
 struct Replay<'r, 'a> {
@@ -167,6 +179,7 @@ pub(super) fn cut(
             replay.reject(at, excess)?;
         }
         replay.shorten(at)?;
+        replay.note_crowding(at);
         let tokens = replay.steps[at].tokens;
         replay.billed_inputs.rate.unbilled += tokens;
         if at >= start {
@@ -283,6 +296,19 @@ impl Replay<'_, '_> {
         Ok(saved)
     }
 
+    /// An overflow has its own limit for the task, so only a billed base counts. One beyond the budget is
+    /// probably wrong.
+    fn note_crowding(&mut self, at: usize) {
+        let base = self.window.billed_base.unwrap_or(self.window.base);
+        self.window.crowded.take_if(|crowded| base < crowded.base / 2);
+        if self.window.crowded.is_none()
+            && (1..self.bounds.budget).contains(&base)
+            && base + self.markers() + self.steps[at].tokens + self.user_tokens(at) > self.room_with_base()
+        {
+            self.window.crowded = Some(Crowded { seq: self.last_seq(&self.steps[at].round.lines), base });
+        }
+    }
+
     /// Tokens of the user message that stays with the step at this position.
     fn user_tokens(&self, at: usize) -> u64 {
         self.steps[at].user_message.map_or(0, |user_message| self.steps[user_message].tokens)
@@ -387,6 +413,7 @@ impl Replay<'_, '_> {
             counted: tokens - surplus,
             surplus,
             room: self.room(),
+            pinned: self.bounds.pinned,
             base,
             fixed: self.bounds.pinned + self.bounds.summaries + self.markers(),
             reserved: self.bounds.reserved,
@@ -530,6 +557,7 @@ impl Replay<'_, '_> {
             cleared_before: cut_by.map_or(0, |_| seq_of(first_whole)),
             learned: Learned { surplus: billed_base + surplus, billed_seq: self.billed_inputs.matching_seq },
             in_budget: self.base_in_budget() + surplus,
+            crowded: self.window.crowded,
             smaller_rooms: self.smaller_rooms.into_iter().collect(),
         }
     }

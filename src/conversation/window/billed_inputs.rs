@@ -68,6 +68,7 @@ pub(super) struct Expected {
     pub(super) surplus: u64,
     pub(super) room: u64,
     pub(super) base: u64,
+    pub(super) pinned: u64,
     /// The counts of its other messages: summaries, markers and pinned ones.
     pub(super) fixed: u64,
     /// The instructions and tools.
@@ -143,7 +144,9 @@ impl BilledInputs {
             }
         };
         let is_same_window = self.offset == 0 && self.extra_messages == 0;
-        let is_excessive = u64::try_from(surplus).is_ok_and(|surplus| surplus > expected.room);
+        // A receipt makes the surplus certain enough to shorten the task for it.
+        let room = expected.room + billed_input.receipt.map_or(0, |_| expected.pinned);
+        let is_excessive = u64::try_from(surplus).is_ok_and(|surplus| surplus > room);
         // One file may be that large. If the next reply says so again, these are sums of many requests.
         let is_void = is_excessive && (self.was_excessive || expected.ends_with_text);
         self.was_excessive = is_excessive;

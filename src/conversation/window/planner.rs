@@ -20,7 +20,7 @@
 //! reasoning.
 
 use super::assemble::{WindowParts, assemble};
-use super::auto::{self, AutoBounds, AutoCut, Learned};
+use super::auto::{self, AutoBounds, AutoCut, Crowded, Learned};
 use super::discounts::Discounts;
 use super::edits::Editor;
 use super::oversized::{Room, Shortener};
@@ -73,6 +73,7 @@ pub(super) struct Planned<'p> {
     /// Only known for requests, and for windows with signed reasoning.
     dropped: Option<Dropped>,
     learned: Learned,
+    crowded: Option<Crowded>,
 }
 
 /// When something that was shown was last removed or changed. See [`Cut`].
@@ -120,23 +121,44 @@ impl<'p> Planner<'p> {
             changed_after: 0,
             overflow: None,
         };
-        let has_pinned = view.log.conversation.has_pinned() && policy.pairing();
-        if has_pinned || is_replayed {
+        if planner.has_pinned() || is_replayed {
             let mut transcript = TranscriptReader::of(view)?;
-            let seqs =
-                if has_pinned { transcript.pinned(planner.first_seq(), messages_max)? } else { Vec::new() };
             if is_replayed {
                 planner.opening = transcript.opening(query.reserved_tokens.unwrap_or(0))?;
                 let changed = view.last_change()?;
                 planner.changed_after = changed.last_seq;
                 planner.overflow = planner.overflow_since(changed.made_after)?;
             }
-            let task = Task { opening: &planner.opening, limit: planner.task_limit()? };
-            let task = behaviour.pins_task.then_some(task);
-            let room = caps.budget.saturating_sub(planner.pinned_tokens());
-            planner.pinned = Pinned::of(&mut transcript, &seqs, task, room, caps.budget)?;
+            planner.pin(&mut transcript, u64::MAX)?;
         }
         Ok(planner)
+    }
+
+    fn has_pinned(&self) -> bool {
+        self.view.log.conversation.has_pinned() && self.view.settings.policy.pairing()
+    }
+
+    /// Finds the pinned messages. The task is shortened if they exceed `limit`, or what an overflow leaves.
+    fn pin(&mut self, transcript: &mut TranscriptReader<'_>, limit: u64) -> Result<(), PlanError> {
+        self.pinned = Pinned::default();
+        let Caps { budget, messages_max, .. } = self.caps;
+        let seqs =
+            if self.has_pinned() { transcript.pinned(self.first_seq(), messages_max)? } else { Vec::new() };
+        let task = Task { opening: &self.opening, limit: self.task_limit()?.min(limit) };
+        let task = self.behaviour.pins_task.then_some(task);
+        let room = budget.saturating_sub(self.pinned_tokens());
+        self.pinned = Pinned::of(transcript, &seqs, task, room, budget)?;
+        Ok(())
+    }
+
+    /// Shortens the task to make room for the base. Returns whether that has saved anything.
+    fn make_room(&mut self, Crowded { seq, base }: Crowded) -> Result<bool, PlanError> {
+        let before = self.pinned.tokens;
+        let limit = before.min(self.caps.budget.saturating_sub(base));
+        self.pin(&mut TranscriptReader::of(self.view)?, limit)?;
+        self.pinned.shortened_by = self.pinned.shortened_by.max(ChangedBy::Message(seq));
+        self.pinned.changed_by = self.pinned.changed_by.max(self.pinned.shortened_by);
+        Ok(self.pinned.tokens < before)
     }
 
     /// See [`Task::limit`].
@@ -150,12 +172,22 @@ impl<'p> Planner<'p> {
     }
 
     /// The window, and whether a summary is due if `tell_due` asks for that.
-    pub(super) fn window(&self, tell_due: bool) -> Result<(WindowPlan, bool), PlanError> {
+    pub(super) fn window(mut self, tell_due: bool) -> Result<(WindowPlan, bool), PlanError> {
+        let (plan, is_due, crowded) = self.window_as_pinned(tell_due)?;
+        match crowded {
+            Some(crowded) if self.make_room(crowded)? => {
+                self.window_as_pinned(tell_due).map(|(plan, is_due, _)| (plan, is_due))
+            }
+            _ => Ok((plan, is_due)),
+        }
+    }
+
+    fn window_as_pinned(&self, tell_due: bool) -> Result<(WindowPlan, bool, Option<Crowded>), PlanError> {
         let Planner { view, query, caps, .. } = *self;
-        let (mut plan, is_due) = if view.settings.policy.pairing() {
+        let (mut plan, is_due, crowded) = if view.settings.policy.pairing() {
             let planned = self.plan()?;
             let is_due = tell_due && compaction::is_due(self, &planned)?;
-            let Planned { mut parts, needs_compaction, dropped, learned } = planned;
+            let Planned { mut parts, needs_compaction, dropped, learned, crowded } = planned;
             let digest = match dropped.as_ref().and_then(|dropped| dropped.digest) {
                 Some(digest) => digest,
                 None => parts.digest(self.preamble(), |_| ())?,
@@ -170,12 +202,12 @@ impl<'p> Planner<'p> {
             let plan = assemble(parts, query.explain)?;
             let seq = cut_seq(&plan.segments, view.last_seq);
             let cut = dropped.map(|Dropped { version, rebound, .. }| Cut { seq, version, rebound });
-            (WindowPlan { needs_compaction, cut, learned, receipt, ..plan }, is_due)
+            (WindowPlan { needs_compaction, cut, learned, receipt, ..plan }, is_due, crowded)
         } else {
             let plan = first_rules::plan(view, &query, caps.messages_max)?;
             // Summaries are planned by turns, whatever the policy.
             let by_turns = || self.plan_within(Caps { messages_max: u64::MAX, ..caps });
-            (plan, tell_due && compaction::is_due(self, &by_turns()?)?)
+            (plan, tell_due && compaction::is_due(self, &by_turns()?)?, None)
         };
         if query.for_request {
             let relations = view.log.relations()?;
@@ -187,7 +219,7 @@ impl<'p> Planner<'p> {
         let conversation = view.log.conversation;
         plan.version = conversation.outer(plan.version);
         plan.cut = plan.cut.map(|cut| Cut { version: conversation.outer(cut.version), ..cut });
-        Ok((plan, is_due))
+        Ok((plan, is_due, crowded))
     }
 
     pub(super) fn plan(&self) -> Result<Planned<'_>, PlanError> {
@@ -270,7 +302,8 @@ impl<'p> Planner<'p> {
         let is_full = parts.selection.taken.tokens + auto.in_budget
             > caps.budget.min(view.settings.trigger_tokens(budget));
         let learned = Learned { billed_seq, ..auto.learned };
-        Ok(Planned { needs_compaction: parts.selection.forced || is_full, parts, dropped, learned })
+        let needs_compaction = parts.selection.forced || is_full;
+        Ok(Planned { needs_compaction, parts, dropped, learned, crowded: auto.crowded })
     }
 
     /// Tokens of the system message and the pinned messages.

@@ -22,6 +22,10 @@
 //! ```
 //!
 //! When 5 was written, the same rule had kept 4. So each kept block follows the one that it followed then.
+//! That is the rule if the window names no model. If it does, the prompt cache decides the rest:
+//!
+//! - A model that checks loses 4 and 5 too. Its next reply would end their run, and the cache with it.
+//! - A model that does not check accepts a gap, so it also keeps 1 and 2.
 
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +75,7 @@ impl WindowParts<'_> {
         let moved_from = self.newest_moved_summary();
         let mut rebound = 0;
         let mut is_disproved = false;
-        let mut has_run_begun = false;
+        let mut has_run_begun = rule == Some(ReasoningRule::Bound);
         let mut has_run_ended = false;
         let mut signed = std::mem::take(&mut self.editor.signed).into_iter().peekable();
         for before in replies.iter().rev() {
@@ -90,7 +94,7 @@ impl WindowParts<'_> {
                     && ChangedBy::Message(seq) > changes.of_bodies
                     && !self.is_changed_within(before)?;
                 has_run_begun |= is_intact;
-                has_run_ended |= has_run_begun && !is_intact;
+                has_run_ended |= has_run_begun && !is_intact && rule != Some(ReasoningRule::NeededInOpenTurn);
                 let is_open = self.selection.open.contains(&before.position);
                 match rule {
                     Some(ReasoningRule::NeededInOpenTurn) if is_open => {
