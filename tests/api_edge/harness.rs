@@ -71,8 +71,9 @@ impl TestServer {
 /// The server that most tests share. It runs until the process ends.
 static SHARED: LazyLock<TestServer> = LazyLock::new(|| TestServer::start(|_| {}));
 
+/// `FASTPACA_TEST_ADDRESS` names a running server instead, to see whether a test finds a release's fault.
 pub(crate) fn shared() -> SocketAddr {
-    SHARED.address
+    std::env::var("FASTPACA_TEST_ADDRESS").map_or_else(|_| SHARED.address, |address| address.parse().unwrap())
 }
 
 /// A name that no other test in this run uses.

@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream};
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::{Response, text_of};
-use support::messages::user;
+use support::messages::{ui, user};
 use support::rng::Rng;
 
 use crate::harness::{CONVERSATIONS, Client, fresh};
@@ -378,6 +378,37 @@ async fn a_call_that_ran_after_an_edit_is_closed_on_the_old_branch() {
     }
     // Such a call holds no queue.
     chat.post("events", json!({"if_replying": "queue", "event": user("Well?")})).await.expect(201);
+}
+
+/// The list of an AI SDK page, in which a call has this state.
+fn page_with_call(state: Value) -> Value {
+    let mut call = json!({"type": "tool-pay", "toolCallId": "c", "input": {}});
+    call.as_object_mut().unwrap().extend(state.as_object().unwrap().clone());
+    let messages = [ui("q", "user", "Pay."), json!({"id": "a", "role": "assistant", "parts": [call]})];
+    json!({"format": "ai-sdk", "create": {}, "rewind": true, "messages": messages})
+}
+
+#[tokio::test]
+async fn a_stale_page_cannot_approve_a_call_that_has_run_or_was_refused() {
+    let decided =
+        |approved| json!({"state": "approval-responded", "approval": {"id": "p", "approved": approved}});
+    let has_run = json!({"state": "output-available", "output": "paid"});
+    for (outcome, status) in [(Some(has_run), 201), (Some(decided(false)), 409), (None, 409)] {
+        let mut chat = Chat { client: Client::shared(CONVERSATIONS), id: fresh("same"), history: Vec::new() };
+        let asked = json!({"state": "approval-requested", "approval": {"id": "p"}});
+        chat.send(Method::POST, "sync", page_with_call(asked)).await.expect(201);
+        if let Some(outcome) = outcome {
+            let edit = json!({"format": "ai-sdk", "event": ui("q", "user", "Pay now.")});
+            chat.send(Method::POST, "sync", page_with_call(outcome)).await.expect(201);
+            chat.send(Method::PUT, "events/q", edit).await.expect(200);
+        } else {
+            chat.post("events", json!({"event": user("No.")})).await.expect(201);
+            chat.remove(3).await.expect(200);
+        }
+        chat.send(Method::POST, "sync", page_with_call(decided(true))).await.expect(status);
+        let window = chat.get("window?format=ai-sdk").await.expect(200).text;
+        assert!(!window.contains(r#""approved":true"#), "{window}");
+    }
 }
 
 #[tokio::test]

@@ -150,7 +150,7 @@ impl ChangeTo<'_> {
         }
         match shown(edit.seq) {
             None => Err(invalid(format!(
-                "event {} is not in the transcript: if it was rewound, switch to it first",
+                "event {} is not in the transcript: it was edited or rewound, so read the transcript again",
                 edit.seq
             ))),
             Some(seq) if redacted.contains(&seq) => Ok(Target::Redacted(seq)),

@@ -155,7 +155,8 @@ impl ChangeTo<'_> {
                     .any(|part| part.tool == ToolLink::Call)
             {
                 let message = format!(
-                    "this branch has event {seq}, whose tool calls have gone further since: switch to {later}"
+                    "this branch has event {seq}, whose tool calls have gone further since: switch to {later}, \
+                     and edit the messages that should differ"
                 );
                 return Err(Rejection::InvalidRange { message, covering: None }.into());
             }

@@ -147,7 +147,7 @@ impl Gist {
     }
 
     fn add(&mut self, part: &MessagePart<'_>, is_assistant: bool, is_loose: bool) {
-        let has_progress = !self.progress.is_empty();
+        let has_progress = self.has_progress();
         self.pieces.push(match &part.block {
             Block::Text(text) => return self.add_text(text),
             Block::Media(_) => Piece::Other(content_digest(part, is_loose)),
@@ -183,6 +183,11 @@ impl Gist {
         let whole = || of_array([of_string(name), value_digest(input)].into_iter());
         let digest = if self.progress.is_empty() { whole() } else { 0 };
         self.pieces.push(Piece::Call { call: of_string(id.unwrap_or(name)), digest });
+    }
+
+    /// Whether it is a `UIMessage` with tool calls, whose later revisions have their results.
+    pub(super) fn has_progress(&self) -> bool {
+        !self.progress.is_empty()
     }
 
     /// Messages that say the same have the same digest.

@@ -60,8 +60,8 @@ pub(super) fn find(
                 .find(|at| is_it(at) || !lists.stored(*at).is_optional())
                 .filter(is_it)
         };
-        let with_id =
-            || by_id.get(&lists.sent(position).id.filter(|_| !dropped.is_empty())?).copied().filter(is_it);
+        let with_any_id = || by_id.get(&lists.sent(position).id?).copied();
+        let with_id = || (!dropped.is_empty()).then(with_any_id)?.filter(is_it);
         let saying_it = || {
             let digest = lists.sent(position).digest();
             let from = |at: usize| by_digest.range((digest, at)..=(digest, usize::MAX)).map(|(_, at)| *at);
@@ -77,7 +77,15 @@ pub(super) fn find(
         let mut before = path.or_else(|| with_id().or_else(saying_it).map(alone)).unwrap_or_default();
         finder.taken.extend(before.iter().map(|at| lists.events[*at].original));
         parents.clear();
-        if let Some(event) = before.pop() {
+        if let Some(mut event) = before.pop() {
+            // An old branch may show a call as waiting that has gone further since, and would run again.
+            if lists.stored(event).has_progress()
+                && let Some(newest) = with_any_id().filter(|at| finder.is_it(position, *at))
+            {
+                parents.extend(lists.events[event].original);
+                finder.taken.insert(lists.events[newest].original);
+                event = newest;
+            }
             parents.extend(lists.events[event].original);
             if by_digest.remove(&(lists.stored(event).digest(), event)) {
                 last = Some(event);

@@ -93,6 +93,10 @@ pub enum MovedOn {
         "The list has a new result or approval for a call that user message {seq} follows: reload it, or set loose if the client clears old results"
     )]
     CallIsClosed { seq: u64 },
+    #[error(
+        "The list has a new result or approval for a call of message {seq} that has run or was refused: reload it"
+    )]
+    CallWasClosed { seq: u64 },
     #[error("The list has another result or approval for a call of message {seq} than the log: reload it")]
     CallDiffers { seq: u64 },
     #[error(
@@ -112,6 +116,7 @@ impl MovedOn {
             MovedOn::Differs { seq }
             | MovedOn::AppendedSince { seq }
             | MovedOn::CallIsClosed { seq }
+            | MovedOn::CallWasClosed { seq }
             | MovedOn::RedactedOrEdit { seq, .. }
             | MovedOn::CallDiffers { seq } => Some(seq),
             MovedOn::Skipped { .. } => None,
@@ -139,8 +144,12 @@ impl History<'_> {
 }
 
 /// Plans the write. `events` have their messages in the stored form. They are in order, after those of other
-/// branches.
-pub fn plan<'a>(history: History<'a>, events: &'a [Compared<&'a str>]) -> Result<Plan<'a>, MovedOn> {
+/// branches. With `has_closed_calls`, the transcript ends with calls that seem to wait, but must not run.
+pub fn plan<'a>(
+    history: History<'a>,
+    events: &'a [Compared<&'a str>],
+    has_closed_calls: bool,
+) -> Result<Plan<'a>, MovedOn> {
     let lists = Lists::new(history, events);
     let mut aligned = lists.align_with_base();
     let is_in_transcript = |at: &usize| !events[*at].is_rewound;
@@ -165,7 +174,7 @@ pub fn plan<'a>(history: History<'a>, events: &'a [Compared<&'a str>]) -> Result
         lists.align_with_later(&mut aligned)?;
     }
 
-    let mut planner = Planner { lists: &lists, aligned, end, known: BTreeMap::new() };
+    let mut planner = Planner { lists: &lists, aligned, end, known: BTreeMap::new(), has_closed_calls };
     let rewound = &left[left.partition_point(|at| *at < end)..];
     planner.find_known(rewound, |at| is_held(&at));
     let mut advanced = planner.advanced()?;
@@ -232,9 +241,10 @@ pub fn plan<'a>(history: History<'a>, events: &'a [Compared<&'a str>]) -> Result
     // Without an ID, nothing tells a redacted reply from a new one at its place.
     let is_doubtful =
         |position: &usize| lists.sent(*position).id.is_none() && !lists.sent(*position).says_nothing();
-    let last =
-        pairs.iter().find(|pair| pair.sent + 1 == history.messages.len() && lists.is_redacted(pair.event));
-    let mut newest = newest_turn.into_iter().chain(last.map(|pair| pair.sent).filter(is_doubtful));
+    let known = planner.known.iter().map(|(position, known)| (*position, known.event));
+    let mut found = pairs.iter().map(|pair| (pair.sent, pair.event)).chain(known);
+    let last = found.find(|(position, at)| position + 1 == history.messages.len() && lists.is_redacted(*at));
+    let mut newest = newest_turn.into_iter().chain(last.map(|(position, _)| position).filter(is_doubtful));
     plan.lost_turn =
         newest.find(|position| plan.skipped.contains(position)).map(|position| MovedOn::Skipped { position });
     Ok(plan)
@@ -247,6 +257,7 @@ struct Planner<'p, 'a> {
     end: usize,
     /// The messages of the rest that the log has, by position.
     known: BTreeMap<usize, Known>,
+    has_closed_calls: bool,
 }
 
 impl<'a> Planner<'_, 'a> {
@@ -306,6 +317,9 @@ impl<'a> Planner<'_, 'a> {
         }
         if relation == Relation::Contradicts {
             return Err(MovedOn::CallDiffers { seq: lists.events[at].seq });
+        }
+        if self.has_closed_calls && !lists.events[at].is_rewound {
+            return Err(MovedOn::CallWasClosed { seq: lists.events[at].seq });
         }
         let sent = (lists.history.messages[position], lists.sent(position));
         Ok(Some(merged(sent, (&lists.object(at), lists.stored(at)))))

@@ -96,6 +96,7 @@ impl Log {
                 is_loose: options.contains("loose"),
             },
             &events,
+            false,
         )?;
         plan.lost_turn.map_or(Ok(()), Err)?;
         let stored = |new: &NewEvent<'_>| {
@@ -176,6 +177,8 @@ fn histories_are_merged_with_the_log() {
         ("q1 a1 q2/x a2/x q3", "q1 a1 q3", "", ""),
         ("q1 a1 q2/x a2 q3", "q1 a1 q3", "rewind", "-3 =q3"),
         ("q1 a1/x", "q1 a2", "rewind", "skipped 1"),
+        ("q1 a1/x q2", "q9 a9", "rewind", "skipped 1"),
+        ("q9 a1/x", "q9 a9", "rewind", "skipped 1"),
         ("q1#1 a1#2/x", "q1#1 a1#2", "", ""),
         ("q1#1/x a1#2", "q1#1 a1#2", "", "skipped 0"),
         ("q1 a1 q2/r", "q1 a1 q2 a2", "", "skipped 2"),

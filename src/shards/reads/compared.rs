@@ -44,6 +44,9 @@ pub struct ComparedLog {
     /// Messages are queued, and no reply is open. So a new user message would make them join before it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_queued: bool,
+    /// See [`Conversation::has_closed_calls`](crate::conversation::Conversation::has_closed_calls).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_closed_calls: bool,
     /// Each message is a JSON object without its braces.
     pub events: Vec<Compared<Bytes>>,
 }
@@ -93,13 +96,19 @@ pub(super) async fn compared(
             let others = c.other_branches(bodies.id, history, base, events, limit)?;
             events.splice(0..0, others);
         }
-        let has_queued = !c.queued().is_empty() && c.open_replies() == 0;
-        Ok::<_, HistoryError>((events, c.version(), c.has_version(base), has_queued))
+        let log = ComparedLog {
+            version: c.version(),
+            has_base: c.has_version(base),
+            has_queued: !c.queued().is_empty() && c.open_replies() == 0,
+            has_closed_calls: c.has_closed_calls(bodies.id, history, c.version())?,
+            events: Vec::new(),
+        };
+        Ok::<_, HistoryError>((events, log))
     })?;
-    let Some((events, version, has_base, has_queued)) = planned.transpose()? else { return Ok(None) };
+    let Some((events, log)) = planned.transpose()? else { return Ok(None) };
     let events = events.ok_or(ReadError::WindowTooLarge { bytes_max })?;
     let wanted: Vec<_> = events.iter().map(|event| (event.seq, event.message.location)).collect();
     let messages = bodies.read(wanted.into_iter()).await?;
     let events = events.iter().zip(messages).map(|(event, message)| event.with(message)).collect();
-    Ok(Some(ComparedLog { version, has_base, has_queued, events }))
+    Ok(Some(ComparedLog { events, ..log }))
 }
