@@ -83,7 +83,8 @@ def test_a_summariser_that_rejects_its_input_gets_less(fp, characters_max):
     if characters_max:
         assert chat.summarise() > 1 and not fp.window("chat").get("compaction_due")
     else:
-        pytest.raises(TooLong, chat.summarise)
+        with pytest.raises(TooLong):
+            chat.summarise()
     assert 1 <= sum(size > characters_max for size in sizes) <= 4
 
 

@@ -137,7 +137,7 @@ function warnOfLimits({ http, room }: Caller, overflow?: Overflow): void {
 }
 
 /** The fields of a report. `undefined` for what is no rejection, such as a timeout. */
-function describe(error: any): { status?: number; error: string } | undefined {
+export function describe(error: any): { status?: number; error: string } | undefined {
   if (!error || error instanceof Refused) return undefined;
   const places = [error.status, error.statusCode, error.$metadata?.httpStatusCode, error.code, error.error?.code];
   const status = places.find((value) => Number.isInteger(value) && value > 200 && value < 600);

@@ -27,7 +27,7 @@ export function readFor<T>(
   http: Http,
   id: string,
   route: "/window" | "/compaction",
-  options: Room & { preamble_id?: string },
+  options: Room & { preamble_id?: string; input_tokens?: number },
 ): Promise<T> {
   const [room, query] = splitRoom(options);
   const isPosted = Object.keys(room).some(

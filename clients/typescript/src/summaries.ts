@@ -1,11 +1,15 @@
 // Summarises by the server's plan, with the application's model.
 
 import { Http, isRefused, path } from "./http.js";
+import { describe } from "./recovery.js";
 import { estimatorFor, readFor } from "./room.js";
 import type { Plan, Room } from "./types.js";
 
 /** How often a summary is written again because the conversation changed under it. */
 export const STALE_MAX = 3;
+const CHARACTERS_PER_TOKEN = 4;
+/** Every model accepts this much, so a rejection of less has another cause. */
+const INPUT_TOKENS_MIN = 400;
 
 /** Sends the prompt to a model and returns its text. `plan.max_tokens` is the room for it. */
 export type Summarise = (prompt: string, plan: Plan) => string | Promise<string>;
@@ -13,14 +17,23 @@ export type Summarise = (prompt: string, plan: Plan) => string | Promise<string>
 /** Takes steps until nothing is due, and returns how many summaries were stored. */
 export async function summariseByPlan(http: Http, id: string, summarise: Summarise, room: Room): Promise<number> {
   let last: Plan | undefined;
+  let input_tokens: number | undefined;
   for (let stored = 0, stale = 0; ;) {
-    const plan = await readFor<Plan | undefined>(http, id, "/compaction", room);
+    const plan: Plan | undefined = await readFor(http, id, "/compaction", { ...room, input_tokens });
     if (plan === undefined) return stored;
     const { from_seq, to_seq, read_version } = plan;
     if (from_seq === last?.from_seq && to_seq === last.to_seq) {
       throw new Error(`the summary is too long: it may have ${plan.max_tokens} tokens`);
     }
-    const summary = await summarise(prompt(plan), plan);
+    let summary: string;
+    try {
+      summary = await summarise(prompt(plan), plan);
+    } catch (error) {
+      // The input may be too large for the summariser, so try about half of it.
+      input_tokens = Math.floor(Math.min(plan.transcript.length / CHARACTERS_PER_TOKEN, input_tokens ?? 1e6) / 2);
+      if (input_tokens < INPUT_TOKENS_MIN || ![400, 413, 422].includes(describe(error)?.status ?? 0)) throw error;
+      continue;
+    }
     if (!summary?.trim()) throw new Error("the model returned an empty summary");
     try {
       await http.json("POST", path(id, "/compact"), {

@@ -173,6 +173,21 @@ test("a failed summary and a misspelt setting are warnings", async (t) => {
   assert.match(warnings.join("\n"), /empty summary\n.*unknown names: budget/);
 });
 
+test("a summariser that rejects its input gets less", async () => {
+  const rejected = [];
+  const summarise = (characters) => (prompt) => {
+    if (prompt.length <= characters) return "All about stock.";
+    rejected.push(prompt);
+    throw Object.assign(new Error("E4711"), { status: 400 });
+  };
+  const chat = new Fastpaca(fp.url, KEY).conversation("backlog", { format: "anthropic", token_budget: 4_000 });
+  await chat.append(...Array.from({ length: 600 }, (_, at) => (at % 2 ? assistant : user)(`Message ${at} on stock.`)));
+  await assert.rejects(chat.summarise(summarise(0)), /E4711/);
+  assert.ok(rejected.splice(0).length <= 4);
+  assert.ok((await chat.summarise(summarise(5_000))) > 1);
+  assert.ok([1, 2].includes(rejected.length));
+});
+
 test("an option that has no effect is a warning", async (t) => {
   const warn = t.mock.method(console, "warn", () => {});
   const client = new Fastpaca(fp.url, KEY, { keyname: "web" });
