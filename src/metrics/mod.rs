@@ -276,7 +276,7 @@ metrics! {
     journal_live_bytes: Gauge() = "fastpaca_journal_live_bytes",
     /// Bytes of the sealed files, as of the last scan for reclaiming.
     sealed_disk_bytes: Gauge() = "fastpaca_sealed_disk_bytes",
-    /// Bytes of messages that were sealed, before compression. Those that were sealed again count again.
+    /// Bytes of messages that were sealed, before compression. One that is sealed again counts again.
     sealed_message_bytes_total: Counter() = "fastpaca_sealed_message_bytes_total",
     /// Bytes of segments and of unused parts of sealed files that were removed.
     reclaimed_bytes_total: Counter() = "fastpaca_reclaimed_bytes_total",
@@ -322,9 +322,9 @@ metrics! {
     disk_full: Gauge() = "fastpaca_disk_full",
     /// Bytes the index occupies on disk.
     index_disk_bytes: Gauge() = "fastpaca_index_disk_bytes",
-    /// Time of a checkpoint, in seconds.
+    /// Time of an index checkpoint, in seconds.
     checkpoint_seconds: Histogram(CHECKPOINT_SECONDS) = "fastpaca_checkpoint_seconds",
-    /// Unix time of the last checkpoint, in seconds.
+    /// Unix time of the last index checkpoint, in seconds.
     checkpoint_time_seconds: Float() = "fastpaca_checkpoint_time_seconds",
     /// Times the index was rebuilt from the journal.
     index_rebuilds: Counter() = "fastpaca_index_rebuilds_total",
