@@ -2,9 +2,10 @@
 //! keys leave the metadata. So they are the same messages as those in the log.
 
 use std::ops::Range;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
-use memchr::memmem::find;
+use memchr::memmem::Finder;
 
 use super::access::Right;
 use super::error::{ApiError, BATCH_SETTING};
@@ -17,6 +18,10 @@ use crate::formats::files::{find_file, replaced, slots};
 use crate::formats::json::{fields_of, get_field, integer, items};
 use crate::formats::redacted::is_erased;
 use crate::shards::{EventsQuery, ReadOptions, StoredEvent};
+
+/// Every append is searched for these, and making a finder costs more than the search.
+static FILE_LINK: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new("/files"));
+static INSERTED_AT: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(r#""inserted_at""#));
 
 /// What a body with links is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,7 +39,7 @@ pub(super) async fn with_files(
     body: Received,
     purpose: Purpose<'_>,
 ) -> Result<Received, ApiError> {
-    let Some(text) = text_with(&body, b"/files") else { return Ok(body) };
+    let Some(text) = text_with(&body, &FILE_LINK) else { return Ok(body) };
     let links = slots(text).into_iter().filter_map(|slot| Some((LinkedFile::of(&slot)?, slot.at)));
     let (limit_bytes, setting) = match purpose {
         Purpose::Store => (scope.app.limits.batch_bytes, Some(BATCH_SETTING)),
@@ -88,8 +93,7 @@ pub(super) async fn without_patches(
     id: &ConversationId,
     body: Received,
 ) -> Result<Received, ApiError> {
-    let Some(text) = text_with(&body, br#""inserted_at""#).filter(|text| get_field(text, "format").is_some())
-    else {
+    let Some(text) = text_with(&body, &INSERTED_AT).filter(|text| get_field(text, "format").is_some()) else {
         return Ok(body);
     };
     let batch = get_field(text, scope.dialect.events()).into_iter().flat_map(items).take(BATCH_MAX);
@@ -119,8 +123,8 @@ pub(super) async fn without_patches(
 }
 
 /// The body as text, if it has these bytes. Nearly no body has, and this is all that it costs then.
-fn text_with<'b>(body: &'b Received, marker: &[u8]) -> Option<&'b str> {
-    find(&body.bytes, marker).and_then(|_| std::str::from_utf8(&body.bytes).ok())
+fn text_with<'b>(body: &'b Received, marker: &Finder<'_>) -> Option<&'b str> {
+    marker.find(&body.bytes).and_then(|_| std::str::from_utf8(&body.bytes).ok())
 }
 
 fn changed(
