@@ -17,6 +17,7 @@ from record import KEY, command
 
 # Long enough for the prompt cache.
 PASTE = "Rent is due on Friday. " * 200
+STEERING = "Not on Friday!"
 
 
 def chatgpt() -> Json:
@@ -66,7 +67,7 @@ def claude() -> Json:
 
 def librechat() -> Json:
     call = {"type": "tool_call", "tool_call": {"name": "book", "args": "Friday", "output": "Done"}}
-    steered = [{"type": "think", "think": "Book."}, call, {"type": "steer", "steer": "Not on Friday!"}, call, call]
+    steered = [{"type": "think", "think": "Book."}, call, {"type": "steer", "steer": STEERING}, call, call]
     messages: list[Json] = [
         {"isCreatedByUser": True, "text": "Book it.", "files": [{"filename": "lease.pdf", "text": PASTE}]},
         {"content": steered},
@@ -114,16 +115,6 @@ CLIENTS = [
     ("http", "gemini-3-pro-preview"),
     ("http", "us.anthropic.claude-opus-5-5-v1:0"),
 ]
-# Faults of adapters, from which only the fallback recovers: the rule that rejects a sample.
-# - Until the first cut, `Layout.arrange` puts no user message before a greeting.
-# - Pydantic AI tells the model of called tools that the agent lacks. That note is not stored, so it moves in each turn.
-KNOWN_FAULTS = {
-    "langchain": {("greeting", "form")},
-    "pydantic-ai": {
-        ("greeting", "form"),
-        *((name, "bound thinking") for name in ["chatgpt", "librechat", "open-webui"]),
-    },
-}
 
 
 @pytest.fixture(scope="module")
@@ -148,17 +139,14 @@ def test_each_sample_continues_for_five_turns_with_the_cache(fp, tmp_path, reque
     write_export(tmp_path, has_image=format_of(model) not in ("bedrock", "gemini"))
     prefix = f"{CLIENTS.index((client, model))}-"
     command(fp, "import", tmp_path, "--prefix", prefix)
-    faults = {}
     # One application continues all samples, because Node starts slowly.
     with Chat(fp, prefix, "1", APPLICATIONS.get(client, Http)) as chat:
         chat.change(model=model, context_tokens=200_000)
         for sample in SAMPLES:
             chat.id = prefix + sample
-            chat.faults = []
             calls = [call for rounds in [1, 0, 0, 0, 0] for call in chat.ask_plainly(rounds)]
-            faults |= {(sample, kind): detail for kind, detail in chat.faults}
+            assert not chat.faults, sample
             assert any(PASTE.strip() in block.content for block in calls[-1].prompt.blocks), sample
-            assert chat.faults or all(call.outcome.cache_read for call in calls[1:]), sample
-    assert faults.keys() == KNOWN_FAULTS.get(client, set()), faults
-    if faults:
-        pytest.xfail(f"the provider rejects {sorted(faults)}")
+            assert all(call.outcome.cache_read for call in calls[1:]), sample
+            if sample == "librechat":
+                assert [block.role for block in calls[-1].prompt.blocks if STEERING in block.content] == ["user"]

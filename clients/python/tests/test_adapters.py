@@ -308,3 +308,23 @@ def test_the_tool_rounds_of_an_import_reach_the_model(create, fastpaca):
     seen = agent.inputs[-1]
     assert [role for role, _ in seen[1:]] == f"user call result assistant user {'call result ' * 4} user".split()
     assert texts(seen, "result") == [f"{id} edited" for id in texts(seen, "call")]
+
+
+@pytest.mark.parametrize("framework", [LangChain, OpenAIAgents, PydanticAI])
+@pytest.mark.parametrize("family", ["claude", "gpt", None])
+def test_a_greeting_gets_an_opening_only_for_a_model_that_needs_one(fastpaca, chat, framework, family):
+    chat.append({"role": "assistant", "content": "Welcome."})
+    agent = framework(fastpaca, family=family)
+    agent.ask("First?", pages=1)
+    opening = [("user", "(The assistant speaks first.)")] if family == "claude" else []
+    assert agent.inputs[0] == [SYSTEM, *opening, ("assistant", "Welcome."), ("user", "First?")]
+    assert agent.inputs[1][:-2] == agent.inputs[0]
+
+
+def test_a_steering_message_reaches_the_model_as_the_users(create, fastpaca):
+    steering = {"type": "steering-message", "id": "s", "parts": [{"type": "text", "text": "In Texas."}]}
+    parts = [{"type": "text", "text": "Paris is"}, steering, {"type": "text", "text": "Hot."}]
+    fastpaca.conversation("chat", "ai-sdk").append(user("First?"), {"id": "a", "role": "assistant", "parts": parts})
+    agent = create()
+    agent.ask("Next?")
+    assert agent.inputs[-1][2:5] == [("assistant", "Paris is"), ("user", "In Texas."), ("assistant", "Hot.")]

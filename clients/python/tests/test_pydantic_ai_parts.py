@@ -5,10 +5,13 @@ from dataclasses import replace
 import pytest
 from fastpaca._runtime import finish
 from fastpaca.pydantic_ai import FastpacaHistory
-from pydantic_ai import Agent
+from pydantic_ai import Agent, Tool
 from pydantic_ai import messages as m
 from pydantic_ai.capabilities import Hooks, ProcessHistory
+from pydantic_ai.models.anthropic import AnthropicModel
 from pydantic_ai.models.function import FunctionModel
+from pydantic_ai.providers.anthropic import AnthropicProvider
+from strict_provider import StrictProvider
 
 needs_state = pytest.mark.skipif(not hasattr(m, "StatePart"), reason="this version has no state")
 ACCOUNT = "DE02-1203"
@@ -93,3 +96,24 @@ def test_a_part_that_cannot_be_stored_is_rejected(fastpaca):
     with pytest.raises(RuntimeError, match="hologram"):
         Shop(None, FastpacaHistory(fastpaca)).ask("Hello.", message_history=history)
     assert list(fastpaca.conversation("chat").events()) == []
+
+
+@pytest.mark.skipif(not hasattr(m.ToolAvailabilityDeltaPart(), "tools_removed"), reason="this version has no removals")
+def test_only_a_tool_that_leaves_during_a_run_is_announced(fastpaca):
+    async def once(ctx, tool):
+        return tool if ctx.run_step == 1 else None
+
+    def look_up(page: int):
+        return "A page."
+
+    with StrictProvider() as provider:
+        client = AnthropicProvider(base_url=provider.url, api_key="none")
+        settings = {"max_tokens": 500, "anthropic_thinking": {"type": "adaptive"}}
+        model = AnthropicModel("claude-sonnet-5-5", provider=client, settings=settings)
+        history = FastpacaHistory(fastpaca, context_tokens=6_000, fallback=False)
+        for tools in ([Tool(look_up, prepare=once)], [Tool(look_up, prepare=once)], [], []):
+            provider.script = [{"page": 1}] * len(tools)
+            Agent(model, tools=tools, capabilities=[history]).run_sync("Go on.", conversation_id="chat")
+    assert [str(call.request).count("no longer available") for call in provider.calls] == [0, 1, 0, 1, 0, 0]
+    before, last = provider.calls[-2:]
+    assert last.messages[: len(before.messages)] == before.messages

@@ -17,6 +17,7 @@ from .._recovery import Recovery
 from .._runtime import Signal
 from .._types import Json, ModelCall, Settings
 from .events import answers, digest, has_reasoning, says, text
+from .roles import needs_opening
 
 
 class Chat(AsyncConversation[Any]):
@@ -160,6 +161,9 @@ class Chat(AsyncConversation[Any]):
             raise
         entry = Entry(window["next_delta"], last.completed(window), read_for or last.read_for)
         window["messages"] = list(entry.messages)
+        # For the `Layout`. The server's `roles` do not cover this rule.
+        is_claude = self._family == "claude" or bool(window.get("binds_reasoning"))
+        window["needs_opening"] = needs_opening(self._call.get("model") or query.get("model") or "", is_claude)
         cache.put(self.id, entry)
         return window
 

@@ -6,6 +6,7 @@ create. With a `format`, the server repairs that. An adapter's window only names
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Protocol, TypeVar
@@ -18,6 +19,15 @@ T = TypeVar("T")
 # The server writes the same texts.
 NO_REPLY = "(The assistant did not reply.)"
 OPENING = "(The assistant speaks first.)"
+# The vendor in the ID of a model on Bedrock, such as `us.meta.llama4`.
+BEDROCK_VENDOR = re.compile(r"\b(amazon|anthropic|deepseek|meta)\.[a-z]")
+
+
+def needs_opening(model: str, is_claude: bool) -> bool:
+    """Whether the provider rejects a request in which the assistant speaks first. On Bedrock, Claude accepts one."""
+    if vendor := BEDROCK_VENDOR.search(model):
+        return vendor[1] != "anthropic"
+    return is_claude or "claude" in model.lower()
 
 
 class Dialect(Protocol[T]):
@@ -41,13 +51,16 @@ class Layout:
     # The texts that stand for missing messages: summaries and markers.
     gaps: frozenset[str] = frozenset()
     is_cut: bool = False
+    # Whether the user must speak first, even before a cut.
+    needs_opening: bool = False
 
     @classmethod
     def of(cls, window: Json) -> Layout:
+        opens = window.get("needs_opening", False)
         if "roles" not in window:
-            return cls()
+            return cls(needs_opening=opens)
         gaps = frozenset(text_of(message["parts"]) for message in window["messages"] if "to_seq" in message)
-        return cls(window["roles"], gaps, bool(gaps or window.get("omitted")))
+        return cls(window["roles"], gaps, bool(gaps or window.get("omitted")), opens)
 
     def arrange(self, messages: Iterable[T], dialect: Dialect[T]) -> list[T]:
         """Changes no message in place. Leading system messages are left to the caller."""
@@ -55,7 +68,7 @@ class Layout:
         # Until the first cut, the order is the application's own.
         joins = alternates or self.is_cut
         if self.rule is None or (self.rule == "joined" and not joins):
-            return list(messages)
+            return self._opened(list(messages), dialect)
         arranged: list[T] = []
         has_begun = False
         for message in messages:
@@ -67,10 +80,16 @@ class Layout:
             if joins and role == before in ("user", "assistant") and (both := dialect.join(arranged[-1], message)):
                 arranged[-1] = both
                 continue
-            if joins and role == "assistant" and not has_begun:
+            if (joins or self.needs_opening) and role == "assistant" and not has_begun:
                 arranged.append(dialect.make("user", OPENING))
             if role == "user" and before == "tool" and (alternates or dialect.text(message) in self.gaps):
                 arranged.append(dialect.make("assistant", NO_REPLY))
             has_begun = has_begun or role not in ("system", None)
             arranged.append(message)
         return arranged
+
+    def _opened(self, messages: list[T], dialect: Dialect[T]) -> list[T]:
+        spoken = (at for at, message in enumerate(messages) if dialect.role(message) not in ("system", None))
+        if self.needs_opening and (at := next(spoken, None)) is not None and dialect.role(messages[at]) == "assistant":
+            messages.insert(at, dialect.make("user", OPENING))
+        return messages

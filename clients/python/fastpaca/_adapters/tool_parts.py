@@ -26,11 +26,13 @@ IDS = ("call_id", "tool_use_id", "tool_call_id", "toolCallId", "toolUseId")
 NAMES = ("name", "toolName", "tool_name")
 FINISHED = ("output-available", "output-error", "output-denied")
 TEXTS = ("text", "input_text", "output_text")
+# What the user has said during a reply.
+STEERING = "steering-message"
 DENIED = "The user has denied this call."
 
 
 def steps(event: Json) -> list[Json]:
-    """The event as messages that have either one result, or text and calls. Other parts stay as they are.
+    """The event as messages that have one result, text and calls, or a steering message. Other parts stay as they are.
 
     A result has `text` and `failed`. If its format has no IDs, its `toolCallId` is `None`.
     """
@@ -39,16 +41,26 @@ def steps(event: Json) -> list[Json]:
     said: list[Json] = []
     results: list[Json] = []
     for part in [*parts_of(event), None]:
-        if part is None or (is_reply and results and part["type"] in ("step-start", *TEXTS)):
+        kind = part["type"] if part else None
+        if kind in (None, STEERING) or (is_reply and results and kind in ("step-start", *TEXTS)):
             own = [event | {"parts": said}] if said or not (results or found) else []
             answers = [event | {"role": "tool", "parts": [result]} for result in results]
             found += own + answers if is_reply else answers + own
             said = []
             results = []
-        if part is not None and part["type"] != "step-start":
-            (results if part["type"] == "tool-result" else said).append(part)
+        if part and kind == STEERING:
+            found.append(event | {"role": "user", "parts": steering_parts(part)})
+        elif part and kind != "step-start":
+            (results if kind == "tool-result" else said).append(part)
     # An ID names one message.
     return [step | {"id": None} for step in found[:-1]] + found[-1:]
+
+
+def steering_parts(steering: Json) -> list[Json]:
+    """Its texts and files. The server does not validate nested parts."""
+    nested = steering["parts"] if isinstance(steering.get("parts"), list) else []
+    parts = [part for part in nested if isinstance(part, dict)]
+    return [p for p in parts if p.get("type") == "file" or (p.get("type") == "text" and isinstance(p.get("text"), str))]
 
 
 def has_calls(event: Json) -> bool:

@@ -176,7 +176,7 @@ class Input:
     def _arrange(self, items: list[Json]) -> list[Json]:
         layout = self._layout()
         self._unarranged = items
-        self._arranged = laid_out(items, self._instructions, layout) if layout.rule else items
+        self._arranged = laid_out(items, self._instructions, layout) if layout.rule or layout.needs_opening else items
         return list(self._arranged)
 
     def receipt(self, sent: list[Json]) -> Receipt:

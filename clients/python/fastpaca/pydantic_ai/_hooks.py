@@ -38,7 +38,7 @@ from .._recovery import Recovery
 from .._runtime import Work
 from ._call import describe, enable_cache
 from ._framework import has_processors, run_guards, stated_media_type, ui_id
-from ._loads import loaded
+from ._loads import loaded, without_old_removals
 from ._messages import copies, storable
 from ._roles import lay_out
 from ._run import Recorder
@@ -189,11 +189,13 @@ class RunHistory(AbstractCapability[Any]):
         """Runs after all history processors and guards, and again for each fallback model."""
         if self._outgoing is None:
             return request_context
+        offered = self._recorder.offered
+        offered.update(tool.name for tool in request_context.model_request_parameters.function_tools)
         if self._prepared is None:
             is_as_seen = not self._is_retry and await self._after_hooks(ctx, request_context, self._outgoing)
             request_context = await self._with_last_window(ctx, request_context, is_as_seen)
             self._prepared = request_context.messages
-        request_context.messages = list(self._prepared)
+        request_context.messages = without_old_removals(self._prepared, offered)
         lay_out(request_context, self._recorder.layout)
         if self._setup.store.context_tokens:
             enable_cache(request_context, self._setup.store.cache_ttl)

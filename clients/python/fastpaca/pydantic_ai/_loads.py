@@ -5,7 +5,8 @@ Pydantic AI derives them from the run's own messages, which lack the log. So eac
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from dataclasses import replace
 from typing import Any
 
 from pydantic_ai import RunContext
@@ -14,7 +15,7 @@ from pydantic_ai import messages as m
 from .._adapters import Chat
 from .._adapters.events import digest
 from .._types import Json
-from ._messages import FRAMEWORK, is_data
+from ._messages import FRAMEWORK, is_data, is_input
 from ._turn import ENDS_RUN, since
 
 # In an event's metadata, next to the original.
@@ -48,7 +49,44 @@ def load_parts(names: Json) -> list[m.ModelRequestPart]:
     return parts
 
 
-def preamble_id(messages: Sequence[m.ModelMessage]) -> str | None:
+def without_old_removals(messages: Sequence[m.ModelMessage], offered: Collection[str]) -> list[m.ModelMessage]:
+    """Leaves out the removals of tools that this run has never `offered`.
+
+    Pydantic AI announces each tool that the history calls and the agent lacks. The log does not keep that note, so
+    each run would put it after its own prompt, and no request would extend that of the previous turn.
+    """
+    result = list(messages)
+    for at, message in enumerate(result):
+        if isinstance(message, m.ModelRequest) and any(map(removed_by, message.parts)):
+            parts: list[Any] = []
+            for part in message.parts:
+                if not (names := removed_by(part)):
+                    parts.append(part)
+                    continue
+                change: Any = part
+                change = replace(change, tools_removed=[name for name in names if name in offered])
+                parts += [change] if change.tools_added or change.tools_removed else []
+            result[at] = replace(message, parts=parts)
+    return result
+
+
+def removed_by(part: object) -> Sequence[str]:
+    # Older versions record no removals.
+    return getattr(part, "tools_removed", ())
+
+
+def preamble_id(messages: Sequence[m.ModelMessage], offered: Collection[str]) -> str | None:
     """The model gets these changes, but the log lacks them. Reasoning is bound to them as it is to instructions."""
-    changes = [repr(part) for message in messages for part in message.parts if isinstance(part, CHANGES)]
+    changes: list[str] = []
+    # The next run may make the same change at a later position.
+    position: object = ""
+    for message in without_old_removals(messages, offered):
+        if isinstance(message, m.ModelResponse):
+            position = message.timestamp
+            continue
+        for part in message.parts:
+            if is_input(part):
+                position = part.timestamp
+            elif isinstance(part, CHANGES):
+                changes.append(f"{position}{part!r}")
     return digest(changes) if changes else None

@@ -8,7 +8,7 @@ from itertools import takewhile
 from pydantic_ai import messages as m
 from pydantic_ai.models import ModelRequestContext
 
-from .._adapters.roles import Layout
+from .._adapters.roles import OPENING, Layout
 from ._messages import FROM_LOG, merged
 
 
@@ -45,6 +45,9 @@ def items_of(prompt: m.UserPromptPart) -> list[m.UserContent]:
 
 def lay_out(request: ModelRequestContext, layout: Layout) -> None:
     if layout.rule is None or (layout.rule == "joined" and not layout.is_cut):
+        # For Bedrock, Pydantic AI adds an opening of its own.
+        if layout.needs_opening and request.model.system != "bedrock":
+            request.messages = opened(request.messages)
         return
     single: list[m.ModelMessage] = []
     for message in request.messages:
@@ -56,6 +59,15 @@ def lay_out(request: ModelRequestContext, layout: Layout) -> None:
     if arranged and isinstance(first := arranged[0], m.ModelRequest):
         arranged[0] = replace(first, parts=with_one_prompt(list(first.parts), request))
     request.messages = arranged
+
+
+def opened(messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
+    """Puts a user message before a response that would come first."""
+    leading = list(takewhile(lambda message: isinstance(message, m.ModelRequest), messages))
+    rest = messages[len(leading) :]
+    if not rest or any(isinstance(part, m.UserPromptPart) for message in leading for part in message.parts):
+        return messages
+    return [*merged([*leading, Parts().make("user", OPENING)]), *rest]
 
 
 def with_one_prompt(parts: list[m.ModelRequestPart], request: ModelRequestContext) -> list[m.ModelRequestPart]:

@@ -78,6 +78,8 @@ class Recorder:
         self._call: ModelCall = {}
         self._preamble_id: str | None = None
         self.loaded: Json = {}
+        # The names of the tools that the run's requests have had.
+        self.offered: set[str] = set()
         self._receipt: Receipt = {}
         # Whether the hooks have made something else of that window.
         self.is_rewritten = False
@@ -196,7 +198,7 @@ class Recorder:
             await self._write(self._results())
         read_for = self._call, self._preamble_id
         self._call = call
-        self._preamble_id = preamble_id(messages)
+        self._preamble_id = preamble_id(messages, self.offered)
         if not (self._is_read_ahead and read_for == (self._call, self._preamble_id)):
             await self._read_window()
         self._is_read_ahead = False
@@ -223,7 +225,7 @@ class Recorder:
         if not (adopts or after_last_response(new)):
             # A result that a processor has dropped is stored all the same, since its tool has run.
             events[:0] = self._results()
-        preamble = preamble_id(messages)
+        preamble = preamble_id(messages, self.offered)
         is_as_pending = storable(new[::-1] if events else []) == storable(self._pending)
         is_changed = bool(events) or not self._has_written or (call, preamble) != (self._call, self._preamble_id)
         self._pending = []
