@@ -182,7 +182,7 @@ impl Term {
     }
 }
 
-/// Moves a passage to the end if better ones have over a third of its text. An agent reads the same file many times.
+/// Moves a passage to the end if better ones have over a third of its text. Agents read files repeatedly.
 fn repetitions_last(passages: impl Iterator<Item = Passage>, texts: &[&str]) -> Vec<Passage> {
     let mut seen = BTreeSet::new();
     let (mut new, repeated): (Vec<_>, Vec<_>) = passages.partition(|passage| {
