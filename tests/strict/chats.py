@@ -143,6 +143,9 @@ class Chat:
             self.branches.append(events[-1]["seq"])
             self.counts["edits"] += self.fp.conversation(self.id).edit(event["seq"], message)["changed"]
             self.is_billed = False
+            # An edited reply loses its reasoning. Claude allows no gap, so earlier replies lose theirs, and the cache.
+            if event["role"] != "user":
+                self.accepted_setup = None
 
     def fork(self) -> None:
         self.finish_summaries()
