@@ -142,7 +142,7 @@ fn any_text_names_a_conversation() {
         run(&["compact", id, "in short"]);
         assert!(run(&["list", "--prefix", id]).starts_with(id), "{id}");
         let said = fed(asking(&to, &["import"]), run(&["export", id]));
-        assert_eq!(said, "imported 1 conversations with 1 events, of which 0 were there already\n");
+        assert_eq!(said, "imported 1 conversation with 1 event, of which 0 were there already\n");
         assert!(succeeds(&mut asking(&to, &["events", id])).contains("hello"), "{id}");
         assert!(run(&["delete", id, "--yes"]).starts_with(id), "{id}");
     }

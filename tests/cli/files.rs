@@ -261,7 +261,7 @@ fn files_from_windows_are_read() {
         let import = format!("\u{feff}{{\"conversation\":{{\"id\":\"i{id}\"}}}}\r\n{}", event("Zoë"));
         let import = if number == 0 { import.into_bytes() } else { utf16(&import) };
         let said = succeeds(desk.run(&["import"]).arg(desk.file(import)));
-        assert_eq!(said, "imported 1 conversations with 1 events, of which 0 were there already\n");
+        assert_eq!(said, "imported 1 conversation with 1 event, of which 0 were there already\n");
         let note = if number == 0 { "\u{feff}a note".into() } else { utf16("\u{feff}a note") };
         succeeds(desk.run(&["append", &id, "--file"]).arg(desk.file(&note)));
         fed(desk.run(&["append", &id]), note);
@@ -342,7 +342,7 @@ fn an_import_appends_only_missing_events() {
         fed(desk.run(&["append", "a", "--create", "--ndjson"]), line);
     }
     let with = |events: u32, known: u32| {
-        format!("imported 1 conversations with {events} events, of which {known} were there already\n")
+        format!("imported 1 conversation with {events} events, of which {known} were there already\n")
     };
     assert_eq!(import(&lines(5)), with(5, 3));
     succeeds(&mut desk.run(&["append", "a", "it goes on"]));
@@ -519,7 +519,7 @@ fn the_documented_ways_into_an_import_work() {
         fs::write(desk.dir.path().join(name), format!("{content}\n")).unwrap();
         let lines = succeeds(Command::new("sh").args(["-c", way]).current_dir(desk.dir.path()));
         let said = fed(desk.run(&["import"]), &lines);
-        assert_eq!(said, "imported 1 conversations with 2 events, of which 0 were there already\n", "{way}");
+        assert_eq!(said, "imported 1 conversation with 2 events, of which 0 were there already\n", "{way}");
         let id = json_of(lines.lines().next().unwrap())["conversation"]["id"].as_str().unwrap().to_owned();
         assert_eq!(desk.texts(&id), ["quince?", "yes"], "{way}");
         let has_dates = desk.log(&id).iter().all(|event| !event["created_at"].is_null());

@@ -47,10 +47,10 @@ fn a_file_that_cannot_be_read_gets_its_cause() {
     for (file, cause) in [
         (
             chats.as_bytes()[..chats.len() - 9].to_vec(),
-            "cut off in the chat that begins on line 1. The 1 conversations",
+            "cut off in the chat that begins on line 1. The conversation before it is imported",
         ),
         (zip[..zip.len() / 2].to_vec(), "the zip is damaged or incomplete"),
-        (zipped(&[("projects.json", b"[]")]), "none of its 1 files (projects.json) has chats"),
+        (zipped(&[("projects.json", b"[]")]), "its only file (projects.json) has no chats"),
         (zipped(&[("part-1.zip", &zip)]), "other zips, such as part-1.zip"),
         (zipped(&[("conversations.json", &vec![b' '; 17 << 20])]), "more than 200 times its size"),
         (b"<!DOCTYPE html>\n<html>".to_vec(), "a web page"),

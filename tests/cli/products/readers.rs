@@ -287,3 +287,69 @@ fn the_texts_around_a_message_are_counted() {
     let file = json!([chatgpt("g", "a", &nodes), claude, librechat, webui]).to_string();
     assert_eq!(Desk::new().import(file)["left_out"], left_out);
 }
+
+#[tokio::test]
+async fn chatgpt_has_all_sources_and_results_and_counts_its_labels() {
+    let page = |name: &str| json!({"url": format!("https://{name}.test"), "title": name});
+    let references = json!([
+        {"type": "webpage", "url": "https://a.test", "snippet": "Bees dance."},
+        {"type": "grouped_webpages", "fallback_items": [page("b")]},
+        {"type": "sources_footnote", "sources": [page("a"), page("c")]},
+    ]);
+    let metadata = json!({
+        "async_task_title": "Dances of bees",
+        "skip_reasoning_title": "Skip",
+        "content_references": references,
+        "search_result_groups": [{"entries": [page("d"), page("e")]}],
+    });
+    let nodes = [
+        ("q", "root", "user", json!({"metadata": {"targeted_reply": "They dance."}})),
+        ("call", "q", "assistant", json!({"recipient": "hives.list"})),
+        ("result", "call", "tool", saying(json!(["North", "South"]))),
+        ("a", "result", "assistant", json!({"metadata": metadata})),
+    ];
+    let left_out = json!({
+        "cited passages of documents": 1,
+        "labels, such as those of buttons and research tasks": 2,
+        "quotes above user messages": 1,
+        "results of web searches": 2,
+    });
+    let desk = Desk::new();
+    assert_eq!(desk.import(json!([chatgpt("g", "a", &nodes)]).to_string())["left_out"], left_out);
+    assert_eq!(
+        desk.parts("g").await[1],
+        "hives_list{\"input\":\"call\"} = North\n\nSouth | step-start | a | \
+         <https://a.test> | <https://b.test> | <https://c.test>"
+    );
+}
+
+#[tokio::test]
+async fn content_of_claude_that_is_no_list_is_imported_or_counted() {
+    let messages = json!([
+        {"sender": "human", "content": "Rain?"},
+        {"sender": "assistant", "text": "No.", "content": "No."},
+        {"sender": "human", "text": "Snow?", "content": "Hail?"},
+        {"sender": "assistant", "content": {"words": "Neither."}},
+    ]);
+    let desk = Desk::new();
+    let summary = desk.import(json!([{"uuid": "c", "chat_messages": messages}]).to_string());
+    assert_eq!(summary["left_out"], json!({"parts of an unknown type": 2}));
+    assert_eq!(desk.parts("c").await, ["Rain?", "No.", "Snow?"]);
+}
+
+#[test]
+fn what_open_webui_has_outside_its_history_is_counted() {
+    let mut webui = open_webui("w", 1, "a0", &TRIP[..2]);
+    let ticket = json!({"name": "ticket.txt", "file": {"data": {"content": "Pier 4."}}});
+    let chat = &mut webui["chat"];
+    chat["files"] = json!([ticket, {"name": "map.pdf"}]);
+    chat["messages"] = json!([{"id": "q1"}, {"id": "lost", "role": "user", "content": "Where?"}]);
+    chat["history"]["messages"]["q1"]["files"] = json!([ticket]);
+    chat["history"]["messages"]["a0"]["error"] = json!("The model is busy.");
+    let left_out = json!({
+        "error notices": 1,
+        "files of a chat that belong to no message": 1,
+        "messages that the history of their chat lacks": 1,
+    });
+    assert_eq!(Desk::new().import(json!([webui]).to_string())["left_out"], left_out);
+}

@@ -79,7 +79,15 @@ impl Merge {
 
     /// Reports messages that stay as they are, with the ID of the first one.
     fn keep(&mut self, ids: &[&str], why: &str) {
-        self.kept.extend(ids.first().map(|id| format!("{} messages, such as {id:?}, {why}", ids.len())));
+        self.kept.extend(ids.first().map(|id| format!("{} {why}", named(id, ids.len()))));
+    }
+}
+
+/// Names `count` messages by the ID of the first one.
+fn named(first: &str, count: usize) -> String {
+    match count {
+        1 => format!("the message {first:?}"),
+        _ => format!("{count} messages (such as {first:?})"),
     }
 }
 
@@ -227,7 +235,7 @@ impl<'a, M> Merging<'a, M> {
             }
         }
         self.merge.end_seq = end_seq;
-        self.merge.keep(&kept, "that were deleted in the product, because the chat was changed here too");
+        self.merge.keep(&kept, "that the product has deleted, because the chat was changed here too");
         self.merge.keep(&missing, "of branches that the export lacks");
     }
 
@@ -274,8 +282,7 @@ impl<'a, M> Merging<'a, M> {
             }
         }
         if let Some(id) = between.first() {
-            let count = between.len();
-            self.merge.kept.push(format!("its order, without {count} messages such as {id:?} in its middle"));
+            self.merge.kept.push(format!("its order, without {} in its middle", named(id, between.len())));
         }
     }
 
@@ -326,7 +333,7 @@ impl<'a, M> Merging<'a, M> {
                 self.merge.edited_elsewhere.push((at, message.current.seq));
             }
         }
-        self.merge.keep(&kept, "that were edited in the product, because the chat was changed here too");
+        self.merge.keep(&kept, "that the product has edited, because the chat was changed here too");
     }
 }
 

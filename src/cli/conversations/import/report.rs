@@ -47,6 +47,11 @@ impl From<String> for Stopped {
     }
 }
 
+/// A number with its noun, such as `1 message` or `2 messages`.
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 /// How many things of each kind were left out.
 #[derive(Default)]
 pub(super) struct LeftOut(BTreeMap<&'static str, u64>);
@@ -106,6 +111,7 @@ impl Report {
     pub(super) fn so_far(&self, error: String) -> String {
         match self.conversations {
             0 => error,
+            1 => format!("{error}. The conversation before it is imported"),
             count => format!("{error}. The {count} conversations before it are imported"),
         }
     }
@@ -120,7 +126,9 @@ impl Report {
             return Ok(text);
         }
         show::put(text.as_bytes())?;
-        let why = format!("the import is incomplete: {} chats are missing or unfinished", self.failed);
+        let chats = counted(self.failed, "chat");
+        let verb = if self.failed == 1 { "is" } else { "are" };
+        let why = format!("the import is incomplete: {chats} {verb} missing or unfinished");
         Err(Failed { why, code: EXIT_INCOMPLETE })
     }
 
@@ -148,11 +156,12 @@ impl Report {
     }
 
     fn text(&self) -> String {
-        let conversations = self.conversations;
-        let Appended { events, known } = self.appended;
-        let mut text = format!(
-            "imported {conversations} conversations with {events} events, of which {known} were there already"
-        );
+        let conversations = counted(self.conversations, "conversation");
+        let events = counted(self.appended.events, "event");
+        let known = self.appended.known;
+        let verb = if known == 1 { "was" } else { "were" };
+        let mut text =
+            format!("imported {conversations} with {events}, of which {known} {verb} there already");
         for (_, description, count) in self.changes() {
             let _ = write!(text, "; {description}: {count}");
         }

@@ -157,6 +157,7 @@ impl Archive {
         let names = Vec::from_iter(self.files.iter().take(5).map(|file| file.name.as_str()));
         match self.files.len() {
             0 => "it is empty".to_owned(),
+            1 => format!("its only file ({}) has no chats in the forms of {NAMES}", names.join(", ")),
             count => {
                 format!("none of its {count} files ({}) has chats in the forms of {NAMES}", names.join(", "))
             }

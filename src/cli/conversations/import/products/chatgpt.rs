@@ -11,10 +11,13 @@ use jiff::Timestamp;
 use super::archive::Archive;
 use super::json::Json;
 use super::markup::{IMAGE_FETCH, without_directives, without_markers};
-use super::message::{Attachment, Content, Message, Part, STATUS_LINES, UNKNOWN_PARTS};
+use super::message::{
+    Attachment, CITED_PASSAGES, Content, LABELS, Message, Part, STATUS_LINES, UNKNOWN_PARTS,
+};
 use super::{Chat, LeftOut, Node};
 
 const LIBRARY_BYTES_MAX: u64 = 64 << 20;
+const WIDGETS: &str = "images from the web, maps and other widgets";
 
 /// A node of `mapping`, with what the owner saw of it.
 struct Step<'a> {
@@ -120,9 +123,7 @@ fn parts_of(
     let is_hidden =
         metadata.get("is_visually_hidden_from_conversation").is_true() || kind.ends_with("_editable_context");
     let is_to_user = matches!(message.get("recipient").word(), "" | "all");
-    if ["finished_text", "image_gen_title"].iter().any(|name| metadata.get(name).text().is_some()) {
-        left_out.add(STATUS_LINES);
-    }
+    count_extras(metadata, left_out);
     let mut parts = Vec::new();
     match role {
         _ if message.is_missing() => return Ok(parts),
@@ -142,7 +143,7 @@ fn parts_of(
         }
         "tool" => {
             let is_shown = shown_tool(previous).is_some();
-            let output = text_of(message).text().unwrap_or_default();
+            let output = result_of(content);
             parts.extend(is_shown.then(|| Part::tool(shown_tool(previous), text_of(previous), Some(output))));
             if is_shown || !is_hidden && !is_hidden_tool(message.get("author.name").word()) {
                 let charts = metadata.get("aggregate_result.messages").items().map(|it| it.get("image_url"));
@@ -163,6 +164,29 @@ fn parts_of(
     Ok(parts)
 }
 
+/// Counts what ChatGPT shows alongside a message, and what has no part here.
+fn count_extras(metadata: Json<'_>, left_out: &mut LeftOut) {
+    // One pass, because search results make the metadata much longer than the message.
+    for (name, value) in metadata.fields() {
+        let has_text = || value.text().is_some();
+        match &*name {
+            "finished_text" | "image_gen_title" | "searched_display_string" if has_text() => {
+                left_out.add(STATUS_LINES);
+            }
+            "async_task_status_messages" if value.is_object() => left_out.add(STATUS_LINES),
+            "async_task_title" | "skip_reasoning_title" if has_text() => left_out.add(LABELS),
+            "canvas" if value.get("title").text().is_some() => left_out.add(LABELS),
+            "targeted_reply" if has_text() => left_out.add("quotes above user messages"),
+            "ada_visualizations" | "image_results" => value.items().for_each(|_| left_out.add(WIDGETS)),
+            "search_result_groups" => {
+                let entries = value.items().flat_map(|group| group.get("entries").items());
+                entries.for_each(|_| left_out.add("results of web searches"));
+            }
+            _ => {}
+        }
+    }
+}
+
 /// ChatGPT does not show what these tools get and return. The images in their results are pages that the
 /// model has read.
 fn is_hidden_tool(tool: &str) -> bool {
@@ -179,6 +203,12 @@ fn shown_tool(message: Json<'_>) -> Option<String> {
 
 fn text_of(message: Json<'_>) -> Json<'_> {
     message.get("content.parts").items().next().unwrap_or_else(|| message.get("content.text"))
+}
+
+/// All texts that a tool has returned.
+fn result_of(content: Json<'_>) -> String {
+    let values = content.get("parts").items().chain([content.get("text"), content.get("result")]);
+    Vec::from_iter(values.filter_map(Json::text)).join("\n\n")
 }
 
 /// The parts of what the user or the assistant has said to the other.
@@ -214,11 +244,30 @@ fn spoken(content: Json<'_>, metadata: Json<'_>, is_user: bool, left_out: &mut L
     if !is_user {
         count_widgets(metadata, left_out);
     }
-    let older = metadata.get("citations").items().map(|citation| citation.get("metadata"));
-    let newer =
-        metadata.get("content_references").items().flat_map(|reference| reference.get("items").items());
-    parts.extend(older.chain(newer).filter_map(|page| Part::source(page.get("url"), page.get("title"))));
+    for page in cited_pages(metadata) {
+        parts.extend(Part::source(page.get("url"), page.get("title")));
+        if page.get("snippet").text().is_some() || page.get("text").text().is_some() {
+            left_out.add(CITED_PASSAGES);
+        }
+    }
     parts
+}
+
+/// The pages and files that a reply cites, or lists as its sources. Some appear more than once.
+fn cited_pages(metadata: Json<'_>) -> Vec<Json<'_>> {
+    let mut pages = Vec::from_iter(metadata.get("citations").items().map(|it| it.get("metadata")));
+    for reference in metadata.get("content_references").items() {
+        if matches!(reference.get("type").word(), "webpage" | "webpage_extended" | "file") {
+            pages.push(reference);
+        }
+        for list in ["items", "fallback_items", "sources"] {
+            for page in reference.get(list).items() {
+                pages.push(page);
+                pages.extend(page.get("supporting_websites").items());
+            }
+        }
+    }
+    pages
 }
 
 /// ChatGPT shows the summary of a thought as its heading.
@@ -238,7 +287,7 @@ fn count_widgets(metadata: Json<'_>, left_out: &mut LeftOut) {
         let is_citation =
             kind == "hidden" || kind.contains("webpage") || marker.starts_with("\u{e200}entity");
         if marker.starts_with(IMAGE_FETCH) || marker.starts_with('\u{e200}') && !is_citation {
-            left_out.add("images from the web, maps and other widgets");
+            left_out.add(WIDGETS);
         }
     }
 }

@@ -4,7 +4,9 @@
 //! place of each tool call, so it is used only if there are no blocks in `content`.
 
 use super::json::Json;
-use super::message::{Attachment, Content, Message, Part, STATUS_LINES, UNKNOWN_PARTS, output_of};
+use super::message::{
+    Attachment, Content, LABELS, Message, Part, RESULTS_WITHOUT_CALL, STATUS_LINES, UNKNOWN_PARTS, output_of,
+};
 use super::{Chat, LeftOut, Node};
 
 pub(super) fn read(chat: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, String> {
@@ -74,7 +76,14 @@ fn parts_of(message: Json<'_>, left_out: &mut LeftOut) -> Vec<Part> {
     let mut sources = Vec::new();
     // The calls that have no result yet, each with its ID and its position.
     let mut open = Vec::new();
-    for block in message.get("content").items() {
+    let content = message.get("content");
+    for block in content.items() {
+        if block.get("message").text().is_some() || block.get("display_content").is_object() {
+            left_out.add(STATUS_LINES);
+        }
+        if block.get("title").text().is_some() {
+            left_out.add(LABELS);
+        }
         match block.get("type").word() {
             "text" | "voice_note" => {
                 add_text(block.get("text"), message, &mut parts);
@@ -94,8 +103,10 @@ fn parts_of(message: Json<'_>, left_out: &mut LeftOut) -> Vec<Part> {
                 let call = open.iter().position(|(call, _)| *call == id).or((!open.is_empty()).then_some(0));
                 match call.map(|call| &mut parts[open.remove(call).1]) {
                     Some(Part::Tool { output, .. }) => *output = Some(output_of(block.get("content"))),
-                    _ => left_out.add("tool results without a call"),
+                    _ => left_out.add(RESULTS_WITHOUT_CALL),
                 }
+                let pages = block.get("content").items();
+                sources.extend(pages.filter_map(|page| Part::source(page.get("url"), page.get("title"))));
             }
             // Bookkeeping that is not shown.
             "token_budget" => {}
@@ -103,7 +114,12 @@ fn parts_of(message: Json<'_>, left_out: &mut LeftOut) -> Vec<Part> {
         }
     }
     if parts.len() == files {
-        add_text(message.get("text"), message, &mut parts);
+        // Converters may write a string in place of the blocks.
+        let text = Some(message.get("text")).filter(|text| text.text().is_some()).unwrap_or(content);
+        add_text(text, message, &mut parts);
+        if content.is_object() || content.text().is_some() && content.text() != text.text() {
+            left_out.add(UNKNOWN_PARTS);
+        }
     }
     parts.extend(sources);
     parts

@@ -31,6 +31,9 @@ pub(super) const ERRORS: &str = "error notices";
 pub(super) const SYSTEM_PROMPTS: &str = "system prompts";
 pub(super) const STATUS_LINES: &str = "status lines, such as how long a model has thought";
 pub(super) const RATINGS: &str = "ratings";
+pub(super) const LABELS: &str = "labels, such as those of buttons and research tasks";
+pub(super) const CITED_PASSAGES: &str = "cited passages of documents";
+pub(super) const RESULTS_WITHOUT_CALL: &str = "tool results without a call";
 
 pub(super) struct Message {
     role: &'static str,

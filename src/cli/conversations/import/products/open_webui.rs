@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use super::json::Json;
 use super::message::{
-    Attachment, Content, ERRORS, Message, Part, RATINGS, STATUS_LINES, SYSTEM_PROMPTS, UNKNOWN_PARTS,
-    output_of,
+    Attachment, CITED_PASSAGES, Content, ERRORS, LABELS, Message, Part, RATINGS, RESULTS_WITHOUT_CALL,
+    STATUS_LINES, SYSTEM_PROMPTS, UNKNOWN_PARTS, output_of,
 };
 use super::{Chat, LeftOut, Node};
 
@@ -42,6 +42,7 @@ pub(super) fn read(record: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Str
             });
         }
     }
+    count_unplaced(chat, &nodes, left_out);
     // Older versions have the tags in the chat, each as an object.
     let tags = record.get("meta.tags").items().chain(chat.get("tags").items());
     let tags = BTreeSet::from_iter(tags.filter_map(|tag| tag.text().or_else(|| tag.get("name").text())));
@@ -60,6 +61,26 @@ pub(super) fn read(record: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Str
     })
 }
 
+/// Counts what only the lists of the chat have. They mostly repeat its messages and their attachments.
+fn count_unplaced(chat: Json<'_>, nodes: &[Node<Message>], left_out: &mut LeftOut) {
+    let ids: BTreeSet<&str> = nodes.iter().map(|node| node.id.as_str()).collect();
+    let mut attached = BTreeSet::new();
+    for message in chat.get("messages").items() {
+        if message.get("id").text().is_some_and(|id| !ids.contains(id.as_str())) {
+            left_out.add("messages that the history of their chat lacks");
+        }
+        attached.extend(message.get("files").items().map(|file| file.get("name").text()));
+    }
+    for (_, message) in chat.get("history.messages").fields() {
+        attached.extend(message.get("files").items().map(|file| file.get("name").text()));
+    }
+    for file in chat.get("files").items() {
+        if !attached.contains(&file.get("name").text()) {
+            left_out.add("files of a chat that belong to no message");
+        }
+    }
+}
+
 fn read_message(message: Json<'_>, left_out: &mut LeftOut) -> Option<Message> {
     let role = message.get("role").word();
     let content = message.get("content");
@@ -70,7 +91,11 @@ fn read_message(message: Json<'_>, left_out: &mut LeftOut) -> Option<Message> {
     let mut parts = Vec::from_iter(message.get("files").items().map(file));
     for execution in message.get("code_executions").items() {
         let result = execution.get("result");
-        let output = result.get("output").text().or_else(|| result.get("error").text());
+        let texts = Vec::from_iter(["output", "error"].iter().filter_map(|name| result.get(name).text()));
+        let output = (!texts.is_empty()).then(|| texts.join("\n\n"));
+        if execution.get("name").text().is_some() {
+            left_out.add(LABELS);
+        }
         parts.push(Part::tool(Some("code_interpreter".to_owned()), execution.get("code"), output));
         parts.extend(result.get("files").items().map(file));
     }
@@ -88,7 +113,7 @@ fn read_message(message: Json<'_>, left_out: &mut LeftOut) -> Option<Message> {
     for source in message.get("sources").items().chain(message.get("citations").items()) {
         let pages = source.get("metadata").items();
         parts.extend(pages.filter_map(|page| Part::source(page.get("source"), page.get("title"))));
-        source.get("document").items().for_each(|_| left_out.add("cited passages of documents"));
+        source.get("document").items().for_each(|_| left_out.add(CITED_PASSAGES));
     }
     count_extras(message, left_out);
     Message::new(role == "user", parts, message.get("timestamp").date(), message.get("model"))
@@ -96,7 +121,8 @@ fn read_message(message: Json<'_>, left_out: &mut LeftOut) -> Option<Message> {
 
 /// Counts what Open WebUI keeps alongside a message, and what has no part here.
 fn count_extras(message: Json<'_>, left_out: &mut LeftOut) {
-    if message.get("error").is_object() || message.get("error").is_true() {
+    let error = message.get("error");
+    if error.is_object() || error.is_true() || error.text().is_some() {
         left_out.add(ERRORS);
     }
     if message.get("annotation").is_object() {
@@ -109,6 +135,11 @@ fn count_extras(message: Json<'_>, left_out: &mut LeftOut) {
         [("embeds", "embedded pages"), ("followUps", "suggested questions"), ("statusHistory", STATUS_LINES)];
     for (name, kind) in lists {
         message.get(name).items().for_each(|_| left_out.add(kind));
+    }
+    // Products that are derived from Open WebUI keep a reply in lists of their own.
+    if message.get("content").text().is_none() {
+        let blocks = message.get("content_blocks").items().chain(message.get("content_list").items());
+        blocks.for_each(|_| left_out.add(UNKNOWN_PARTS));
     }
 }
 
@@ -163,6 +194,7 @@ fn read_output(output: Json<'_>, parts: &mut Vec<Part>, left_out: &mut LeftOut) 
             _ => left_out.add(UNKNOWN_PARTS),
         }
     }
+    results.iter().for_each(|_| left_out.add(RESULTS_WITHOUT_CALL));
 }
 
 /// Splits a reply at the elements that Open WebUI has put into it. Other `<details>` are the model's text.
