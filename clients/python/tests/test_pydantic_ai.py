@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from fastpaca import Refused
 from fastpaca.pydantic_ai import FastpacaHistory
+from fastpaca.pydantic_ai._run import Recorder
 from pydantic_ai import Agent, DeferredToolRequests, DeferredToolResults, ToolReturn, UsageLimitExceeded, UsageLimits
 from pydantic_ai import messages as m
 from pydantic_ai.capabilities import AbstractCapability, Hooks, ModelFallback, ProcessHistory
@@ -149,6 +150,31 @@ async def test_a_cancelled_run_stores_a_result_that_waited_for_a_processor(fp):
     running.cancel()
     await asyncio.wait([running])
     assert await shop.log() == ["Pay.", "pay", "slow", "pay done", INTERRUPTED]
+
+
+def test_a_run_stores_its_end_if_the_event_loop_ends_just_before(fastpaca, async_fastpaca, monkeypatch):
+    shop = Shop(async_fastpaca, ["slow"])
+    close = Recorder.close
+
+    def cancel_all():
+        for task in asyncio.all_tasks():
+            task.cancel()
+
+    def close_as_the_loop_ends(*arguments):
+        asyncio.get_running_loop().call_soon(cancel_all)
+        return close(*arguments)
+
+    async def run():
+        running = asyncio.create_task(shop.run("Pay."))
+        await shop.waits.wait()
+        running.cancel()
+        await running
+
+    monkeypatch.setattr(Recorder, "close", close_as_the_loop_ends)
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(run())
+    assert words(FastpacaHistory(fastpaca).messages_sync("chat")) == ["Pay.", "slow", INTERRUPTED]
+    assert fastpaca.append("chat", {"role": "user", "content": "The turn is free."})
 
 
 @scenario

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, TypeVar
@@ -275,17 +276,23 @@ class RunHistory(AbstractCapability[Any]):
 
     async def _do(self, work: Work[T]) -> T:
         """Runs one step of the recorder at a time, and to its end even if the run is cancelled."""
+        has_begun = False
 
         async def step() -> T:
+            nonlocal has_begun
             async with self._busy:
+                has_begun = True
                 return await self._setup.store.run(work)
 
         task = asyncio.ensure_future(step())
         try:
             return await asyncio.shield(task)
         except asyncio.CancelledError:
-            with anyio.CancelScope(shield=True):
+            with anyio.CancelScope(shield=True), suppress(Exception):
                 await asyncio.wait([task])
+                # When `asyncio.run` ends, it also cancels the step's own task.
+                if not has_begun:
+                    await step()
             raise
 
 
