@@ -214,6 +214,49 @@ def test_what_the_application_removed_does_not_return_from_a_checkpoint(fastpaca
     assert shop.seen() == ["Edited.", "Done.", "q8"]
 
 
+@with_and_without_checkpointer
+@pytest.mark.parametrize("change", ["rewind", "redact", "edit", "erase"])
+def test_what_the_application_removed_does_not_return_from_an_old_list(fastpaca, chat, saver, change):
+    shop = Shop(fastpaca).will("a1", "a2")
+    shop.ask("q1")
+    shop.ask("Secret.")
+    chat.append(assistant("An operator."))
+    old = shop.history.messages("chat")
+    if change == "rewind":
+        chat.rewind(2)
+    elif change == "redact":
+        chat.redact(3)
+    elif change == "edit":
+        chat.edit(3, user("Edited."))
+    else:
+        chat.erase()
+        fastpaca.put("chat")
+    left = shop.stored()
+    count = len(list(chat.events()))
+
+    shop = Shop(fastpaca, checkpointer=saver()).will(calls("pay"), "a3", "a4")
+    state = shop.ask(*old, "q3")
+    shop.ask(*state, "q4")
+    assert shop.stored() == [*left, "q3", "c0:pay", "c0=paid 1", "a3", "q4", "a4"]
+    assert len(list(chat.events())) == count + 6 and "Secret." not in str(shop.model.inputs)
+
+
+def test_a_list_from_the_history_still_regenerates_edits_and_starts_another_thread(fastpaca, chat):
+    chat.append([user("q1"), assistant("Imported.")])
+    shop = Shop(fastpaca).will("a1", "a2", "a3", "a4")
+    question, _ = shop.history.messages("chat")
+    chat.rewind(0)
+    shop.ask(question)
+    shop.ask(*shop.history.messages("chat"), "q2")
+    shop.ask(*shop.history.messages("chat")[:-1])
+    assert shop.stored() == ["q1", "a1", "q2", "a3"]
+    *earlier, question, _ = shop.history.messages("chat")
+    shop.ask(*earlier, question.model_copy(update={"content": "Edited."}))
+    other = Shop(fastpaca, thread="other")
+    other.ask(*shop.history.messages("chat"), "q3")
+    assert other.seen() == [*shop.stored(), "q3"] == ["q1", "a1", "Edited.", "a4", "q3"]
+
+
 def test_an_old_checkpoint_undoes_an_edit(fastpaca):
     shop = Shop(fastpaca, checkpointer=InMemorySaver()).will("a1", "a2")
     question, answer = shop.ask("q1")

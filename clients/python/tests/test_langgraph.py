@@ -434,6 +434,21 @@ def test_deleting_a_thread_rewinds_its_messages_and_pruning_does_not(fastpaca):
     assert shop.seen() == ["Second."] and len(list(fastpaca.events("chat"))) == 4
 
 
+@pytest.mark.parametrize("how", ["invoke", "by checkpoint", "reply"])
+def test_an_approval_for_a_deleted_thread_is_rejected(fastpaca, how):
+    shop = approving(fastpaca).will(calls("pay"))
+    shop.ask("Pay.")
+    config = shop.agent.get_state(shop.config).config if how == "by checkpoint" else shop.config
+    shop.saver.delete_thread("chat")
+    with pytest.raises(Refused, match=r"moved_on.*thread was deleted"):
+        shop.history.reply(shop.agent, APPROVE, config) if how == "reply" else shop.agent.invoke(APPROVE, config)
+    assert len(shop.model.inputs) == 1
+
+    # The rejected approval does not apply to the next call either.
+    shop.will(calls("pay")).ask("Pay now.")
+    assert shop.ran == [] and shop.stored() == ["Pay now.", "c0:pay"]
+
+
 @pytest.mark.parametrize("channel", ["list", "delta"])
 def test_after_pruning_and_redacting_no_checkpoint_has_the_text(fastpaca, channel):
     """A subgraph and an approval have copies of it, which a redaction does not reach."""

@@ -45,7 +45,7 @@ from ._call import as_requested, describe, repaired_state, shape_of, unsafe_step
 from ._framework import is_blocking, shown
 from ._parallel import alone
 from ._roles import Messages
-from ._step import Mark, Step
+from ._step import Mark, Step, listed
 from ._tools import ToolCall, ToolResult, calling
 
 __all__ = ["FastpacaMiddleware"]
@@ -295,8 +295,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         return input
 
     async def _messages(self, thread: object) -> list[BaseMessage]:
-        events = self._store.conversation(self._id(thread)).events(include_taken_back=False)
-        return from_events([event async for event in events if not is_note(event)])
+        chat = self._store.conversation(self._id(thread))
+        return listed(chat.id, [event async for event in chat.events(include_taken_back=False) if not is_note(event)])
 
 
 class Call:
@@ -317,6 +317,7 @@ class Call:
 
     async def begin(self) -> ModelRequest[Any]:
         step = self._step
+        await step.check_not_empty()
         step.calls_model = True
         step.chat.count_for(self._described["model"])
         if step.reply is None and step.may_be_saved():

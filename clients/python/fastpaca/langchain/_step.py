@@ -25,6 +25,7 @@ from .._adapters.langchain_messages import (
     FRAMEWORK,
     MARK,
     call_ids,
+    from_event,
     is_instruction,
     jsonable,
     role_of,
@@ -41,6 +42,8 @@ from ._framework import is_summary
 
 # LangGraph writes the ID that it assigns into the caller's message. Passing that object again says it again.
 given: weakref.WeakValueDictionary[str | None, BaseMessage] = weakref.WeakValueDictionary()
+# In a message of `FastpacaMiddleware.messages`, this key of `response_metadata[MARK]` has the `Mark` of its own event.
+LISTED = "listed"
 # What a read says about an event's place in the log.
 LOG_FIELDS = ("seq", "inserted_at", "token_count", "taken_back", "copy_of", "versions", "next_versions")
 
@@ -113,12 +116,40 @@ class Step(Run):
         has_history = any(role_of(message) == "assistant" for message in self.messages)
         if self._needs_turn():
             self._alone_since = await self._version() or await self._create()
+        if not self._mark:
+            await self._mark_stale_list(has_history)
         if self._mark or self._has_checkpointer or (has_history and await self._has_lost_mark()):
             await self._save_by_ids(is_end)
         elif has_history and not is_end:
             await self._sync_history(replied)
         else:
             await self._save_input(self.messages, is_end)
+
+    async def _mark_stale_list(self, has_history: bool) -> None:
+        """If the transcript has lost a listed message, only what follows the listed messages is new."""
+        marks = (message.response_metadata.get(MARK, {}).get(LISTED, {}) for message in self.messages)
+        own = {count: mark for count, mark in enumerate(marks, 1) if mark.get("conversation") == self.chat.id}
+        # Listed user messages alone are input, as when the application redoes the first turn.
+        if not own or (len(own) == len(self.messages) and not has_history):
+            return
+        log = self.chat.events(min(mark["seq"] for mark in own.values()), include_taken_back=False)
+        kept = {(event["seq"], event["inserted_at"]) async for event in log if not event.get("erased")}
+        if any((mark["seq"], mark["inserted_at"]) not in kept for mark in own.values()):
+            self._start = max(own)
+            self._mark = own[self._start]
+
+    async def check_not_empty(self) -> None:
+        """LangGraph starts a run without input if it is told to resume a thread that has no checkpoint."""
+        if self.messages:
+            return
+        async with aclosing(self.chat.events(order="desc", include_taken_back=False, limit=1)) as events:
+            async for _ in events:
+                return
+        message = (
+            f"{self.chat.id!r} has no messages, and the run has no input. If the run was to resume an approval, "
+            "its thread was deleted or has expired, and no tool has run. Start again with a user message"
+        )
+        raise Refused(409, {"error": "moved_on", "message": message})
 
     async def save_end(self) -> None:
         if version := await self.save_response(is_end=True):
@@ -458,6 +489,18 @@ class Step(Run):
             if rejection.code != "not_found":
                 raise
             return 0
+
+
+def listed(conversation: str, events: list[Json]) -> list[BaseMessage]:
+    """The messages of these events, each with its position in the log."""
+    messages: list[BaseMessage] = []
+    sources = (event for event in events for _ in shared.outline(event))
+    for event, converted in zip(sources, shared.converted(events, from_event), strict=True):
+        for message in converted:
+            mark: Mark = {"conversation": conversation, "seq": event["seq"], "inserted_at": event["inserted_at"]}
+            message.response_metadata[MARK] = {LISTED: mark}
+            messages.append(message)
+    return messages
 
 
 def is_stored(message: BaseMessage) -> bool:
