@@ -68,7 +68,7 @@ class Layout:
         # Until the first cut, the order is the application's own.
         joins = alternates or self.is_cut
         if self.rule is None or (self.rule == "joined" and not joins):
-            return self._opened(list(messages), dialect)
+            return opened(list(messages), dialect) if self.needs_opening else list(messages)
         arranged: list[T] = []
         has_begun = False
         for message in messages:
@@ -80,16 +80,16 @@ class Layout:
             if joins and role == before in ("user", "assistant") and (both := dialect.join(arranged[-1], message)):
                 arranged[-1] = both
                 continue
-            if (joins or self.needs_opening) and role == "assistant" and not has_begun:
-                arranged.append(dialect.make("user", OPENING))
             if role == "user" and before == "tool" and (alternates or dialect.text(message) in self.gaps):
                 arranged.append(dialect.make("assistant", NO_REPLY))
             has_begun = has_begun or role not in ("system", None)
             arranged.append(message)
-        return arranged
+        return opened(arranged, dialect) if joins or self.needs_opening else arranged
 
-    def _opened(self, messages: list[T], dialect: Dialect[T]) -> list[T]:
-        spoken = (at for at, message in enumerate(messages) if dialect.role(message) not in ("system", None))
-        if self.needs_opening and (at := next(spoken, None)) is not None and dialect.role(messages[at]) == "assistant":
-            messages.insert(at, dialect.make("user", OPENING))
+
+def opened(messages: list[T], dialect: Dialect[T]) -> list[T]:
+    """Puts a user message before a reply that would come first."""
+    first = next((at for at, message in enumerate(messages) if dialect.role(message) not in ("system", None)), None)
+    if first is None or dialect.role(messages[first]) != "assistant":
         return messages
+    return [*messages[:first], dialect.make("user", OPENING), *messages[first:]]
