@@ -292,7 +292,8 @@ fn the_texts_around_a_message_are_counted() {
 async fn chatgpt_has_all_sources_and_results_and_counts_its_labels() {
     let page = |name: &str| json!({"url": format!("https://{name}.test"), "title": name});
     let references = json!([
-        {"type": "webpage", "url": "https://a.test", "snippet": "Bees dance."},
+        {"type": "webpage", "url": "https://a.test", "snippet": "Bees dance.", "attribution": "A"},
+        {"type": "product_entity", "alt": "[Smoker]()", "product": {"price": "$20"}},
         {"type": "grouped_webpages", "fallback_items": [page("b")]},
         {"type": "sources_footnote", "sources": [page("a"), page("c")]},
     ]);
@@ -310,7 +311,8 @@ async fn chatgpt_has_all_sources_and_results_and_counts_its_labels() {
     ];
     let left_out = json!({
         "cited passages of documents": 1,
-        "labels, such as those of buttons and research tasks": 2,
+        "images from the web, maps and other widgets": 1,
+        "labels, such as those of buttons and research tasks": 3,
         "quotes above user messages": 1,
         "results of web searches": 2,
     });

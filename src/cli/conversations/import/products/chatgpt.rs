@@ -18,6 +18,9 @@ use super::{Chat, LeftOut, Node};
 
 const LIBRARY_BYTES_MAX: u64 = 64 << 20;
 const WIDGETS: &str = "images from the web, maps and other widgets";
+/// The widgets that show more than their Markdown has, such as prices and addresses.
+const CARDS: [&str; 6] =
+    ["businesses_map", "image_v2", "nav_list", "navigation", "product_entity", "products"];
 
 /// A node of `mapping`, with what the owner saw of it.
 struct Step<'a> {
@@ -178,6 +181,11 @@ fn count_extras(metadata: Json<'_>, left_out: &mut LeftOut) {
             "canvas" if value.get("title").text().is_some() => left_out.add(LABELS),
             "targeted_reply" if has_text() => left_out.add("quotes above user messages"),
             "ada_visualizations" | "image_results" => value.items().for_each(|_| left_out.add(WIDGETS)),
+            "aggregate_result" => {
+                let outputs = value.get("jupyter_messages").items();
+                let pages = outputs.filter_map(|output| output.get("content.data.text/markdown").text());
+                pages.for_each(|_| left_out.add(WIDGETS));
+            }
             "search_result_groups" => {
                 let entries = value.items().flat_map(|group| group.get("entries").items());
                 entries.for_each(|_| left_out.add("results of web searches"));
@@ -249,6 +257,10 @@ fn spoken(content: Json<'_>, metadata: Json<'_>, is_user: bool, left_out: &mut L
         if page.get("snippet").text().is_some() || page.get("text").text().is_some() {
             left_out.add(CITED_PASSAGES);
         }
+        // The name of its site.
+        if page.get("attribution").text().is_some() {
+            left_out.add(LABELS);
+        }
     }
     parts
 }
@@ -278,15 +290,15 @@ fn thought(thought: Json<'_>) -> Option<String> {
     }
 }
 
-/// Counts what a reply showed, and what has no form in Markdown.
+/// Counts what a reply showed, and what has no complete form in Markdown.
 fn count_widgets(metadata: Json<'_>, left_out: &mut LeftOut) {
-    let references = metadata.get("content_references").items().filter(|it| it.get("alt").text().is_none());
-    for reference in references {
+    for reference in metadata.get("content_references").items() {
         let kind = reference.get("type").word();
         let marker = reference.get("matched_text").text().unwrap_or_default();
         let is_citation =
             kind == "hidden" || kind.contains("webpage") || marker.starts_with("\u{e200}entity");
-        if marker.starts_with(IMAGE_FETCH) || marker.starts_with('\u{e200}') && !is_citation {
+        let is_widget = marker.starts_with(IMAGE_FETCH) || marker.starts_with('\u{e200}') && !is_citation;
+        if CARDS.contains(&kind) || is_widget && reference.get("alt").text().is_none() {
             left_out.add(WIDGETS);
         }
     }
