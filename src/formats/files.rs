@@ -11,7 +11,7 @@ use std::ops::Range;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
 use super::json::{Token, string, tokens};
-use super::request::media::{extension_of_type, type_of_extension};
+use super::request::media::{extension_of_type, is_text_type, type_of_extension};
 use super::tokens::base64::Base64;
 use super::tokens::type_of_content;
 
@@ -171,6 +171,12 @@ impl Slot<'_> {
         let head = head.trim_end_matches('"').replace('\\', "");
         let is_typed = self.media_type.is_some() || type_of_content(&head).is_some();
         Base64::of_data_url(&head).is_some() || is_typed && !head.is_empty() && Base64::of(&head).is_some()
+    }
+
+    /// Whether it is a file of text, by its declared media type.
+    pub(crate) fn is_text(&self) -> bool {
+        let in_url = self.json.strip_prefix("\"data:").and_then(|url| url.split(';').next());
+        self.media_type.as_deref().or(in_url).is_some_and(is_text_type)
     }
 
     pub fn decode(&self) -> File {

@@ -1,5 +1,7 @@
 //! The recall tool, and the markers and placeholders that name it.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -57,6 +59,26 @@ async fn a_model_follows_the_placeholder_to_what_was_cleared() {
     let best = recall(&client, &id, "q=REPORT-17&max_tokens=300").await;
     assert!(best.contains(r#"result of list {"query":"files"}:"#), "{best}");
     assert!(!recall(&client, &id, "q=REPORT-17&before=37").await.contains("report-17"));
+}
+
+/// Release 0.3.0 imported pasted texts as such files.
+#[tokio::test]
+async fn an_attached_text_file_can_be_recalled() {
+    let client = Client::shared(CONVERSATIONS);
+    let data = STANDARD.encode("Rent is due on Friday. ".repeat(50));
+    let url = format!("data:text/plain;base64,{data}");
+    for (format, field, part) in [
+        ("ai-sdk", "parts", json!({"type": "file", "mediaType": "text/plain", "url": url})),
+        ("openai-chat", "content", json!({"type": "file", "file": {"filename": "a.txt", "file_data": url}})),
+        ("gemini", "parts", json!({"inlineData": {"mimeType": "text/csv", "data": data}})),
+        ("bedrock", "content", json!({"document": {"name": "a", "format": "md", "source": {"bytes": data}}})),
+    ] {
+        let id = fresh("recall");
+        let event = json!({"id": "q", "role": "user", field: [part]});
+        client.post(&id, json!({"create": {}, "format": format, "event": event})).await.expect(201);
+        let text = recall(&client, &id, "q=rent").await;
+        assert!(text.contains("Rent is due on Friday."), "{format}: {text}");
+    }
 }
 
 #[tokio::test]

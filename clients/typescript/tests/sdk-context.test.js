@@ -4,6 +4,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { createOpenAI } from "@ai-sdk/openai";
 import * as ai from "ai";
 import * as mini from "zod/mini";
 import * as v3 from "zod/v3";
@@ -256,4 +257,27 @@ test("a tool that only the call has keeps its `toModelOutput` in later turns", a
   const { app, page } = await open([calls("query")], { options: { tools: undefined }, stream });
   for (const text of ["Count them", "Thanks"]) await page.ask(text);
   assert.deepEqual(results(app.prompts.at(-1)), ["0 rows"]);
+});
+
+test("a chat goes on with the text of a file that the SDK's provider cannot convert", async () => {
+  const { app, page } = await open([]);
+  const url = `data:text/plain;base64,${btoa(lines("Lease", 100))}`;
+  await page.sendMessage({ parts: [{ type: "file", mediaType: "text/plain", url }] });
+  // The real provider converts each prompt, and the script replies.
+  const converted = new Error("converted");
+  const openai = createOpenAI({ apiKey: "none", fetch: () => Promise.reject(converted) }).responses("gpt-5.5");
+  const { doStream } = app.model;
+  const rejected = [];
+  app.model.doStream = (call) =>
+    openai.doStream(call).catch((error) => {
+      if (error === converted) return doStream(call);
+      rejected.push(error.name);
+      throw error;
+    });
+  await page.ask("When is the rent due?");
+  assert.deepEqual(new Set(rejected.splice(0)), new Set(["AI_UnsupportedFunctionalityError"]));
+  await page.ask("Thanks");
+  await app.assertShows(page);
+  assert.deepEqual([rejected, page.errors], [[], []]);
+  assert.match(app.lastPrompt, /Lease line 99.*Thanks/);
 });

@@ -10,7 +10,7 @@ use std::mem;
 use crate::Format;
 use crate::converted::ConvertedTools;
 use crate::fields::{content, is_object, json_as_text, literal};
-use crate::reduce::without_media;
+use crate::reduce::without_binary_media;
 use crate::request::Shown;
 use crate::request::block::{Block, Call, Input, MessagePart, Output, ToolResult};
 use crate::request::media::{Body, Kind, Media};
@@ -53,7 +53,7 @@ pub fn rewrite(
         let rewrite = rewrite_of(at).filter(|_| shown.to_seq.is_none() && !has_any(shown.body, GUARDED))?;
         let body = String::from_utf8(converted.hide_outputs(shown.body).into_owned()).ok()?;
         // This also finds files in the JSON of a tool result.
-        let reduced = if rewrite.files_as_text { without_media(&body) } else { None };
+        let reduced = if rewrite.files_as_text { without_binary_media(&body) } else { None };
         Some((rewrite, reduced.map_or(body, |(reduced, _)| reduced)))
     };
     let prepared: Vec<_> = messages.iter().enumerate().map(prepare).collect();
@@ -227,7 +227,7 @@ impl Writer {
 
     fn file(&mut self, part: &MessagePart<'_>, media: &Media<'_>, rewrite: Rewrite) {
         match &media.body {
-            _ if rewrite.files_as_text => self.said.add_text(&media.described(), false),
+            _ if rewrite.files_as_text => self.said.add_text(&as_text(media), false),
             Body::Base64(data) | Body::Url(data) => {
                 let name = media.name.as_deref().map(|name| format!(r#","filename":{}"#, literal(name)));
                 let fields = format!(r#""data":{}{}"#, literal(data), name.unwrap_or_default());

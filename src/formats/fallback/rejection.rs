@@ -46,9 +46,17 @@ const ACCOUNT: [&str; 19] = [
 /// Local model servers respond with 500 if the model's chat template rejects the messages.
 const TEMPLATE: [&str; 7] =
     ["template", "jinja", "while executing", "roles must", "system message", "tool call", "no user query"];
-/// An error inside a stream has no status, but says that it is of this kind.
-const INVALID: [&str; 5] =
-    ["invalid_request", "invalid_argument", "invalid_prompt", "validationexception", "badrequest"];
+/// An error inside a stream has no status, but says that it is of this kind. So does the error of an AI SDK
+/// provider that cannot convert a part, such as a type of file.
+const INVALID: [&str; 7] = [
+    "invalid_request",
+    "invalid_argument",
+    "invalid_prompt",
+    "validationexception",
+    "badrequest",
+    "ai_unsupportedfunctionalityerror",
+    "ai_invalidprompterror",
+];
 
 /// Why a provider has failed a model call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

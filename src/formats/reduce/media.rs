@@ -3,11 +3,14 @@
 //! Media is recognised by its base64 content, so parts of unknown types are covered too. A part that is a
 //! file becomes a text part. Elsewhere only the base64 string is replaced.
 
+use std::borrow::Cow;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::{DEPTH_MAX, Patch};
 use crate::fields::{is_spelling, literal};
+use crate::files::files;
 use crate::json::{fields_of, get_field, items, string};
 use crate::stored::kind;
 
@@ -27,11 +30,22 @@ const NAME_BYTES_MAX: usize = 256;
 
 /// A stored message without its inline media, and the number of files that it had. `None` if it has none.
 pub fn without_media(body: &str) -> Option<(String, usize)> {
+    without_media_except(body, |_| false)
+}
+
+/// Like [`without_media`], but attached text files stay.
+pub(crate) fn without_binary_media(body: &str) -> Option<(String, usize)> {
+    without_media_except(body, |part| {
+        noun(&kind_of(part)).is_some() && files(part).any(|file| file.is_text())
+    })
+}
+
+fn without_media_except(body: &str, stays: impl Fn(&str) -> bool) -> Option<(String, usize)> {
     let mut finder = Finder { patch: Patch::new(body), links: false };
     for field in fields_of(body) {
         if field.name == "parts" {
             let approved = calls_with_approval(field.value);
-            let parts = items(field.value).filter(|part| !may_run(part, &approved));
+            let parts = items(field.value).filter(|part| !may_run(part, &approved) && !stays(part));
             parts.for_each(|part| finder.item(part, 0));
         } else {
             finder.value(&field.name, field.value, 0);
@@ -75,12 +89,11 @@ impl<'a> Finder<'a> {
         let before = self.patch.edits.len();
         let kind = kind(item);
         self.value("", item, depth);
-        // Bedrock names the kind by the only field.
-        let bare = fields_of(item).next().filter(|first| kind.is_empty() && first.value.starts_with('{'));
-        let Some(noun) = noun(bare.as_ref().map_or(&*kind, |first| &*first.name)) else { return };
+        let named = kind_of(item);
+        let Some(noun) = noun(&named) else { return };
         let is_linked = self.links && (noun == "image" || depth == 0);
         // Gemini allows no text among the files of a function response.
-        let stays_a_file = bare.as_ref().is_some_and(|first| is_spelling(&first.name, "inlineData"));
+        let stays_a_file = kind.is_empty() && is_spelling(&named, "inlineData");
         if stays_a_file || self.patch.edits.len() == before && !is_linked {
             return;
         }
@@ -144,6 +157,13 @@ impl<'a> Finder<'a> {
         self.patch.edits.truncate(before);
         self.patch.replace(object, valid);
     }
+}
+
+/// The type of a part. Bedrock and Gemini name it by the only field.
+fn kind_of(part: &str) -> Cow<'_, str> {
+    let kind = kind(part);
+    let bare = fields_of(part).next().filter(|first| kind.is_empty() && first.value.starts_with('{'));
+    bare.map_or(kind, |first| first.name)
 }
 
 /// What a placeholder calls a part of this type. `None` if such a part is not a file.

@@ -12,6 +12,7 @@ mod results;
 use std::ops::Range;
 
 pub(super) use self::media::BLANK_IMAGE;
+pub(crate) use self::media::without_binary_media;
 pub use self::media::without_media;
 pub use self::results::with_shortened;
 pub(super) use self::results::{OMITTED, ends};

@@ -106,6 +106,10 @@ pub(crate) fn extension_of_type(media_type: &str) -> Option<&'static str> {
     TYPES.iter().find(|(_, mime)| *mime == media_type).map(|(extension, _)| *extension)
 }
 
+pub(crate) fn is_text_type(media_type: &str) -> bool {
+    media_type.starts_with("text/") || matches!(media_type, "application/json" | "application/xml")
+}
+
 impl Media<'_> {
     /// Names the media, for example `[file: report.pdf]`.
     pub(crate) fn described(&self) -> String {
@@ -124,20 +128,24 @@ impl Media<'_> {
 
     /// Whether it is a file of text, such as CSV, by its media type.
     fn is_text(&self) -> bool {
-        self.mime.starts_with("text/") || matches!(&*self.mime, "application/json" | "application/xml")
+        is_text_type(&self.mime)
+    }
+
+    /// The content of a file of text, as a JSON string.
+    pub(crate) fn content(&self) -> Option<Cow<'_, str>> {
+        match &self.body {
+            Body::Text(text) => Some(Cow::Borrowed(*text)),
+            Body::Base64(data) if self.is_text() => {
+                Some(Cow::Owned(literal(&String::from_utf8_lossy(&STANDARD.decode(data.as_bytes()).ok()?))))
+            }
+            _ => None,
+        }
     }
 
     /// The name and content of a file of text, as a JSON string.
     pub(crate) fn text(&self) -> Option<String> {
-        let name = || literal(&self.described());
-        let content = match &self.body {
-            Body::Text(text) => Cow::Borrowed(*text),
-            Body::Base64(data) if self.is_text() => {
-                Cow::Owned(literal(&String::from_utf8_lossy(&STANDARD.decode(data.as_bytes()).ok()?)))
-            }
-            _ => return None,
-        };
-        Some(format!("\"{}\\n{}\"", inner(&name()), inner(&content)))
+        let content = self.content()?;
+        Some(format!("\"{}\\n{}\"", inner(&literal(&self.described())), inner(&content)))
     }
 
     /// Brings base64 into the standard alphabet, without line breaks: Google's Python SDK uses the alphabet

@@ -15,20 +15,20 @@
 //! ```
 //!
 //! Only labels begin a line with `[`, so a message cannot pose as another speaker. Reasoning, interface parts
-//! and redacted messages are left out, and media are only named.
+//! and redacted messages are left out, and media other than text files are only named.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::block::{Block, Input, MessagePart, Output, ToolResult};
-use super::media::{Body, Kind, Media};
+use super::media::{Kind, Media};
 use super::read::{Content, Reader, Speaker};
 use super::{Shown, Target, Unready};
 use crate::Format;
 use crate::converted::ConvertedTools;
 use crate::fields::{content, json_as_text};
 use crate::redacted::is_erased;
-use crate::reduce::{ends, without_media};
+use crate::reduce::{ends, without_binary_media};
 use fastpaca_conversation::{Source, SourceKind, SummaryInputLimits};
 
 /// The target that messages are read for. With it, the reader interprets the most parts instead of copying
@@ -81,7 +81,7 @@ impl<C: Fn(&str) -> u64> SummaryInput<C> {
         }
         let body = &*self.converted.hide_outputs(body);
         // This also finds files in the JSON of a tool result.
-        let reduced = std::str::from_utf8(body).ok().and_then(without_media);
+        let reduced = std::str::from_utf8(body).ok().and_then(without_binary_media);
         let body = reduced.as_ref().map_or(body, |(reduced, _)| reduced.as_bytes());
         let (message, content) =
             Reader::new(plainest(), 0).next(&Shown { seq: source.seq, to_seq: None, body })?;
@@ -227,9 +227,9 @@ fn described(media: &Media<'_>) -> String {
         Kind::Video => "video",
     };
     let name = media.name.as_deref().map(|name| format!(": {}", short_name(name))).unwrap_or_default();
-    match &media.body {
-        Body::Text(text) => format!("({kind}{name})\n{}", unquoted(text)),
-        _ => format!("({kind}{name})"),
+    match media.content() {
+        Some(text) => format!("({kind}{name})\n{}", unquoted(&text)),
+        None => format!("({kind}{name})"),
     }
 }
 
