@@ -9,6 +9,7 @@
 //! `-- capacity` measures only how many replies three nodes carry.
 //! `-- retention` measures what finished replies leave behind.
 //! `-- idle --text DIR` measures what idle conversations cost, with the real text below `DIR`.
+//! `-- disks --text DIR` measures how a new node is filled with them, and a scrub.
 
 #![allow(clippy::print_stdout, clippy::print_stderr)] // A bench reports on its standard output.
 

@@ -11,12 +11,10 @@ use crate::nodes::{bytes_below, get_json, with_settings};
 use crate::report::{Report, megabytes, seconds};
 use crate::run::{Measured, median_by};
 use crate::{Error, machine};
+use serde_json::Value;
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 use support::process::Node;
-
-/// Nodes that speak only this protocol send snapshots as release 0.3.0 does: uncompressed, into segments.
-const AS_BEFORE: [(&str, &str); 1] = [("TEST_FASTPACA_PROTOCOLS", "14-14")];
 
 /// What filling a node took.
 struct Refill {
@@ -30,38 +28,30 @@ pub(crate) fn run(common: &Common, options: &Options) -> Result<(), Error> {
     let text = chats::read_text(options.text.as_deref().ok_or("--text is missing")?)?;
     let chats = Chats::cut(&text, common.size(options.conversations, 300), 1)?;
     let mut report = Report::default();
-    let sealed = |settings: &[(&str, &str)]| -> Result<IdleNode, Error> {
-        let mut node = IdleNode::fill(common, &chats, settings)?;
-        node.seal()?;
-        // A wipe seals the newest segment too.
-        node.erase(1)?;
-        Ok(node)
-    };
-    let before = refill(common, &sealed(&AS_BEFORE)?, &AS_BEFORE)?;
-    let mut node = sealed(&[])?;
+    let mut node = IdleNode::fill(common, &chats)?;
+    node.seal()?;
+    // A wipe seals the newest segment too.
+    node.erase(1)?;
     let copy = node.copy(common)?;
     let peer = node.disk();
-    let now = refill(common, &node, &[])?;
+    let Refill { peak_bytes, sent_bytes, time } = refill(common, &node)?;
     drop(node);
 
     report.title(&format!("A new node is filled with {} of text", megabytes(chats.text_bytes())));
     report.value("disk of its peer", megabytes(peer.total()));
-    for (label, Refill { peak_bytes, sent_bytes, time }) in [("as in release 0.3.0", &before), ("now", &now)]
-    {
-        let peak = megabytes(*peak_bytes);
-        let sent = megabytes(*sent_bytes);
-        report.value(label, format_args!("peak disk {peak}, {sent} sent in {}", seconds(*time)));
-    }
-    report.at_most("peak disk, × its peer's", ratio(now.peak_bytes, peer.total()), 1.2);
+    report.value("peak disk", megabytes(peak_bytes));
+    report.value("sent", megabytes(sent_bytes));
+    report.value("time", seconds(time));
+    report.at_most("peak disk, × its peer's", ratio(peak_bytes, peer.total()), 1.2);
     appends_while_scrubbing(common, &copy, chats.count(), &mut report)?;
     report.summary();
     Ok(())
 }
 
 /// Starts an empty node that joins `peer`, and waits until it has all groups.
-fn refill(common: &Common, peer: &IdleNode, settings: &[(&str, &str)]) -> Result<Refill, Error> {
+fn refill(common: &Common, peer: &IdleNode) -> Result<Refill, Error> {
     let dir = common.temp_dir()?;
-    let node = with_settings(Node::in_dir(dir.path()), &[segment_settings(common), settings].concat())
+    let node = with_settings(Node::in_dir(dir.path()), segment_settings(common))
         .with_env("FASTPACA_NODE_NAME", "refilled")
         .with_env("FASTPACA_CLUSTER_SEED", peer.0.process.address().to_string());
     let begin = Instant::now();
@@ -75,7 +65,9 @@ fn refill(common: &Common, peer: &IdleNode, settings: &[(&str, &str)]) -> Result
         }
         waiting.join().map_err(|_| "waiting for the node panicked".to_owned())?
     })?;
-    let sent_bytes = peer.logged("snapshot_sent").iter().filter_map(|sent| sent["sent_bytes"].as_u64()).sum();
+    // Release 0.3.0 does not compress snapshots, so it logs only `bytes`.
+    let on_network = |sent: &Value| sent["sent_bytes"].as_u64().or(sent["bytes"].as_u64());
+    let sent_bytes = peer.logged("snapshot_sent").iter().filter_map(on_network).sum();
     Ok(Refill { peak_bytes, sent_bytes, time: begin.elapsed() })
 }
 

@@ -52,7 +52,7 @@ pub(crate) fn run(common: &Common, options: &Options) -> Result<(), Error> {
     let pair_count = common.size(options.pair_conversations, 80);
     let pair = [Chats::cut(&text, pair_count, 1)?, Chats::cut(&text, pair_count, 10)?];
     let tables = Tables::fill(&chats)?;
-    let node = IdleNode::fill(common, &chats, &[])?;
+    let node = IdleNode::fill(common, &chats)?;
     let mut bench = Bench { common, report: Report::default(), chats, node };
     bench.appends_while_sealing()?;
     bench.disk(&tables)?;
@@ -162,7 +162,7 @@ impl Bench<'_> {
 
         self.report.title(&format!("Erasing one of {}, with messages ten times as long", pair[0].count()));
         let mut erasures = |chats: &Chats<'_>| {
-            let mut node = IdleNode::fill(self.common, chats, &[])?;
+            let mut node = IdleNode::fill(self.common, chats)?;
             node.seal()?;
             let [first, second] = [node.erase(1)?, node.erase(2)?];
             let text = megabytes(chats.text_bytes());

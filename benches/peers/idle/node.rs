@@ -60,18 +60,14 @@ pub(super) struct Cost {
 }
 
 impl IdleNode {
-    fn start(common: &Common, dir: tempfile::TempDir, settings: &[(&str, &str)]) -> Result<IdleNode, Error> {
-        let settings = [&UNSEALED[..], segment_settings(common), settings].concat();
+    fn start(common: &Common, dir: tempfile::TempDir) -> Result<IdleNode, Error> {
+        let settings = [&UNSEALED[..], segment_settings(common)].concat();
         Single::start(dir, |node| with_settings(node, &settings)).map(IdleNode)
     }
 
-    /// Starts a node with these additional settings, and appends each chat in one request.
-    pub(super) fn fill(
-        common: &Common,
-        chats: &Chats<'_>,
-        settings: &[(&str, &str)],
-    ) -> Result<IdleNode, Error> {
-        let node = IdleNode::start(common, common.temp_dir()?, settings)?;
+    /// Starts a node, and appends each chat in one request.
+    pub(super) fn fill(common: &Common, chats: &Chats<'_>) -> Result<IdleNode, Error> {
+        let node = IdleNode::start(common, common.temp_dir()?)?;
         let event = |Message { role, content, tool }: Message<'_>| {
             let mut event = tool.unwrap_or_default();
             event["role"] = role.into();
@@ -105,7 +101,7 @@ impl IdleNode {
         // Otherwise the copy would be written during the measurement.
         rustix::fs::sync();
         self.0.process = self.0.node.start()?;
-        IdleNode::start(common, dir, &[])
+        IdleNode::start(common, dir)
     }
 
     /// Restarts the node with reclaiming at its default pace, and waits until a pass has begun.
