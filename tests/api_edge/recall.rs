@@ -1,7 +1,7 @@
 //! The recall tool, and the markers and placeholders that name it.
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -65,12 +65,16 @@ async fn a_model_follows_the_placeholder_to_what_was_cleared() {
 #[tokio::test]
 async fn an_attached_text_file_can_be_recalled() {
     let client = Client::shared(CONVERSATIONS);
-    let data = STANDARD.encode("Rent is due on Friday. ".repeat(50));
+    let file = "Rent is due on Friday. Really??? ".repeat(50) + "!";
+    let data = STANDARD.encode(&file);
+    // Google's Python SDK uses the alphabet for URLs.
+    let for_urls = URL_SAFE_NO_PAD.encode(&file);
     let url = format!("data:text/plain;base64,{data}");
     for (format, field, part) in [
         ("ai-sdk", "parts", json!({"type": "file", "mediaType": "text/plain", "url": url})),
         ("openai-chat", "content", json!({"type": "file", "file": {"filename": "a.txt", "file_data": url}})),
         ("gemini", "parts", json!({"inlineData": {"mimeType": "text/csv", "data": data}})),
+        ("gemini", "parts", json!({"inlineData": {"mimeType": "text/csv", "data": for_urls}})),
         ("bedrock", "content", json!({"document": {"name": "a", "format": "md", "source": {"bytes": data}}})),
     ] {
         let id = fresh("recall");

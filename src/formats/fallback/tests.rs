@@ -11,6 +11,7 @@ fn only_errors_that_the_history_may_cause_are_retried() {
         (Some(500), "While executing CallExpression at line 250, column 27", Rejection::Invalid),
         (Some(200), "An error occurred (validationException)", Rejection::Invalid),
         (None, "AI_UnsupportedFunctionalityError: 'text/csv' is not supported", Rejection::Invalid),
+        (None, "AI_InvalidPromptError: the messages do not match the schema", Rejection::Invalid),
         (Some(413), "", Rejection::TooLarge),
         (Some(403), "E17", Rejection::Forbidden),
         (Some(400), r#"{"code":"content_filter"}"#, Rejection::Content),

@@ -2,11 +2,9 @@
 
 use std::borrow::Cow;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-
 use crate::Format;
 use crate::fields::{inner, literal};
+use crate::tokens::base64::Base64;
 
 /// File extensions with their media types. Where several have the same type, the first is Bedrock's name.
 const TYPES: [(&str, &str); 38] = [
@@ -136,7 +134,7 @@ impl Media<'_> {
         match &self.body {
             Body::Text(text) => Some(Cow::Borrowed(*text)),
             Body::Base64(data) if self.is_text() => {
-                Some(Cow::Owned(literal(&String::from_utf8_lossy(&STANDARD.decode(data.as_bytes()).ok()?))))
+                Some(Cow::Owned(literal(&String::from_utf8_lossy(&Base64::of(data)?.decoded()))))
             }
             _ => None,
         }

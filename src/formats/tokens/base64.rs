@@ -32,6 +32,12 @@ impl<'a> Base64<'a> {
         self.0.trim_end_matches('=').len() as u64 * 3 / 4
     }
 
+    pub(crate) fn decoded(self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.pieces(isize::MAX as usize, 0, |piece| bytes.extend_from_slice(piece));
+        bytes
+    }
+
     /// `N` bytes from offset `at` on. `None` beyond the end, and if line breaks or other characters there
     /// make the offset uncertain.
     pub(crate) fn bytes<const N: usize>(self, at: usize) -> Option<[u8; N]> {
@@ -116,9 +122,7 @@ mod tests {
             let file = Base64::of(&text).expect("base64");
             let expected = bytes.get(at..at + 4).map(|four| [four[0], four[1], four[2], four[3]]);
             prop_assert_eq!(file.bytes::<4>(at).filter(|_| at + 4 <= bytes.len()), expected);
-            let mut all = Vec::new();
-            file.pieces(1 << 20, 8, |piece| all.extend_from_slice(piece));
-            prop_assert_eq!(all, bytes);
+            prop_assert_eq!(file.decoded(), bytes);
         }
     }
 }
