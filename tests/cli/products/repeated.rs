@@ -250,3 +250,21 @@ async fn an_import_does_not_write_into_the_conversations_of_others() {
         assert_eq!(desk.get(id).await, before);
     }
 }
+
+#[tokio::test]
+async fn an_import_without_a_user_keeps_the_owner() {
+    let desk = Desk::new();
+    let message = json!({"id": "q", "role": "user", "content": "Hi"});
+    let lines = |conversation: Value| format!("{}\n{message}\n", json!({"conversation": conversation}));
+    for (id, file) in [
+        ("product", chatgpt("product", "q", &[("q", "root", "user", Value::Null)]).to_string()),
+        ("tree", lines(json!({"id": "tree", "leaf": "q"}))),
+        ("log", lines(json!({"id": "log", "metadata": {"title": "Trip"}}))),
+    ] {
+        assert!(desk.attempt(&file, &["--user", "7"]).status.success());
+        let before = desk.get(id).await["metadata"].take();
+        assert_eq!(before["user"], "7", "{id}");
+        desk.import(&file);
+        assert_eq!(desk.get(id).await["metadata"], before, "{id}");
+    }
+}

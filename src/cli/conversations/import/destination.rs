@@ -13,6 +13,7 @@ use crate::cli::conversations::put::SettingsArgs;
 use crate::cli::operator::backup::erased::Erased;
 use crate::cli::remark;
 use crate::conversation::ConversationId;
+use crate::formats::json::{fields_of, get_field};
 
 #[derive(Debug, Args)]
 pub(super) struct Options {
@@ -59,6 +60,17 @@ pub(super) struct Existing {
 impl Existing {
     pub(super) fn metadata(&self) -> &str {
         self.metadata.as_deref().map_or("{}", RawValue::get)
+    }
+
+    /// Adds this conversation's `user` to new metadata that names none. Otherwise a forgotten `--user` would
+    /// hide the conversation from its owner's listing, and from the erasure of that user's data.
+    pub(super) fn keep_user(&self, metadata: String) -> String {
+        let lacks_user = metadata.starts_with('{') && get_field(&metadata, "user").is_none();
+        let Some(user) = fields_of(self.metadata()).find(|field| lacks_user && field.name == "user") else {
+            return metadata;
+        };
+        let fields = fields_of(&metadata).map(|field| field.text).chain([user.text]);
+        format!("{{{}}}", Vec::from_iter(fields).join(","))
     }
 }
 

@@ -80,7 +80,10 @@ impl<'a, M> Load<'a, M> {
         fields: &ConversationFields<'_>,
         event: impl FnMut(&Placed<M>) -> String,
     ) -> Result<Imported, Stopped> {
-        let metadata = fields.metadata(self.options, None).unwrap_or_default();
+        let mut metadata = fields.metadata(self.options, None).unwrap_or_else(|| "{}".to_owned());
+        if let Some(existing) = &existing {
+            metadata = existing.keep_user(metadata);
+        }
         let earlier = existing.as_ref().and_then(|existing| Marker::in_metadata(existing.metadata()));
         let mut merge = match &existing {
             Some(existing) => self.compare(existing, fields, earlier.as_ref()).await?,
@@ -183,7 +186,10 @@ impl<'a, M> Load<'a, M> {
         }
         let mut merged = merge_metadata(metadata, existing.metadata(), marker);
         self.done.kept.extend(
-            merged.conflicts.iter().map(|key| format!("its own `{key}`, which the export has otherwise")),
+            merged
+                .conflicts
+                .iter()
+                .map(|key| format!("its own `{key}`, which differs from that of the export")),
         );
         let is_interrupted = get_field(existing.metadata(), IMPORTING).is_some();
         if !(merge.is_newer || merge.changes_messages() || is_interrupted) && merged.patch.is_empty() {

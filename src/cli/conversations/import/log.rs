@@ -55,7 +55,10 @@ impl<'a> Begun<'a> {
         let Destination { client, options, .. } = *destination;
         let is_deleted = settings.is_deleted();
         let path = path_of(id);
-        let metadata = settings.metadata(options, None);
+        let mut metadata = settings.metadata(options, None);
+        if let Some(existing) = &existing {
+            metadata = metadata.map(|metadata| existing.keep_user(metadata));
+        }
         let newer = existing.as_ref().filter(|existing| settings.is_outdated_by(existing));
         let mut kept = Vec::new();
         // The last change of a deleted one is that an earlier import has deleted it.
