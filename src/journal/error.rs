@@ -66,8 +66,9 @@ pub enum OpenError {
     /// Bytes that were synced are not what was written.
     #[error(
         "{file} is corrupt at offset {offset}: {reason}. Nothing was changed. \
-         If this node is part of a cluster, empty its data directory and start it with \
-         FASTPACA_REPLACE=true; otherwise start it empty and fill it from a backup with `fastpaca restore`"
+         Move the data directory aside and keep it, since it may have the last copy of a message. \
+         In a cluster, run `fastpaca scrub` on another node, then start this one with FASTPACA_REPLACE=true. \
+         A single node is restored with `fastpaca restore` (see node_down in docs/operations.md)"
     )]
     Corrupt {
         /// The segment file.

@@ -166,7 +166,7 @@ fn rejecting_a_corrupt_journal_changes_nothing() {
     let before = disk.contents(&name).unwrap();
     let error = Rig::open(&disk, ScanFrom::Checkpoint).err().unwrap();
     let text = error.to_string();
-    assert!(text.contains(&name) && text.contains("FASTPACA_REPLACE=true"), "{text}");
+    assert!([&name, "keep it", "FASTPACA_REPLACE=true"].iter().all(|words| text.contains(words)), "{text}");
     assert_eq!(disk.contents(&name).unwrap(), before);
 }
 
