@@ -152,19 +152,28 @@ async def test_a_cancelled_run_stores_a_result_that_waited_for_a_processor(fp):
     assert await shop.log() == ["Pay.", "pay", "slow", "pay done", INTERRUPTED]
 
 
-def test_a_run_stores_its_end_if_the_event_loop_ends_just_before(fastpaca, async_fastpaca, monkeypatch):
+@pytest.mark.parametrize("newest_first", [False, True])
+def test_a_run_stores_its_end_if_the_event_loop_ends_just_before(fastpaca, async_fastpaca, monkeypatch, newest_first):
     shop = Shop(async_fastpaca, ["slow"])
     close = Recorder.close
+    created = []
 
     def cancel_all():
-        for task in asyncio.all_tasks():
+        # `asyncio.run` cancels them in any order.
+        for task in sorted(asyncio.all_tasks(), key=created.index, reverse=newest_first):
             task.cancel()
+
+    def create_task(loop, work, **options):
+        created.append(asyncio.Task(work, loop=loop, **options))
+        return created[-1]
 
     def close_as_the_loop_ends(*arguments):
         asyncio.get_running_loop().call_soon(cancel_all)
         return close(*arguments)
 
     async def run():
+        created.append(asyncio.current_task())
+        asyncio.get_running_loop().set_task_factory(create_task)
         running = asyncio.create_task(shop.run("Pay."))
         await shop.waits.wait()
         running.cancel()

@@ -6,7 +6,6 @@ agent.invoke({"messages": ["Hello"]}, {"configurable": {"thread_id": "chat-1"}})
 
 from __future__ import annotations
 
-import asyncio
 import dataclasses
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
@@ -26,6 +25,7 @@ from typing_extensions import NotRequired, Unpack
 
 from .. import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise, _recall
 from .._adapters import Run, Store
+from .._adapters.cancellation import to_the_end
 from .._adapters.langchain_messages import (
     MARK,
     base_of,
@@ -380,20 +380,6 @@ class MarkedResponse(ExtendedModelResponse[Any]):
 
     def __setattr__(self, name: str, value: Any) -> None:
         object.__setattr__(self.model_response if name in RESPONSE_FIELDS else self, name, value)
-
-
-async def to_the_end(work: Awaitable[T]) -> T:
-    """Delays a cancellation until the work is done."""
-    task = asyncio.ensure_future(work)
-    try:
-        return await asyncio.shield(task)
-    except asyncio.CancelledError:
-        while not task.done():
-            with suppress(asyncio.CancelledError):
-                await asyncio.wait([task])
-        if not task.cancelled():
-            task.exception()  # Otherwise asyncio logs it as forgotten.
-        raise
 
 
 class ReplyText:

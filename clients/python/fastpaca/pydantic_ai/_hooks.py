@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, TypeVar
 
-import anyio
 from pydantic_ai import (
     AgentRunResult,
     CallToolsNode,
@@ -34,6 +32,7 @@ from pydantic_ai.capabilities import (
 from pydantic_ai.models import ModelRequestContext
 
 from .._adapters import Run, Store
+from .._adapters.cancellation import to_the_end
 from .._http import log
 from .._recovery import Recovery
 from .._runtime import Work
@@ -276,24 +275,7 @@ class RunHistory(AbstractCapability[Any]):
 
     async def _do(self, work: Work[T]) -> T:
         """Runs one step of the recorder at a time, and to its end even if the run is cancelled."""
-        has_begun = False
-
-        async def step() -> T:
-            nonlocal has_begun
-            async with self._busy:
-                has_begun = True
-                return await self._setup.store.run(work)
-
-        task = asyncio.ensure_future(step())
-        try:
-            return await asyncio.shield(task)
-        except asyncio.CancelledError:
-            with anyio.CancelScope(shield=True), suppress(Exception):
-                await asyncio.wait([task])
-                # When `asyncio.run` ends, it also cancels the step's own task.
-                if not has_begun:
-                    await step()
-            raise
+        return await to_the_end(self._setup.store.run(work), self._busy)
 
 
 def run_key(ctx: RunContext[Any]) -> object:

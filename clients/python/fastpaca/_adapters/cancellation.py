@@ -1,0 +1,38 @@
+"""Protects an adapter's writes from the cancellation of its run, so that the log has all that has happened."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from typing import Any, TypeVar
+
+import anyio
+
+T = TypeVar("T")
+
+
+async def to_the_end(work: Awaitable[T], lock: AbstractAsyncContextManager[Any] | None = None) -> T:
+    """Delays any number of cancellations until the work is done. The work holds `lock`."""
+    has_begun = False
+
+    async def step() -> T:
+        nonlocal has_begun
+        async with lock or nullcontext():
+            has_begun = True
+            return await work
+
+    task = asyncio.ensure_future(step())
+    try:
+        return await asyncio.shield(task)
+    except asyncio.CancelledError:
+        # Otherwise AnyIO would repeat its cancellation in every turn of the event loop.
+        with anyio.CancelScope(shield=True):
+            while not task.done() or (task.cancelled() and not has_begun):
+                # When `asyncio.run` ends, it also cancels the step's own task.
+                task = asyncio.ensure_future(step()) if task.done() else task
+                with suppress(asyncio.CancelledError):
+                    await asyncio.wait([task])
+        if not task.cancelled():
+            task.exception()  # Otherwise asyncio logs it as forgotten.
+        raise
