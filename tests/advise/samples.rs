@@ -62,15 +62,16 @@ fn compose_takes_the_files() {
             "config",
         ]);
         let shown = passes(command.env("FASTPACA_CLUSTER_SECRET", "secret"));
-        // Compose 2 also prints the extensions, after the services.
-        let shown = shown.split("\nx-").next().unwrap();
+        // Compose 2 also prints the extensions at the end, and `read_only` among the fields of a mount.
+        let services = shown.lines().take_while(|line| !line.starts_with("x-"));
+        let services: String = services.filter(|line| !line.starts_with("        ")).collect();
         let planned = written("compose.yaml");
         for line in
             ["user: \"10001:10001\"", "read_only: true", "stop_grace_period: 30s", "- no-new-privileges:true"]
         {
             // Compose prints other quotes.
             let count = |text: &str| text.replace('"', "").matches(&line.replace('"', "")).count();
-            assert_eq!(count(shown), nodes, "{line} in {file}: {shown}");
+            assert_eq!(count(&services), nodes, "{line} in {file}: {shown}");
             let planned = planned.replace("[\"no", "- no");
             assert_eq!(count(&planned), 3, "{line} in a plan's: {planned}");
         }
