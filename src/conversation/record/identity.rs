@@ -123,9 +123,17 @@ impl Relations {
         let mut newest = BTreeMap::new();
         let later = self.since(seqs.iter().copied().min().unwrap_or(u64::MAX)).iter();
         for copy in later.rev().filter(|relation| relation.is_copy() && relation.from_seq <= upto_seq) {
-            for run in self.runs(copy.from_seq, copy.to_seq.min(upto_seq), &RewoundSet::NONE).iter().rev() {
+            let mut take = |run: Run| {
                 let found = wanted.extract_if(run.original..run.original + run.len, |_| true);
                 newest.extend(found.map(|original| (original, run.seq + (original - run.original))));
+            };
+            let to_seq = copy.to_seq.min(upto_seq);
+            // Most relations of a much-edited chat are moves. These name their originals, so they need no
+            // search.
+            if copy.kind == RelationKind::Moved {
+                take(Run { seq: copy.from_seq, original: copy.of_seq, len: to_seq - copy.from_seq + 1 });
+            } else {
+                self.runs(copy.from_seq, to_seq, &RewoundSet::NONE).into_iter().rev().for_each(take);
             }
             if wanted.is_empty() {
                 break;
