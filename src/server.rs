@@ -64,8 +64,9 @@ pub enum StartError {
     #[error("data directory {dir}: {source}")]
     DataDir { dir: String, source: io::Error },
     #[error(
-        "data directory {dir} is of a member of a cluster, and there is no journal in {dir}/journal: is it mounted? If it is lost, \
-         empty the directory: a node with peers then starts with FASTPACA_REPLACE=true, a lone one is restored from a backup"
+        "data directory {dir} has been used before, but there is no journal in {dir}/journal: is it mounted? If the journal is \
+         lost, move the data directory aside and keep it. In a cluster, start this node with FASTPACA_REPLACE=true. \
+         A single node is restored with `fastpaca restore`"
     )]
     JournalGone { dir: String },
     #[error(

@@ -127,8 +127,8 @@ impl Roster {
         match self.markers.get(&hello.node_id) {
             Some(marker) if !marker.is_known_to(hello.instance, &hello.markers) => {
                 Err(Reason::OutdatedData.because(format!(
-                    "node {:?} came back with data of an earlier time, without what it wrote since: empty its data \
-                     directory and start it with FASTPACA_REPLACE=true",
+                    "node {:?} started from an older copy of its data, which lacks later writes. Move its data \
+                     directory aside and keep it, then start the node with FASTPACA_REPLACE=true",
                     hello.name
                 )))
             }

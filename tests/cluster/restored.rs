@@ -36,7 +36,9 @@ async fn a_volume_from_the_past_is_rejected_until_it_is_replaced() {
     for _ in 0..3 {
         cluster.spawn(2);
         cluster.wait_listening(2);
-        cluster.wait_logged(2, &["peer_unreachable", "outdated_data", "FASTPACA_REPLACE=true"]).await;
+        cluster
+            .wait_logged(2, &["peer_unreachable", "outdated_data", "keep it", "FASTPACA_REPLACE=true"])
+            .await;
         assert_eq!(cluster.client(2).get("/health/ready").await.status, 503);
         cluster.kill(2);
     }
@@ -144,7 +146,9 @@ async fn a_member_without_its_journal_does_not_start() {
     std::fs::rename(&journal, &elsewhere).unwrap();
     std::fs::create_dir(&journal).unwrap();
     cluster.spawn(2);
-    cluster.wait_logged(2, &["start_failed", "there is no journal in", "FASTPACA_REPLACE=true"]).await;
+    cluster
+        .wait_logged(2, &["start_failed", "there is no journal in", "keep it", "FASTPACA_REPLACE=true"])
+        .await;
     cluster.kill(2);
     std::fs::remove_dir_all(&journal).unwrap();
     std::fs::rename(&elsewhere, &journal).unwrap();
