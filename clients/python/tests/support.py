@@ -19,11 +19,11 @@ GIF = "R0lGODlhAQABAAAAACw="
 PHOTO = user([{"type": "image_url", "image_url": {"url": f"data:image/gif;base64,{GIF}"}}])
 
 
-def until(condition):
+def until(condition, pause=0.01):
     deadline = time.monotonic() + 30
     while not (result := condition()):
         assert time.monotonic() < deadline, "the condition never held"
-        time.sleep(0.01)
+        time.sleep(pause)
     return result
 
 

@@ -25,6 +25,7 @@ from langgraph.checkpoint.conformance import checkpointer_test, validate
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.checkpoint.serde.encrypted import EncryptedSerializer
 from langgraph.graph import START, StateGraph, add_messages
+from langgraph.pregel._executor import BackgroundExecutor
 from langgraph.types import Command, Send, interrupt
 from support import until
 
@@ -343,18 +344,25 @@ def test_storage_grows_with_the_steps_and_a_warm_worker_reads_only_what_is_new(f
 
 def test_a_turn_with_a_tool_takes_fourteen_requests(fastpaca, proxy, monkeypatch):
     monkeypatch.setattr("fastpaca._reply.HEARTBEAT_SECONDS", 20)
-    monkeypatch.setattr(_thread, "WAIT_SECONDS", 1)
+    monkeypatch.setattr(_thread, "WAIT_SECONDS", 20)
     shop = Agent(fastpaca)
+    submit = BackgroundExecutor.submit
+
+    def submit_in_order(executor, function, *args, **kwargs):
+        """On a busy machine, a task's writes may start after their checkpoint, and then cannot share its request."""
+        future = submit(executor, function, *args, **kwargs)
+        if function == shop.saver.put_writes:
+            until(lambda: future.done() or shop.saver._thread("chat")._waiting, pause=0)
+        return future
+
+    monkeypatch.setattr(BackgroundExecutor, "submit", submit_in_order)
     requests = []
     proxy.fault = requests.append
     fastpaca.url = proxy.url
-    # If the thread with a task's writes starts after that of its checkpoint, they need a request of their own.
-    for turn in range(20):
+    for turn in range(3):
         requests.clear()
         shop.will(calls("look_up", first_id=turn), f"Reply {turn}.")
         shop.agent.invoke({"messages": [f"Question {turn}."]}, shop.config, durability="sync")
-        if turn >= 2 and len(requests) <= 14:
-            break
     assert len(requests) <= 14, requests
     data = stored(fastpaca)
     assert b"Question" not in data and b"Reply 1" not in data
