@@ -170,6 +170,19 @@ async fn where_both_sides_have_changed_ours_stays() {
 }
 
 #[tokio::test]
+async fn a_continued_chat_is_named_with_its_prefix_and_gets_the_export_as_a_branch() {
+    let desk = Desk::new();
+    let import = |day, leaf, count| {
+        desk.attempt(open_webui("c", day, leaf, &TRIP[..count]).to_string(), &["--prefix", "u7-"])
+    };
+    assert!(import(1, "q1", 1).status.success());
+    desk.post("u7-c/events", json!({"event": {"id": "own", "role": "assistant", "content": "Mine."}})).await;
+    let said = text(&import(2, "a0", 2).stderr).to_string();
+    assert!(said.contains("(u7-c) keeps its transcript") && said.contains("as another branch"), "{said}");
+    assert_eq!(desk.page("u7-c").await, "q1 own(own,a0)");
+}
+
+#[tokio::test]
 async fn metadata_follows_the_side_that_has_changed_it() {
     let desk = Desk::new();
     let file = |day, fields: Value| {
@@ -197,6 +210,9 @@ async fn metadata_follows_the_side_that_has_changed_it() {
     assert!(said.contains("keeps its own `folder`") && said.lines().count() == 1, "{said}");
     let merged = json!({"imported_from": "Open WebUI", "title": "Visa", "folder": "mine", "tags": ["air"]});
     assert_eq!(desk.metadata("c").await, merged);
+    let retagged = file(2, json!({"meta": {"tags": ["land"]}}));
+    assert_eq!(desk.import(&retagged)["updated"], 1);
+    assert_eq!(desk.import(&retagged).get("updated"), None);
 }
 
 #[tokio::test]

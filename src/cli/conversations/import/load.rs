@@ -195,6 +195,7 @@ impl<'a, M> Load<'a, M> {
         if !(merge.is_newer || merge.changes_messages() || is_interrupted) && merged.patch.is_empty() {
             return Ok(false);
         }
+        self.done.is_updated = !merged.patch.is_empty();
         merged.patch.push(format!(r#""{IMPORTING}":{}"#, merge.stays_at.unwrap_or(0)));
         let patch = format!(r#""metadata":{{{}}}"#, merged.patch.join(","));
         self.change(Method::PATCH, "/metadata?touch=false", &patch).await?;

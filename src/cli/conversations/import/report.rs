@@ -16,6 +16,8 @@ pub(super) struct Imported {
     pub(super) appended: Appended,
     pub(super) edited: u64,
     pub(super) removed: u64,
+    /// Whether existing metadata was changed.
+    pub(super) is_updated: bool,
     /// What stays as it is here, although the file has it otherwise.
     pub(super) kept: Vec<String>,
     /// Why some of its messages were not stored.
@@ -68,6 +70,8 @@ pub(super) struct Report {
     appended: Appended,
     edited: u64,
     removed: u64,
+    /// How many existing conversations got other metadata.
+    updated: u64,
     /// How many conversations keep something in which they differ from the file.
     kept: u64,
     /// How many could not be read or stored.
@@ -81,9 +85,10 @@ impl Report {
     pub(super) fn add(&mut self, chat: &str, result: Result<Imported, Stopped>) -> Result<(), String> {
         let tell = |text: &str| remark(&on_one_line(&format!("{chat} {text}")));
         match result {
-            Ok(Imported { appended, edited, removed, kept, unfinished }) => {
+            Ok(Imported { appended, edited, removed, is_updated, kept, unfinished }) => {
                 self.edited += edited;
                 self.removed += removed;
+                self.updated += u64::from(is_updated);
                 self.kept += u64::from(!kept.is_empty());
                 kept.iter().for_each(|what| tell(&format!("keeps {what}")));
                 if let Some(why) = unfinished {
@@ -137,6 +142,7 @@ impl Report {
         let changes = [
             ("edited", "messages edited", self.edited),
             ("removed", "messages removed", self.removed),
+            ("updated", "conversations with changed metadata", self.updated),
             ("kept", "conversations that keep their own changes", self.kept),
         ];
         changes.into_iter().filter(|(.., count)| *count > 0)

@@ -26,7 +26,7 @@ pub(super) use self::markup::without_directives;
 use self::message::Message;
 use self::split::Chats;
 use super::beginning::ConversationFields;
-use super::destination::Destination;
+use super::destination::{Destination, Options};
 use super::load::Load;
 use super::report::{Imported, LeftOut, Report, Stopped};
 use super::tree::{Node, Tree};
@@ -163,7 +163,8 @@ pub(super) async fn import(
             };
             for chat in chats_in(Json(&text)) {
                 if let Some(result) = import.chat(chat).await.transpose() {
-                    bar.suspend(|| import.report.add(&format!("{place}: {}", named(chat)), result))?;
+                    let name = named(chat, import.destination.options);
+                    bar.suspend(|| import.report.add(&format!("{place}: {name}"), result))?;
                 }
             }
         }
@@ -173,10 +174,10 @@ pub(super) async fn import(
     Ok(import.report)
 }
 
-/// Names a chat so that its owner can find it.
-fn named(chat: Json<'_>) -> String {
+/// Names a chat by its title, and by the ID that the other commands take.
+fn named(chat: Json<'_>, options: &Options) -> String {
     let first = |names: &[&str]| names.iter().find_map(|name| chat.get(name).text());
-    let id = first(&["conversation_id", "id", "uuid", "conversationId"]);
+    let id = first(&["conversation_id", "id", "uuid", "conversationId"]).map(|id| options.id(&id));
     match (first(&["title", "name"]), id) {
         (Some(title), Some(id)) => format!("the chat {title:?} ({id})"),
         (Some(name), None) | (None, Some(name)) => format!("the chat {name:?}"),
