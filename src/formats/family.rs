@@ -13,6 +13,10 @@ use crate::json::{fields_of, string};
 pub const NAME_BYTES_MAX: usize = 512;
 /// Fields in which responses and frameworks name a model, in any spelling.
 const NAME_FIELDS: [&str; 4] = ["model", "model_name", "model_version", "model_id"];
+/// Fields in which frameworks name the API that they have called.
+const PROVIDER_FIELDS: [&str; 2] = ["model_provider", "provider_name"];
+/// How the names of the APIs begin whose reasoning is signed as Claude's is.
+const SIGNING_PROVIDERS: [&str; 2] = ["anthropic", "bedrock"];
 /// How deep in a reply's metadata these are looked for.
 const DEPTH_MAX: usize = 5;
 /// Words in the names of models that share a name with a family, but not its rules.
@@ -222,15 +226,22 @@ fn claude_version(model: &str) -> Option<(u8, u8)> {
 /// that served it, one of a known family comes first.
 pub fn named_by(reply: &str) -> Option<String> {
     let mut names = Vec::new();
-    find_names(reply, 0, &mut names);
+    find_names(reply, &NAME_FIELDS, 0, &mut names);
     names.into_iter().min_by_key(|name| Model::named(name).is_unknown())
 }
 
-fn find_names(object: &str, depth: usize, names: &mut Vec<String>) {
+/// Whether a framework has got this stored reply from an API that signs reasoning.
+pub fn is_from_signing_provider(reply: &str) -> bool {
+    let mut names = Vec::new();
+    find_names(reply, &PROVIDER_FIELDS, 0, &mut names);
+    names.iter().any(|name| SIGNING_PROVIDERS.iter().any(|provider| name.starts_with(provider)))
+}
+
+fn find_names(object: &str, fields: &[&str], depth: usize, names: &mut Vec<String>) {
     for field in fields_of(object) {
         if field.value.starts_with('{') && depth < DEPTH_MAX {
-            find_names(field.value, depth + 1, names);
-        } else if NAME_FIELDS.iter().any(|name| is_spelling(&field.name, name)) {
+            find_names(field.value, fields, depth + 1, names);
+        } else if fields.iter().any(|name| is_spelling(&field.name, name)) {
             let name = string(field.value).filter(|name| (1..=NAME_BYTES_MAX).contains(&name.len()));
             names.extend(name.map(String::from));
         }
@@ -278,5 +289,12 @@ mod tests {
         assert_eq!(named("{}"), None);
         assert_eq!(named(r#"{},"model":"smart""#).unwrap(), "smart");
         assert_eq!(named(r#"{"model":"smart","of":{"response":{"modelName":"qwen3"}}}"#).unwrap(), "qwen3");
+    }
+
+    #[test]
+    fn a_reply_shows_whether_its_provider_signs() {
+        let signs = |field: &str| is_from_signing_provider(&format!(r#""metadata":{{"of":{{{field}}}}}"#));
+        assert!(signs(r#""model_provider":"bedrock_converse""#) && signs(r#""provider_name":"anthropic""#));
+        assert!(!signs(r#""provider_name":"openai""#) && !signs(r#""title":"anthropic""#));
     }
 }

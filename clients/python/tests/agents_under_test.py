@@ -157,7 +157,7 @@ class PydanticAI(Script):
                     seen.append((roles[part.part_kind], str(part.content)))
             if call := self.step(messages, seen):
                 return ModelResponse([ToolCallPart(call[1], call[2], call[0])])
-            return ModelResponse([ThinkingPart("Hm.", signature="c2ln"), TextPart("Done.")])
+            return ModelResponse([ThinkingPart("Hm.", signature="c2ln"), TextPart("Done.")], provider_name="anthropic")
 
         class Gateway(WrapperModel):
             model_name = model

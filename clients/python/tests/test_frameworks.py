@@ -77,7 +77,7 @@ def test_a_message_that_only_names_an_uploaded_file_reaches_the_model(fastpaca, 
 
 @pytest.mark.parametrize("framework", [LangChain, PydanticAI])
 @pytest.mark.parametrize(
-    "named", [{"model": "claude-sonnet-5-5"}, {"served_by": "claude-sonnet-5-5"}, {"family": "claude"}], ids=str
+    "named", [{}, {"model": "claude-sonnet-5-5"}, {"served_by": "claude-sonnet-5-5"}, {"family": "claude"}], ids=str
 )
 def test_reasoning_is_dropped_once_the_messages_before_it_change(fastpaca, framework, named):
     agent = framework(fastpaca, **named, policy={"strategy": "last_n", "config": {"limit": 3}})

@@ -11,7 +11,7 @@ use crate::conversation::{
     ReasoningRule, Shortened, SummaryStatus, WindowPlan, WindowQuery, newest_replies, plan_served_window,
     plan_usage,
 };
-use crate::formats::family::{Model, Roles, named_by};
+use crate::formats::family::{Model, Roles, is_from_signing_provider, named_by};
 use crate::formats::recall::marker;
 use crate::formats::reduce::with_shortened;
 use crate::shards::blocking::run_blocking;
@@ -43,8 +43,8 @@ pub(super) async fn window(
     bytes_max: u64,
 ) -> Result<Option<Window>, ReadError> {
     let model = model.as_deref();
-    let reply_model = if *is_alias { Box::pin(reply_model(&bodies, query.at_version)).await? } else { None };
-    let reasoning = reply_model.as_deref().map_or(query.reasoning, |name| Model::named(name).binding);
+    let (reply_model, reasoning) =
+        if *is_alias { Box::pin(resolve_alias(&bodies, query)).await? } else { (None, query.reasoning) };
     let query = &WindowQuery { reasoning, ..*query };
     let first = planned(&bodies, counts, model, query, bytes_max, ChangedBy::Nothing).await?;
     let Some((mut plan, summaries)) = first else { return Ok(None) };
@@ -81,19 +81,31 @@ pub(super) async fn window(
     }))
 }
 
-/// The model that one of the newest replies names.
-async fn reply_model(bodies: &BodyReader<'_>, at_version: Option<u64>) -> Result<Option<String>, ReadError> {
+/// The model that one of the newest replies names, and the rule for its reasoning.
+async fn resolve_alias(
+    bodies: &BodyReader<'_>,
+    &WindowQuery { at_version, for_request, .. }: &WindowQuery,
+) -> Result<(Option<String>, Option<ReasoningRule>), ReadError> {
     let find = |c: &Conversation, id: &_, history: &dyn History, at: &Option<u64>| {
         newest_replies(c, id, history, *at)
     };
     let replies = look(bodies.store, bodies.id, &at_version, find).await?.transpose()?.unwrap_or_default();
     for reply in replies.into_iter().take(REPLIES_READ_MAX) {
         let read = bodies.clone().read(std::iter::once(reply)).await?;
-        if let Some(name) = read.iter().find_map(|body| named_by(str::from_utf8(body).ok()?)) {
-            return Ok(Some(name));
+        let Some(body) = read.iter().find_map(|body| str::from_utf8(body).ok()) else { continue };
+        let name = named_by(body);
+        let rule = match name.as_deref().map(Model::named) {
+            Some(model) if !model.is_unknown() => model.binding,
+            // It may be any Claude, and a framework's parts do not show their signatures. No version needs
+            // outdated reasoning of earlier turns, and the newer ones reject it.
+            _ if !for_request && is_from_signing_provider(body) => Some(ReasoningRule::NeededInOpenTurn),
+            _ => None,
+        };
+        if name.is_some() || rule.is_some() {
+            return Ok((name, rule));
         }
     }
-    Ok(None)
+    Ok((None, None))
 }
 
 async fn has_closed_calls(bodies: &BodyReader<'_>, version: u64) -> Result<bool, ReadError> {
