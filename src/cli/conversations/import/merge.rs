@@ -301,7 +301,7 @@ impl<'a, M> Merging<'a, M> {
         self.merge.stays_at = earlier_end.map(|at| stored.seq(at)).or(stays.then_some(end_seq));
         let has_moved_there = tree.leaf.is_some_and(|leaf| self.known[leaf].is_none());
         if self.merge.stays_at.is_some() && has_moved_there {
-            let theirs = if is_reachable { ". That of the export is stored as another branch" } else { "" };
+            let theirs = if is_reachable { ". New messages are stored as another branch" } else { "" };
             let what = format!("its transcript, which has changed both here and in the product{theirs}");
             self.merge.kept.push(what);
         }
