@@ -28,7 +28,8 @@ from support import assistant, until, user
 
 OLDER = "claude-haiku-4-5"
 NEWER = "claude-sonnet-5-5"
-THINKING = {OLDER: {"type": "enabled", "budget_tokens": 100}, NEWER: {"type": "adaptive"}}
+ALIAS = "smart"
+THINKING = {OLDER: {"type": "enabled", "budget_tokens": 100}, NEWER: {"type": "adaptive"}, ALIAS: {"type": "adaptive"}}
 INSTRUCTIONS = "Be brief." + " rule" * 400
 DESCRIPTION = "Returns a page." + " manual" * 400
 SCHEMA = {"type": "object", "properties": {"page": {"type": "integer"}, "words": {"type": "integer"}}}
@@ -254,8 +255,9 @@ def test_the_applications_retry_policy_still_applies(fastpaca):
 
 
 @pytest.mark.parametrize("application", [with_langchain, with_pydantic_ai])
-def test_the_lifetime_of_the_cache_is_a_setting(fastpaca, provider, application):
-    application(fastpaca, provider.url, context_tokens=CONTEXT, cache_ttl="1h")(TASK)
+@pytest.mark.parametrize("name", [OLDER, ALIAS])
+def test_the_lifetime_of_the_cache_is_a_setting(fastpaca, provider, application, name):
+    application(fastpaca, provider.url, name, context_tokens=CONTEXT, cache_ttl="1h")(TASK)
     assert provider.calls[0].request["cache_control"] == {"type": "ephemeral", "ttl": "1h"}
 
 
@@ -273,9 +275,18 @@ def test_the_applications_own_cache_settings_stay(fastpaca, provider):
     assert "cache_control" not in provider.calls[1].request
 
 
-@pytest.mark.parametrize(("expert", "is_cached"), [("litellm/anthropic/claude-opus-5-5", True), ("gpt-5", False)])
+@pytest.mark.parametrize(
+    ("expert", "stated", "is_cached"),
+    [
+        ("litellm/anthropic/claude-opus-5-5", {}, True),
+        ("gpt-5", {}, False),
+        (f"litellm/{ALIAS}", {}, False),
+        (f"litellm/{ALIAS}", {"family": "claude"}, True),
+        (f"litellm/{ALIAS}", {"model": NEWER}, True),
+    ],
+)
 def test_the_agents_sdk_asks_litellm_for_breakpoints_unless_another_provider_would_get_them(
-    fastpaca, expert, is_cached
+    fastpaca, expert, stated, is_cached
 ):
     settings = []
 
@@ -285,7 +296,7 @@ def test_the_agents_sdk_asks_litellm_for_breakpoints_unless_another_provider_wou
             return ScriptedModel([step])
 
     agent = agents.Agent("shop", model=f"litellm/anthropic/{NEWER}", handoffs=[agents.Agent("expert", model=expert)])
-    session = FastpacaSession("chat", fastpaca, context_tokens=CONTEXT)
+    session = FastpacaSession("chat", fastpaca, context_tokens=CONTEXT, **stated)
     asyncio.run(session.run(agent, TASK, run_config={"model_provider": Provider()}))
     assert ("cache_control_injection_points" in (settings[0].extra_args or {})) == is_cached
 

@@ -162,7 +162,7 @@ class Chat(AsyncConversation[Any]):
         entry = Entry(window["next_delta"], last.completed(window), read_for or last.read_for)
         window["messages"] = list(entry.messages)
         # For the `Layout`. The server's `roles` do not cover this rule.
-        is_claude = self._family == "claude" or bool(window.get("binds_reasoning"))
+        is_claude = "claude" in (self._family or "").lower() or bool(window.get("binds_reasoning"))
         window["needs_opening"] = needs_opening(self._call.get("model") or query.get("model") or "", is_claude)
         cache.put(self.id, entry)
         return window

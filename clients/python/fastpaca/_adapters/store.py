@@ -61,6 +61,10 @@ class Store:
     def conversation(self, id: str) -> Chat:
         return Chat(self.client, id, None, self._summarise, self._options)
 
+    def is_claude(self, model: str) -> bool:
+        """Whether the framework's model is Claude. If its name is an alias, only the application's options say so."""
+        return "claude" in f"{model} {self._options.get('family') or self._options.get('model')}".lower()
+
     async def run(self, work: Work[T]) -> T:
         if self._blocks:
             return await on_own_thread(with_advice(work))

@@ -22,8 +22,9 @@ from agents import (
 from agents.models import get_default_model
 from agents.run import CallModelData
 
+from .._adapters.store import Store
 from .._http import present
-from .._types import CacheTtl, Json, ModelCall
+from .._types import Json, ModelCall
 from ._framework import agents_after, get_handoffs, get_output_schema
 
 # Reports an error, and returns whether the request in progress has been replaced by a shorter or plainer one.
@@ -71,15 +72,15 @@ def agents_of(first: Agent[Any]) -> list[Agent[Any]]:
     return agents
 
 
-def run_settings(first: Agent[Any], config: Json, ttl: CacheTtl | None, recover: Recover) -> ModelSettings:
+def run_settings(first: Agent[Any], config: Json, store: Store, recover: Recover) -> ModelSettings:
     """The run's `model_settings`. They apply to every agent, so each addition must suit them all."""
     agents = agents_of(first)
     settings = ModelSettings().resolve(config.get("model_settings"))
     own = [agent.model_settings.resolve(settings) for agent in agents]
     names = [model_name(agent, config).lower() for agent in agents]
-    is_claude = agents and all(name.startswith("litellm/") and "claude" in name for name in names)
+    is_claude = agents and all(name.startswith("litellm/") and store.is_claude(name) for name in names)
     if is_claude and not any({BREAKPOINTS, "cache_control"} & set(each.extra_args or {}) for each in own):
-        control = present(type="ephemeral", ttl=ttl)
+        control = present(type="ephemeral", ttl=store.cache_ttl)
         points = [{"location": "message", "index": index, "control": control} for index in (0, -1)]
         settings = settings.resolve(ModelSettings(extra_args={BREAKPOINTS: points}))
     if own and all(each.retry == own[0].retry for each in own):

@@ -101,7 +101,7 @@ class AgentRun(RunHooks[Any]):
         self._input = Input(log, session.session_settings, self._config, self._save)
         changes = self._input.callbacks()
         if log.store.context_tokens:
-            changes["model_settings"] = run_settings(agent, self._config, log.store.cache_ttl, self._recover)
+            changes["model_settings"] = run_settings(agent, self._config, log.store, self._recover)
             self._chat.count_for(model_name(agent, self._config))
         config = replace(config, **changes) if isinstance(config, RunConfig) else config | changes
         self.options: Json = {**options, "session": self, "hooks": self, "run_config": config}

@@ -9,7 +9,8 @@ from pydantic_ai import ModelSettings
 from pydantic_ai import messages as m
 from pydantic_ai.models import ModelRequestContext
 
-from .._types import CacheTtl, Json, ModelCall
+from .._adapters.store import Store
+from .._types import Json, ModelCall
 from ._messages import FROM_LOG
 
 
@@ -35,11 +36,13 @@ def describe(request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -
     }
 
 
-def enable_cache(request: ModelRequestContext, ttl: CacheTtl | None) -> None:
+def enable_cache(request: ModelRequestContext, store: Store) -> None:
     """Caches the conversation, unless the application has decided on that."""
     settings: Json = dict(settings_of(request))
-    if "claude" not in request.model.model_name.lower() or "cache" in settings:
+    has_breakpoints = request.model.system == "anthropic" or store.is_claude(request.model.model_name)
+    if not has_breakpoints or "cache" in settings:
         return
+    ttl = store.cache_ttl
     added: Any = {"cache": ttl or True}
     # Pydantic AI ignores `cache` if there is a setting of the provider's own.
     for provider in ("anthropic", "bedrock", "openrouter"):

@@ -198,7 +198,7 @@ class RunHistory(AbstractCapability[Any]):
         request_context.messages = without_old_removals(self._prepared, offered)
         lay_out(request_context, self._recorder.layout)
         if self._setup.store.context_tokens:
-            enable_cache(request_context, self._setup.store.cache_ttl)
+            enable_cache(request_context, self._setup.store)
         return request_context
 
     async def _after_hooks(self, ctx: RunContext[Any], request: ModelRequestContext, outgoing: Outgoing) -> bool:
