@@ -28,8 +28,10 @@ lock() {
 
 # conda_forge DIRECTORY PACKAGE: installs conda-forge's build of a program.
 conda_forge() {
-    micromamba create --quiet --yes --root-prefix "$target/cache/conda" --prefix "$1" \
-        --override-channels --channel conda-forge "$2" >&2
+    local output
+    # With --quiet, micromamba would not say why it has failed.
+    output=$(micromamba create --yes --root-prefix "$target/cache/conda" --prefix "$1" \
+        --override-channels --channel conda-forge "$2" 2>&1) || { echo "$output" >&2 && return 1; }
 }
 
 require_python() {
