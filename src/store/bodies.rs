@@ -157,6 +157,16 @@ impl Bodies {
         Some(bodies)
     }
 
+    /// A body that either cache holds. If it is damaged on the disk, this may be its last copy.
+    pub(super) fn in_memory(&self, at: &Location) -> Option<Bytes> {
+        let mut body = self.cache.get(&(at.segment, at.offset));
+        if body.is_none() && at.segment >= FIRST_SEALED {
+            let (block, index) = block_of(Position { segment: at.segment, offset: at.offset });
+            body = self.blocks.get(&block)?.get(index).cloned();
+        }
+        body.filter(|body| at.is_of(body))
+    }
+
     /// Caches a copy of a new body. A slice would keep the whole command that it came in.
     pub(super) fn cache(&self, at: Location, body: &[u8]) {
         self.cache.insert((at.segment, at.offset), Bytes::copy_from_slice(body));

@@ -107,6 +107,7 @@ impl Group {
 mod tests {
     use std::os::unix::fs::FileExt;
 
+    use crate::journal::FIRST_SEALED;
     use crate::raft::testing::{Cluster, append, id, locations, put};
     use crate::store::Found;
 
@@ -142,6 +143,8 @@ mod tests {
             cluster.node(node).checkpoint().await;
         }
         let whole = read_on_leader(&cluster).await.bodies;
+        let empty_cache = |node| cluster.node(node).shared.forget_before(FIRST_SEALED);
+        (0..3).for_each(empty_cache);
         for (node, text) in [(0, 0), (0, 1), (1, 0), (2, 1)] {
             damage(&cluster, node, TEXTS[text]);
         }
@@ -154,7 +157,12 @@ mod tests {
         assert_eq!(found.unreachable, [3]);
 
         cluster.heal(2);
+        let store = &cluster.node(2).group.store;
+        store.bodies(&store.reading(), &id(0), &locations(store, 0, u64::MAX)[..1]).unwrap();
         damage(&cluster, 2, TEXTS[0]);
+        assert_eq!(read_on_leader(&cluster).await.bodies, whole, "that replica has it in its cache");
+
+        empty_cache(2);
         let found = read_on_leader(&cluster).await;
         assert_eq!(found.bodies, [None, whole[1].clone()]);
         assert!(found.unreachable.is_empty() && !found.may_pass, "{found:?}");

@@ -77,7 +77,8 @@ impl GroupStore {
         *self.replicas.lock() = Some(replicas);
     }
 
-    /// Completes the bodies that were read `here`: from what a backup has offered, or from other replicas.
+    /// Completes the bodies that were read `here`: from the caches, from what a backup has offered, or from
+    /// other replicas.
     pub(super) fn salvage(
         &self,
         id: &ConversationId,
@@ -89,7 +90,7 @@ impl GroupStore {
             return found;
         }
         for (at, body) in locations.iter().zip(&mut found.bodies).filter(|(_, body)| body.is_none()) {
-            *body = if at.len == 0 { Some(Bytes::new()) } else { self.shared.damage.offered(id, at) };
+            *body = if at.len == 0 { Some(Bytes::new()) } else { self.spare_copy(id, at) };
         }
         let lacking = |found: &Found| found.bodies.iter().filter(|body| body.is_none()).count() as u64;
         let before = lacking(&found);
@@ -101,6 +102,11 @@ impl GroupStore {
         }
         self.shared.metrics.salvaged_messages_total.inc_by(before - lacking(&found));
         found
+    }
+
+    /// A copy of a damaged body that this node has in memory.
+    fn spare_copy(&self, id: &ConversationId, at: &Location) -> Option<Bytes> {
+        self.shared.bodies.in_memory(at).or_else(|| self.shared.damage.offered(id, at))
     }
 
     /// Notes the files of the bodies that could not be read. Returns whether there are any.
@@ -134,7 +140,7 @@ impl GroupStore {
             for portion in by_block(&locations, PORTION_BYTES) {
                 for (at, body) in portion.iter().zip(self.read_own(portion)?) {
                     let key = (at.len, at.crc);
-                    match (&copies[&key], body) {
+                    match (&copies[&key], body.or_else(|| self.spare_copy(id, at))) {
                         (OwnCopy::Whole(first), Some(body)) if *first != body => ambiguous.push(key),
                         (OwnCopy::Whole(_), _) => {}
                         (_, body) => _ = copies.insert(key, body.map_or(OwnCopy::Damaged, OwnCopy::Whole)),

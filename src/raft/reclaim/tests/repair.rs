@@ -129,6 +129,34 @@ async fn a_scrub_finds_each_kind_of_damage_and_a_replica_repairs_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_that_is_still_cached_is_repaired_without_a_replica() {
+    for is_in_sealed_file in [false, true] {
+        let disk = SimDisk::new();
+        let dir = tempfile::tempdir().unwrap();
+        let node = start_filled(&disk, dir.path()).await;
+        let bodies = if is_in_sealed_file {
+            node.wipe().await.unwrap();
+            // This fills only the cache of blocks.
+            read(&node, 13).unwrap()
+        } else {
+            let store = &group_of(&node, 13).store;
+            store.bodies(&store.reading(), &id(13), &locations(store, 13, u64::MAX)).unwrap()
+        };
+        let Position { segment, offset } = first_body(&node, 13);
+        assert_eq!(segment >= FIRST_SEALED, is_in_sealed_file);
+        disk.flip_bit(&segment_file(segment), offset as usize + 50, 0);
+        scrub(&node).await;
+        let status = node.disk_status();
+        assert_eq!((status.damaged_files, status.repaired_files, status.lost_conversations), (0, 1, 0));
+        crash(node).await;
+
+        let node = start_sealing(&disk.after_kill(), dir.path()).await;
+        assert_eq!(read(&node, 13).unwrap(), bodies);
+        crash(node).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_block_holds_up_only_the_erasures_that_need_its_file() {
     let disk = SimDisk::new();
     let dir = tempfile::tempdir().unwrap();
