@@ -61,6 +61,19 @@ async fn starts_again_and_again_before_there_is_a_cluster() {
     is_one_cluster(&mut cluster).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_lost_during_the_first_elections() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let mut cluster = prepared();
+    cluster.start_all();
+    cluster.wait_logged(2, &["cluster_membership", "founded"]).await;
+    cluster.wait_logged(0, &["cluster_membership", "founded"]).await;
+    cluster.kill(2);
+    cluster.wait_view("led", |view| names(view).len() == NODES && view["groups_without_leader"] == 0).await;
+    cluster.spawn(2);
+    is_one_cluster(&mut cluster).await;
+}
+
 /// Two of three nodes never bootstrap a cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_seed_is_down_at_first() {

@@ -3,10 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use tracing::{info, warn};
 
 use crate::clock::now_ms;
@@ -20,44 +18,32 @@ use crate::peer::{PROTOCOLS, Peers};
 use crate::raft::Node;
 use crate::shards::Shards;
 
-/// How long the preferred leader of a group has to initialise it. After that any member does.
-const INITIALISE_MAX: Duration = Duration::from_secs(10);
-
 pub(super) struct NewCluster {
     me: NodeId,
     node: Arc<Node>,
     peers: Peers,
     shards: Shards,
     own: Arc<OwnRecord>,
-    /// When this node first tried to host its part.
-    since: Mutex<Option<Instant>>,
 }
 
 impl NewCluster {
     pub(super) fn new(me: NodeId, parts: &NodeParts, own: &Arc<OwnRecord>) -> NewCluster {
         let NodeParts { node, peers, shards, .. } = parts.clone();
-        NewCluster { me, node, peers, shards, own: own.clone(), since: Mutex::default() }
+        NewCluster { me, node, peers, shards, own: own.clone() }
     }
 
-    /// Hosts this node's part of the initial placement. The preferred leader of each group initialises it.
+    /// Hosts this node's part of the initial placement. The preferred leader of each group has the lowest
+    /// replica id, so it calls the first election.
     pub(super) async fn host(&self, members: &BTreeSet<NodeId>) {
         let placement = initial_placement(members, META_GROUP);
-        let since = *self.since.lock().get_or_insert_with(Instant::now);
-        let overdue = since.elapsed() > INITIALISE_MAX;
         let here =
             (0u16..).zip(&placement).filter_map(|(number, group)| Some((number, group, group.on(self.me)?)));
         let hosted = join_all(here.map(|(number, group, replica)| async move {
-            let running = self.node.host(number, replica.id).await.map_err(|e| e.to_string())?;
-            // All members would initialise the group in the same way, so one is enough, as long as it is
-            // alive.
-            if group.preferred() == Some(replica) || overdue {
-                let voters = group.voters().into_iter().map(|(id, node)| (id, node.0)).collect();
-                running.initialise(&voters).await.map_err(|e| e.to_string())?;
-            }
-            Ok::<_, String>(())
+            let voters = group.voters().into_iter().map(|(id, node)| (id, node.0)).collect();
+            self.node.bootstrap(number, replica.id, &voters).await
         }));
         if let Some(Err(error)) = hosted.await.into_iter().find(Result::is_err) {
-            warn!(event = "founding_incomplete", error);
+            warn!(event = "founding_incomplete", %error);
         }
     }
 

@@ -85,8 +85,8 @@ pub enum Action {
         through: NodeId,
         cluster: ClusterId,
     },
-    /// Host this node's replicas of the initial placement and make sure that the groups are initialised,
-    /// then send [`Event::Hosted`]. Repeated at every tick until then, so it must be idempotent.
+    /// Host this node's replicas of the initial placement, then send [`Event::Hosted`]. Repeated at every
+    /// tick until then, so it must be idempotent.
     Host {
         cluster: ClusterId,
         members: BTreeSet<NodeId>,

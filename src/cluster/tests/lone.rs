@@ -88,8 +88,7 @@ async fn start_node(me: NodeId, dir: &Path, failure: Failure) -> Node {
         },
     };
     let node = Node::start(settings, open_disk(dir), NoPeers, Metrics::new(), failure).await.unwrap();
-    let replica = node.host(META_GROUP, 1).await.unwrap();
-    replica.initialise(&[(1, me.0)].into()).await.unwrap();
+    let replica = node.bootstrap(META_GROUP, 1, &[(1, me.0)].into()).await.unwrap();
     replica.led().await.unwrap();
     node
 }

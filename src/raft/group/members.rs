@@ -5,7 +5,6 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{InitializeError, RaftError};
 use openraft::{ChangeMembers, RaftMetrics};
 use tokio::time::timeout;
 
@@ -27,17 +26,6 @@ pub struct MembershipError(String);
 pub type Members = BTreeMap<ReplicaId, u128>;
 
 impl Group {
-    /// Creates the group with these members. This replica must be one of them. Does nothing if the group
-    /// already exists.
-    pub async fn initialise(&self, members: &Members) -> Result<(), MembershipError> {
-        let hosts: BTreeMap<ReplicaId, Host> =
-            members.iter().map(|(replica, node_id)| (*replica, Host { node_id: *node_id })).collect();
-        match self.raft.initialize(hosts).await {
-            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(error) => Err(MembershipError(error.to_string())),
-        }
-    }
-
     /// The voters of the newest configuration. While the members change, those of both sets.
     pub fn voters(&self) -> Members {
         self.members(|membership, replica| {

@@ -1,5 +1,6 @@
 //! One running replica of a Raft group. Writes and reads of the group go through it.
 //!
+//! - [`bootstrap`]: how a new group gets its first leader.
 //! - [`leadership`]: which replica leads.
 //! - [`members`]: which replicas belong to the group.
 //! - [`read_index`]: how a read is confirmed.
@@ -8,6 +9,7 @@
 //! - [`doubt`]: how a replica that has just started avoids harm if it lost data.
 
 mod bodies;
+mod bootstrap;
 pub(super) mod candidates;
 mod doubt;
 mod leadership;
@@ -30,6 +32,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+pub(super) use self::bootstrap::first_entry;
 pub(super) use self::leadership::leader_node;
 pub use self::members::{Members, MembershipError};
 use self::read_barrier::ReadBarrier;
@@ -165,7 +168,7 @@ impl Group {
             let known = |m: &RaftMetrics<TypeConfig>| m.membership_config.voter_ids().next().is_some();
             group.raft.wait(None).metrics(known, "membership").await?;
         }
-        if group.is_sole_voter() {
+        if group.is_sole_voter() || group.calls_first_election() {
             // There is no other leader whose silence it would have to wait for.
             group.raft.trigger().elect(false).await?;
         }

@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 use tracing::info;
 
 pub use self::disk::DiskStatus;
-use super::group::{self, Group, NodeContext, NotStarted};
+use super::group::{self, Group, Members, NodeContext, NotStarted};
 use super::leaders::elections::Elections;
 use super::leaders::heartbeat::{self, Heartbeats};
 use super::log::log_store::LogStore;
@@ -289,14 +289,43 @@ impl Node {
         held.filter(|(_, replica)| *replica != 0).collect()
     }
 
-    /// Starts an empty replica of a group. Does nothing if this replica is already running.
+    /// Starts an empty replica of an existing group. Does nothing if this replica is already running.
     pub async fn host(&self, group: u16, replica: ReplicaId) -> Result<Arc<Group>, HostError> {
+        self.start_replica(group, replica, None).await
+    }
+
+    /// Starts a replica of a new group. All of its replicas must be given the same voters. May be repeated.
+    pub async fn bootstrap(
+        &self,
+        group: u16,
+        replica: ReplicaId,
+        voters: &Members,
+    ) -> Result<Arc<Group>, HostError> {
+        self.start_replica(group, replica, Some(voters)).await
+    }
+
+    async fn start_replica(
+        &self,
+        group: u16,
+        replica: ReplicaId,
+        first_voters: Option<&Members>,
+    ) -> Result<Arc<Group>, HostError> {
         let slot = self.slots.get(group).ok_or(HostError::NoSuchGroup(group))?;
         let _turn = slot.turn.lock().await;
         match slot.log.with(|log| log.replica) {
             0 => slot.log.adopt(replica).await.map_err(|source| HostError::Journal { group, source })?,
             held if held == replica => {}
             held => return Err(HostError::Occupied { group, held, wanted: replica }),
+        }
+        if let Some(voters) = first_voters
+            && slot.log.with(|log| log.last().is_none())
+        {
+            // After a crash at this point, the node has started the replica with its empty log.
+            if let Some(running) = slot.take() {
+                running.shutdown().await;
+            }
+            let begun = slot.log.begin_with(group::first_entry(voters)).await;
+            begun.map_err(|source| HostError::Journal { group, source })?;
         }
         slot.store.begin();
         match slot.group() {

@@ -18,9 +18,10 @@ async fn a_removed_replica_is_forgotten_for_good() {
     let before = dump_all(&node, 4);
     node.unhost(1).await.unwrap();
     assert!(node.group(1).is_none());
-    let again = node.host(1, 2).await.unwrap();
-    assert_eq!((again.replica(), again.applied_index()), (2, 0));
-    again.initialise(&[(2, 7)].into()).await.unwrap();
+    let empty = node.host(1, 2).await.unwrap();
+    assert_eq!((empty.replica(), empty.applied_index()), (2, 0));
+    drop(empty);
+    let again = node.bootstrap(1, 2, &[(2, 7)].into()).await.unwrap();
     again.led().await.unwrap();
     let (vote, replica) = again.log.with(|log| (log.vote, log.replica));
     assert_eq!((vote.unwrap().leader_id.node_id, replica), (2, 2));

@@ -27,7 +27,7 @@ use crate::conversation::{Action, Command};
 use crate::journal::{Disk, Journal};
 use crate::metrics::Metrics;
 use crate::peer::{CallError, Lane, Rejected};
-use crate::raft::group::{self, Group, NodeContext};
+use crate::raft::group::{self, Group, Members, NodeContext};
 use crate::raft::liveness::Liveness;
 use crate::raft::log::log_store::LogStore;
 use crate::raft::recovery;
@@ -215,8 +215,17 @@ impl TestNode {
         (store, log, recovered.shared)
     }
 
-    async fn start(dir: &Path, id: u128, net: &Arc<Net>, config: &Arc<Config>) -> Self {
+    async fn start(
+        dir: &Path,
+        id: u128,
+        net: &Arc<Net>,
+        config: &Arc<Config>,
+        first_voters: Option<&Members>,
+    ) -> Self {
         let (store, log, shared) = Self::open(dir, id).await;
+        if let Some(voters) = first_voters {
+            log.begin_with(group::first_entry(voters)).await.unwrap();
+        }
         let journal = log.journal().clone();
         let liveness = Arc::<Liveness>::default();
         let context = NodeContext {
@@ -378,16 +387,22 @@ impl Cluster {
 
     /// Starts `size` replicas. The first one leads.
     pub(crate) async fn of(size: u64, config: Arc<Config>) -> Self {
-        let dirs = (0..size).map(|_| tempfile::tempdir().unwrap()).collect();
-        let mut cluster = Self { dirs, net: Arc::default(), config, nodes: Vec::new() };
-        for i in 0..size as usize {
-            cluster.nodes.push(None);
-            cluster.launch(i).await;
-        }
-        cluster.leader().group.initialise(&(1..=size).map(|id| (id, id.into())).collect()).await.unwrap();
+        let cluster = Self::bootstrap(size, config, Arc::default()).await;
         cluster.leader().leads().await;
         cluster.leader().reaches(cluster.leader().last_index()).await;
         cluster
+    }
+
+    /// Starts `size` replicas, and does not wait for the election that the first one calls.
+    pub(crate) async fn bootstrap(size: u64, config: Arc<Config>, net: Arc<Net>) -> Self {
+        let dirs: Vec<TempDir> = (0..size).map(|_| tempfile::tempdir().unwrap()).collect();
+        let voters: Members = (1..=size).map(|id| (id, id.into())).collect();
+        let mut nodes = Vec::new();
+        // The first replica starts last, so that the others get its request for votes.
+        for (dir, id) in dirs.iter().zip(voters.values()).rev() {
+            nodes.insert(0, Some(TestNode::start(dir.path(), *id, &net, &config, Some(&voters)).await));
+        }
+        Self { dirs, net, config, nodes }
     }
 
     pub(crate) fn node(&self, i: usize) -> &TestNode {
@@ -407,7 +422,7 @@ impl Cluster {
 
     pub(crate) async fn launch(&mut self, i: usize) {
         self.nodes[i] =
-            Some(TestNode::start(self.dirs[i].path(), i as u128 + 1, &self.net, &self.config).await);
+            Some(TestNode::start(self.dirs[i].path(), i as u128 + 1, &self.net, &self.config, None).await);
     }
 
     pub(crate) async fn kill(&mut self, i: usize) {

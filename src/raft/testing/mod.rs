@@ -7,7 +7,7 @@ mod single;
 use std::path::Path;
 use std::sync::Arc;
 
-pub(crate) use self::cluster::{Call, Cluster, Fate, TestNode, hold_up};
+pub(crate) use self::cluster::{Call, Cluster, Fate, Net, TestNode, hold_up};
 pub(crate) use self::content::{
     append, append_with_ids, compact, dump, id, locations, narrow, newest_first, numbered, put, trim,
     watermark,

@@ -69,8 +69,7 @@ pub(crate) async fn start_on(
     }
     for group in (0..GROUPS).filter(|group| !node.halted().contains(group)) {
         let replica_id = if group == 1 { replica_of_1 } else { REPLICA };
-        let replica = node.host(group, replica_id).await.unwrap();
-        replica.initialise(&[(replica_id, 7)].into()).await.unwrap();
+        let replica = node.bootstrap(group, replica_id, &[(replica_id, 7)].into()).await.unwrap();
         replica.led().await.unwrap();
     }
     node

@@ -120,8 +120,8 @@ impl Elections {
             (Leadership { term: metrics.current_term, leader, here }, may_stand)
         };
         // Learners and removed replicas call no elections, nor does a replica that lost entries it had
-        // acknowledged.
-        if !may_stand || group.missing_upto().is_some() {
+        // acknowledged, or whose turn in a new group has not come.
+        if !may_stand || group.missing_upto().is_some() || group.awaits_first_candidate() {
             let is_lost = leadership.leader.is_none_or(|node| !self.liveness.is_responsive(node));
             self.suspicious[usize::from(number)].store(is_lost, Ordering::Relaxed);
             return if is_lost { Election::Near } else { Election::Far };

@@ -1,12 +1,16 @@
 //! Elections among replicas in one process, with real timers, heartbeats and votes. The test decides which
 //! links exist.
 
+use openraft::raft::AppendEntriesRequest;
+
 use crate::peer::{Remote, Service};
 use crate::raft::group;
 use crate::raft::leaders::heartbeat::{self, Heartbeats};
+use crate::raft::liveness::{Claims, Condition};
 use crate::raft::replication::rpc::method;
 use crate::raft::service::{RaftService, Running};
-use crate::raft::testing::{Cluster, Fate, PATIENCE, TestNode, append, lose_from, put};
+use crate::raft::testing::{Cluster, Fate, Net, PATIENCE, TestNode, append, lose_from, put};
+use crate::raft::types::Vote;
 
 use super::*;
 
@@ -56,7 +60,7 @@ impl Driver {
     }
 
     fn leads(&self) -> bool {
-        self.slots.running().any(|group| group.leads_majority())
+        self.slots.running().any(|group| group.leads_majority() && group.claims_lead())
     }
 }
 
@@ -98,6 +102,75 @@ async fn a_leader_without_a_majority_does_not_prevent_elections() {
     let stop = CancellationToken::new();
     let drivers: Vec<Driver> = (0..5).map(|i| Driver::start(cluster.node(i), &stop)).collect();
     assert_ne!(leader_of(&drivers, are_linked).await.node, LEADER);
+    stop.cancel();
+    drop(drivers);
+    cluster.stop().await;
+}
+
+/// Bootstraps three replicas. Only the first few calls of the first candidate reach each of the other two.
+async fn interrupted_bootstrap(mut calls: [usize; 2]) -> Cluster {
+    let net = Arc::<Net>::default();
+    net.judge(move |_, call| {
+        if call.from != 1 {
+            return Fate::Served;
+        }
+        let left = &mut calls[call.to as usize - 2];
+        let fate = if *left > 0 { Fate::Served } else { Fate::Rejected };
+        *left = left.saturating_sub(1);
+        fate
+    });
+    let mut cluster = Cluster::bootstrap(3, group::config(), net).await;
+    tokio::time::sleep(5 * ROUND).await;
+    cluster.kill(0).await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_group_elects_a_leader_whenever_its_first_candidate_stops() {
+    for calls in [[0, 0], [1, 0], [1, 1], [2, 0], [2, 2], [3, 2]] {
+        println!("calls that arrive: {calls:?}");
+        let cluster = interrupted_bootstrap(calls).await;
+        let stop = CancellationToken::new();
+        let drivers: Vec<Driver> = (1..3).map(|i| Driver::start(cluster.node(i), &stop)).collect();
+        assert_ne!(leader_of(&drivers, |_, _| true).await.node, 1);
+        stop.cancel();
+        drop(drivers);
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_group_waits_for_its_first_candidate_until_that_one_is_lost_or_has_led() {
+    const FIRST: u128 = 1;
+    let cluster = interrupted_bootstrap([0, 0]).await;
+    let TestNode { group, liveness, .. } = cluster.node(1);
+    let later = Instant::now() + PATIENCE;
+    assert!(!group.awaits_first_candidate(), "it is out of reach");
+    liveness.set_linked(FIRST, true);
+    liveness.responded(FIRST, later);
+    liveness.heard(FIRST, 1, Condition::default(), Claims::new(), later);
+    assert!(group.awaits_first_candidate());
+
+    let vote = Vote::new_committed(1, 1);
+    let heartbeat =
+        AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    group.raft.append_entries(heartbeat).await.unwrap().unwrap();
+    assert!(!group.awaits_first_candidate(), "it has led");
+    cluster.stop().await;
+}
+
+/// The old leader calls no election after a transfer, and the third replica lacks an entry at first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_elects_a_leader_if_the_target_of_a_transfer_stops() {
+    let mut cluster = Cluster::of(3, group::config()).await;
+    cluster.cut(2);
+    cluster.leader().write(0, put()).await;
+    cluster.kill(1).await;
+    cluster.leader().group.transfer(2).await;
+    cluster.heal(2);
+    let stop = CancellationToken::new();
+    let drivers = [0, 2].map(|i| Driver::start(cluster.node(i), &stop));
+    assert_eq!(leader_of(&drivers, |_, _| true).await.node, 3);
     stop.cancel();
     drop(drivers);
     cluster.stop().await;

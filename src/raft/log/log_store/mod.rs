@@ -80,6 +80,15 @@ impl LogStore {
         Ok(())
     }
 
+    /// Writes the first entry of a new group, unless the log has entries. The replica must not be running.
+    /// Durable on return.
+    pub(in crate::raft) async fn begin_with(&self, first: Entry) -> io::Result<()> {
+        if self.with(GroupLog::last).is_none() {
+            self.append_batch(vec![Encoded::new(first)], Some(Box::new(|_| {}))).await?;
+        }
+        self.synced().await
+    }
+
     /// Guard. Hold it while writing a frame and updating the state, so that a concurrent checkpoint does not
     /// make recovery start after the frame. There can be only one for each group. That is enough, because
     /// openraft makes one call at a time.
