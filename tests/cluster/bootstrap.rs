@@ -83,8 +83,9 @@ async fn a_seed_is_down_at_first() {
         cluster.spawn(node);
         cluster.wait_listening(node);
     }
+    let down = cluster.addresses().all()[2].to_string();
     for node in [0, 1] {
-        cluster.wait_logged(node, &["founding_waits", "not every seed responds"]).await;
+        cluster.wait_logged(node, &["founding_waits", "not every seed responds", &down]).await;
         assert_eq!(cluster.client(node).get("/health/ready").await.status, 503, "two nodes do not found");
     }
     cluster.spawn(2);

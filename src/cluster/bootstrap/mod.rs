@@ -23,7 +23,7 @@ use super::own::file::DurableFile;
 use super::own::record::OwnRecord;
 use super::settings::{ClusterSettings, NodeParts};
 use super::state::{ClusterId, NodeId};
-use crate::peer::Peers;
+use crate::peer::{LinkState, Peers};
 use crate::store::Failure;
 
 /// Bootstraps or joins a cluster, and remembers to which one this node belongs.
@@ -147,7 +147,10 @@ impl Bootstrap {
         let in_sight = view.nodes.len() + 1;
         let is_silent = |node: &&NodeId| **node != self.me && !view.nodes.contains_key(node);
         let silent: Vec<&NodeId> = members.into_iter().flatten().filter(is_silent).collect();
-        warn!(event = "founding_waits", reason, in_sight, ?silent);
+        let links = self.peers.links().borrow().clone();
+        let down = links.iter().filter(|link| matches!(link.state, LinkState::Dialling | LinkState::Down(_)));
+        let unreachable: Vec<_> = down.map(|link| link.address).collect();
+        warn!(event = "founding_waits", reason, in_sight, ?silent, ?unreachable);
     }
 
     /// Sends in the background. Messages may be lost, so there is no need to wait.
