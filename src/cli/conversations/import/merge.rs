@@ -335,7 +335,7 @@ impl<'a, M> Merging<'a, M> {
                 self.merge.edited_elsewhere.push((at, message.current.seq));
             }
         }
-        self.merge.keep(&kept, "that the product has edited, because the chat was changed here too");
+        self.merge.keep(&kept, "without the product's edit, because the chat was changed here too");
     }
 }
 
