@@ -13,7 +13,7 @@ use crate::record::history::Log;
 /// First versions with which tests run: that of an id's first generation, and that of a later one.
 pub(super) const FIRST_VERSIONS: [u64; 2] = [0, 1_000];
 
-/// Stores sealed runs and idempotency keys in their encoded form, and ids of events.
+/// Stores full runs and idempotency keys in their encoded form, and ids of events.
 #[derive(Default)]
 pub(super) struct MemoryStore {
     /// What the last generation of the conversation has left behind.
@@ -189,10 +189,10 @@ impl Harness {
 
     fn keep(&mut self, effects: Effects) {
         let id = &self.id;
-        for run in effects.sealed_events.iter().chain(&effects.replaced_events) {
+        for run in effects.full_events.iter().chain(&effects.replaced_events) {
             self.store.events.insert((id.clone(), run.first_seq()), run.encode());
         }
-        for run in &effects.sealed_changes {
+        for run in &effects.full_changes {
             self.store.changes.insert((id.clone(), run.number()), run.encode());
         }
         for (number, key, record) in effects.idempotency_put {

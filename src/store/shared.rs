@@ -23,7 +23,7 @@ pub struct CacheSizes {
     /// Conversation records. Those that wait for a checkpoint count too, but are never evicted. So they may
     /// take more than this.
     pub records: usize,
-    /// Message bodies and sealed runs.
+    /// Message bodies and full runs.
     pub messages: usize,
 }
 

@@ -28,7 +28,7 @@ use crate::record::runs::{
 };
 use crate::retention::erasure::{Erasure, ErasureRecord, Erasures};
 
-/// What apply reads other than the record: sealed runs, idempotency keys, ids of events, and what erasures
+/// What apply reads other than the record: full runs, idempotency keys, ids of events, and what erasures
 /// have left behind.
 pub trait ApplyContext: IdempotencyIndex + EventIds + Erasures {}
 
@@ -45,10 +45,10 @@ pub struct Effects {
     /// How many new events a client has appended, and the bytes of their messages.
     pub appended: (u64, u64),
     /// Runs that left the record. The store must keep them from this command on.
-    pub sealed_events: Vec<EventRun>,
+    pub full_events: Vec<EventRun>,
     /// Runs that replace those that the store has under their numbers.
     pub replaced_events: Vec<EventRun>,
-    pub sealed_changes: Vec<ChangeRun>,
+    pub full_changes: Vec<ChangeRun>,
     /// Keys to remember, with their numbers.
     pub idempotency_put: Vec<(u64, [u8; 16], IdempotencyRecord)>,
     /// Keys to forget.
@@ -72,9 +72,9 @@ impl Effects {
             created: None,
             changed: false,
             appended: (0, 0),
-            sealed_events: Vec::new(),
+            full_events: Vec::new(),
             replaced_events: Vec::new(),
-            sealed_changes: Vec::new(),
+            full_changes: Vec::new(),
             idempotency_put: Vec::new(),
             idempotency_remove: Vec::new(),
             event_ids: Vec::new(),
@@ -304,10 +304,10 @@ impl ChangeTo<'_> {
     fn patch_untouched(&mut self, patch: &Bytes) -> Result<Effects, Stopped> {
         let updated_at_ms = self.conversation.updated_at_ms;
         let expiry = self.conversation.generation.expiry;
-        let Effects { changed, sealed_changes, .. } = self.patch(patch)?;
+        let Effects { changed, full_changes, .. } = self.patch(patch)?;
         self.conversation.updated_at_ms = updated_at_ms;
         self.conversation.generation.expiry = expiry;
-        Ok(self.settled(changed, sealed_changes))
+        Ok(self.settled(changed, full_changes))
     }
 
     /// Applies new settings, new metadata or both as one version. `None` means unchanged.
@@ -323,15 +323,15 @@ impl ChangeTo<'_> {
         if let Some(metadata) = metadata {
             self.conversation.metadata = metadata;
         }
-        let sealed_changes = kind.map(|kind| self.record(kind)).unwrap_or_default();
-        self.settled(changed, sealed_changes)
+        let full_changes = kind.map(|kind| self.record(kind)).unwrap_or_default();
+        self.settled(changed, full_changes)
     }
 
     /// Returns the description of the conversation as the outcome.
-    pub(crate) fn settled(&self, changed: bool, sealed_changes: Vec<ChangeRun>) -> Effects {
+    pub(crate) fn settled(&self, changed: bool, full_changes: Vec<ChangeRun>) -> Effects {
         let description = self.conversation.describe();
         let outcome = Outcome::Settled { created: false, changed, description };
-        Effects { changed, sealed_changes, ..Effects::of(outcome) }
+        Effects { changed, full_changes, ..Effects::of(outcome) }
     }
 
     fn append(
@@ -358,7 +358,7 @@ impl ChangeTo<'_> {
         let count = messages.len();
         let remembered = self.remember(idempotency.filter(|_| count > 0), count, count, |record| record)?;
         let first_seq = self.conversation.last_seq + 1;
-        let sealed_events = self.append_messages(messages, self.entry.locations);
+        let full_events = self.append_messages(messages, self.entry.locations);
         let outcome = Outcome::Appended {
             first_seq,
             last_seq: self.conversation.last_seq,
@@ -369,7 +369,7 @@ impl ChangeTo<'_> {
         Ok(Effects {
             changed: !messages.is_empty(),
             appended: (count as u64, messages.iter().map(|message| message.body.len() as u64).sum()),
-            sealed_events,
+            full_events,
             idempotency_put: remembered.put.into_iter().collect(),
             idempotency_remove: remembered.remove,
             ..Effects::of(outcome)
@@ -410,7 +410,7 @@ impl ChangeTo<'_> {
         if messages.iter().flat_map(|message| &message.parts).any(|part| !is_silent(&part.kind)) {
             conversation.go_on();
         }
-        let mut sealed = Vec::new();
+        let mut full = Vec::new();
         for (message, location) in messages.iter().zip(locations) {
             conversation.last_seq += 1;
             let parts = link(&mut conversation.calls, conversation.last_seq, message);
@@ -429,15 +429,15 @@ impl ChangeTo<'_> {
             conversation.open.push(meta);
             if conversation.open.len() as u64 == EVENT_RUN {
                 let metas = std::mem::take(&mut conversation.open);
-                sealed.push(EventRun::new(conversation.last_seq + 1 - EVENT_RUN, metas));
+                full.push(EventRun::new(conversation.last_seq + 1 - EVENT_RUN, metas));
             }
         }
-        debug_assert!((conversation.open.len() as u64) < EVENT_RUN, "full runs are sealed");
+        debug_assert!((conversation.open.len() as u64) < EVENT_RUN, "full runs leave the record");
         conversation.version += last as u64 + 1;
         conversation.updated_at_ms = self.at_ms;
         conversation.changed_index = self.entry.index;
         conversation.renew_expiry(self.at_ms);
-        sealed
+        full
     }
 
     pub(crate) fn tombstone(&mut self) -> Effects {
@@ -445,11 +445,11 @@ impl ChangeTo<'_> {
             return Effects::of(Outcome::Tombstoned { changed: false });
         }
         self.conversation.status = Status::Tombstoned;
-        let sealed_changes = self.record(ChangeKind::Tombstoned);
-        Effects { changed: true, sealed_changes, ..Effects::of(Outcome::Tombstoned { changed: true }) }
+        let full_changes = self.record(ChangeKind::Tombstoned);
+        Effects { changed: true, full_changes, ..Effects::of(Outcome::Tombstoned { changed: true }) }
     }
 
-    /// Adds a change as one version. Seals the open changes if they fill a run.
+    /// Adds a change as one version. The open changes leave the record if they fill a run.
     pub(crate) fn record(&mut self, kind: ChangeKind) -> Vec<ChangeRun> {
         let conversation = &mut *self.conversation;
         conversation.version += 1;
@@ -473,10 +473,10 @@ impl ChangeTo<'_> {
             return Vec::new();
         }
         let changes = std::mem::take(&mut conversation.changes);
-        let number = conversation.sealed_change_runs;
-        let before = conversation.sealed_changes;
-        conversation.sealed_change_runs += 1;
-        conversation.sealed_changes += changes.len() as u64;
+        let number = conversation.full_change_runs;
+        let before = conversation.full_changes;
+        conversation.full_change_runs += 1;
+        conversation.full_changes += changes.len() as u64;
         vec![ChangeRun::new(number, before, changes)]
     }
 }

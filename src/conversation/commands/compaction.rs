@@ -35,9 +35,9 @@ impl ChangeTo<'_> {
         if replacement.is_empty() && self.follows_copies() {
             return self.remove(range, Along::Texts);
         }
-        let sealed_changes = self.summarise(range, replacement, self.entry.locations);
+        let full_changes = self.summarise(range, replacement, self.entry.locations);
         let version = self.conversation.version();
-        Ok(Effects { changed: true, sealed_changes, ..Effects::of(Outcome::Compacted { version }) })
+        Ok(Effects { changed: true, full_changes, ..Effects::of(Outcome::Compacted { version }) })
     }
 
     /// The last seq of the range. Rejects if anything in it was rewound, redacted or summarised after
@@ -236,7 +236,7 @@ mod tests {
         real.apply(append(vec![text(1)]));
         for runs in 1..4 {
             real.apply(compact(1, 1, vec![listed(CHANGE_RUN_BYTES / MAX_KIND_BYTES)]));
-            assert_eq!(real.current().sealed_change_runs(), runs);
+            assert_eq!(real.current().full_change_runs(), runs);
         }
     }
 

@@ -288,12 +288,12 @@ impl ChangeTo<'_> {
     pub(crate) fn append_copy(&mut self, copy: PlannedCopy) -> Vec<EventRun> {
         let PlannedCopy { message, links, location, inserted_at_ms } = copy;
         let now_ms = std::mem::replace(&mut self.at_ms, inserted_at_ms);
-        let sealed = self.append_linked(&[message], &[location], |calls, seq, message| match &links {
+        let full = self.append_linked(&[message], &[location], |calls, seq, message| match &links {
             Some(links) => calls.relink(seq, message, links),
             None => calls.link(seq, message),
         });
         self.at_ms = now_ms;
-        sealed
+        full
     }
 }
 

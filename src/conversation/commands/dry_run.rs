@@ -43,8 +43,8 @@ impl DryRun {
         }
         self.stored
             .events
-            .extend(effects.sealed_events.into_iter().map(|run| (run.first_seq(), Arc::new(run))));
-        self.stored.changes.extend(effects.sealed_changes.into_iter().map(Arc::new));
+            .extend(effects.full_events.into_iter().map(|run| (run.first_seq(), Arc::new(run))));
+        self.stored.changes.extend(effects.full_changes.into_iter().map(Arc::new));
         self.stored.keys.extend(effects.idempotency_put.into_iter().map(|(_, key, record)| (key, record)));
         Ok(version)
     }
@@ -55,7 +55,7 @@ impl DryRun {
     }
 }
 
-/// What a restore reads other than the record: sealed events and changes, and keys by their digest.
+/// What a restore reads other than the record: full runs of events and changes, and keys by their digest.
 #[derive(Default)]
 struct Stored {
     events: BTreeMap<u64, Arc<EventRun>>,

@@ -96,7 +96,7 @@ impl ChangeTo<'_> {
 
         // The record changes from here on.
         self.conversation.redact_checkpoints(&event_ids, entry);
-        let mut sealed_changes = Vec::new();
+        let mut full_changes = Vec::new();
         for (seq, redacted) in placeholders {
             let conversation = &mut *self.conversation;
             if let (1, Some(leading)) = (seq, &mut conversation.leading_system) {
@@ -112,14 +112,14 @@ impl ChangeTo<'_> {
             if conversation.awaited_calls().any(|call| call == seq) {
                 conversation.interrupt_calls(seq);
             }
-            sealed_changes.extend(self.record(ChangeKind::Redacted { seq }));
+            full_changes.extend(self.record(ChangeKind::Redacted { seq }));
             let version = self.conversation.version();
             self.conversation.replies.redact(seq, version, entry.command.now_ms);
         }
         Ok(Effects {
             changed: true,
             replaced_events: runs,
-            sealed_changes,
+            full_changes,
             idempotency_put,
             event_ids,
             ..self.redacted_outcome(instances)

@@ -73,15 +73,15 @@ pub(crate) fn begin(
     let history = fork.rewound.iter().cloned().chain(superseded).chain(summaries);
     let history = history.filter(|summary| fork.lineage.is_empty() || !summary.is_rewound());
     let mut change = entry.change_to(&mut forked);
-    let mut sealed_changes = Vec::new();
+    let mut full_changes = Vec::new();
     for inherited in &fork.lineage {
         change.conversation.version = inherited.version - 1;
-        sealed_changes.extend(change.record(inherited.kind.clone()));
+        full_changes.extend(change.record(inherited.kind.clone()));
     }
     change.conversation.version = at_seq + fork.lineage.len() as u64;
-    sealed_changes.extend(history.flat_map(|summary| change.record(ChangeKind::Compaction(summary))));
-    let sealed_events = fork.newest.runs();
-    Ok(Effects { sealed_events, sealed_changes, event_ids, ..Effects::created(forked) })
+    full_changes.extend(history.flat_map(|summary| change.record(ChangeKind::Compaction(summary))));
+    let full_events = fork.newest.runs();
+    Ok(Effects { full_events, full_changes, event_ids, ..Effects::created(forked) })
 }
 
 impl ChangeTo<'_> {
@@ -104,7 +104,7 @@ impl ChangeTo<'_> {
             {
                 let event_ids = records.named();
                 self.conversation.generation.events_with_id += event_ids.len() as u64;
-                let effects = Effects { sealed_events: records.runs(), event_ids, ..unchanged };
+                let effects = Effects { full_events: records.runs(), event_ids, ..unchanged };
                 (Uncopied { records_before: records.first_seq, ..before }, effects)
             }
             FillPart::Bodies { first_seq, bodies }
@@ -131,16 +131,16 @@ impl ChangeTo<'_> {
         Ok(Effects { changed, outcome: Outcome::Filled(self.conversation.uncopied()), ..effects })
     }
 
-    /// Points the events from `first_seq` on to their bodies in this entry. Returns the sealed runs
+    /// Points the events from `first_seq` on to their bodies in this entry. Returns the full runs
     /// that have changed.
     fn locate_bodies(&mut self, first_seq: u64) -> Result<Vec<EventRun>, HistoryError> {
         let located = self.body_locations(first_seq)?;
         let conversation = &mut *self.conversation;
         let entry = self.entry;
         let open_first_seq = conversation.open_first_seq();
-        let sealed = run_of(first_seq)..open_first_seq.min(first_seq + entry.locations.len() as u64);
+        let full = run_of(first_seq)..open_first_seq.min(first_seq + entry.locations.len() as u64);
         let mut runs = Vec::new();
-        for run in sealed.step_by(EVENT_RUN as usize) {
+        for run in full.step_by(EVENT_RUN as usize) {
             runs.push(EventRun::clone(&*entry.outside.event_run(&entry.command.id, run)?));
         }
         for (seq, stored) in located {

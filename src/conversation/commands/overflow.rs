@@ -15,7 +15,7 @@ impl ChangeTo<'_> {
         if newest.is_some_and(|(_, newest)| newest.kind == kind) {
             return Ok(self.wrote(last_seq, false));
         }
-        let sealed_changes = self.record(kind);
-        Ok(Effects { sealed_changes, ..self.wrote(last_seq, true) })
+        let full_changes = self.record(kind);
+        Ok(Effects { full_changes, ..self.wrote(last_seq, true) })
     }
 }

@@ -49,9 +49,9 @@ impl ChangeTo<'_> {
             patches.insert(original, patch);
         }
         let times = (self.conversation.updated_at_ms, self.conversation.generation.expiry);
-        let sealed_changes = self.record(ChangeKind::Patched { seq });
+        let full_changes = self.record(ChangeKind::Patched { seq });
         (self.conversation.updated_at_ms, self.conversation.generation.expiry) = times;
-        Ok(Effects { sealed_changes, ..self.wrote(seq, true) })
+        Ok(Effects { full_changes, ..self.wrote(seq, true) })
     }
 }
 

@@ -377,18 +377,17 @@ impl ChangeTo<'_> {
         let appended = sizes.fold((0, 0), |(count, bytes), size| (count + 1, bytes + size));
         let Plan { rewound, seqs, token_counts, appended: events, relations, new_ids, moved_patches, .. } =
             plan;
-        let mut sealed_changes = rewound.map(|rewound| self.apply_rewind(rewound)).unwrap_or_default();
-        let mut sealed_events = Vec::new();
+        let mut full_changes = rewound.map(|rewound| self.apply_rewind(rewound)).unwrap_or_default();
+        let mut full_events = Vec::new();
         for event in events {
-            sealed_events.extend(match event {
+            full_events.extend(match event {
                 Appended::New(range) => {
                     self.append_messages(&all[range.clone()], &self.entry.locations[range])
                 }
                 Appended::Copy(copy) => self.append_copy(copy),
             });
         }
-        sealed_changes
-            .extend(relations.0.into_iter().flat_map(|copy| self.record(ChangeKind::Related(copy))));
+        full_changes.extend(relations.0.into_iter().flat_map(|copy| self.record(ChangeKind::Related(copy))));
         for (from, to) in moved_patches {
             let patches = &mut self.conversation.annotations.get_or_insert_default().patches.0;
             let patch = patches.remove(&from);
@@ -398,7 +397,7 @@ impl ChangeTo<'_> {
         let version = self.conversation.version();
         let written = Written { seqs, token_counts, version, created: false, deduped: !changed };
         let effects = Effects::of(Outcome::Written(written));
-        Effects { changed, appended, sealed_events, sealed_changes, event_ids: new_ids, ..effects }
+        Effects { changed, appended, full_events, full_changes, event_ids: new_ids, ..effects }
     }
 }
 

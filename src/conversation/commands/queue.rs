@@ -17,7 +17,7 @@ use super::command::{Action, Idempotency};
 use super::outcome::{Outcome, Written};
 use super::plan::Plan;
 use super::replies::turns::begins_turn;
-use super::restore::WithSealed;
+use super::restore::WithFullRuns;
 use super::write::Write;
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
@@ -196,8 +196,8 @@ impl ChangeTo<'_> {
             return self.queued(number, false);
         }
         self.conversation.queue = Some(Box::new(queue));
-        let sealed_changes = self.record(ChangeKind::Queue(QueueChange::Added));
-        Effects { sealed_changes, ..self.queued(number, true) }
+        let full_changes = self.record(ChangeKind::Queue(QueueChange::Added));
+        Effects { full_changes, ..self.queued(number, true) }
     }
 
     fn queued(&self, number: u64, changed: bool) -> Effects {
@@ -240,7 +240,7 @@ impl ChangeTo<'_> {
     }
 
     /// Runs after every command that has changed a conversation with a queue. The store still lacks the runs
-    /// that this command has sealed.
+    /// that this command has filled.
     pub(super) fn tend_queue(&mut self, effects: &mut Effects) -> Result<(), HistoryError> {
         // A restored conversation keeps the version of its backup, and a withdrawal ends no hold.
         let is_exempt = matches!(self.entry.command.action, Action::Restore(_) | Action::Withdraw { .. });
@@ -269,7 +269,7 @@ impl ChangeTo<'_> {
         {
             return Ok(false);
         }
-        let history = WithSealed { piece: effects, stored: self.entry.outside };
+        let history = WithFullRuns { piece: effects, stored: self.entry.outside };
         Log { history: &history, ..self.log() }.has_closed_calls(self.conversation.version)
     }
 
@@ -283,7 +283,7 @@ impl ChangeTo<'_> {
         };
         let dropped = queue.waiting.extract_if(.., |(queued, _)| queued.event_id.is_some_and(is_appended));
         for queued in dropped.map(|(queued, _)| queued.number).collect::<Vec<_>>() {
-            effects.sealed_changes.extend(self.record(ChangeKind::Queue(QueueChange::Withdrawn { queued })));
+            effects.full_changes.extend(self.record(ChangeKind::Queue(QueueChange::Withdrawn { queued })));
         }
         self.conversation.drop_empty_queue();
     }
@@ -295,13 +295,11 @@ impl ChangeTo<'_> {
         };
         let last_at = self.conversation.version;
         let first_seq = self.conversation.last_seq + 1;
-        effects.sealed_changes.extend(self.record(ChangeKind::Queue(QueueChange::Joined)));
+        effects.full_changes.extend(self.record(ChangeKind::Queue(QueueChange::Joined)));
         for request in std::mem::take(&mut queue.waiting).chunk_by(|a, b| a.0.number == b.0.number) {
             self.remember_queued(request[0].0.request, request.len(), effects, |record| record)?;
             for (Queued { message, event_id, .. }, location) in request {
-                effects
-                    .sealed_events
-                    .extend(self.append_messages(std::slice::from_ref(message), &[*location]));
+                effects.full_events.extend(self.append_messages(std::slice::from_ref(message), &[*location]));
                 if let Some(unanswered) = queue.unanswered.as_mut().filter(|_| begins_turn(message)) {
                     unanswered.add(self.conversation.last_seq);
                 }
@@ -376,11 +374,11 @@ impl ChangeTo<'_> {
             .iter_mut()
             .for_each(|queue| queue.waiting.retain(|(it, _)| it.number != number));
         self.conversation.drop_empty_queue();
-        let sealed_changes = self.record(ChangeKind::Queue(QueueChange::Withdrawn { queued: number }));
+        let full_changes = self.record(ChangeKind::Queue(QueueChange::Withdrawn { queued: number }));
         let id = &self.entry.command.id;
         let seq = self.conversation.last_seq + 1;
         let redacted_event = Some(ErasureRecord::of_repeated_event(id, seq, self.at_ms));
-        let mut effects = Effects { sealed_changes, redacted_event, ..self.queued(number, true) };
+        let mut effects = Effects { full_changes, redacted_event, ..self.queued(number, true) };
         let version = self.conversation.inner(number);
         let body = IdempotencyRecord::ERASED;
         self.remember_queued(request, 0, &mut effects, |record| IdempotencyRecord {

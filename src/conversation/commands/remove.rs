@@ -109,16 +109,16 @@ impl ChangeTo<'_> {
     pub(super) fn remove(&mut self, range: (u64, u64), along: Along) -> Result<Effects, Stopped> {
         let log = self.log();
         let others = self.removed_along(range, &log.transcript()?.skipped, along)?;
-        let mut sealed_changes = if self.cut_summary(range.0, range.1).is_some() {
+        let mut full_changes = if self.cut_summary(range.0, range.1).is_some() {
             let summaries = summaries_without(range, log)?;
             check_room(&summaries, 0..0, &[], Counted::Summaries)?;
             self.remove_summarised(range, summaries)
         } else {
             self.summarise(range, &[], &[])
         };
-        sealed_changes.extend(others.into_iter().flat_map(|other| self.record(ChangeKind::Related(other))));
+        full_changes.extend(others.into_iter().flat_map(|other| self.record(ChangeKind::Related(other))));
         let version = self.conversation.version();
-        Ok(Effects { changed: true, sealed_changes, ..Effects::of(Outcome::Compacted { version }) })
+        Ok(Effects { changed: true, full_changes, ..Effects::of(Outcome::Compacted { version }) })
     }
 
     /// `summaries` are those in force afterwards.
@@ -135,8 +135,8 @@ impl ChangeTo<'_> {
         }
         let others = self.removed_along((removal.from_seq, removal.to_seq), &RewoundSet::NONE, along)?;
         let removals = [removal].into_iter().chain(others);
-        let sealed_changes = removals.flat_map(|removal| self.record(ChangeKind::Related(removal))).collect();
-        Ok(Effects { sealed_changes, ..self.wrote(removal.from_seq, true) })
+        let full_changes = removals.flat_map(|removal| self.record(ChangeKind::Related(removal))).collect();
+        Ok(Effects { full_changes, ..self.wrote(removal.from_seq, true) })
     }
 
     /// The removals of the versions that go with the events of a range, other than the `skipped` ones.

@@ -172,21 +172,21 @@ fn is_any_known(
 }
 
 /// The history of a conversation in the middle of a piece. Runs that the piece has filled are not stored yet.
-pub(super) struct WithSealed<'a> {
+pub(super) struct WithFullRuns<'a> {
     pub(super) piece: &'a Effects,
     pub(super) stored: &'a dyn ApplyContext,
 }
 
-impl History for WithSealed<'_> {
+impl History for WithFullRuns<'_> {
     fn event_run(&self, id: &ConversationId, first_seq: u64) -> Result<Arc<EventRun>, HistoryError> {
-        match self.piece.sealed_events.iter().find(|run| run.first_seq() == first_seq) {
+        match self.piece.full_events.iter().find(|run| run.first_seq() == first_seq) {
             Some(run) => Ok(Arc::new(run.clone())),
             None => self.stored.event_run(id, first_seq),
         }
     }
 
     fn change_run(&self, id: &ConversationId, number: u64) -> Result<Arc<ChangeRun>, HistoryError> {
-        match self.piece.sealed_changes.iter().find(|run| run.number() == number) {
+        match self.piece.full_changes.iter().find(|run| run.number() == number) {
             Some(run) => Ok(Arc::new(run.clone())),
             None => self.stored.change_run(id, number),
         }
@@ -209,25 +209,25 @@ impl ChangeTo<'_> {
         let change = match version {
             RestoredVersion::Events { inserted_at_ms, messages } => {
                 self.at_ms = *inserted_at_ms;
-                effects.sealed_events.extend(self.restore_events(messages, take(messages.len()), recorded));
+                effects.full_events.extend(self.restore_events(messages, take(messages.len()), recorded));
                 return Ok(());
             }
             RestoredVersion::Copy { of_seq, inserted_at_ms, message } => {
                 self.has_event(*of_seq)?;
                 // The location of its empty body is not needed.
                 take(1);
-                let history = WithSealed { piece: effects, stored: self.entry.outside };
+                let history = WithFullRuns { piece: effects, stored: self.entry.outside };
                 let original = Log { history: &history, ..self.log() }.events().get(*of_seq)?.location;
                 self.at_ms = *inserted_at_ms;
                 // Snapshots look for shared bodies only then, and the relation may come in a later piece.
                 self.conversation.annotations.get_or_insert_default().has_relations = true;
-                let sealed = self.restore_events(std::slice::from_ref(message), &[original], recorded);
-                effects.sealed_events.extend(sealed);
+                let full = self.restore_events(std::slice::from_ref(message), &[original], recorded);
+                effects.full_events.extend(full);
                 return Ok(());
             }
             RestoredVersion::Change(change) => change,
         };
-        let sealed = match change {
+        let full = match change {
             ChangeKind::Created(_) => return Err(misplaced().into()),
             ChangeKind::Settings(settings) => {
                 self.conversation.settings = settings.clone();
@@ -235,11 +235,11 @@ impl ChangeTo<'_> {
             }
             ChangeKind::Metadata => self.record(ChangeKind::Metadata),
             ChangeKind::Queue(change) => {
-                let sealed = self.record(ChangeKind::Queue(*change));
+                let full = self.record(ChangeKind::Queue(*change));
                 if *change == QueueChange::Joined && self.follows_copies() {
                     self.conversation.queue.get_or_insert_default().track().phase = Phase::RestoringJoin;
                 }
-                sealed
+                full
             }
             ChangeKind::Compaction(RestoredSummary { from_seq, to_seq, replacement, .. })
                 if self.follows_copies()
@@ -248,7 +248,7 @@ impl ChangeTo<'_> {
                     && self.cut_summary(*from_seq, *to_seq).is_some() =>
             {
                 self.has_event(*to_seq)?;
-                let history = WithSealed { piece: effects, stored: self.entry.outside };
+                let history = WithFullRuns { piece: effects, stored: self.entry.outside };
                 let range = (*from_seq, *to_seq);
                 let summaries = summaries_without(range, Log { history: &history, ..self.log() })?;
                 self.remove_summarised(range, summaries)
@@ -271,7 +271,7 @@ impl ChangeTo<'_> {
             }
             ChangeKind::Rewound { from_seq, to_seq } => {
                 let entry = self.entry;
-                let history = WithSealed { piece: effects, stored: entry.outside };
+                let history = WithFullRuns { piece: effects, stored: entry.outside };
                 let counted = recorded.map_or(Counted::AlsoRewinds, |recorded| recorded.counted);
                 let upto_seq = from_seq.saturating_sub(1);
                 let rewound = RewindPlan::plan(upto_seq, counted, Log { history: &history, ..self.log() })?;
@@ -296,7 +296,7 @@ impl ChangeTo<'_> {
                 self.record(ChangeKind::Overflow { max_tokens: *max_tokens })
             }
         };
-        effects.sealed_changes.extend(sealed);
+        effects.full_changes.extend(full);
         Ok(())
     }
 
@@ -454,7 +454,7 @@ mod tests {
         let mut current = restored.current().clone();
         current.changed_index = real.current().changed_index;
         assert_eq!(current.logical_digest(), real.current().logical_digest());
-        assert!(real.current().sealed_change_runs() > 0);
+        assert!(real.current().full_change_runs() > 0);
 
         for (from_seq, to_seq) in [(0, 9), (5, 9), (12, 11), (200, 200)] {
             let versions = vec![RestoredVersion::Change(ChangeKind::Rewound { from_seq, to_seq })];

@@ -101,11 +101,11 @@ impl ChangeTo<'_> {
         let changes = rewound.changes();
         let with_range = |record| IdempotencyRecord { rewound: Some((from_seq, to_seq)), ..record };
         let remembered = self.remember(idempotency, 0, changes.into(), with_range)?;
-        let sealed_changes = if changes { self.apply_rewind(rewound) } else { Vec::new() };
+        let full_changes = if changes { self.apply_rewind(rewound) } else { Vec::new() };
         let outcome = Outcome::Rewound { version: self.conversation.version(), from_seq, to_seq, earlier };
         Ok(Effects {
             changed: changes || remembered.put.is_some(),
-            sealed_changes,
+            full_changes,
             idempotency_put: remembered.put.into_iter().collect(),
             idempotency_remove: remembered.remove,
             ..Effects::of(outcome)
@@ -200,7 +200,7 @@ mod tests {
     use crate::{Action, CompactRange, MAX_SUMMARIES, Restore, RestoredSummary, RestoredVersion};
 
     #[test]
-    fn older_summaries_are_found_in_sealed_runs() {
+    fn older_summaries_are_found_in_full_runs() {
         let mut real = Harness::new();
         real.apply(put());
         real.apply(append((0..20).map(text).collect()));
@@ -212,7 +212,7 @@ mod tests {
         for n in 0..300 {
             real.apply(Action::PatchMetadata { patch: format!(r#"{{"n":{n}}}"#).into() });
         }
-        assert!(real.current().sealed_change_runs() > 1);
+        assert!(real.current().full_change_runs() > 1);
         real.apply(compact(1, 9));
         let rewound = real.apply(Action::rewind(5, None));
         assert!(matches!(rewound, Outcome::Rewound { from_seq: 6, to_seq: 20, .. }), "{rewound:?}");

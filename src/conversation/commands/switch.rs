@@ -175,8 +175,8 @@ impl ChangeTo<'_> {
             RelationKind::Removed => self.check_removal(relation)?,
             _ => self.check_order(relation)?,
         };
-        let sealed_changes = if is_known { Vec::new() } else { self.record(ChangeKind::Related(relation)) };
-        Ok(Effects { sealed_changes, ..self.wrote(relation.from_seq, !is_known) })
+        let full_changes = if is_known { Vec::new() } else { self.record(ChangeKind::Related(relation)) };
+        Ok(Effects { full_changes, ..self.wrote(relation.from_seq, !is_known) })
     }
 
     /// Returns whether the relation is known.

@@ -9,12 +9,12 @@ use crate::record::times::NewExpiry;
 impl ChangeTo<'_> {
     /// Sets the times of a `Put`. Its settings and metadata are applied already, with the effects `settled`.
     pub(crate) fn set_times(&mut self, put: &Put, settled: Effects) -> Effects {
-        let Effects { mut changed, mut sealed_changes, .. } = settled;
+        let Effects { mut changed, mut full_changes, .. } = settled;
         // If the same command changes settings or metadata, that is the last change.
         let updated_at_ms = if changed { None } else { put.updated_at_ms };
         let written_ms = last_write_ms(updated_at_ms, self.at_ms);
         if self.conversation.set_expiry(put.expiry, written_ms) && !changed {
-            sealed_changes = self.record(ChangeKind::Metadata);
+            full_changes = self.record(ChangeKind::Metadata);
             // Recording a change has renewed it.
             self.conversation.set_expiry(put.expiry, written_ms);
             changed = true;
@@ -23,7 +23,7 @@ impl ChangeTo<'_> {
             self.conversation.changed_index = self.entry.index;
             changed = true;
         }
-        self.settled(changed, sealed_changes)
+        self.settled(changed, full_changes)
     }
 }
 

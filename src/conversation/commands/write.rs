@@ -133,9 +133,9 @@ impl ChangeTo<'_> {
         let number = self.conversation.version() + 1 + u64::from(metadata.is_some());
         if let Some(queued) = self.plan_queued(write, &plan, number)? {
             let changed = metadata.is_some();
-            let sealed_changes = self.set_metadata(metadata);
+            let full_changes = self.set_metadata(metadata);
             let mut effects = self.enqueue(queued);
-            effects.sealed_changes.splice(..0, sealed_changes);
+            effects.full_changes.splice(..0, full_changes);
             return Ok(Effects { changed: changed || effects.changed, ..effects });
         }
         self.check_turn_of(plan.all_appended(&write.messages), plan.keeps)?;
@@ -148,11 +148,11 @@ impl ChangeTo<'_> {
         let remembered =
             self.remember(key, appended, versions, |record| IdempotencyRecord { created, ..record })?;
         // Nothing is rejected from here on.
-        let mut sealed_changes = self.set_metadata(metadata);
+        let mut full_changes = self.set_metadata(metadata);
         let mut effects = self.carry_out(plan, &write.messages);
-        sealed_changes.append(&mut effects.sealed_changes);
+        full_changes.append(&mut effects.full_changes);
         if closes {
-            sealed_changes.extend(self.tombstone().sealed_changes);
+            full_changes.extend(self.tombstone().full_changes);
         }
         if let Outcome::Written(written) = &mut effects.outcome {
             written.version = self.conversation.version();
@@ -161,7 +161,7 @@ impl ChangeTo<'_> {
         }
         Ok(Effects {
             changed: !is_deduped || remembered.put.is_some(),
-            sealed_changes,
+            full_changes,
             idempotency_put: remembered.put.into_iter().collect(),
             idempotency_remove: remembered.remove,
             ..effects

@@ -46,7 +46,7 @@ pub(crate) fn is_served_result(kind: &str) -> bool {
     kind.ends_with("_tool_result")
 }
 
-/// Whether a provider rejects this result unless it is whole: it is sealed, or cannot be a text.
+/// Whether a provider rejects this result unless it is whole: it is encrypted, or cannot be a text.
 pub(crate) fn is_indivisible(kind: &str) -> bool {
     is_served_result(kind)
         || matches!(kind, "computer_call_output" | "tool_search_output" | "mcp_approval_response")

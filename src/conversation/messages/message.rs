@@ -327,9 +327,9 @@ pub(crate) fn read_metas(input: &mut Reader, base_ms: u64) -> Result<Vec<Message
     Ok(metas)
 }
 
-/// Estimates the bytes that [`write_metas`] takes. Runs are sealed by this size, so it must be the same on
-/// every replica. Locations differ between replicas, so each message counts as 24 bytes plus the exact size
-/// of its parts.
+/// Estimates the bytes that [`write_metas`] takes. This size decides when a run is full, so it must be the
+/// same on every replica. Locations differ between replicas, so each message counts as 24 bytes plus the
+/// exact size of its parts.
 pub(crate) fn metas_encoded_len(metas: &[MessageMeta]) -> usize {
     let listed = metas.iter().filter_map(|meta| meta.parts.listed());
     24 * metas.len() + Writer::measure(|out| listed.for_each(|parts| write_parts(out, parts)))

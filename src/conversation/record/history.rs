@@ -1,4 +1,4 @@
-//! Reads the whole history of a conversation: the open messages and changes in its record, and the sealed
+//! Reads the whole history of a conversation: the open messages and changes in its record, and the full
 //! runs in the store.
 
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use super::runs::{Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, History, H
 use crate::messages::message::MessageMeta;
 use crate::{Conversation, ConversationId};
 
-/// Reads messages by seq. Keeps the last two sealed runs in memory. So reading in order needs one lookup per
+/// Reads messages by seq. Keeps the last two full runs in memory. So reading in order needs one lookup per
 /// run, even if each message also refers to an older one.
 #[derive(Clone)]
 pub(crate) struct Events<'a> {
@@ -39,12 +39,12 @@ impl<'a> Events<'a> {
         self.run_up_to(seq).map(|metas| metas.last().expect("never empty"))
     }
 
-    /// Seq of the newest message in a sealed run. 0 if no run is sealed.
-    pub(crate) fn sealed_seq(&self) -> u64 {
+    /// Seq of the newest message in a full run. 0 if no run is full.
+    pub(crate) fn full_seq(&self) -> u64 {
         self.open_first_seq - 1
     }
 
-    /// The outline of `runs` sealed runs, the first of which begins with `first_seq`.
+    /// The outline of `runs` full runs, the first of which begins with `first_seq`.
     pub(crate) fn outline(&self, first_seq: u64, runs: u64) -> Result<Arc<Outline>, HistoryError> {
         self.check_copied(first_seq)?;
         self.history.outline(self.id, first_seq, runs)
@@ -62,8 +62,7 @@ impl<'a> Events<'a> {
         'next: while seq <= to {
             for runs in [STRETCH_RUNS, 1] {
                 let last = seq + runs * EVENT_RUN - 1;
-                let is_whole =
-                    (seq - 1).is_multiple_of(runs * EVENT_RUN) && last <= to.min(self.sealed_seq());
+                let is_whole = (seq - 1).is_multiple_of(runs * EVENT_RUN) && last <= to.min(self.full_seq());
                 if is_whole && skips(&*self.outline(seq, runs)?) {
                     seq = last + 1;
                     continue 'next;
@@ -106,7 +105,7 @@ impl<'a> Events<'a> {
     }
 }
 
-/// A conversation with its sealed history.
+/// A conversation with its full runs.
 #[derive(Clone, Copy)]
 pub(crate) struct Log<'a> {
     pub(crate) conversation: &'a Conversation,
@@ -114,16 +113,16 @@ pub(crate) struct Log<'a> {
     pub(crate) history: &'a dyn History,
 }
 
-/// One run of changes: a sealed one, or the open changes in the record.
+/// One run of changes: a full one, or the open changes in the record.
 pub(super) enum Chunk<'a> {
-    Sealed(Arc<ChangeRun>),
+    Full(Arc<ChangeRun>),
     Open { before: u64, changes: &'a [Change] },
 }
 
 impl Chunk<'_> {
     pub(super) fn changes(&self) -> &[Change] {
         match self {
-            Chunk::Sealed(run) => run.changes(),
+            Chunk::Full(run) => run.changes(),
             Chunk::Open { changes, .. } => changes,
         }
     }
@@ -131,7 +130,7 @@ impl Chunk<'_> {
     /// Number of changes in earlier chunks, creation included.
     fn before(&self) -> u64 {
         match self {
-            Chunk::Sealed(run) => run.before(),
+            Chunk::Full(run) => run.before(),
             Chunk::Open { before, .. } => *before,
         }
     }
@@ -156,7 +155,7 @@ impl<'a> Log<'a> {
     }
 
     /// The changes with these versions of the record, each after the seq of the last event before it. A
-    /// sealed run is read when the iterator reaches it.
+    /// full run is read when the iterator reaches it.
     pub(crate) fn changes(
         self,
         versions: impl RangeBounds<u64> + Clone,
@@ -196,19 +195,19 @@ impl<'a> Log<'a> {
 
     /// Number of the last chunk, which is the open one. Chunks are numbered from 0.
     pub(super) fn last_chunk(&self) -> u64 {
-        self.conversation.sealed_change_runs
+        self.conversation.full_change_runs
     }
 
     pub(super) fn chunk(&self, number: u64) -> Result<Chunk<'a>, HistoryError> {
         if number >= self.last_chunk() {
-            let before = self.conversation.sealed_changes;
+            let before = self.conversation.full_changes;
             return Ok(Chunk::Open { before, changes: &self.conversation.changes });
         }
         let run = self.history.change_run(self.id, number)?;
         if run.number() != number {
             return Err(HistoryError::Missing { what: "change run", key: number, id: self.id.clone() });
         }
-        Ok(Chunk::Sealed(run))
+        Ok(Chunk::Full(run))
     }
 
     /// Seq of the newest message as of `version`. The conversation must have reached that version.
@@ -223,7 +222,7 @@ impl<'a> Log<'a> {
         if begins_by(&self.conversation.changes) {
             return Ok(self.last_chunk());
         }
-        // Binary search. The first sealed run begins with creation, which is version 0, so it always matches.
+        // Binary search. The first full run begins with creation, which is version 0, so it always matches.
         let mut low = 0;
         let mut high = self.last_chunk();
         while high - low > 1 {

@@ -160,9 +160,9 @@ impl Conversation {
         self.uncopied().records_before..self.last_seq + 1
     }
 
-    /// The first seqs of the sealed runs of messages that are there.
+    /// The first seqs of the full runs of messages that are there.
     pub fn event_runs(&self) -> StepBy<Range<u64>> {
-        let end = 1 + self.sealed_event_runs() * EVENT_RUN;
+        let end = 1 + self.full_event_runs() * EVENT_RUN;
         (self.uncopied().records_before..end).step_by(EVENT_RUN as usize)
     }
 }

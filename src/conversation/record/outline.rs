@@ -1,4 +1,4 @@
-//! Outlines of sealed messages. With them, planning can skip many messages without reading them.
+//! Outlines of full runs. With them, planning can skip many messages without reading them.
 
 use std::sync::Arc;
 
@@ -8,12 +8,12 @@ use crate::messages::message::{MessageMeta, StoredPart, ToolLink};
 use crate::messages::part::PartKind;
 use crate::messages::side::Side;
 
-/// Number of sealed runs in a long outline.
+/// Number of full runs in a long outline.
 pub const STRETCH_RUNS: u64 = 64;
 /// Most kinds of parts that an outline lists.
 const PART_KINDS_MAX: usize = 16;
 
-/// A short description of the messages in one or more sealed runs.
+/// A short description of the messages in one or more full runs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outline {
     /// Tokens of all these messages, as counted when they were appended.
@@ -40,7 +40,7 @@ impl Outline {
         outline
     }
 
-    /// The outline of `runs` sealed runs, the first of which begins with `first_seq`. `run` reads a run.
+    /// The outline of `runs` full runs, the first of which begins with `first_seq`. `run` reads a run.
     pub fn of_runs(
         first_seq: u64,
         runs: u64,

@@ -9,7 +9,7 @@ use crate::messages::message::MessageMeta;
 /// Messages that are counted together. Their list only grows.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Batch {
-    /// The run that begins with this seq, sealed or not.
+    /// The run that begins with this seq, full or not.
     Run(u64),
     /// The messages of a summary, or the system message alone: their seq, and a sum of their checksums.
     Kept(u64, u32),

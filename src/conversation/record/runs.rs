@@ -1,4 +1,4 @@
-//! Sealed history: runs of messages and runs of changes that left the record. They never change again, except
+//! The *full runs* of messages and of changes, which have left the record. They never change again, except
 //! that trimming drops the positions of messages, and that placeholders replace redacted messages.
 //!
 //! - A run of messages has exactly [`EVENT_RUN`] messages. Its key is the seq of the first one.
@@ -18,16 +18,16 @@ use crate::codec::{CodecError, Reader, Writer};
 use crate::messages::message::{Location, MessageMeta, metas_encoded_len, read_metas, write_metas};
 use crate::policy::{Settings, read_settings, write_settings};
 
-/// Number of messages in a sealed run.
+/// Number of messages in a full run.
 pub const EVENT_RUN: u64 = 128;
-/// Open changes are sealed once there are this many.
+/// Open changes become a full run once there are this many.
 pub(crate) const MAX_CHANGES_PER_RUN: usize = 128;
-/// Open changes are also sealed once they take about this many bytes.
+/// Open changes also become a full run once they take about this many bytes.
 pub(crate) const CHANGE_RUN_BYTES: usize = 2 * 1024;
 
 const FORMAT: u8 = 1;
 
-/// Sealed history could not be read. The request itself may be fine.
+/// A full run could not be read. The request itself may be fine.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HistoryError {
     /// The text does not name the conversation, since logs outlive what is erased.
@@ -40,13 +40,13 @@ pub enum HistoryError {
     NotCopied,
 }
 
-/// Reads sealed runs from the store.
+/// Reads full runs from the store.
 pub trait History {
     /// The run of [`EVENT_RUN`] messages that begins with `first_seq`.
     fn event_run(&self, id: &ConversationId, first_seq: u64) -> Result<Arc<EventRun>, HistoryError>;
     /// The run of changes with this number. Runs are numbered from 0.
     fn change_run(&self, id: &ConversationId, number: u64) -> Result<Arc<ChangeRun>, HistoryError>;
-    /// The outline of `runs` sealed runs, the first of which begins with `first_seq`.
+    /// The outline of `runs` full runs, the first of which begins with `first_seq`.
     ///
     /// A store that keeps outlines does not need to read the runs. It only tells outlines of one run from
     /// outlines of several. So `runs` must be 1, or the same number in all calls.
@@ -65,7 +65,7 @@ pub fn run_of(seq: u64) -> u64 {
     (seq - 1) / EVENT_RUN * EVENT_RUN + 1
 }
 
-/// A sealed run: [`EVENT_RUN`] consecutive messages.
+/// A full run: [`EVENT_RUN`] consecutive messages.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EventRun {
     first_seq: u64,
@@ -74,7 +74,7 @@ pub struct EventRun {
 
 impl EventRun {
     pub(crate) fn new(first_seq: u64, metas: Vec<MessageMeta>) -> EventRun {
-        assert_eq!(metas.len() as u64, EVENT_RUN, "only full runs are sealed");
+        assert_eq!(metas.len() as u64, EVENT_RUN, "a run leaves the record when it is full");
         assert_eq!(run_of(first_seq), first_seq, "runs begin at multiples of their length");
         EventRun { first_seq, metas: metas.into_boxed_slice() }
     }
@@ -239,7 +239,7 @@ pub struct CompactRange {
     pub to: Option<u64>,
 }
 
-/// A sealed run: consecutive changes that left the record.
+/// A full run: consecutive changes that left the record.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ChangeRun {
     number: u64,
@@ -250,7 +250,7 @@ pub struct ChangeRun {
 
 impl ChangeRun {
     pub(crate) fn new(number: u64, before: u64, changes: Vec<Change>) -> ChangeRun {
-        assert!(!changes.is_empty(), "an empty run is not sealed");
+        assert!(!changes.is_empty(), "a full run is not empty");
         ChangeRun { number, before, changes: changes.into_boxed_slice() }
     }
 
@@ -327,8 +327,8 @@ impl Change {
         size_of::<Change>() + held
     }
 
-    /// Estimated bytes of this change in an encoded run. Runs are sealed by this size, so it is the same on
-    /// every replica.
+    /// Estimated bytes of this change in an encoded run. This size decides when a run is full, so it is the
+    /// same on every replica.
     pub(crate) fn encoded_len(&self) -> usize {
         match &self.kind {
             ChangeKind::Created(settings) | ChangeKind::Settings(settings) => {

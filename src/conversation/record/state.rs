@@ -1,15 +1,15 @@
 //! The state of one conversation: its *record*. Apply reads and changes it. It is small enough that a
 //! checkpoint writes it as a whole.
 //!
-//! Message bodies are not in the record but in the journal. Full runs of messages and changes are sealed and
-//! kept by the store. For example, after creation, 130 messages and one compaction:
+//! Message bodies are not in the record but in the journal. Full runs of messages and changes leave the
+//! record and kept by the store. For example, after creation, 130 messages and one compaction:
 //!
 //! ```text
 //! version     0          1 to 130     131
 //!             creation   messages     compaction
 //!
 //! last_seq    130
-//! sealed      messages 1 to 128
+//! full runs   messages 1 to 128
 //! open        messages 129 and 130
 //! changes     creation, compaction
 //! ```
@@ -17,11 +17,11 @@
 //! Invariants, checked whenever a record is decoded:
 //!
 //! - Each message and each change is one version: `version` = messages + changes, without creation.
-//! - Fewer than [`EVENT_RUN`] messages are open. They end at `last_seq`. All older ones are in sealed runs.
+//! - Fewer than [`EVENT_RUN`] messages are open. They end at `last_seq`. All older ones are in full runs.
 //! - The first change is creation, at version 0. Versions of changes rise and never exceed `version`.
 //! - Summaries are sorted by position, do not overlap, and end at `last_seq` or before.
 //! - `archived_version` does not exceed `version`.
-//! - Only sealed runs are trimmed, and only whole ones.
+//! - Only full runs are trimmed, and only whole ones.
 //!
 //! Versions in a record always count from 0. Outside of it they may not: see `generation`.
 
@@ -115,11 +115,11 @@ pub struct Conversation {
     pub(crate) leading_system: Option<Box<MessageMeta>>,
     /// The newest messages: those that fill no run yet.
     pub(crate) open: Vec<MessageMeta>,
-    /// The newest changes: those that are not sealed yet.
+    /// The newest changes: those that are in no full run yet.
     pub(crate) changes: Vec<Change>,
-    pub(crate) sealed_change_runs: u64,
-    /// Number of changes in sealed runs, creation included.
-    pub(crate) sealed_changes: u64,
+    pub(crate) full_change_runs: u64,
+    /// Number of changes in full runs, creation included.
+    pub(crate) full_changes: u64,
     pub(crate) keys: KeyWindow,
     pub(crate) calls: RecentCalls,
     pub(crate) generation: Generation,
@@ -155,8 +155,8 @@ impl Conversation {
             leading_system: None,
             open: Vec::new(),
             changes: vec![Change { version: 0, kind: ChangeKind::Created(settings) }],
-            sealed_change_runs: 0,
-            sealed_changes: 0,
+            full_change_runs: 0,
+            full_changes: 0,
             keys: KeyWindow::default(),
             calls: RecentCalls::default(),
             checkpoints: None,
@@ -221,14 +221,14 @@ impl Conversation {
         &self.summaries
     }
 
-    /// Number of sealed runs of messages. They begin at seq 1, 1 + [`EVENT_RUN`], ...
-    pub fn sealed_event_runs(&self) -> u64 {
+    /// Number of full runs of messages. They begin at seq 1, 1 + [`EVENT_RUN`], ...
+    pub fn full_event_runs(&self) -> u64 {
         (self.last_seq - self.open.len() as u64) / EVENT_RUN
     }
 
-    /// Number of sealed runs of changes. They are numbered from 0.
-    pub fn sealed_change_runs(&self) -> u64 {
-        self.sealed_change_runs
+    /// Number of full runs of changes. They are numbered from 0.
+    pub fn full_change_runs(&self) -> u64 {
+        self.full_change_runs
     }
 
     /// The numbers of the remembered idempotency keys, oldest first.
@@ -321,8 +321,8 @@ impl Conversation {
             out.varint(self.generation.first_pin);
         }
         out.bytes(&self.metadata);
-        out.varint(self.sealed_change_runs);
-        out.varint(self.sealed_changes);
+        out.varint(self.full_change_runs);
+        out.varint(self.full_changes);
         write_changes(&mut out, &self.changes);
         self.write_current_settings(&mut out);
         out.count(self.summaries.len());
@@ -371,8 +371,8 @@ impl Conversation {
         }
         // Copied, because a slice would keep the whole encoded record in memory.
         let metadata = Bytes::copy_from_slice(&input.bytes()?);
-        let sealed_change_runs = input.varint()?;
-        let sealed_changes = input.varint()?;
+        let full_change_runs = input.varint()?;
+        let full_changes = input.varint()?;
         let changes = read_changes(input)?;
         let settings = read_current_settings(input, &changes)?;
         let summaries = read_summaries(input)?;
@@ -407,8 +407,8 @@ impl Conversation {
             leading_system,
             open,
             changes,
-            sealed_change_runs,
-            sealed_changes,
+            full_change_runs,
+            full_changes,
             keys,
             calls,
             checkpoints,
@@ -440,30 +440,30 @@ impl Conversation {
 
     /// Checks the invariants that are listed above.
     fn check(&self) -> Result<(), CodecError> {
-        let bounded = [self.version, self.last_seq, self.sealed_changes, self.sealed_change_runs];
+        let bounded = [self.version, self.last_seq, self.full_changes, self.full_change_runs];
         if bounded.iter().any(|count| *count > MAX_COUNT) {
             return Err(CodecError::Invalid("counts"));
         }
         let open = self.open.len() as u64;
-        let sealed = self.last_seq.checked_sub(open).ok_or(CodecError::Invalid("open messages"))?;
-        if open >= EVENT_RUN || sealed % EVENT_RUN != 0 {
+        let in_runs = self.last_seq.checked_sub(open).ok_or(CodecError::Invalid("open messages"))?;
+        if open >= EVENT_RUN || in_runs % EVENT_RUN != 0 {
             return Err(CodecError::Invalid("open messages"));
         }
-        let changes = self.sealed_changes.checked_add(self.changes.len() as u64);
+        let changes = self.full_changes.checked_add(self.changes.len() as u64);
         let versions = changes.and_then(|changes| changes.checked_sub(1)?.checked_add(self.last_seq));
         let newest = self.changes.last().map_or(0, |change| change.version);
         let begins = self.changes.first().map(|change| change.version);
-        let begun = if self.sealed_changes == 0 { begins == Some(0) } else { begins != Some(0) };
+        let begun = if self.full_changes == 0 { begins == Some(0) } else { begins != Some(0) };
         if versions != Some(self.version) || newest > self.version || !begun {
             return Err(CodecError::Invalid("versions"));
         }
         if self.archived_version > Some(self.version) {
             return Err(CodecError::Invalid("archived version"));
         }
-        if self.trimmed_seq > sealed || !self.trimmed_seq.is_multiple_of(EVENT_RUN) {
+        if self.trimmed_seq > in_runs || !self.trimmed_seq.is_multiple_of(EVENT_RUN) {
             return Err(CodecError::Invalid("trim frontier"));
         }
-        if (self.sealed_changes == 0) != (self.sealed_change_runs == 0) {
+        if (self.full_changes == 0) != (self.full_change_runs == 0) {
             return Err(CodecError::Invalid("change runs"));
         }
         if self.generation.events_with_id > self.last_seq {
@@ -485,7 +485,7 @@ impl Conversation {
         }
     }
 
-    /// Until the first run is sealed, the first message is among the open ones and is not written again.
+    /// Until the first run is full, the first message is among the open ones and is not written again.
     fn write_leading_system(&self, out: &mut Writer) {
         if self.last_seq >= EVENT_RUN {
             write_metas(

@@ -11,7 +11,7 @@
 //! Apply enforces these rules, whatever was proposed:
 //!
 //! - The frontier never goes back.
-//! - Only whole sealed runs are trimmed.
+//! - Only whole full runs are trimmed.
 //! - Nothing is trimmed of a fork that is still being copied.
 //! - Only messages up to the archive watermark are trimmed.
 //! - The newest `keep` messages stay.

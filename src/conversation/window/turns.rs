@@ -556,11 +556,11 @@ impl<'a> Turns<'a> {
         }
     }
 
-    /// Skips one or many sealed runs, if `can_skip` says so for their outline. Returns the next seq to
+    /// Skips one or many full runs, if `can_skip` says so for their outline. Returns the next seq to
     /// read, or `None` if nothing can be skipped here.
     fn jump(&mut self, can_skip: impl Fn(&Outline) -> bool) -> Result<Option<u64>, HistoryError> {
         let next = self.position.next_seq;
-        if !next.is_multiple_of(EVENT_RUN) || next > self.events.sealed_seq() {
+        if !next.is_multiple_of(EVENT_RUN) || next > self.events.full_seq() {
             return Ok(None);
         }
         let oldest = self.position.live_since.max(self.first_seq);

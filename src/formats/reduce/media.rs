@@ -115,7 +115,7 @@ impl<'a> Finder<'a> {
         if value.len() >= IMAGE_SIGNATURE_BYTES_MIN && is_spelling(name, "thoughtSignature") {
             return self.patch.replace(value, NO_SIGNATURE.to_owned());
         }
-        if value.len() < BASE64_BYTES_MIN && !self.links || depth > DEPTH_MAX || is_sealed(name) {
+        if value.len() < BASE64_BYTES_MIN && !self.links || depth > DEPTH_MAX || is_encrypted(name) {
             return;
         }
         match value.as_bytes().first() {
@@ -131,7 +131,7 @@ impl<'a> Finder<'a> {
     fn object(&mut self, name: &str, object: &'a str, depth: usize) {
         let before = self.patch.edits.len();
         let kind = kind(object);
-        if is_sealed(&kind) {
+        if is_encrypted(&kind) {
             return;
         }
         fields_of(object).for_each(|field| self.value(&field.name, field.value, depth + 1));
@@ -202,7 +202,7 @@ fn placeholder(noun: &str, part: &str) -> String {
 
 /// Whether a field or type with this name holds content that a provider has signed or encrypted. It looks
 /// like a file, but must go back unchanged.
-fn is_sealed(name: &str) -> bool {
+fn is_encrypted(name: &str) -> bool {
     ["ignature", "ncrypted", "redacted", "fingerprint"].iter().any(|word| name.contains(word))
 }
 

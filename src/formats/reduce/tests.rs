@@ -95,7 +95,7 @@ fn a_result_stays_valid_without_its_files() {
 }
 
 #[test]
-fn text_links_and_sealed_content_are_not_media() {
+fn text_links_and_encrypted_content_are_not_media() {
     let data = base64();
     let kept = json!([
         {"type": "text", "text": data},

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use super::base64::Base64;
 use super::images::{self, Size};
 use super::models::{Detail, Model};
-use super::{mp4, pdf, sealed};
+use super::{encrypted, mp4, pdf};
 
 /// Base64 text of at least this length counts as binary content wherever it appears.
 const BLOB_CHARS_MIN: usize = 512;
@@ -169,7 +169,7 @@ struct Content<'a> {
 impl<'a> Content<'a> {
     fn look_at(&mut self, key: &str, value: &'a Value) {
         match value {
-            Value::String(_) if sealed::is_sealed(key) => {}
+            Value::String(_) if encrypted::is_encrypted(key) => {}
             Value::String(text) => self.look_at_text(key, text),
             Value::Number(number) if key == "width" => self.width = number.as_f64().map(|side| side as u32),
             Value::Number(number) if key == "height" => self.height = number.as_f64().map(|side| side as u32),

@@ -16,6 +16,7 @@ pub(crate) mod base64;
 mod billed_input;
 mod bpe;
 mod chunks;
+mod encrypted;
 mod framing;
 mod images;
 mod media;
@@ -25,7 +26,6 @@ mod pdf;
 mod preamble;
 mod recount;
 mod schema;
-mod sealed;
 mod spec;
 mod visible;
 

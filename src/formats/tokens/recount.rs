@@ -131,7 +131,8 @@ impl Estimator {
             Family::Gpt { .. } => None,
             _ => without_reasoning.filter(|_| tally.reasoning.is_none() || usage.reasoning_tokens.is_some()),
         };
-        // The reply may have been cut, or its usage be wrong. Even sealed reasoning takes a byte per token.
+        // The reply may have been cut, or its usage be wrong. Even encrypted reasoning takes a byte per
+        // token.
         let most = tally.written * 2 + shown.map_or(0, |_| reply_bytes as u64);
         billed.map_or(tally.written + shown.unwrap_or(0), |tokens| tokens.clamp(tally.written * 3 / 4, most))
     }

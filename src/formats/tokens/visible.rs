@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::models::Model;
-use super::{media, sealed};
+use super::{encrypted, media};
 
 /// Fields that hold the text of a text or reasoning part. A model does not see the other fields of such a
 /// part.
@@ -48,7 +48,7 @@ const GOOGLE_TOOL_KEYS: [&str; 4] = ["toolCall", "tool_call", "toolResponse", "t
 /// What a model sees of a part.
 pub(super) struct Visible<'a> {
     pub(super) text: Cow<'a, str>,
-    /// What the binary or sealed content costs that the text leaves out.
+    /// What the binary or encrypted content costs that the text leaves out.
     pub(super) other_tokens: u32,
     /// Whether it is a document with citations enabled.
     pub(super) is_citable: bool,
@@ -91,15 +91,15 @@ impl<'a> Visible<'a> {
         }
         // Google does not bill the signatures of the tools that it ran itself.
         if GOOGLE_TOOL_KEYS.iter().any(|key| part.get(*key).is_some_and(Value::is_object)) {
-            part.retain(|key, _| !sealed::is_sealed(key));
+            part.retain(|key, _| !encrypted::is_encrypted(key));
         }
-        let sealed =
-            part.iter_mut().map(|(key, value)| sealed::take(key, value)).fold(0, u32::saturating_add);
+        let encrypted =
+            part.iter_mut().map(|(key, value)| encrypted::take(key, value)).fold(0, u32::saturating_add);
         let mut shown = out_of_envelope(part);
         // SDKs dump unset fields as null.
         shown.retain(|key, value| !HIDDEN_KEYS.contains(&key.as_str()) && !value.is_null());
         let binaries = shown.values_mut().map(|value| take_binaries(value, model));
-        let other_tokens = binaries.fold(sealed, u32::saturating_add);
+        let other_tokens = binaries.fold(encrypted, u32::saturating_add);
         Visible { text: Cow::Owned(fields_text(&shown)), other_tokens, is_citable }
     }
 
@@ -110,10 +110,12 @@ impl<'a> Visible<'a> {
         if let Some(text) = texts().chain(inner()).find(|text| !text.is_empty()) {
             return Some(Visible::text(Cow::Owned(text.to_owned())));
         }
-        let sealed =
-            part.iter().map(|(key, value)| sealed::reasoning_tokens(key, value)).fold(0, u32::saturating_add);
-        if sealed > 0 && is_reasoning(kind) {
-            return Some(Visible::tokens(sealed));
+        let encrypted = part
+            .iter()
+            .map(|(key, value)| encrypted::reasoning_tokens(key, value))
+            .fold(0, u32::saturating_add);
+        if encrypted > 0 && is_reasoning(kind) {
+            return Some(Visible::tokens(encrypted));
         }
         // All texts are empty.
         texts().next().map(|_| Visible::tokens(0))

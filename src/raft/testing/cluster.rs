@@ -274,7 +274,7 @@ impl TestNode {
         self.group.raft.client_write(Proposal { command, at: None }).await.unwrap();
     }
 
-    /// Creates a conversation with sealed runs, idempotency keys, ids of events and a summary, or adds more
+    /// Creates a conversation with full runs, idempotency keys, ids of events and a summary, or adds more
     /// to it.
     pub(crate) async fn fill(&self, n: usize) {
         self.write(n, put()).await;

@@ -122,7 +122,7 @@ pub(crate) async fn check_lists(node: &Node) {
     assert_eq!(listed, newest_first(groups.iter().map(|group| &*group.store)));
 }
 
-/// Creates conversations with sealed runs, idempotency keys, ids of events, a summary and a tombstone. Some
+/// Creates conversations with full runs, idempotency keys, ids of events, a summary and a tombstone. Some
 /// of them are trimmed.
 pub(crate) async fn fill(node: &Node, from: usize, to: usize) {
     for n in from..to {

@@ -26,7 +26,7 @@ pub(super) const WINDOW_ENTRY_BYTES: u64 = 128;
 pub(super) const WINDOW_FRAME_BYTES: u64 = 256;
 /// The smallest limit that providers set for a whole request.
 const REQUEST_BYTES_MAX: u64 = 20_000_000;
-/// The most sealed runs to read on the thread of a request. This many take well under a millisecond.
+/// The most full runs to read on the thread of a request. This many take well under a millisecond.
 const RUNS_READ_MAX: usize = 8;
 /// Most messages that a [`Forecast`] has counted again. An older billed input is only used for its surplus.
 const RECOUNTED_MESSAGES: usize = 32;

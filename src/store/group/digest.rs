@@ -58,7 +58,7 @@ impl GroupStore {
             let run = self.run_in_generation::<EventRun>(id, generation, first_seq)?;
             hasher.update(&run.map_or(0, |run| run.logical_digest()).to_le_bytes());
         }
-        for number in 0..state.sealed_change_runs() {
+        for number in 0..state.full_change_runs() {
             let run = self.run_in_generation::<ChangeRun>(id, generation, number)?;
             hasher.update(&run.map_or(0, |run| run.logical_digest()).to_le_bytes());
         }

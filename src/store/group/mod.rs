@@ -220,7 +220,7 @@ impl GroupStore {
         Ok(state.records.load(id, &self.index, &self.shared.record_memory)?)
     }
 
-    /// The group's sealed runs, idempotency keys and ids of events, and what was erased. `unsaved` and
+    /// The group's full runs, idempotency keys and ids of events, and what was erased. `unsaved` and
     /// `erasures` are those in its state.
     fn view<'a>(&'a self, unsaved: &'a Unsaved, erasures: &'a ErasureLog) -> GroupView<'a> {
         GroupView::new(unsaved, erasures, &self.shared.runs, &self.index)

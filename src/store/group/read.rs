@@ -9,14 +9,14 @@ use crate::conversation::{ApplyContext, Conversation, ConversationId, HistoryErr
 use crate::store::StoreError;
 use crate::store::event_ids::id_runs::{IdRun, id_runs_of};
 use crate::store::idempotency::key_runs::{KeyRecord, key_runs_of};
-use crate::store::index::runs::SealedRun;
+use crate::store::index::runs::FullRun;
 use crate::store::state::GroupState;
 use crate::store::state::view::{GroupView, ids_missing, keys_missing};
 
 /// How many ids [`GroupStore::all_ids`] reads at a time.
 const IDS_AT_A_TIME: usize = 256;
 
-/// A conversation's record, and what the store has of it other than the record and the sealed runs.
+/// A conversation's record, and what the store has of it other than the record and the full runs.
 pub(in crate::store) struct Contents {
     pub(in crate::store) state: Conversation,
     pub(in crate::store) keys: Vec<KeyRecord>,
@@ -99,7 +99,7 @@ impl GroupStore {
         Ok(Some((seqs, version)))
     }
 
-    /// Calls `look` with the group's sealed runs, idempotency keys and ids of events, under the group's lock.
+    /// Calls `look` with the group's full runs, idempotency keys and ids of events, under the group's lock.
     pub(in crate::store) fn with_view<T>(
         &self,
         look: impl FnOnce(&GroupView<'_>) -> Result<T, HistoryError>,
@@ -108,9 +108,9 @@ impl GroupStore {
         Ok(look(&self.view(&state.unsaved, &state.erasures))?)
     }
 
-    /// Returns a sealed run of a conversation, uncached. `None` if the conversation is no longer in the
+    /// Returns a full run of a conversation, uncached. `None` if the conversation is no longer in the
     /// generation that began with `first_version`.
-    pub(in crate::store) fn run_in_generation<R: SealedRun>(
+    pub(in crate::store) fn run_in_generation<R: FullRun>(
         &self,
         id: &ConversationId,
         first_version: u64,

@@ -3,7 +3,7 @@
 use super::GroupStore;
 use crate::conversation::{ConversationId, Location};
 use crate::store::StoreError;
-use crate::store::index::runs::SealedRun;
+use crate::store::index::runs::FullRun;
 
 impl GroupStore {
     /// Calls `relocate` with each location in a conversation's record. Returns false if the conversation does
@@ -21,10 +21,10 @@ impl GroupStore {
         Ok(true)
     }
 
-    /// Calls `relocate` with each location in a sealed run, and returns the changed run. `None` if the
+    /// Calls `relocate` with each location in a full run, and returns the changed run. `None` if the
     /// conversation is no longer in the generation that began with `first_version`: what was erased must not
     /// get back into the index.
-    pub(in crate::store) fn relocate_in_run<R: SealedRun>(
+    pub(in crate::store) fn relocate_in_run<R: FullRun>(
         &self,
         id: &ConversationId,
         first_version: u64,

@@ -15,7 +15,7 @@ use crate::conversation::{ChangeRun, ConversationId, EventRun, HistoryError, Loc
 use crate::journal::sealed::block_of;
 use crate::journal::{FIRST_SEALED, Position};
 use crate::store::bodies::Blocks;
-use crate::store::index::runs::SealedRun;
+use crate::store::index::runs::FullRun;
 use crate::store::{StoreError, by_block};
 
 /// About how many bytes are read at a time.
@@ -261,11 +261,11 @@ impl GroupStore {
         for first_seq in record.event_runs() {
             self.visit_run::<EventRun>(id, generation, first_seq, visit)?;
         }
-        (0..record.sealed_change_runs())
+        (0..record.full_change_runs())
             .try_for_each(|number| self.visit_run::<ChangeRun>(id, generation, number, visit))
     }
 
-    fn visit_run<R: SealedRun>(
+    fn visit_run<R: FullRun>(
         &self,
         id: &ConversationId,
         generation: u64,

@@ -1,7 +1,7 @@
 //! Reading a conversation without holding its group's lock, so that entries are applied meanwhile, however
 //! long it takes.
 //!
-//! A record in memory is never changed while a reader has it: apply then changes a copy. Each sealed run is
+//! A record in memory is never changed while a reader has it: apply then changes a copy. Each full run is
 //! looked up under the lock, which is held only for a moment.
 
 use std::cell::Cell;
@@ -12,19 +12,19 @@ use crate::conversation::{
     ChangeRun, Conversation, ConversationId, EventRun, History, HistoryError, Outline,
 };
 use crate::store::StoreError;
-use crate::store::index::runs::{RunCaches, RunKey, SealedRun};
+use crate::store::index::runs::{FullRun, RunCaches, RunKey};
 
 /// The result of [`GroupStore::read_unlocked`].
 #[derive(Debug, PartialEq)]
 pub(crate) enum UnlockedRead<T> {
     /// `None` if the conversation does not exist.
     Done(Option<T>),
-    /// The read needs more sealed runs than allowed.
+    /// The read needs more full runs than allowed.
     TooManyRuns,
 }
 
 impl GroupStore {
-    /// Calls `look` with a conversation as it is at present. Reads at most `reads_max` sealed runs for it,
+    /// Calls `look` with a conversation as it is at present. Reads at most `reads_max` full runs for it,
     /// from the index or to make outlines. `look` may be called twice.
     pub(crate) fn read_unlocked<T>(
         &self,
@@ -88,7 +88,7 @@ enum RunFailure {
 }
 
 impl UnlockedHistory<'_> {
-    fn run<R: SealedRun>(&self, id: &ConversationId, number: u64) -> Result<Arc<R>, HistoryError> {
+    fn run<R: FullRun>(&self, id: &ConversationId, number: u64) -> Result<Arc<R>, HistoryError> {
         let at = (id.clone(), number);
         let replacements = self.store.shared.runs.replacements();
         if let Some(run) = self.run_in_memory(&at) {
@@ -113,13 +113,13 @@ impl UnlockedHistory<'_> {
         }
     }
 
-    fn run_in_memory<R: SealedRun>(&self, at: &RunKey) -> Option<Arc<R>> {
+    fn run_in_memory<R: FullRun>(&self, at: &RunKey) -> Option<Arc<R>> {
         self.has_read.set(true);
         let state = self.store.state.lock();
         self.store.view(&state.unsaved, &state.erasures).run_in_memory(at)
     }
 
-    fn load<R: SealedRun>(&self, at: &RunKey) -> Result<Arc<R>, HistoryError> {
+    fn load<R: FullRun>(&self, at: &RunKey) -> Result<Arc<R>, HistoryError> {
         self.store.index.run(at).inspect_err(|_| self.failure.set(Some(RunFailure::Missing)))
     }
 

@@ -8,7 +8,7 @@ use super::head::Head;
 use super::keys::{self, Kind};
 use super::meta::Meta;
 use super::records::{self, Tally, Writer};
-use super::runs::{self, RunKey, SealedRun};
+use super::runs::{self, FullRun, RunKey};
 use super::{Batch, Index, IndexError, Records, value};
 use crate::conversation::{Conversation, ConversationId, HistoryError};
 use crate::store::event_ids::id_runs::IdRun;
@@ -53,8 +53,8 @@ impl GroupIndex {
         self.decoded(&keys::head(self.group, id), Conversation::decode)
     }
 
-    /// Reads a sealed run, which must exist.
-    pub(in crate::store) fn run<R: SealedRun>(&self, at: &RunKey) -> Result<Arc<R>, HistoryError> {
+    /// Reads a full run, which must exist.
+    pub(in crate::store) fn run<R: FullRun>(&self, at: &RunKey) -> Result<Arc<R>, HistoryError> {
         let key = runs::key::<R>(self.group, at);
         let bytes = self.history(&key)?.ok_or_else(|| {
             HistoryError::Storage(format!("index record {} is missing", value::printable(&key)))

@@ -14,9 +14,9 @@ pub(crate) enum Kind {
     Meta = 0,
     /// A conversation's record.
     Head = 1,
-    /// A sealed run of message metas, by its first seq.
+    /// A full run of message metas, by its first seq.
     EventRun = 2,
-    /// A sealed run of changes that are not messages, by its number.
+    /// A full run of changes that are not messages, by its number.
     ChangeRun = 3,
     /// A run of idempotency keys and what is remembered of their requests, by its number. The ordinals 4 and
     /// 5 must not be used again.
@@ -73,7 +73,7 @@ pub(crate) fn id_of_head(key: &[u8]) -> Option<ConversationId> {
     ConversationId::parse(std::str::from_utf8(id).ok()?).ok()
 }
 
-/// The key of a sealed run or of a run of idempotency keys.
+/// The key of a full run or of a run of idempotency keys.
 pub(crate) fn numbered(group: u16, kind: Kind, id: &ConversationId, number: u64) -> Vec<u8> {
     let mut key = with_id(group, kind, id, 8);
     key.extend_from_slice(&number.to_be_bytes());

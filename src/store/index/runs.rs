@@ -1,4 +1,4 @@
-//! The two kinds of sealed runs, and where they are kept in memory: those that the index does not have yet,
+//! The two kinds of full runs, and where they are kept in memory: those that the index does not have yet,
 //! and a cache of others.
 
 use std::collections::HashMap;
@@ -21,9 +21,9 @@ pub(in crate::store) type RunKey = (ConversationId, u64);
 type RunMap<R> = HashMap<RunKey, Arc<R>>;
 type RunCache<R> = Cache<RunKey, Arc<R>, RunWeight<R>>;
 
-/// A sealed run, of messages or of changes. Both kinds are looked up, replaced, imported and written in the
+/// A full run, of messages or of changes. Both kinds are looked up, replaced, imported and written in the
 /// same way.
-pub(in crate::store) trait SealedRun: Clone + 'static {
+pub(in crate::store) trait FullRun: Clone + 'static {
     const KIND: Kind;
 
     /// The number that identifies the run within its conversation.
@@ -44,7 +44,7 @@ pub(in crate::store) trait SealedRun: Clone + 'static {
     fn cache(caches: &RunCaches) -> &RunCache<Self>;
 }
 
-impl SealedRun for EventRun {
+impl FullRun for EventRun {
     const KIND: Kind = Kind::EventRun;
 
     fn number(&self) -> u64 {
@@ -84,7 +84,7 @@ impl SealedRun for EventRun {
     }
 }
 
-impl SealedRun for ChangeRun {
+impl FullRun for ChangeRun {
     const KIND: Kind = Kind::ChangeRun;
 
     fn number(&self) -> u64 {
@@ -125,7 +125,7 @@ impl SealedRun for ChangeRun {
     }
 }
 
-/// How many sealed runs a conversation has.
+/// How many full runs a conversation has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(in crate::store) struct RunCounts {
     pub(in crate::store) events: u64,
@@ -134,7 +134,7 @@ pub(in crate::store) struct RunCounts {
 
 impl RunCounts {
     pub(in crate::store) fn of(conversation: &Conversation) -> Self {
-        Self { events: conversation.sealed_event_runs(), changes: conversation.sealed_change_runs() }
+        Self { events: conversation.full_event_runs(), changes: conversation.full_change_runs() }
     }
 
     pub(in crate::store) fn max(self, other: Self) -> Self {
@@ -153,11 +153,11 @@ impl RunCounts {
 }
 
 /// The key of a run in the index.
-pub(in crate::store) fn key<R: SealedRun>(group: u16, (id, number): &RunKey) -> Vec<u8> {
+pub(in crate::store) fn key<R: FullRun>(group: u16, (id, number): &RunKey) -> Vec<u8> {
     keys::numbered(group, R::KIND, id, *number)
 }
 
-/// Sealed runs of one group that wait for a checkpoint.
+/// Full runs of one group that wait for a checkpoint.
 #[derive(Default)]
 pub(in crate::store) struct UnsavedRuns {
     events: RunMap<EventRun>,
@@ -165,11 +165,11 @@ pub(in crate::store) struct UnsavedRuns {
 }
 
 impl UnsavedRuns {
-    pub(in crate::store) fn get<R: SealedRun>(&self, at: &RunKey) -> Option<&Arc<R>> {
+    pub(in crate::store) fn get<R: FullRun>(&self, at: &RunKey) -> Option<&Arc<R>> {
         R::unsaved(self).get(at)
     }
 
-    pub(in crate::store) fn insert<R: SealedRun>(&mut self, id: &ConversationId, run: R) {
+    pub(in crate::store) fn insert<R: FullRun>(&mut self, id: &ConversationId, run: R) {
         let at = (id.clone(), run.number());
         R::unsaved_mut(self).insert(at, Arc::new(run));
     }
@@ -190,15 +190,15 @@ impl UnsavedRuns {
     }
 }
 
-fn write_all<R: SealedRun>(runs: &RunMap<R>, group: u16, writer: &mut Writer<'_>) -> Result<(), IndexError> {
+fn write_all<R: FullRun>(runs: &RunMap<R>, group: u16, writer: &mut Writer<'_>) -> Result<(), IndexError> {
     runs.iter().try_for_each(|(at, run)| writer.put(&key::<R>(group, at), &run.encode()))
 }
 
-/// Caches of sealed runs and of their outlines, for all groups.
+/// Caches of full runs and of their outlines, for all groups.
 pub(in crate::store) struct RunCaches {
     events: RunCache<EventRun>,
     changes: RunCache<ChangeRun>,
-    /// Outlines of sealed runs, with which a window is planned without reading the runs. The key is the first
+    /// Outlines of full runs, with which a window is planned without reading the runs. The key is the first
     /// seq; its highest bit is set if the outline covers more than one run.
     outlines: RunCache<Outline>,
     /// See [`Self::replacements`].
@@ -218,16 +218,16 @@ impl RunCaches {
         }
     }
 
-    pub(in crate::store) fn get<R: SealedRun>(&self, at: &RunKey) -> Option<Arc<R>> {
+    pub(in crate::store) fn get<R: FullRun>(&self, at: &RunKey) -> Option<Arc<R>> {
         R::cache(self).get(at)
     }
 
-    pub(in crate::store) fn insert<R: SealedRun>(&self, at: RunKey, run: Arc<R>) {
+    pub(in crate::store) fn insert<R: FullRun>(&self, at: RunKey, run: Arc<R>) {
         R::cache(self).insert(at, run);
     }
 
     /// Removes a run that is being replaced. The caches are asked before the index.
-    pub(in crate::store) fn forget<R: SealedRun>(&self, at: &RunKey) {
+    pub(in crate::store) fn forget<R: FullRun>(&self, at: &RunKey) {
         self.note_replacement();
         R::cache(self).remove(at);
     }
@@ -274,7 +274,7 @@ impl RunCaches {
         self.replacements.load(Ordering::Acquire)
     }
 
-    /// Returns the outline of `runs` sealed runs from `first_seq` on, if it is cached.
+    /// Returns the outline of `runs` full runs from `first_seq` on, if it is cached.
     pub(in crate::store) fn outline(
         &self,
         id: &ConversationId,

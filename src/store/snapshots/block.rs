@@ -1,6 +1,6 @@
 //! A group's state as a sequence of self-contained blocks, which snapshots and local snapshots are made of.
 //!
-//! The bodies of a document (a record or a sealed run) come first, in blocks of bounded size, then the
+//! The bodies of a document (a record or a full run) come first, in blocks of bounded size, then the
 //! document itself. A receiver gives its messages new locations in the order of `visit_locations`, such as
 //! [`crate::conversation::Conversation::visit_locations`].
 

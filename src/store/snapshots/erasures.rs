@@ -97,7 +97,7 @@ mod tests {
         for (step, name) in steps {
             let changes = match step {
                 0..3 => 1,
-                // Enough to seal runs of changes.
+                // Enough to fill runs of changes.
                 3 | 4 => 150,
                 _ => 0,
             };

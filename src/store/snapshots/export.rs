@@ -119,7 +119,7 @@ impl Exporter<'_> {
             self.emit_bodies(id, &mut |visit| run.visit_locations(visit), sent, emit)?;
             emit(Block::EventRun { id: id.clone(), run: run.encode() })?;
         }
-        for number in 0..state.sealed_change_runs() {
+        for number in 0..state.full_change_runs() {
             let Some(run) = self.store.run_in_generation::<ChangeRun>(id, generation, number)? else {
                 return Ok(());
             };

@@ -25,7 +25,7 @@ use crate::store::index::group_index::{GroupIndex, RECORDS_PER_BATCH};
 use crate::store::index::keys::{self, Kind};
 use crate::store::index::meta::Meta;
 use crate::store::index::records::{Tally, Writer};
-use crate::store::index::runs::{self, RunCaches, RunCounts, SealedRun};
+use crate::store::index::runs::{self, FullRun, RunCaches, RunCounts};
 use crate::store::lists::Lists;
 use crate::store::state::due;
 use crate::store::state::erasures::forget;
@@ -198,7 +198,7 @@ impl Importer<'_> {
         self.flush_if_large()
     }
 
-    fn run<R: SealedRun>(&mut self, id: ConversationId, run: Bytes) -> Result<(), StoreError> {
+    fn run<R: FullRun>(&mut self, id: ConversationId, run: Bytes) -> Result<(), StoreError> {
         let mut run = R::decode(run).map_err(|_| self.malformed())?;
         self.relocate(&id, &mut |visit| run.visit_locations(visit))?;
         self.flush_if_repeated(&id)?;
@@ -457,7 +457,7 @@ mod tests {
         }
     }
 
-    /// The conversation as blocks, without its sealed runs, and the applied position.
+    /// The conversation as blocks, without its full runs, and the applied position.
     fn local_snapshot(fixture: &Fixture) -> (Applied, Vec<Bytes>) {
         let id = id("c0");
         let Contents { state, keys, event_ids } = fixture.store.contents(&id).unwrap().unwrap();

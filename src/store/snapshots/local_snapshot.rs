@@ -16,7 +16,7 @@ use super::moves::{Moves, Vacated};
 use crate::conversation::{ChangeRun, ConversationId, EVENT_RUN, EventRun, FrameLocation, Location};
 use crate::journal::Position;
 use crate::store::group::Contents;
-use crate::store::index::runs::SealedRun;
+use crate::store::index::runs::FullRun;
 use crate::store::{GroupStore, StoreError};
 
 /// How many times to move the messages of one record. Once is enough unless the record was replaced
@@ -63,19 +63,19 @@ impl LocalSnapshotWriter<'_> {
             self.write(&Block::EventRun { id: id.clone(), run })?;
             self.moves.end_run();
         }
-        for number in 0..state.sealed_change_runs() {
+        for number in 0..state.full_change_runs() {
             let Some(run) = self.relocated_run::<ChangeRun>(id, generation, number)? else { return Ok(()) };
             self.write(&Block::ChangeRun { id: id.clone(), run })?;
         }
-        if state.sealed_change_runs() + state.sealed_event_runs() > 0 {
-            self.relocate_returned(id, generation, state.sealed_event_runs())?;
+        if state.full_change_runs() + state.full_event_runs() > 0 {
+            self.relocate_returned(id, generation, state.full_event_runs())?;
         }
         keys_and_ids(id, &keys, &event_ids).try_for_each(|block| self.write(&block))?;
         self.check_moved(&mut |visit| state.visit_locations(visit))?;
         self.write(&Block::Conversation { id: id.clone(), record: state.encode() })
     }
 
-    /// Moves what has come out of sealed runs before their messages were moved: a summary that a rewind has
+    /// Moves what has come out of full runs before their messages were moved: a summary that a rewind has
     /// brought back, or the copies of a switch. Those may have filled more runs than the `moved` ones.
     fn relocate_returned(
         &mut self,
@@ -100,7 +100,7 @@ impl LocalSnapshotWriter<'_> {
             if is_clean {
                 return Ok(());
             }
-            moved = state.sealed_event_runs();
+            moved = state.full_event_runs();
         }
         Err(self.not_moved())
     }
@@ -126,9 +126,9 @@ impl LocalSnapshotWriter<'_> {
         Err(self.not_moved())
     }
 
-    /// Moves the messages of a sealed run, and returns it encoded. `None` if the conversation is no longer in
+    /// Moves the messages of a full run, and returns it encoded. `None` if the conversation is no longer in
     /// the generation that began with `first_version`.
-    fn relocated_run<R: SealedRun>(
+    fn relocated_run<R: FullRun>(
         &mut self,
         id: &ConversationId,
         first_version: u64,

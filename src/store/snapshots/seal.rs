@@ -15,7 +15,7 @@ use super::moves::{Moves, Vacated};
 use crate::conversation::{ChangeRun, ConversationId, EventRun};
 use crate::journal::sealed::{Draft, SealedFiles};
 use crate::journal::{FIRST_SEALED, Position};
-use crate::store::index::runs::SealedRun;
+use crate::store::index::runs::FullRun;
 use crate::store::{GroupStore, StoreError};
 
 /// What reading a record counts for the pace, in bytes.
@@ -67,7 +67,7 @@ impl Sealer<'_, '_> {
             self.run::<EventRun>(id, state.first_version(), first_seq)?;
             self.moves.end_run();
         }
-        for number in 0..state.sealed_change_runs() {
+        for number in 0..state.full_change_runs() {
             self.run::<ChangeRun>(id, state.first_version(), number)?;
         }
         if let Some(moves) =
@@ -80,7 +80,7 @@ impl Sealer<'_, '_> {
         Ok(())
     }
 
-    fn run<R: SealedRun>(
+    fn run<R: FullRun>(
         &mut self,
         id: &ConversationId,
         generation: u64,

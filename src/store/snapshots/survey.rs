@@ -13,7 +13,7 @@ use crate::journal::FIRST_SEALED;
 use crate::journal::sealed::text_bytes;
 use crate::store::group::distinct;
 use crate::store::index::keys::Kind;
-use crate::store::index::runs::SealedRun;
+use crate::store::index::runs::FullRun;
 use crate::store::index::value;
 use crate::store::{CONVERSATION_GROUPS, GroupStore, StoreError};
 
@@ -130,7 +130,7 @@ impl Survey {
 }
 
 /// Visits the locations of an encoded run, and returns the time of its newest message.
-fn visit_run<R: SealedRun>(run: Bytes, visit: &mut dyn FnMut(&mut Location)) -> Result<u64, CodecError> {
+fn visit_run<R: FullRun>(run: Bytes, visit: &mut dyn FnMut(&mut Location)) -> Result<u64, CodecError> {
     let mut run = R::decode(run)?;
     run.visit_locations(visit);
     Ok(run.newest_ms())

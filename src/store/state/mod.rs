@@ -33,7 +33,7 @@ pub(super) struct GroupState {
     pub(super) progress: Progress,
     /// Conversations.
     pub(super) records: LiveRecords,
-    /// Sealed runs, idempotency keys and ids of events that the index does not have yet.
+    /// Full runs, idempotency keys and ids of events that the index does not have yet.
     pub(super) unsaved: Unsaved,
     /// What was erased.
     pub(super) erasures: ErasureLog,

@@ -1,4 +1,4 @@
-//! What apply has produced since the last checkpoint, other than conversation records: sealed runs,
+//! What apply has produced since the last checkpoint, other than conversation records: full runs,
 //! idempotency keys and ids of events.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -11,9 +11,9 @@ use crate::store::index::IndexError;
 use crate::store::index::group_index::GroupIndex;
 use crate::store::index::keys::{self, Kind};
 use crate::store::index::records::Writer;
-use crate::store::index::runs::{RunCaches, RunCounts, RunKey, SealedRun, UnsavedRuns};
+use crate::store::index::runs::{FullRun, RunCaches, RunCounts, RunKey, UnsavedRuns};
 
-/// Sealed runs, idempotency keys and ids of events that the index does not have yet.
+/// Full runs, idempotency keys and ids of events that the index does not have yet.
 #[derive(Default)]
 pub(in crate::store) struct Unsaved {
     /// Waits for the next checkpoint.
@@ -39,8 +39,8 @@ impl Unsaved {
     /// Keeps the effects of a command and returns its outcome.
     pub(in crate::store) fn absorb(&mut self, id: &ConversationId, effects: Effects) -> Outcome {
         let Changes { runs, keys, event_ids, .. } = &mut self.newest;
-        effects.sealed_events.into_iter().for_each(|run| runs.insert(id, run));
-        effects.sealed_changes.into_iter().for_each(|run| runs.insert(id, run));
+        effects.full_events.into_iter().for_each(|run| runs.insert(id, run));
+        effects.full_changes.into_iter().for_each(|run| runs.insert(id, run));
         if !effects.idempotency_put.is_empty() || !effects.idempotency_remove.is_empty() {
             let keys = keys.entry(id.clone()).or_default();
             keys.extend(effects.idempotency_remove.into_iter().map(|(number, _)| (number, None)));
@@ -55,12 +55,7 @@ impl Unsaved {
 
     /// Keeps a run in place of an existing one with the same number. The index has the old one until the next
     /// checkpoint.
-    pub(in crate::store) fn replace<R: SealedRun>(
-        &mut self,
-        caches: &RunCaches,
-        id: &ConversationId,
-        run: R,
-    ) {
+    pub(in crate::store) fn replace<R: FullRun>(&mut self, caches: &RunCaches, id: &ConversationId, run: R) {
         caches.forget::<R>(&(id.clone(), run.number()));
         self.newest.runs.insert(id, run);
     }
@@ -79,7 +74,7 @@ impl Unsaved {
         self.newest_first(id).any(|changes| changes.erased.contains(id))
     }
 
-    pub(super) fn run<R: SealedRun>(&self, at: &RunKey) -> Option<Arc<R>> {
+    pub(super) fn run<R: FullRun>(&self, at: &RunKey) -> Option<Arc<R>> {
         self.newest_first(&at.0).find_map(|changes| changes.runs.get(at)).cloned()
     }
 

@@ -1,4 +1,4 @@
-//! The sealed runs, idempotency keys and ids of events of a group, wherever they are. Also the other state
+//! The full runs, idempotency keys and ids of events of a group, wherever they are. Also the other state
 //! that apply needs.
 
 use std::collections::HashMap;
@@ -16,9 +16,9 @@ use crate::store::event_ids::known_ids::KnownIds;
 use crate::store::idempotency::key_runs::{KeyRun, key_run_of, key_runs_of};
 use crate::store::idempotency::known_keys::{KeyDigest, KnownKeys};
 use crate::store::index::group_index::GroupIndex;
-use crate::store::index::runs::{RunCaches, RunKey, SealedRun};
+use crate::store::index::runs::{FullRun, RunCaches, RunKey};
 
-/// All sealed runs, idempotency keys and ids of events of a group. A lookup takes the newest version there
+/// All full runs, idempotency keys and ids of events of a group. A lookup takes the newest version there
 /// is:
 /// 1. not yet saved,
 /// 2. being written by a checkpoint,
@@ -108,7 +108,7 @@ impl<'a> GroupView<'a> {
         Ok(run)
     }
 
-    fn run<R: SealedRun>(&self, id: &ConversationId, number: u64) -> Result<Arc<R>, HistoryError> {
+    fn run<R: FullRun>(&self, id: &ConversationId, number: u64) -> Result<Arc<R>, HistoryError> {
         let at = (id.clone(), number);
         if let Some(run) = self.run_in_memory(&at) {
             return Ok(run);
@@ -121,12 +121,12 @@ impl<'a> GroupView<'a> {
     }
 
     /// Returns a run that is in memory, unsaved or cached.
-    pub(in crate::store) fn run_in_memory<R: SealedRun>(&self, at: &RunKey) -> Option<Arc<R>> {
+    pub(in crate::store) fn run_in_memory<R: FullRun>(&self, at: &RunKey) -> Option<Arc<R>> {
         self.unsaved.run(at).or_else(|| self.caches.get(at))
     }
 
     /// Reads a run without caching it, for callers that read everything once.
-    pub(in crate::store) fn run_uncached<R: SealedRun>(
+    pub(in crate::store) fn run_uncached<R: FullRun>(
         &self,
         id: &ConversationId,
         number: u64,

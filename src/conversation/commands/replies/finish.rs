@@ -103,7 +103,7 @@ impl ChangeTo<'_> {
         if continued.is_some() {
             plan.keep_patches(self)?;
         }
-        let mut sealed_changes = Vec::new();
+        let mut full_changes = Vec::new();
         let replaced = continued.filter(|_| plan.new_messages(&events.messages).next().is_some());
         let alternative =
             self.first_alternative(last_before, &transcript.skipped)?.filter(|_| continues.is_none());
@@ -115,7 +115,7 @@ impl ChangeTo<'_> {
             Some(seq) if has_newer_events => {
                 let range = CompactRange { from: Some(seq), to: Some(last_before) };
                 if let Ok(range) = self.compactable(range, &[], Counted::Summaries) {
-                    sealed_changes = self.summarise(range, &[], &[]);
+                    full_changes = self.summarise(range, &[], &[]);
                 }
             }
             Some(seq) => match self.rewound_after(Some(seq - 1)) {
@@ -125,14 +125,14 @@ impl ChangeTo<'_> {
         }
         let from_seq = self.conversation.last_seq + 1;
         let mut effects = self.carry_out(plan, &events.messages);
-        effects.sealed_changes.extend(sealed_changes);
+        effects.full_changes.extend(full_changes);
         let kind = RelationKind::Alternative;
         let to_seq = self.conversation.last_seq;
         if let Some(of_seq) = alternative
             && from_seq <= to_seq
         {
             let relation = Relation { kind, from_seq, to_seq, of_seq };
-            effects.sealed_changes.extend(self.record(ChangeKind::Related(relation)));
+            effects.full_changes.extend(self.record(ChangeKind::Related(relation)));
         }
         Ok((redacted, effects))
     }

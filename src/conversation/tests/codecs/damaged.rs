@@ -71,7 +71,7 @@ proptest! {
         survive(&Bytes::from(bytes));
     }
 
-    /// Changes are sealed by their estimated size, so the estimate must be close.
+    /// The estimated size of changes decides when a run is full, so the estimate must be close.
     #[test]
     fn the_size_of_a_change_is_estimated_closely(replacement in vec(message(), 0..20)) {
         let mut real = Harness::new();

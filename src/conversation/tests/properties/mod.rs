@@ -494,9 +494,9 @@ proptest! {
     }
 }
 
-/// More changes than random histories have: many sealed runs with messages in between.
+/// More changes than random histories have: many full runs with messages in between.
 #[test]
-fn versions_are_found_among_many_sealed_changes() {
+fn versions_are_found_among_many_full_changes() {
     let mut pair = Pair::new(FIRST_VERSIONS[1]);
     for n in 0..900u64 {
         pair.run(match n % 9 {
@@ -508,7 +508,7 @@ fn versions_are_found_among_many_sealed_changes() {
             _ => Op::Patch(if n % 2 == 0 { r#"{"a":2}"# } else { r#"{"a":null}"# }),
         });
     }
-    assert!(pair.real.current().sealed_change_runs() > 5);
+    assert!(pair.real.current().full_change_runs() > 5);
     pair.check_history();
     for after in 0..pair.model.version() {
         let conversation = pair.real.current();

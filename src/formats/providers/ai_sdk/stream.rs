@@ -44,7 +44,7 @@ pub(super) const APPROVAL_REQUEST: &[(&str, &str)] = &[
 pub(super) const APPROVAL_RESPONSE: &[(&str, &str)] =
     &[("approvalId", "id"), ("approved", "approved"), ("reason", "reason")];
 /// Names in the `providerMetadata` of reasoning that can be sent back to its provider.
-const SEALS: [&str; 4] = ["ignature\"", "\"redacted", "EncryptedContent\"", "\"itemId\""];
+const ENCRYPTED_FIELDS: [&str; 4] = ["ignature\"", "\"redacted", "EncryptedContent\"", "\"itemId\""];
 /// Metadata that is nested deeper is replaced, not merged.
 const DEPTH_MAX: usize = 16;
 
@@ -282,7 +282,7 @@ impl<'c> Reply<'c> {
                 "text" => part.has("text") || state == Some("done") || !is_interrupted,
                 "reasoning" if is_interrupted && at >= self.settled && !led_to_call => {
                     let metadata = part.get("providerMetadata").unwrap_or_default();
-                    state == Some("done") && SEALS.iter().any(|seal| metadata.contains(seal))
+                    state == Some("done") && ENCRYPTED_FIELDS.iter().any(|field| metadata.contains(field))
                 }
                 // The SDK has checked the input against its schema, so even an empty one is meant.
                 _ if is_last && matches!(state, Some("input-available" | "approval-requested")) => {

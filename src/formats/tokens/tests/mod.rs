@@ -247,25 +247,25 @@ fn an_image_costs_by_its_pixels_wherever_its_size_is_given() {
 
 #[test]
 fn reasoning_that_only_its_provider_can_read_costs_by_its_length() {
-    let sealed = "Z0FB".repeat(40); // 120 bytes
+    let encrypted = "Z0FB".repeat(40); // 120 bytes
     for reasoning in [
-        json!({"type": "reasoning", "id": "rs_3", "summary": [], "encrypted_content": sealed}),
-        json!({"type": "thinking", "thinking": "", "signature": sealed}),
-        json!({"type": "reasoningContent", "reasoningContent": {"reasoningText": {"text": "", "signature": sealed}}}),
-        json!({"type": "redacted_thinking", "data": sealed}),
-        json!({"type": "reasoningContent", "reasoningContent": {"redactedContent": sealed}}),
-        json!({"type": "reasoning", "text": "", "providerMetadata": {"openai": {"reasoningEncryptedContent": sealed}}}),
+        json!({"type": "reasoning", "id": "rs_3", "summary": [], "encrypted_content": encrypted}),
+        json!({"type": "thinking", "thinking": "", "signature": encrypted}),
+        json!({"type": "reasoningContent", "reasoningContent": {"reasoningText": {"text": "", "signature": encrypted}}}),
+        json!({"type": "redacted_thinking", "data": encrypted}),
+        json!({"type": "reasoningContent", "reasoningContent": {"redactedContent": encrypted}}),
+        json!({"type": "reasoning", "text": "", "providerMetadata": {"openai": {"reasoningEncryptedContent": encrypted}}}),
     ] {
         assert_eq!(part(letters(), reasoning.clone()), 30, "{reasoning}");
     }
-    let bedrock = json!({"reasoningText": {"text": "hmm", "signature": sealed}});
+    let bedrock = json!({"reasoningText": {"text": "hmm", "signature": encrypted}});
     assert_eq!(part(letters(), json!({"type": "reasoningContent", "reasoningContent": bedrock})), 3);
-    assert_eq!(part(letters(), json!({"type": "text", "text": "four", "thoughtSignature": sealed})), 4);
+    assert_eq!(part(letters(), json!({"type": "text", "text": "four", "thoughtSignature": encrypted})), 4);
 }
 
 #[test]
-fn sealed_content_in_other_parts_costs_by_its_length() {
-    let sealed = "Z0FB".repeat(600);
+fn encrypted_content_in_other_parts_costs_by_its_length() {
+    let encrypted = "Z0FB".repeat(600);
     let call = json!({"name": "f"});
     for (mut sent, at, tokens) in [
         (
@@ -296,7 +296,7 @@ fn sealed_content_in_other_parts_costs_by_its_length() {
         (json!({"type": "not_invented_yet", "signature": null}), "/signature", 450),
     ] {
         let without = part(letters(), sent.clone());
-        *sent.pointer_mut(at).expect("a field") = json!(sealed);
+        *sent.pointer_mut(at).expect("a field") = json!(encrypted);
         assert_eq!(part(letters(), sent), without + tokens, "{at}");
     }
 }

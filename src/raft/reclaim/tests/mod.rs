@@ -66,7 +66,7 @@ fn oldest_file(dir: &Path) -> u32 {
 async fn filled(dir: &Path) -> Node {
     let node = start(dir).await;
     fill(&node, 0, CONVERSATIONS - 1).await;
-    // Long enough for several sealed runs. All of them stay.
+    // Long enough for several full runs. All of them stay.
     let texts = numbered("of the long one", 400);
     write(&node, 2, append(&texts, Some(9))).await;
     churn(&node, 60).await;
@@ -346,7 +346,7 @@ async fn a_summary_that_stands_again_during_a_turn_is_kept() {
     node.shutdown().await;
 }
 
-/// A switch copies locations out of sealed runs, which a local snapshot may not have moved yet.
+/// A switch copies locations out of full runs, which a local snapshot may not have moved yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_copies_of_a_switch_during_a_turn_are_kept() {
     let dir = tempfile::tempdir().unwrap();

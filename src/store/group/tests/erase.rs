@@ -243,7 +243,7 @@ impl Generations {
             )
         });
         let look = |c: &Conversation, history: &dyn History| {
-            let runs = c.sealed_event_runs();
+            let runs = c.full_event_runs();
             let tokens = |first_seq, runs| history.outline(&id, first_seq, runs).unwrap().tokens;
             let in_runs: u64 = (0..runs).map(|run| tokens(1 + run * EVENT_RUN, 1)).sum();
             let in_several = (runs >= SEVERAL).then(|| tokens(1, SEVERAL));

@@ -1,9 +1,9 @@
-//! What sealed content costs: reasoning, signatures and search results that only their provider can read. The
-//! provider decrypts them for the model, so they count by their length.
+//! What encrypted content costs: reasoning, signatures and search results that only their provider can read.
+//! The provider decrypts them for the model, so they count by their length.
 
 use serde_json::Value;
 
-/// Fields in which a reasoning part holds sealed reasoning.
+/// Fields in which a reasoning part holds encrypted reasoning.
 const REASONING_KEYS: [&str; 6] = [
     "encrypted_content",
     "reasoningEncryptedContent",
@@ -13,11 +13,11 @@ const REASONING_KEYS: [&str; 6] = [
     "redactedContent",
 ];
 /// Shorter values are ids or checksums.
-const SEALED_CHARS_MIN: usize = 64;
+const ENCRYPTED_CHARS_MIN: usize = 64;
 /// Measured on the results of Claude's web search.
 const RESULT_CHARS_PER_TOKEN: usize = 3;
 
-/// What the sealed reasoning in a field of a reasoning part costs, at any depth.
+/// What the encrypted reasoning in a field of a reasoning part costs, at any depth.
 pub(super) fn reasoning_tokens(key: &str, value: &Value) -> u32 {
     match value {
         Value::String(text) if REASONING_KEYS.contains(&key) => as_reasoning(text),
@@ -27,10 +27,12 @@ pub(super) fn reasoning_tokens(key: &str, value: &Value) -> u32 {
     }
 }
 
-/// Replaces the sealed content in a field of any other part with null, and returns its cost.
+/// Replaces the encrypted content in a field of any other part with null, and returns its cost.
 pub(super) fn take(key: &str, value: &mut Value) -> u32 {
     match value {
-        Value::String(text) if is_sealed(key) && text.len() >= SEALED_CHARS_MIN && !text.contains(' ') => {
+        Value::String(text)
+            if is_encrypted(key) && text.len() >= ENCRYPTED_CHARS_MIN && !text.contains(' ') =>
+        {
             let as_result = || u32::try_from(text.len() / RESULT_CHARS_PER_TOKEN).unwrap_or(u32::MAX);
             let tokens = if key.starts_with("encrypted") { as_result() } else { as_reasoning(text) };
             *value = Value::Null;
@@ -42,8 +44,8 @@ pub(super) fn take(key: &str, value: &mut Value) -> u32 {
     }
 }
 
-/// Whether a field with this name holds sealed content.
-pub(super) fn is_sealed(key: &str) -> bool {
+/// Whether a field with this name holds encrypted content.
+pub(super) fn is_encrypted(key: &str) -> bool {
     key.starts_with("encrypted") || matches!(key, "signature" | "thoughtSignature" | "thought_signature")
 }
 
