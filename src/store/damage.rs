@@ -58,7 +58,7 @@ pub(crate) struct Findings {
     pub(crate) lost: BTreeMap<ConversationId, BTreeSet<u32>>,
     /// The files that have lost bodies, and no others that are damaged. Vacating them would gain nothing.
     pub(crate) hopeless: BTreeSet<u32>,
-    /// All other files. The next turn vacates them.
+    /// All other files. The next round vacates them.
     pub(crate) repairable: BTreeSet<u32>,
 }
 

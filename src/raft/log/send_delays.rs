@@ -5,8 +5,8 @@
 //! - Followers that commits depend on get each entry immediately. They hear of its commit with the next
 //!   entry, or after [`DELAY_MAX`].
 //! - One follower may be *spare*: commits do not need it while the others keep up. It gets entries in
-//!   batches, either when [`GATHERED_MAX`] of them are waiting or when it is its group's turn, once per
-//!   [`TURN`]. `Group::is_spare` says which one it is.
+//!   batches, either when [`GATHERED_MAX`] of them are waiting or when it is its group's slot, once per
+//!   [`PERIOD`]. `Group::is_spare` says which one it is.
 //! - Nothing is delayed for a follower whose node has clients that follow a conversation of the group.
 //! - All delays end early when some follower may be needed or read: when another follower cannot be reached,
 //!   when commits stall, when the members change, when a reader on another node needs the newest state, and
@@ -24,13 +24,13 @@ use tokio::time::timeout;
 
 use crate::raft::types::{LogId, ReplicaId, Vote};
 
-/// Longest delay before a follower is sent new entries or commits. The spare follower waits up to [`TURN`].
+/// Longest delay before a follower is sent new entries or commits. The spare follower waits up to [`PERIOD`].
 const DELAY_MAX: Duration = Duration::from_millis(250);
-/// The spare follower gets one batch per `TURN`. Groups are offset, so that they do not all send at the same
-/// time and keep appends waiting.
-const TURN: Duration = Duration::from_secs(1);
+/// The spare follower gets one batch per `PERIOD`. Groups are offset, so that they do not all send at the
+/// same time and keep appends waiting.
+const PERIOD: Duration = Duration::from_secs(1);
 /// How many different offsets there are. If there are more groups, some share an offset.
-const TURNS: u16 = 256;
+const SLOTS: u16 = 256;
 /// The spare follower gets its batch early when this many entries are waiting for it.
 const GATHERED_MAX: u64 = 32;
 /// After a commit had to wait for a delayed follower, no follower is treated as spare for this long.
@@ -144,8 +144,8 @@ impl SendDelays {
     /// Waits until a follower that was sent all entries up to index `sent` should get its next request.
     pub(in crate::raft) async fn wait(&self, leader: Vote, replica: ReplicaId, sent: u64) {
         let Some(schedule) = self.schedule.get() else { return };
-        let turn = (schedule.is_spare)(replica).then(|| schedule.until_turn(Instant::now()));
-        let Some((mut woken, mut left)) = self.begin_delay(leader, replica, sent, turn) else { return };
+        let slot = (schedule.is_spare)(replica).then(|| schedule.until_slot(Instant::now()));
+        let Some((mut woken, mut left)) = self.begin_delay(leader, replica, sent, slot) else { return };
         let mut last = sent;
         while !left.is_zero() {
             let step = left.min(DELAY_MAX);
@@ -163,21 +163,21 @@ impl SendDelays {
     }
 
     /// Registers a delay. Returns what ends it early and how long it lasts at most, or `None` if the follower
-    /// should get its next request immediately. `turn` is the time until the group's turn, if the follower is
+    /// should get its next request immediately. `slot` is the time until the group's slot, if the follower is
     /// spare.
     fn begin_delay(
         &self,
         leader: Vote,
         replica: ReplicaId,
         sent: u64,
-        turn: Option<Duration>,
+        slot: Option<Duration>,
     ) -> Option<(oneshot::Receiver<()>, Duration)> {
         let mut state = self.state.lock();
         if state.last > sent || state.handed_over == Some(leader) {
             return None;
         }
-        let turn = turn.filter(|_| !state.is_needed(replica, Instant::now()));
-        let (entries, longest) = turn.map_or((1, DELAY_MAX), |turn| (GATHERED_MAX, turn));
+        let slot = slot.filter(|_| !state.is_needed(replica, Instant::now()));
+        let (entries, longest) = slot.map_or((1, DELAY_MAX), |slot| (GATHERED_MAX, slot));
         let (wake, woken) = oneshot::channel();
         state.delays.retain(|delay| delay.replica != replica);
         state.delays.push(Delay { replica, upto: sent + entries, wake });
@@ -186,11 +186,11 @@ impl SendDelays {
 }
 
 impl Schedule {
-    /// How long until the group's next turn.
-    fn until_turn(&self, now: Instant) -> Duration {
-        let offset = TURN * u32::from(self.group % TURNS) / u32::from(TURNS);
-        let since = now.duration_since(self.start) + TURN - offset;
-        TURN - Duration::from_nanos((since.as_nanos() % TURN.as_nanos()) as u64)
+    /// How long until the group's next slot.
+    fn until_slot(&self, now: Instant) -> Duration {
+        let offset = PERIOD * u32::from(self.group % SLOTS) / u32::from(SLOTS);
+        let since = now.duration_since(self.start) + PERIOD - offset;
+        PERIOD - Duration::from_nanos((since.as_nanos() % PERIOD.as_nanos()) as u64)
     }
 }
 
@@ -260,9 +260,9 @@ mod tests {
         let delays = two_followers();
         delays.appended(5);
         assert!(delays.begin_delay(LEADER, FIRST, 4, None).is_none());
-        assert!(delays.begin_delay(LEADER, SPARE, 4, Some(TURN)).is_none());
+        assert!(delays.begin_delay(LEADER, SPARE, 4, Some(PERIOD)).is_none());
         let (mut first, _) = delays.begin_delay(LEADER, FIRST, 5, None).unwrap();
-        let (mut spare, _) = delays.begin_delay(LEADER, SPARE, 5, Some(TURN)).unwrap();
+        let (mut spare, _) = delays.begin_delay(LEADER, SPARE, 5, Some(PERIOD)).unwrap();
         delays.appended(6);
         assert!(is_over(&mut first) && !is_over(&mut spare));
         delays.appended(5 + GATHERED_MAX);
@@ -273,7 +273,7 @@ mod tests {
     fn a_follower_is_not_spare_alongside_a_slow_one() {
         let delays = two_followers();
         let ends_with_one = |last| {
-            let (mut spare, _) = delays.begin_delay(LEADER, SPARE, last, Some(TURN)).unwrap();
+            let (mut spare, _) = delays.begin_delay(LEADER, SPARE, last, Some(PERIOD)).unwrap();
             delays.appended(last + 1);
             is_over(&mut spare)
         };
@@ -303,7 +303,7 @@ mod tests {
     #[test]
     fn new_members_end_all_delays_and_none_is_spare_until_others_have_responded() {
         let delays = two_followers();
-        let (mut spare, _) = delays.begin_delay(LEADER, SPARE, 1, Some(TURN)).unwrap();
+        let (mut spare, _) = delays.begin_delay(LEADER, SPARE, 1, Some(PERIOD)).unwrap();
         delays.members_changed();
         assert!(is_over(&mut spare));
         let later = Instant::now() + SPARE_PAUSE;
@@ -315,7 +315,7 @@ mod tests {
     #[test]
     fn no_follower_is_spare_for_a_while_after_a_commit_had_to_wait() {
         let delays = two_followers();
-        let begin_delay = || delays.begin_delay(LEADER, SPARE, 4, Some(TURN)).unwrap();
+        let begin_delay = || delays.begin_delay(LEADER, SPARE, 4, Some(PERIOD)).unwrap();
         let now = Instant::now();
         let check_commits = |last| delays.state.lock().check_commits(last, now);
         delays.appended(2);
@@ -325,7 +325,7 @@ mod tests {
         delays.appended(4);
         assert_eq!(check_commits(2), Some(4));
         let (mut spare, longest) = begin_delay();
-        assert_eq!(longest, TURN);
+        assert_eq!(longest, PERIOD);
         assert_eq!(check_commits(4), None);
         assert!(is_over(&mut spare), "the spare follower is needed");
         assert_eq!(begin_delay().1, DELAY_MAX);
@@ -333,11 +333,11 @@ mod tests {
     }
 
     #[test]
-    fn groups_have_their_turns_one_after_the_other() {
+    fn groups_have_their_slots_one_after_the_other() {
         let start = Instant::now();
         let next = |group, ms| {
             let schedule = Schedule { start, group, is_spare: Box::new(|_| true) };
-            schedule.until_turn(start + Duration::from_millis(ms)).as_millis()
+            schedule.until_slot(start + Duration::from_millis(ms)).as_millis()
         };
         assert_eq!([0, 64, 128, 192].map(|group| next(group, 0)), [1000, 250, 500, 750]);
         assert_eq!([0, 249, 250, 251, 5_000].map(|ms| next(64, ms)), [250, 1, 1000, 999, 250]);

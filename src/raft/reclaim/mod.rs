@@ -1,7 +1,7 @@
 //! Frees disk space: removes the oldest segments of the journal when their data is mostly dead or idle.
 //!
-//! A pass finds out how far reclaiming pays, and goes there in turns, since each turn needs room on the disk
-//! before it gains any (see [`plan`]). One [`turn`]:
+//! A pass finds out how far reclaiming pays, and goes there in rounds, since each round needs room on the
+//! disk before it gains any (see [`plan`]). One [`round`]:
 //!
 //! 1. Survey in which files the live data lies. Choose a *floor*, the first segment to keep, and the
 //!    [`sealed`] files to remove.
@@ -12,15 +12,15 @@
 //! 5. Remove the sealed files, and then the segments before the floor, oldest first. A file is kept if it has
 //!    a body that no replica can read.
 //!
-//! A turn may be cut short at any point, by a crash too. Until its last local snapshot is durable, the node
-//! can be rebuilt from the local snapshots of the turn before. It may leave files that are not needed, and a
+//! A round may be cut short at any point, by a crash too. Until its last local snapshot is durable, the node
+//! can be rebuilt from the local snapshots of the round before. It may leave files that are not needed, and a
 //! later pass finds them.
 //!
 //! A survey reads the whole index, and mostly finds that nothing pays. So a pass first estimates that from a
 //! few groups, which are a fair sample: conversations are spread over them by a hash.
 //!
 //! Reading and writing are throttled, and passes are rare while nothing is appended. If there is no room for
-//! a single turn, the log, a metric and the node's health say how much is missing.
+//! a single round, the log, a metric and the node's health say how much is missing.
 //!
 //! Nothing is reclaimed while a group is halted: it has neither a local snapshot nor a checkpoint of its
 //! newest state.
@@ -30,11 +30,11 @@
 
 mod plan;
 mod repair;
+mod round;
 mod scrub;
 mod sealed;
 #[cfg(test)]
 mod tests;
-mod turn;
 mod wipe;
 
 use std::collections::BTreeMap;
@@ -79,7 +79,7 @@ const BACKOFF_DOUBLINGS_MAX: u32 = 10;
 /// While nothing is appended, there are this many passes in the time after which a conversation is idle.
 const PASSES_UNTIL_IDLE: u32 = 8;
 
-/// What to do if there is no room for a turn.
+/// What to do if there is no room for a round.
 const LACKS_ROOM: &str = "what is live in the oldest segments must be written again before they can go: \
                           free missing_bytes on the disk of FASTPACA_DATA_DIR, or make it larger";
 
@@ -110,7 +110,7 @@ pub(crate) struct Reclaimed {
     pub(crate) bytes: u64,
 }
 
-/// Why a pass did not finish. What its earlier turns have freed stays free.
+/// Why a pass did not finish. What its earlier rounds have freed stays free.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReclaimError {
     #[error("the node is stopping")]
@@ -350,21 +350,21 @@ impl Reclaimer {
         aim: Aim,
         seen: plan::Journal,
     ) -> Result<Option<Reclaimed>, ReclaimError> {
-        let Some(Plan { floor, turns, frees, writes, seals }) = seen.goal(aim) else {
+        let Some(Plan { floor, rounds, frees, writes, seals }) = seen.goal(aim) else {
             return match seen.missing_bytes(aim) {
                 Some(missing_bytes) => Err(ReclaimError::NoRoom { missing_bytes }),
                 None => Ok(None),
             };
         };
         let begun = Instant::now();
-        info!(event = "reclaim_started", floor, turns, frees, writes, seals);
+        info!(event = "reclaim_started", floor, turns = rounds, frees, writes, seals);
         let reclaimed = self.reclaim_before(floor, seen).await?;
         let elapsed_ms = begun.elapsed().as_millis() as u64;
         info!(event = "reclaim_finished", segments = reclaimed.segments, bytes = reclaimed.bytes, elapsed_ms);
         Ok(Some(reclaimed))
     }
 
-    /// Removes every segment before `goal`, whether it pays or not. Takes as many turns as the room on the
+    /// Removes every segment before `goal`, whether it pays or not. Takes as many rounds as the room on the
     /// disk asks for, and ends early if there is none for another. `seen` is the last check.
     async fn reclaim_before(
         self: &Arc<Self>,
@@ -372,10 +372,10 @@ impl Reclaimer {
         mut seen: plan::Journal,
     ) -> Result<Reclaimed, ReclaimError> {
         let mut reclaimed = Reclaimed::default();
-        while let Some(turn) = seen.turn(goal) {
-            reclaimed.segments += self.take_turn(turn, &seen).await?;
-            reclaimed.bytes += turn.frees;
-            if turn.floor == goal {
+        while let Some(round) = seen.round(goal) {
+            reclaimed.segments += self.take_round(round, &seen).await?;
+            reclaimed.bytes += round.frees;
+            if round.floor == goal {
                 break;
             }
             seen = self.look().await?;

@@ -1,11 +1,11 @@
-//! Decides which segments to reclaim, in how many turns, and whether it is worth it. This is pure code.
+//! Decides which segments to reclaim, in how many rounds, and whether it is worth it. This is pure code.
 //!
 //! Segments must follow each other without a gap, so only the oldest ones can be removed. Their live data
 //! must be written again, with a local snapshot of all records. That needs room before any is gained. So
-//! segments go in turns: each one removes as many of the oldest as there is room for, and what it gains is
-//! room for the next. Each turn writes a local snapshot of its own, so there are as few as possible.
+//! segments go in rounds: each one removes as many of the oldest as there is room for, and what it gains is
+//! room for the next. Each round writes a local snapshot of its own, so there are as few as possible.
 //!
-//! All turns together must gain a certain share of the space that they free, so what reclaiming writes is
+//! All rounds together must gain a certain share of the space that they free, so what reclaiming writes is
 //! bounded by what it frees. A journal that is mostly dead shrinks wherever its dead bytes are, since
 //! reclaiming may go over all old segments. Only a wipe has to go up to a given segment, whatever that gains.
 //!
@@ -21,15 +21,15 @@ use crate::store::Survey;
 const LOCAL_SNAPSHOT_OVERHEAD_PERCENT: u64 = 15;
 
 /// The room is divided into this many parts, and one stays free. What will be written is only estimated, and
-/// others write at the same time, for hours if there is much to write. And a turn that is cut short needs
+/// others write at the same time, for hours if there is much to write. And a round that is cut short needs
 /// room to start over.
 const ROOM_KEPT_PARTS: u64 = 4;
 
-/// The disk runs short once there is room for fewer turns than this, beyond the reserve. A turn counts as an
-/// local snapshot and a segment.
-const TURNS_AHEAD: u64 = 4;
+/// The disk runs short once there is room for fewer rounds than this, beyond the reserve. A round counts as
+/// an local snapshot and a segment.
+const ROUNDS_AHEAD: u64 = 4;
 /// How much of their space, in percent, removing segments must gain on a disk that runs short. If it waited
-/// for more, there might be no room left for a turn.
+/// for more, there might be no room left for a round.
 const SHORT_DEAD_PERCENT: u64 = 20;
 
 /// How far reclaiming should go.
@@ -48,7 +48,7 @@ pub(super) struct Journal {
     /// All segments, oldest first.
     pub(super) segments: Vec<SegmentStats>,
     pub(super) survey: Survey,
-    /// The sealed files that the next turn removes.
+    /// The sealed files that the next round removes.
     pub(super) obsolete: Obsolete,
     /// Recovery needs this segment and all after it.
     pub(super) needed_from: u32,
@@ -64,7 +64,7 @@ pub(super) struct Journal {
 pub(super) struct Plan {
     /// All segments before this one are removed.
     pub(super) floor: u32,
-    pub(super) turns: u32,
+    pub(super) rounds: u32,
     /// How many bytes their files take.
     pub(super) frees: u64,
     /// About how many bytes must be written for that.
@@ -74,7 +74,7 @@ pub(super) struct Plan {
 }
 
 impl Journal {
-    /// How many bytes would be written to reclaim the whole journal in one turn: all live messages and a
+    /// How many bytes would be written to reclaim the whole journal in one round: all live messages and a
     /// local snapshot.
     pub(super) fn live_bytes(&self) -> u64 {
         self.survey.live.values().sum::<u64>() + self.local_snapshot_bytes()
@@ -88,10 +88,10 @@ impl Journal {
         self.segments.iter().map(|segment| u64::from(segment.file_bytes)).max().unwrap_or(0)
     }
 
-    /// Whether there will soon be no room for a turn.
+    /// Whether there will soon be no room for a round.
     pub(super) fn is_short(&self) -> bool {
-        let turn = self.local_snapshot_bytes() + self.largest_segment();
-        self.free_bytes < self.reserve_bytes.saturating_add(TURNS_AHEAD * turn)
+        let round = self.local_snapshot_bytes() + self.largest_segment();
+        self.free_bytes < self.reserve_bytes.saturating_add(ROUNDS_AHEAD * round)
     }
 
     /// How much of their space removing segments must gain, in percent, if `dead_percent` is asked for.
@@ -100,7 +100,7 @@ impl Journal {
     }
 
     /// What it takes to go as far as `aim` says. `None` if nothing is worth it, or if there is no room for
-    /// all turns.
+    /// all rounds.
     pub(super) fn goal(&self, aim: Aim) -> Option<Plan> {
         self.goal_with(self.free_bytes, aim)
     }
@@ -130,11 +130,11 @@ impl Journal {
         }
     }
 
-    /// The next turn on the way to `goal`. `None` if there is no room for one, or if recovery needs the
+    /// The next round on the way to `goal`. `None` if there is no room for one, or if recovery needs the
     /// oldest segment.
-    pub(super) fn turn(&self, goal: u32) -> Option<Plan> {
+    pub(super) fn round(&self, goal: u32) -> Option<Plan> {
         let plans = self.plans(self.free_bytes).into_iter();
-        plans.take_while(|plan| plan.turns == 1 && plan.floor <= goal).last()
+        plans.take_while(|plan| plan.rounds == 1 && plan.floor <= goal).last()
     }
 
     /// If there is no goal: how many more bytes must be free before there is one. `None` if there would be
@@ -142,7 +142,8 @@ impl Journal {
     pub(super) fn missing_bytes(&self, aim: Aim) -> Option<u64> {
         let segment = self.largest_segment().max(1);
         let suffice = |segments: u64| self.goal_with(self.free_bytes + segments * segment, aim).is_some();
-        // With six times the live data there is room for everything in one turn, and for what a turn leaves.
+        // With six times the live data there is room for everything in one round, and for what a round
+        // leaves.
         let mut too_few = 0;
         let mut enough = 6 * self.live_bytes() / segment + 2;
         if !suffice(enough) {
@@ -163,23 +164,23 @@ impl Journal {
     fn plans(&self, free_bytes: u64) -> Vec<Plan> {
         let local_snapshot = self.local_snapshot_bytes();
         let mut room = self.room(free_bytes);
-        let mut budget = may_write(self.room_of_turn(room));
-        let mut all = Plan { floor: 0, turns: 1, frees: 0, writes: local_snapshot, seals: 0 };
-        let mut turn = all;
+        let mut budget = may_write(self.room_of_round(room));
+        let mut all = Plan { floor: 0, rounds: 1, frees: 0, writes: local_snapshot, seals: 0 };
+        let mut round = all;
         let mut plans = Vec::new();
         for segment in self.segments.iter().filter(|segment| segment.segment < self.needed_from) {
             let live = self.survey.live.get(&segment.segment).copied().unwrap_or(0);
-            if turn.frees > 0 && turn.writes + live > budget {
-                room = room - turn.writes + turn.frees;
-                budget = may_write(self.room_of_turn(room));
-                turn = Plan { frees: 0, writes: local_snapshot, ..turn };
-                all = Plan { turns: all.turns + 1, writes: all.writes + local_snapshot, ..all };
+            if round.frees > 0 && round.writes + live > budget {
+                room = room - round.writes + round.frees;
+                budget = may_write(self.room_of_round(room));
+                round = Plan { frees: 0, writes: local_snapshot, ..round };
+                all = Plan { rounds: all.rounds + 1, writes: all.writes + local_snapshot, ..all };
             }
-            if turn.writes + live > budget {
+            if round.writes + live > budget {
                 break;
             }
             all.floor = segment.segment + 1;
-            for plan in [&mut turn, &mut all] {
+            for plan in [&mut round, &mut all] {
                 plan.frees += u64::from(segment.file_bytes);
                 plan.writes += live;
             }
@@ -189,18 +190,18 @@ impl Journal {
         plans
     }
 
-    /// How much of the room one turn may count on. Clients can take all but the reserve while it writes. So
-    /// it needs at most half of the reserve, and a turn that is cut short leaves the other half to start
+    /// How much of the room one round may count on. Clients can take all but the reserve while it writes. So
+    /// it needs at most half of the reserve, and a round that is cut short leaves the other half to start
     /// over. On a disk with plenty of room it may be larger, and is given up before it needs the reserve.
-    fn room_of_turn(&self, room: u64) -> u64 {
+    fn room_of_round(&self, room: u64) -> u64 {
         let within = room.min(room_for(self.reserve_bytes / 2));
         let safe = within.max(room.saturating_sub(self.reserve_bytes.saturating_mul(2)));
-        // If the local snapshot is too large for that, a turn that clients may foil is better than none.
+        // If the local snapshot is too large for that, a round that clients may foil is better than none.
         let least = room_for(self.local_snapshot_bytes() + self.largest_segment());
         if safe < least { room } else { safe }
     }
 
-    /// How many bytes can be appended before the disk is full. A turn also writes new locations of messages
+    /// How many bytes can be appended before the disk is full. A round also writes new locations of messages
     /// to the index, which takes about as much as a local snapshot.
     fn room(&self, free_bytes: u64) -> u64 {
         let segment = self.largest_segment();
@@ -265,7 +266,7 @@ mod tests {
         let mut all_live = journal(&[90, 90, 90], 0, 99, 1_000);
         assert_eq!(all_live.goal(Gain(50)), None);
         all_live.survey.idle = [(5, 90), (6, 80)].into();
-        let plan = Plan { floor: 7, turns: 1, frees: 200, writes: 180, seals: 170 };
+        let plan = Plan { floor: 7, rounds: 1, frees: 200, writes: 180, seals: 170 };
         assert_eq!(all_live.goal(Gain(50)), Some(plan));
         all_live.survey.idle.clear();
         all_live.obsolete.dead_bytes = 500;
@@ -277,29 +278,29 @@ mod tests {
         let live = journal(&[100, 0], 0, 6, 1_000);
         assert_eq!(live.goal(Gain(0)), None, "all of it is live");
         let half = Journal { needed_from: 7, ..live };
-        assert_eq!(half.goal(Gain(0)), Some(Plan { floor: 7, turns: 1, frees: 200, writes: 100, seals: 0 }));
+        assert_eq!(half.goal(Gain(0)), Some(Plan { floor: 7, rounds: 1, frees: 200, writes: 100, seals: 0 }));
         assert_eq!((half.goal(Gain(50)), half.goal(Gain(100))), (None, None));
     }
 
     #[test]
-    fn what_does_not_fit_in_one_turn_is_done_in_several() {
+    fn what_does_not_fit_in_one_round_is_done_in_several() {
         // Messages that are all live, and dead bytes after them. A local snapshot takes 23 bytes.
         let live = [80, 80, 80, 0, 0, 0, 0, 0, 0, 0];
-        let in_one_turn = journal(&live, 20, 99, 1_000).goal(Gain(50));
-        assert_eq!(in_one_turn, Some(Plan { floor: 15, turns: 1, frees: 1_000, writes: 263, seals: 0 }));
+        let in_one_round = journal(&live, 20, 99, 1_000).goal(Gain(50));
+        assert_eq!(in_one_round, Some(Plan { floor: 15, rounds: 1, frees: 1_000, writes: 263, seals: 0 }));
         let small = journal(&live, 20, 99, 300);
         assert_eq!(
             small.goal(Gain(50)),
-            Some(Plan { floor: 15, turns: 3, frees: 1_000, writes: 309, seals: 0 })
+            Some(Plan { floor: 15, rounds: 3, frees: 1_000, writes: 309, seals: 0 })
         );
-        assert_eq!(small.turn(15), Some(Plan { floor: 6, turns: 1, frees: 100, writes: 103, seals: 0 }));
-        assert_eq!(small.turn(5), None, "it is reached");
+        assert_eq!(small.round(15), Some(Plan { floor: 6, rounds: 1, frees: 100, writes: 103, seals: 0 }));
+        assert_eq!(small.round(5), None, "it is reached");
     }
 
     #[test]
-    fn a_disk_without_room_for_one_turn_lacks_some() {
+    fn a_disk_without_room_for_one_round_lacks_some() {
         let full = journal(&[80, 80, 80, 0, 0, 0, 0, 0, 0, 0], 20, 99, 100);
-        assert_eq!((full.goal(Gain(50)), full.turn(15)), (None, None));
+        assert_eq!((full.goal(Gain(50)), full.round(15)), (None, None));
         assert_eq!(full.missing_bytes(Gain(50)), Some(200));
         let freed = Journal { free_bytes: 300, ..full };
         assert!(freed.goal(Gain(50)).is_some());
@@ -318,18 +319,18 @@ mod tests {
     }
 
     #[test]
-    fn clients_cannot_take_the_room_of_a_turn() {
-        let turn = |record_bytes, free_bytes| {
+    fn clients_cannot_take_the_room_of_a_round() {
+        let round = |record_bytes, free_bytes| {
             let journal = journal(&[80; 8], record_bytes, 99, free_bytes);
-            let turn = Journal { reserve_bytes: 600, ..journal }.turn(99);
-            turn.map(|plan| (plan.floor, plan.writes))
+            let round = Journal { reserve_bytes: 600, ..journal }.round(99);
+            round.map(|plan| (plan.floor, plan.writes))
         };
-        assert_eq!(turn(0, 1_000), Some((8, 240)), "half of the reserve");
-        assert_eq!(turn(0, 600), Some((8, 240)), "the same once clients have taken the rest");
-        assert_eq!(turn(0, 300), Some((7, 160)), "and there is room after a turn that was cut short");
-        assert_eq!(turn(0, 10_000), Some((13, 640)), "all in one turn if there is plenty");
+        assert_eq!(round(0, 1_000), Some((8, 240)), "half of the reserve");
+        assert_eq!(round(0, 600), Some((8, 240)), "the same once clients have taken the rest");
+        assert_eq!(round(0, 300), Some((7, 160)), "and there is room after a round that was cut short");
+        assert_eq!(round(0, 10_000), Some((13, 640)), "all in one round if there is plenty");
         assert_eq!(
-            turn(500, 1_600),
+            round(500, 1_600),
             Some((7, 735)),
             "the local snapshot alone takes more than half of the reserve"
         );
@@ -340,9 +341,9 @@ mod tests {
         let journal = |needed_from, free_bytes| journal(&[10, 90, 90, 0], 20, needed_from, free_bytes);
         let goal = |free_bytes| {
             let goal = journal(99, free_bytes).goal(Floor(8));
-            goal.map(|plan| (plan.floor, plan.turns, plan.frees, plan.writes))
+            goal.map(|plan| (plan.floor, plan.rounds, plan.frees, plan.writes))
         };
-        assert_eq!(goal(1_000), Some((8, 1, 300, 213)), "all in one turn, live or not");
+        assert_eq!(goal(1_000), Some((8, 1, 300, 213)), "all in one round, live or not");
         assert_eq!(goal(300), Some((8, 2, 300, 236)));
         assert_eq!((goal(100), journal(99, 100).missing_bytes(Floor(8))), (None, Some(100)));
         let needed = journal(7, 1_000);
@@ -356,7 +357,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_turns_of_a_goal_lead_there_and_write_less_than_they_free(
+        fn the_rounds_of_a_goal_lead_there_and_write_less_than_they_free(
             live in proptest::collection::vec(0u64..120, 0..30),
             record_bytes in 0u64..500,
             free_bytes in 0u64..3_000,
@@ -371,19 +372,19 @@ mod tests {
                 Some(floor) => prop_assert_eq!(goal.floor, floor),
                 None => prop_assert!(goal.writes * 100 <= goal.frees * (100 - dead_percent.min(100))),
             }
-            let mut turns = 0;
+            let mut rounds = 0;
             let mut writes = 0;
             while journal.segments.first().is_some_and(|oldest| oldest.segment < goal.floor) {
-                let turn = journal.turn(goal.floor).expect("there is room for it");
+                let round = journal.round(goal.floor).expect("there is room for it");
                 let room = journal.room(journal.free_bytes);
-                prop_assert!(turn.writes <= room);
-                turns += 1;
-                writes += turn.writes;
-                journal.prepared_bytes = room - turn.writes + turn.frees;
+                prop_assert!(round.writes <= room);
+                rounds += 1;
+                writes += round.writes;
+                journal.prepared_bytes = room - round.writes + round.frees;
                 journal.free_bytes = 0;
-                journal.segments.retain(|segment| segment.segment >= turn.floor);
+                journal.segments.retain(|segment| segment.segment >= round.floor);
             }
-            prop_assert_eq!((turns, writes), (goal.turns, goal.writes));
+            prop_assert_eq!((rounds, writes), (goal.rounds, goal.writes));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Repairs damaged files by reclaiming them.
 //!
-//! A turn moves every live body out of the files that it removes, and a body that is damaged here is read
-//! from another replica. So a repair writes nothing in place, and is as safe against crashes as any turn:
+//! A round moves every live body out of the files that it removes, and a body that is damaged here is read
+//! from another replica. So a repair writes nothing in place, and is as safe against crashes as any round:
 //!
 //! 1. Assess the damaged files: which bodies can be had elsewhere, and which are lost for now.
 //! 2. If that helps any file, reclaim the journal up to and including its last damaged segment, or just its
@@ -26,7 +26,7 @@ use crate::conversation::ConversationId;
 use crate::journal::FIRST_SEALED;
 use crate::store::{Findings, GroupStore, StoreError};
 
-/// How long a repair waits for more damage to be found, so that one turn covers all of it.
+/// How long a repair waits for more damage to be found, so that one round covers all of it.
 const GATHER: Duration = Duration::from_millis(200);
 /// The pause between two attempts doubles up to this many times: to about five minutes.
 const DOUBLINGS_MAX: u32 = 6;

@@ -1,4 +1,4 @@
-//! Decides which sealed files a turn removes, after it has moved the bodies that are still in use. This is
+//! Decides which sealed files a round removes, after it has moved the bodies that are still in use. This is
 //! pure code.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::journal::sealed::{SEALED_FILE_BYTES, SealedStats};
 use crate::store::{SealedUse, Survey};
 
-/// Each turn leaves a group's last file unfinished. A group that seals more merges its small files once it
+/// Each round leaves a group's last file unfinished. A group that seals more merges its small files once it
 /// has this many.
 const SMALL_FILES_MAX: usize = 8;
 const SMALL_FILE_BYTES: u64 = SEALED_FILE_BYTES as u64 / 4;

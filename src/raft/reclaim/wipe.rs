@@ -10,7 +10,7 @@
 //! 2. Purge the logs before the floor, also what replicas that have fallen behind would need: they get a
 //!    snapshot. Only applied entries can be purged. So when recovery no longer needs a segment before the
 //!    floor, the groups' state has all that is live there. A crash changes nothing.
-//! 3. Reclaim all segments before the floor, in turns as always, but whatever that gains. These turns also
+//! 3. Reclaim all segments before the floor, in rounds as always, but whatever that gains. These rounds also
 //!    remove every sealed file that has an unused body. A crash leaves some of the files.
 //! 4. Write the lists of conversations again without stale entries, and move the index to new files
 //!    (`store/index/engines.rs`). A crash leaves one whole index.

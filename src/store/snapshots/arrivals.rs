@@ -2,7 +2,7 @@
 //!
 //! The journal gets the bodies' locations in their place. The files are hidden from reclaiming until the
 //! snapshot is installed or abandoned. After a crash or an abandoned transfer they are unused, and the next
-//! turn removes them.
+//! round removes them.
 
 use std::io;
 use std::sync::Arc;

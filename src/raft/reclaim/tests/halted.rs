@@ -63,7 +63,7 @@ async fn a_halted_group_loses_nothing_and_goes_on_once_its_entry_can_be_applied(
     write(&node, 4, append(&["not in a checkpoint".into()], None)).await;
     let oldest_before = oldest(&node);
 
-    // The group halts after a turn has written its local snapshot, and before the checkpoint of that turn.
+    // The group halts after a round has written its local snapshot, and before the checkpoint of that round.
     let slots = &node.reclaimer.slots;
     let next_local_snapshot = slots.get(1).unwrap().turn.lock().await;
     let halting = async {

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
-use super::turn::Turn;
+use super::round::Round;
 use super::*;
 use crate::conversation::{Action, Command, CompactRange, Location, Outcome, Switch};
 use crate::journal::FrameKind;
@@ -278,8 +278,8 @@ async fn state_that_a_snapshot_deletes_during_a_local_snapshot_is_not_damage() {
     let write = async |guard: LocalSnapshotGuard| {
         let reclaimer = node.reclaimer.clone();
         let store = group.store.clone();
-        let turn = Turn { vacated: before(2), ..Turn::default() };
-        tokio::task::spawn_blocking(move || reclaimer.write_blocks(&store, &turn, guard)).await.unwrap()
+        let round = Round { vacated: before(2), ..Round::default() };
+        tokio::task::spawn_blocking(move || reclaimer.write_blocks(&store, &round, guard)).await.unwrap()
     };
     let guard = write(guard).await.unwrap().expect("nothing came in between");
 
@@ -301,7 +301,7 @@ async fn state_that_a_snapshot_deletes_during_a_local_snapshot_is_not_damage() {
 /// When a summary is rewound, an older one comes into the record again, with the location that it had in a
 /// run of changes. If that is in a segment that goes, the summary would be lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_summary_that_stands_again_during_a_turn_is_kept() {
+async fn a_summary_that_stands_again_during_a_round_is_kept() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;
     write(&node, 2, put()).await;
@@ -348,7 +348,7 @@ async fn a_summary_that_stands_again_during_a_turn_is_kept() {
 
 /// A switch copies locations out of full runs, which a local snapshot may not have moved yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_copies_of_a_switch_during_a_turn_are_kept() {
+async fn the_copies_of_a_switch_during_a_round_are_kept() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;
     write(&node, 2, put()).await;

@@ -128,7 +128,7 @@ async fn a_wipe_rewrites_only_the_files_that_have_something_erased() {
     stop(node).await;
 }
 
-/// The local snapshots of the interrupted turn stay in the journal, and refer to the file that goes.
+/// The local snapshots of the interrupted round stay in the journal, and refer to the file that goes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rebuild_ends_with_the_newest_local_snapshot() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,8 +1,8 @@
 //! Reclaiming on a simulated disk that loses power or fails at any moment. A node restarts several times,
 //! with and without its index. A failure prints its seed. `FASTPACA_SEED=n` runs only that seed.
 //!
-//! Some disks are so small that live data has no room to be written again in one turn. There reclaiming has
-//! to work in turns.
+//! Some disks are so small that live data has no room to be written again in one round. There reclaiming has
+//! to work in rounds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -370,9 +370,9 @@ async fn a_small_disk_takes_appends_for_ever() {
     crash(node).await;
 }
 
-/// Clients are faster than the reclaimer: they take all the room they can get after a turn was planned.
+/// Clients are faster than the reclaimer: they take all the room they can get after a round was planned.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn fast_clients_do_not_foil_a_turn() {
+async fn fast_clients_do_not_foil_a_round() {
     let disk = SimDisk::new();
     let dir = tempfile::tempdir().unwrap();
     let node = node_with_messages(&disk, dir.path()).await;
@@ -383,7 +383,7 @@ async fn fast_clients_do_not_foil_a_turn() {
     }
     settle(&node).await;
     let reclaimer = node.reclaimer.clone();
-    // The turn waits for this lock before it writes anything.
+    // The round waits for this lock before it writes anything.
     let held = reclaimer.slots.iter().next().unwrap().turn.lock().await;
     let passing = tokio::spawn({
         let reclaimer = reclaimer.clone();
@@ -402,7 +402,7 @@ async fn fast_clients_do_not_foil_a_turn() {
 const CUTS: [u64; 6] = [10, 40, 70, 100, 130, 160];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_turn_may_be_cut_short() {
+async fn any_round_may_be_cut_short() {
     let full = SimDisk::new();
     let dir = tempfile::tempdir().unwrap();
     crash(full_node(&full, dir.path()).await).await;

@@ -1,4 +1,4 @@
-//! One turn of reclaiming: moves what is live out of the oldest segments and of obsolete sealed files, and
+//! One round of reclaiming: moves what is live out of the oldest segments and of obsolete sealed files, and
 //! removes those files. [`super`] lists the steps.
 
 use std::collections::BTreeSet;
@@ -21,36 +21,36 @@ use crate::store::{GroupStore, StoreError, Vacated};
 
 /// How often the reclaimer checks whether the last earlier reader has finished.
 const READERS_POLL: Duration = Duration::from_millis(20);
-/// Once this many sealed files are vacated, they are removed before the next group's turn. So rewriting needs
-/// little room, however many files have something erased.
+/// Once this many sealed files are vacated, they are removed before the next group is handled. So rewriting
+/// needs little room, however many files have something erased.
 const VACATED_FILES_MAX: usize = if cfg!(test) { 2 } else { 32 };
 
-/// The bounds of a turn.
+/// The bounds of a round.
 #[derive(Debug, Default)]
-pub(super) struct Turn {
+pub(super) struct Round {
     pub(super) vacated: Vacated,
     /// What has not changed since this time is sealed. `None` if nothing is.
     pub(super) idle_before_ms: Option<u64>,
     /// The groups that have something to seal.
     pub(super) sealing: BTreeSet<u16>,
-    /// The turn is given up if less room than this is left on the disk.
+    /// The round is given up if less room than this is left on the disk.
     pub(super) least_room: u64,
 }
 
 impl Reclaimer {
-    /// Takes one turn. Returns how many segments were removed.
-    pub(super) async fn take_turn(
+    /// Takes one round. Returns how many segments were removed.
+    pub(super) async fn take_round(
         self: &Arc<Self>,
         plan: Plan,
         seen: &plan::Journal,
     ) -> Result<usize, ReclaimError> {
         let room = self.room();
         let reserve = self.journal.stats().reserve_bytes;
-        // Clients may take all but the reserve meanwhile. That is no reason to give up a turn that fits
+        // Clients may take all but the reserve meanwhile. That is no reason to give up a round that fits
         // there.
         let counts_on = if plan.writes <= reserve / 2 { room.min(reserve) } else { room };
         let obsolete = &seen.obsolete.files;
-        let turn = Arc::new(Turn {
+        let round = Arc::new(Round {
             vacated: Vacated::new(plan.floor, seen.obsolete.numbers().collect()),
             idle_before_ms: seen.survey.idle_before_ms,
             sealing: seen.survey.idle_groups.iter().chain(obsolete.keys().flatten()).copied().collect(),
@@ -58,18 +58,18 @@ impl Reclaimer {
         });
         let mut vacated = BTreeSet::<u32>::new();
         for slot in self.slots.iter() {
-            self.local_snapshot(slot, &turn).await?;
+            self.local_snapshot(slot, &round).await?;
             vacated.extend(obsolete.get(&Some(slot.store.group())).into_iter().flatten());
             if vacated.len() >= VACATED_FILES_MAX {
-                self.release(std::mem::take(&mut vacated), &turn).await?;
+                self.release(std::mem::take(&mut vacated), &round).await?;
             }
         }
         vacated.extend(obsolete.get(&None).into_iter().flatten());
         // Sealed files go first, because a wipe is finished once its segments are gone.
-        self.release(vacated, &turn).await?;
+        self.release(vacated, &round).await?;
         let journal = self.journal.clone();
         let damage = &self.shared.damage;
-        let kept = turn.vacated.kept();
+        let kept = round.vacated.kept();
         let is_removed = |file| file < plan.floor && !kept.contains(&file);
         let set_aside = kept.clone();
         let removed =
@@ -81,9 +81,9 @@ impl Reclaimer {
     }
 
     /// Makes the local snapshots so far and their locations durable, waits for the readers of the old
-    /// locations, and removes these sealed files, except for those that the turn must keep.
-    async fn release(self: &Arc<Self>, mut sealed: BTreeSet<u32>, turn: &Turn) -> Result<(), ReclaimError> {
-        for kept in turn.vacated.kept() {
+    /// locations, and removes these sealed files, except for those that the round must keep.
+    async fn release(self: &Arc<Self>, mut sealed: BTreeSet<u32>, round: &Round) -> Result<(), ReclaimError> {
+        for kept in round.vacated.kept() {
             sealed.remove(&kept);
             // A wipe relies on this to learn what is left.
             self.shared.damage.note(kept, None);
@@ -112,7 +112,7 @@ impl Reclaimer {
     }
 
     /// Writes the local snapshot of one group, if this node has state of it.
-    async fn local_snapshot(self: &Arc<Self>, slot: &Slot, turn: &Arc<Turn>) -> Result<(), ReclaimError> {
+    async fn local_snapshot(self: &Arc<Self>, slot: &Slot, round: &Arc<Round>) -> Result<(), ReclaimError> {
         // While this lock is held, the replica is neither removed nor replaced.
         let _alone = slot.turn.lock().await;
         let group = slot.store.group();
@@ -124,11 +124,11 @@ impl Reclaimer {
         // every entry after this one stays.
         let (Some(at), membership) = slot.store.applied_state() else { return Ok(()) };
         let commit = snapshot::encode_commit(at, &codec::membership_of(&membership)?);
-        guard.write(FrameKind::ImportBegin, &local_snapshot::encode_begin(turn.vacated.floor)).await?;
+        guard.write(FrameKind::ImportBegin, &local_snapshot::encode_begin(round.vacated.floor)).await?;
         let this = self.clone();
         let store = slot.store.clone();
-        let turn = turn.clone();
-        let written = self.blocking(move || this.write_blocks(&store, &turn, guard)).await?;
+        let round = round.clone();
+        let written = self.blocking(move || this.write_blocks(&store, &round, guard)).await?;
         let guard = written.ok_or(ReclaimError::Installing(group))?;
         if guard.commit(&commit).await? { Ok(()) } else { Err(ReclaimError::Installing(group)) }
     }
@@ -138,13 +138,13 @@ impl Reclaimer {
     pub(super) fn write_blocks(
         &self,
         store: &GroupStore,
-        turn: &Turn,
+        round: &Round,
         guard: LocalSnapshotGuard,
     ) -> Result<Option<LocalSnapshotGuard>, StoreError> {
         let handle = Handle::current();
-        let written = self.seal(store, turn).and_then(|()| {
-            store.write_local_snapshot(&turn.vacated, &mut |block: Bytes| {
-                self.keep_pace(turn, block.len())?;
+        let written = self.seal(store, round).and_then(|()| {
+            store.write_local_snapshot(&round.vacated, &mut |block: Bytes| {
+                self.keep_pace(round, block.len())?;
                 self.shared.metrics.reclaim_written_bytes_total.inc_by(block.len() as u64);
                 Ok(handle.block_on(guard.write(FrameKind::Import, &block))?.into())
             })
@@ -155,21 +155,21 @@ impl Reclaimer {
         written.map(|()| Some(guard))
     }
 
-    fn seal(&self, store: &GroupStore, turn: &Turn) -> Result<(), StoreError> {
-        let Some(idle_before_ms) = turn.idle_before_ms else { return Ok(()) };
-        if !turn.sealing.contains(&store.group()) {
+    fn seal(&self, store: &GroupStore, round: &Round) -> Result<(), StoreError> {
+        let Some(idle_before_ms) = round.idle_before_ms else { return Ok(()) };
+        if !round.sealing.contains(&store.group()) {
             return Ok(());
         }
-        store.seal(self.journal.sealed(), &turn.vacated, idle_before_ms, &mut |bytes| {
-            if self.journal.can_seal() { self.keep_pace(turn, bytes) } else { Err(disk_full()) }
+        store.seal(self.journal.sealed(), &round.vacated, idle_before_ms, &mut |bytes| {
+            if self.journal.can_seal() { self.keep_pace(round, bytes) } else { Err(disk_full()) }
         })
     }
 
-    /// Waits until so many bytes may be moved. Fails if the turn must be given up.
-    fn keep_pace(&self, turn: &Turn, bytes: usize) -> Result<(), StoreError> {
+    /// Waits until so many bytes may be moved. Fails if the round must be given up.
+    fn keep_pace(&self, round: &Round, bytes: usize) -> Result<(), StoreError> {
         self.go_on()?;
-        // Without room the journal would block, and the turn with it: then nothing would free any.
-        if self.room() < turn.least_room {
+        // Without room the journal would block, and the round with it: then nothing would free any.
+        if self.room() < round.least_room {
             return Err(disk_full());
         }
         Handle::current().block_on(self.pace.take(bytes));
@@ -184,5 +184,5 @@ impl Reclaimer {
 }
 
 fn disk_full() -> StoreError {
-    io::Error::new(io::ErrorKind::StorageFull, "the disk fills up before the turn has freed any").into()
+    io::Error::new(io::ErrorKind::StorageFull, "the disk fills up before the round has freed any").into()
 }
