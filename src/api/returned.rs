@@ -16,7 +16,7 @@ use super::wire::request::BATCH_MAX;
 use crate::conversation::ConversationId;
 use crate::formats::files::{find_file, replaced, slots};
 use crate::formats::json::{fields_of, get_field, integer, items};
-use crate::formats::redacted::is_erased;
+use crate::formats::redacted::is_redacted;
 use crate::shards::{EventsQuery, ReadOptions, StoredEvent};
 
 /// Every append is searched for these, and making a finder costs more than the search.
@@ -83,7 +83,7 @@ async fn linked(scope: &Scope, link: &LinkedFile, purpose: Purpose<'_>) -> Resul
 }
 
 async fn unredacted(scope: &Scope, id: &ConversationId, seq: u64) -> Result<Option<Bytes>, ApiError> {
-    Ok(read(scope, id, seq).await?.map(|event| event.body).filter(|body| !is_erased(body)))
+    Ok(read(scope, id, seq).await?.map(|event| event.body).filter(|body| !is_redacted(body)))
 }
 
 /// In an append that deduplicates, gives events of this conversation the values that their patched keys had

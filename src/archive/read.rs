@@ -15,7 +15,7 @@ use crate::conversation::{
     ChangeKind, ConversationId, EventId, Expiry, IdDigest, Patches, Policy, Queued, Relation, RelationKind,
     Settings, ToolLinks,
 };
-use crate::formats::redacted::is_erased;
+use crate::formats::redacted::is_redacted;
 use crate::shards::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 
 /// Conversations read in one query.
@@ -226,7 +226,7 @@ fn version_of(id: &ConversationId, row: &PgRow) -> Result<ArchivedVersion, ReadE
     let version = StoredVersion { version: version.unsigned_abs(), kind };
     // A redaction can reach the row of an original before that of its copy, whose digest is then outdated.
     let original = row.try_get::<Option<&str>, _>("original_body")?;
-    let is_outdated = original.is_some_and(|body| is_erased(body.as_bytes()));
+    let is_outdated = original.is_some_and(|body| is_redacted(body.as_bytes()));
     let digest = if is_outdated { version.digest() } else { u128::from_be_bytes(digest) };
     Ok(ArchivedVersion { version, digest })
 }
@@ -243,7 +243,7 @@ fn event_of(row: &PgRow) -> Result<StoredKind, sqlx::Error> {
     let event_id = event_id.and_then(|own| <[u8; 16]>::try_from(own).ok());
     let original: Option<String> = row.try_get("original_body")?;
     let body = Bytes::from(original.map_or_else(|| row.try_get("body"), Ok)?);
-    let copy_of = row.try_get::<Option<i64>, _>("copy_of")?.filter(|_| !is_erased(&body));
+    let copy_of = row.try_get::<Option<i64>, _>("copy_of")?.filter(|_| !is_redacted(&body));
     Ok(StoredKind::Event {
         copy_of: copy_of.map(i64::unsigned_abs),
         seq: row.try_get::<i64, _>("seq")?.unsigned_abs(),

@@ -13,7 +13,7 @@ use super::jsonb::{holdable, holdable_text};
 use super::queue;
 use crate::conversation::{ChangeKind, ConversationId, Description, Relation, Settings};
 use crate::formats::date::date;
-use crate::formats::redacted::is_erased;
+use crate::formats::redacted::is_redacted;
 use crate::shards::{HistoryPage, StoredKind, StoredMessage, StoredSummary, StoredVersion};
 
 /// Separates a message's own fields from those that the archive appends in the payload of a compaction.
@@ -153,7 +153,7 @@ impl Rows {
             match &version.kind {
                 StoredKind::Event { message, .. } => {
                     self.events.add(id, version, digest.clone()).map_err(unreadable)?;
-                    if is_erased(&message.body) {
+                    if is_redacted(&message.body) {
                         self.redacted.add(id, version, digest).map_err(unreadable)?;
                     }
                 }
@@ -166,7 +166,7 @@ impl Rows {
         }
         // A conversation that has none now may have lost its last one.
         let may_remove = |version: &StoredVersion| match &version.kind {
-            StoredKind::Event { message, .. } => is_erased(&message.body),
+            StoredKind::Event { message, .. } => is_redacted(&message.body),
             StoredKind::Change(change) => {
                 matches!(
                     change,

@@ -25,7 +25,7 @@ pub struct Original<'a> {
     pub metadata: Option<&'a str>,
     pub created_at: Option<&'a str>,
     /// Whether the message was redacted.
-    pub is_erased: bool,
+    pub is_redacted: bool,
 }
 
 impl<'a> Original<'a> {
@@ -44,7 +44,7 @@ impl<'a> Original<'a> {
             },
             metadata: Some(stored.metadata).filter(is_hidden),
             created_at: stored.created_at,
-            is_erased: stored.is_erased,
+            is_redacted: stored.is_redacted,
         })
     }
 }

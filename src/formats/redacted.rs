@@ -25,7 +25,7 @@ const REDACTED_CONTENT: &str = r#""erased""#;
 const CALL_IDS: [&str; 4] = ["tool_call_id", "toolCallId", "tool_use_id", "call_id"];
 
 /// Whether a stored message is the placeholder of a redacted one.
-pub fn is_erased(body: &[u8]) -> bool {
+pub fn is_redacted(body: &[u8]) -> bool {
     body.ends_with(MARKER.as_bytes())
 }
 
@@ -124,7 +124,7 @@ mod tests {
 
     fn redacted(body: &str) -> String {
         let stand_in = stand_in(body).expect("a stored message");
-        assert!(is_erased(&stand_in.body) && !is_erased(body.as_bytes()));
+        assert!(is_redacted(&stand_in.body) && !is_redacted(body.as_bytes()));
         assert_eq!(stand_in.parts.len(), Stored::read(body).expect("the same").parts.len());
         let text = std::str::from_utf8(&stand_in.body).expect("text").to_owned();
         assert_eq!(super::stand_in(&text), Some(stand_in), "redacting again changes nothing");
@@ -182,7 +182,7 @@ mod tests {
             (&message, Format::AiSdk, r#"{"role":"user","parts":[{"type":"data-erased"}],"id":"m1"}"#),
         ] {
             let original = Original::of(body, format).expect("of this format");
-            assert_eq!((&*original.message, original.is_erased), (expected, true));
+            assert_eq!((&*original.message, original.is_redacted), (expected, true));
         }
     }
 }

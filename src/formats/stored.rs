@@ -67,7 +67,7 @@ pub struct Stored<'a> {
     /// The message's own date, as JSON.
     pub created_at: Option<&'a str>,
     /// Whether it is the placeholder of a redacted message.
-    pub is_erased: bool,
+    pub is_redacted: bool,
     /// The extra fields: all that are not listed above.
     pub extra_fields: Vec<Field<'a>>,
 }
@@ -80,7 +80,7 @@ impl<'a> Stored<'a> {
         let mut sent_as = None;
         let mut created_at = None;
         let mut metadata = NO_METADATA;
-        let mut is_erased = false;
+        let mut is_redacted = false;
         let mut sent_format = None;
         let mut extra_fields = Vec::new();
         for field in fields_of(body) {
@@ -90,7 +90,7 @@ impl<'a> Stored<'a> {
                 "metadata" => metadata = field.value,
                 "sent_as" => sent_as = Some(SentAs::parse(&string(field.value)?)?),
                 "sent_format" if format_in(field.value).is_some() => sent_format = format_in(field.value),
-                "erased" if field.value == "true" => is_erased = true,
+                "erased" if field.value == "true" => is_redacted = true,
                 _ if is_date(&field) => created_at = Some(field.value),
                 _ => extra_fields.push(field),
             }
@@ -106,7 +106,7 @@ impl<'a> Stored<'a> {
             sent_as,
             sent_format,
             created_at,
-            is_erased,
+            is_redacted,
             extra_fields,
         })
     }

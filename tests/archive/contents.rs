@@ -45,7 +45,7 @@ async fn every_kind_of_version_arrives() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_an_event_said_is_erased_there_too() {
+async fn a_message_is_redacted_there_too() {
     let Some(world) = World::start() else { return };
     let ids = create_conversations(&world.client, "erased", 1).await;
     for text in ["my passport is X1234567", "thank you", "and X1234567 is my wife's"] {

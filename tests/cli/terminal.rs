@@ -111,7 +111,7 @@ fn conversations_are_erased_by_name_and_by_metadata() {
 }
 
 #[test]
-fn what_one_event_said_is_erased_by_its_seq() {
+fn a_message_is_redacted_by_its_seq() {
     let dir = test_dir();
     let server = small_node(&dir).with_env("FASTPACA_ERASE_WITHIN_MS", "1000").start().unwrap();
     let run = |arguments: &[&str]| asking(&server, arguments);

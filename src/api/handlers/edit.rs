@@ -83,7 +83,7 @@ fn replacing(old: &StoredEvent, request: &Edit<'_>, dialect: Dialect) -> Result<
     let stored = Stored::read(&old_json).ok_or_else(unreadable)?;
     let json = completed(request.message, request.format, &stored).into_owned();
     // Apply rejects the edit of a redacted message, unless it is a retry.
-    if !stored.is_erased {
+    if !stored.is_redacted {
         let old = Message::read(&old_json, None).map_err(|_| unreadable())?;
         if let Some(lost) = lost(&old, &request.read(&json, dialect)?) {
             return Err(ApiError::InvalidRequest(format!("an edit must keep the message's {lost}")));

@@ -23,13 +23,14 @@ use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
 use crate::conversation::{Action, ConversationId, Outcome};
 use crate::formats::Format;
-use crate::formats::redacted::{is_erased, stand_in};
+use crate::formats::redacted::{is_redacted, stand_in};
 use crate::formats::view::View;
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions, StoredEvent, erasure_number};
 
 /// The redaction of one message. Its erasure from the files has begun.
 #[derive(Serialize, ToSchema)]
-struct ErasedWords {
+#[schema(as = ErasedWords)]
+struct Redaction {
     /// The number of the erasure. `GET /v1/erasures/{erasure}` reports its progress.
     erasure: u64,
     version: u64,
@@ -85,7 +86,7 @@ pub(crate) async fn redact(
     // From now on `replace` adds no copy, so this finds all of them.
     for seq in others(&scope, &id, &name, event.seq, version).await? {
         let copy = target(&scope, &id, EventName::Seq(seq), at_least(version)).await?;
-        if !copy.is_lost && is_erased(&copy.event.body) {
+        if !copy.is_lost && is_redacted(&copy.event.body) {
             continue;
         }
         match scope.app.shards.propose(&id, redaction(&copy.event, version)?).await? {
@@ -100,8 +101,8 @@ pub(crate) async fn redact(
     summaries.sort_unstable();
     summaries.dedup();
     let summaries = summaries.into_iter().map(Range::from).collect();
-    let erased = ErasedWords { erasure: erasure_number(&id, index), version, summaries };
-    Ok(response::json(StatusCode::ACCEPTED, &erased))
+    let redaction = Redaction { erasure: erasure_number(&id, index), version, summaries };
+    Ok(response::json(StatusCode::ACCEPTED, &redaction))
 }
 
 /// An event that is to be redacted.
@@ -166,7 +167,7 @@ pub(crate) fn redact_doc(dialect: Dialect) -> Operation {
         .seq(event)
         .if_version()
         .guarded()
-        .responds(202, "Its content can no longer be read.", body::<ErasedWords>())
+        .responds(202, "Its content can no longer be read.", body::<Redaction>())
         .may_be_trimmed()
         .fails(&[400, 404, 409])
 }

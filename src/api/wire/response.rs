@@ -69,7 +69,7 @@ impl Json {
     fn fields_as(&mut self, event: &Viewed<'_>, format: Format) -> &mut Json {
         let sent = std::str::from_utf8(&event.body).ok().and_then(|body| Original::of(body, format));
         match sent {
-            Some(Original { message, metadata, created_at, is_erased }) => {
+            Some(Original { message, metadata, created_at, is_redacted }) => {
                 self.raw(r#","message":"#).raw_on_one_line(message);
                 // Patched keys stay out of the message. An SDK sends it back, and it must still be the same.
                 let metadata = match (metadata.map(str::as_bytes), event.patch.as_deref()) {
@@ -82,7 +82,7 @@ impl Json {
                 if let Some(created_at) = created_at {
                     self.raw(r#","created_at":"#).raw(created_at);
                 }
-                if is_erased {
+                if is_redacted {
                     self.raw(r#","erased":true"#);
                 }
             }

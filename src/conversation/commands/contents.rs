@@ -146,7 +146,7 @@ impl Action {
             Action::Fork(fork) => fork.bodies.iter().for_each(visit),
             Action::Fill(fill) => match &fill.part {
                 FillPart::Bodies { bodies, .. } => bodies.iter().for_each(visit),
-                FillPart::Erased { stand_in, .. } => visit(&stand_in.body),
+                FillPart::Redacted { stand_in, .. } => visit(&stand_in.body),
                 FillPart::Nothing | FillPart::Records(_) => {}
             },
             Action::BeginReply(begin) => begin.bodies().iter().map(Chunks::stored).for_each(visit),

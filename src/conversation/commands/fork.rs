@@ -114,7 +114,7 @@ impl ChangeTo<'_> {
                 let replaced_events = self.locate_bodies(*first_seq)?;
                 (Uncopied { bodies_before: *first_seq, ..before }, Effects { replaced_events, ..unchanged })
             }
-            FillPart::Erased { version, seq, stand_in }
+            FillPart::Redacted { version, seq, stand_in }
                 if *version > before.erased_after && before.records_before == 1 =>
             {
                 // The source names each of its copies, too.

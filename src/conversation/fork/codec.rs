@@ -180,7 +180,7 @@ impl Fill {
                 out.varint(*first_seq);
                 write_bodies(out, bodies);
             }
-            FillPart::Erased { version, seq, stand_in } => {
+            FillPart::Redacted { version, seq, stand_in } => {
                 out.u8(ERASED);
                 out.varint(*version);
                 out.varint(*seq);
@@ -201,7 +201,7 @@ impl Fill {
             BODIES => {
                 FillPart::Bodies { first_seq: read_seq(input)?, bodies: read_bodies(input, base, locations)? }
             }
-            ERASED => FillPart::Erased {
+            ERASED => FillPart::Redacted {
                 version: input.varint()?,
                 seq: read_seq(input)?,
                 stand_in: read_one_message(input, base, locations)?,

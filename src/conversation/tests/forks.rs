@@ -145,7 +145,7 @@ fn next_part(source: &Harness, messages: &[NewMessage], at_seq: u64, uncopied: U
     }
     let redacted = source.current().next_erased(&source.id, &source.store, erased_after, at_seq);
     if let Some((version, seq)) = redacted.unwrap() {
-        return FillPart::Erased { version, seq, stand_in: messages[seq as usize - 1].clone() };
+        return FillPart::Redacted { version, seq, stand_in: messages[seq as usize - 1].clone() };
     }
     let first_seq = bodies_before.saturating_sub(150).max(1);
     let messages = &messages[first_seq as usize - 1..bodies_before as usize - 1];
@@ -268,7 +268,7 @@ proptest! {
                 }
             }
             let part = next_part(&source, &messages, at_seq, uncopied);
-            if let FillPart::Erased { seq, stand_in, .. } = &part {
+            if let FillPart::Redacted { seq, stand_in, .. } = &part {
                 copy.apply(Action::Redact { seq: *seq, stand_in: stand_in.clone(), at_version: None });
             }
             uncopied = fill(&mut fork, &from, &part);

@@ -27,7 +27,7 @@ use super::{Shown, Target, Unready};
 use crate::Format;
 use crate::converted::ConvertedTools;
 use crate::fields::{content, json_as_text};
-use crate::redacted::is_erased;
+use crate::redacted::is_redacted;
 use crate::reduce::{ends, without_binary_media};
 use fastpaca_conversation::{Source, SourceKind, SummaryInputLimits};
 
@@ -76,7 +76,7 @@ impl<C: Fn(&str) -> u64> SummaryInput<C> {
 
     /// Adds the next message, given its stored form.
     pub fn add(&mut self, source: &Source, body: &[u8]) -> Result<(), Unready> {
-        if is_erased(body) {
+        if is_redacted(body) {
             return Ok(());
         }
         let body = &*self.converted.hide_outputs(body);

@@ -11,7 +11,7 @@ use fastpaca_conversation::{Age, Compared, MAX_PENDING_CALLS, Speaker};
 use super::gist::{Gist, Relation, is_verbatim};
 use super::{History, MovedOn};
 use crate::json::{get_field, items};
-use crate::redacted::is_erased;
+use crate::redacted::is_redacted;
 use crate::request::write::INTERRUPTED;
 use crate::request::{self, Shown};
 
@@ -84,7 +84,7 @@ impl<'a> Lists<'a> {
     }
 
     pub(super) fn is_redacted(&self, at: usize) -> bool {
-        is_erased(self.events[at].message.as_bytes())
+        is_redacted(self.events[at].message.as_bytes())
     }
 
     pub(super) fn has_same_id(&self, position: usize, at: usize) -> bool {

@@ -109,8 +109,8 @@ impl Gist {
                 .filter(|_| is_assistant)
                 .filter_map(|part| progress(part, is_loose))
                 .collect(),
-            is_note: !stored.is_erased && !stored.parts.is_empty() && data().count() == stored.parts.len(),
-            is_redacted: stored.is_erased,
+            is_note: !stored.is_redacted && !stored.parts.is_empty() && data().count() == stored.parts.len(),
+            is_redacted: stored.is_redacted,
             is_interrupted: get_field(stored.metadata, "interrupted").is_some(),
             is_foreign: Original::of(body, format).is_none(),
             is_movable: is_loose && message.speaker == Speaker::System,

@@ -170,7 +170,7 @@ impl Estimator {
 
     /// Counts a stored message as an append without a `token_count` would. `None` if it was redacted.
     pub fn measure_stored(&self, body: &str) -> Option<Measured> {
-        let stored = Stored::read(body).filter(|stored| !stored.is_erased)?;
+        let stored = Stored::read(body).filter(|stored| !stored.is_redacted)?;
         let measured = self.measure(&stored.role, &stored.parts, None);
         let extra = extra_text(stored.extra_fields.iter().map(|field| field.text), stored.sent_as);
         let total = extra.map(|text| self.count(&text)).fold(measured.total, u32::saturating_add);

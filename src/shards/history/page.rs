@@ -11,7 +11,7 @@ use crate::conversation::{
     MessageMeta, Patches, Queued, Summary, ToolLinks, Version, VersionKind, version_after_event,
     versions_from,
 };
-use crate::formats::redacted::is_erased;
+use crate::formats::redacted::is_redacted;
 use crate::shards::bodies::BodyReader;
 use crate::shards::{DigestPage, ReadError};
 
@@ -251,7 +251,7 @@ fn stored(
         VersionKind::Event { seq, meta } => {
             let message = message(&meta);
             // An earlier page may have the original as it was before the redaction.
-            let copy_of = originals.get(&seq).copied().filter(|_| !is_erased(&message.body));
+            let copy_of = originals.get(&seq).copied().filter(|_| !is_redacted(&message.body));
             let event_id = event_ids.get(&seq).copied();
             StoredKind::Event { seq, event_id, message, links: ToolLinks::of(&meta), copy_of }
         }

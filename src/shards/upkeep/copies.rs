@@ -281,7 +281,7 @@ impl Shards {
         let body = bodies.first().and_then(|body| std::str::from_utf8(body).ok());
         let stand_in = body.and_then(stand_in);
         let stand_in = stand_in.ok_or_else(|| ReadError::Internal(format!("event {seq} cannot be read")))?;
-        Ok(FillPart::Erased { version, seq, stand_in })
+        Ok(FillPart::Redacted { version, seq, stand_in })
     }
 
     fn store_of(&self, id: &ConversationId) -> Result<Arc<GroupStore>, Unavailable> {
@@ -334,7 +334,7 @@ fn bytes_of(part: &FillPart) -> usize {
         FillPart::Nothing => 0,
         FillPart::Records(records) => records.encoded_len(),
         FillPart::Bodies { bodies, .. } => bodies.iter().map(Bytes::len).sum(),
-        FillPart::Erased { stand_in, .. } => stand_in.body.len(),
+        FillPart::Redacted { stand_in, .. } => stand_in.body.len(),
     }
 }
 

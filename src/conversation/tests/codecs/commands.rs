@@ -82,7 +82,7 @@ pub(super) fn commands_of_generations() -> Vec<(&'static str, Command)> {
         ("fill_nothing", filled(FillPart::Nothing)),
         ("fill_records", filled(FillPart::Records(records()))),
         ("fill_bodies", filled(FillPart::Bodies { first_seq: 129, bodies: vec![tool_message().body] })),
-        ("fill_erased", filled(FillPart::Erased { version: 305, seq: 129, stand_in: text(5) })),
+        ("fill_erased", filled(FillPart::Redacted { version: 305, seq: 129, stand_in: text(5) })),
         ("lend_by_loan", command(Action::Pin { fork: ForkRef::In(7), at_seq: 129 })),
         ("repay_by_loan", command(Action::Unpin(numbered_pin()))),
         ("fork_by_loan", command(Action::Fork(Box::new(Fork { source: source_by_pin(), ..fork() })))),

@@ -194,11 +194,11 @@ impl Pair {
         let mut pairs = self.model.pairs_at(plan.version - self.first_version);
         let transcript = self.model.transcript_at(plan.version - self.first_version);
         pairs.retain(|(result, _)| transcript.binary_search(&result.0).is_ok());
-        let is_erased =
+        let is_redacted =
             |(seq, part): PartAt| log[seq as usize - 1].parts[part].kind.as_str() == REDACTED_PART;
-        let orphans = pairs.iter().filter(|(result, call)| is_erased(*call) && !is_erased(*result));
+        let orphans = pairs.iter().filter(|(result, call)| is_redacted(*call) && !is_redacted(*result));
         orphans.for_each(|(result, call)| assert!(!present(*result), "{result:?} of the redacted {call:?}"));
-        pairs.retain(|(result, call)| !is_erased(*result) && !is_erased(*call));
+        pairs.retain(|(result, call)| !is_redacted(*result) && !is_redacted(*call));
         for (result, call) in &pairs {
             let is_whole =
                 |(seq, part): PartAt| log[seq as usize - 1].parts[part].kind.as_str() == "tool-search";

@@ -18,7 +18,7 @@ pub fn rebuilding_chunks(body: &str) -> Option<Vec<String>> {
 /// A stored message as the reply that continues it finds it. That reply ends in its own way, so what the
 /// metadata says about an earlier end is left out.
 pub(crate) fn continued_message(body: &str) -> Option<String> {
-    let original = Original::of(body, Format::AiSdk).filter(|original| !original.is_erased)?;
+    let original = Original::of(body, Format::AiSdk).filter(|original| !original.is_redacted)?;
     let mut message = PartialJson::of(&original.message);
     let metadata = fields_of(field(&original.message, &["metadata"]).unwrap_or_default());
     for field in metadata.filter(|field| field.name == "interrupted" || is_report(field)) {
