@@ -5,7 +5,7 @@
 //! - A batch is written completely or not at all, and it is on disk, whatever the database's default is.
 //! - Writing a batch again changes nothing.
 //! - If an existing row has another digest, this is reported and the row stays. Only the row of a redacted
-//!   message is replaced, by its stand-in.
+//!   message is replaced, by its placeholder.
 //! - What was read from the log before it was erased is not written after that.
 
 use std::collections::BTreeSet;

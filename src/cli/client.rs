@@ -229,7 +229,7 @@ impl Client {
         let mut report_at = Some(Instant::now() + QUIET_MAX);
         loop {
             let error = match self.exchange(method.clone(), path, body.clone()).await {
-                Err(error) if attempts < ATTEMPTS_MAX && self.may_pass(&error) => error,
+                Err(error) if attempts < ATTEMPTS_MAX && self.is_transient(&error) => error,
                 response => return response,
             };
             if report_at.take_if(|at| Instant::now() >= *at).is_some() {
@@ -250,7 +250,7 @@ impl Client {
     }
 
     /// Whether a retry can succeed.
-    pub(super) fn may_pass(&self, error: &ClientError) -> bool {
+    pub(super) fn is_transient(&self, error: &ClientError) -> bool {
         match error {
             ClientError::Rejected { status, said, .. } => {
                 matches!(status, 429 | 503) && !said.contains(HALTED)

@@ -196,7 +196,7 @@ impl Retries<'_> {
     pub(super) async fn wait_after(&mut self, error: ClientError) -> Result<(), ClientError> {
         let Rescue { client, patience, lasting, .. } = self.rescue;
         self.attempts += 1;
-        if !client.may_pass(&error) {
+        if !client.is_transient(&error) {
             return Err(error);
         }
         let is_over = self.attempts == ATTEMPTS_MAX;

@@ -31,7 +31,7 @@ pub fn is_redacted(body: &[u8]) -> bool {
 
 /// Makes the placeholder for a stored message. Its tokens are not counted: the log keeps the counts of the
 /// original. `None` if `body` is not a stored message.
-pub fn stand_in(body: &str) -> Option<NewMessage> {
+pub fn placeholder(body: &str) -> Option<NewMessage> {
     let stored = Stored::read(body)?;
     let tools = stored.parts.iter().map(|part| inspect_part(part).map_or(ToolRef::None, |facts| facts.tool));
     let tools: Vec<ToolRef> = tools.collect();
@@ -79,14 +79,14 @@ pub fn stand_in(body: &str) -> Option<NewMessage> {
 
 /// Makes the placeholder for a message whose body is lost. The log knows only its number of parts, and
 /// whether the system or a user sent it. Any other message becomes the assistant's.
-pub fn stand_in_for_lost(meta: &MessageMeta) -> Option<NewMessage> {
+pub fn placeholder_for_lost(meta: &MessageMeta) -> Option<NewMessage> {
     let role = match meta.role {
         RoleKind::System => "system",
         RoleKind::User => "user",
         RoleKind::Other => "assistant",
     };
     let parts = vec![format!(r#"{{"type":"{REDACTED_PART}"}}"#); meta.parts.listed().map_or(1, <[_]>::len)];
-    stand_in(&format!(r#""role":"{role}","parts":[{}],"metadata":{{}}"#, parts.join(",")))
+    placeholder(&format!(r#""role":"{role}","parts":[{}],"metadata":{{}}"#, parts.join(",")))
 }
 
 /// A string or a number, as ids are.
@@ -123,11 +123,11 @@ mod tests {
     use super::*;
 
     fn redacted(body: &str) -> String {
-        let stand_in = stand_in(body).expect("a stored message");
-        assert!(is_redacted(&stand_in.body) && !is_redacted(body.as_bytes()));
-        assert_eq!(stand_in.parts.len(), Stored::read(body).expect("the same").parts.len());
-        let text = std::str::from_utf8(&stand_in.body).expect("text").to_owned();
-        assert_eq!(super::stand_in(&text), Some(stand_in), "redacting again changes nothing");
+        let placeholder = placeholder(body).expect("a stored message");
+        assert!(is_redacted(&placeholder.body) && !is_redacted(body.as_bytes()));
+        assert_eq!(placeholder.parts.len(), Stored::read(body).expect("the same").parts.len());
+        let text = std::str::from_utf8(&placeholder.body).expect("text").to_owned();
+        assert_eq!(super::placeholder(&text), Some(placeholder), "redacting again changes nothing");
         text
     }
 
@@ -165,7 +165,7 @@ mod tests {
         ] {
             assert_eq!(redacted(body), expected);
         }
-        assert_eq!(stand_in(r#""role":"user""#), None);
+        assert_eq!(placeholder(r#""role":"user""#), None);
     }
 
     /// A client that sends the history directly to a provider needs a result for each call. A page in a

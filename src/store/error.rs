@@ -24,7 +24,7 @@ pub enum StoreError {
         segment: u32,
         offset: u32,
         /// Whether another replica could not say yet if it has the message.
-        may_pass: bool,
+        is_transient: bool,
     },
     #[error("group {group} is being replaced by a snapshot")]
     Installing { group: u16 },

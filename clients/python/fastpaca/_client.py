@@ -408,7 +408,7 @@ class AsyncFastpaca(Client):
             except EOFError:
                 return
             except (Refused, httpx2.TransportError) as error:
-                if isinstance(error, Refused) and not error.may_pass():
+                if isinstance(error, Refused) and not error.is_transient():
                     raise
                 self._http.leave(url, error)
             failures += 1

@@ -54,7 +54,7 @@ class Refused(Exception):
         """The fields of `body` other than `error` and `message`."""
         return {name: value for name, value in self.body.items() if name not in ("error", "message")}
 
-    def may_pass(self) -> bool:
+    def is_transient(self) -> bool:
         """Whether the same request may succeed later. 502 and 504 come from proxies."""
         return self.status in (429, 502, 503, 504)
 
@@ -150,7 +150,7 @@ class Http:
                     asking.is_open = response.headers.get("fastpaca-reply-status") == "open"
                 return await (self._file if is_file else self._read)(response), attempt
             except (Refused, httpx2.TransportError) as error:
-                if isinstance(error, Refused) and not error.may_pass():
+                if isinstance(error, Refused) and not error.is_transient():
                     raise
                 self.leave(url, error)
                 if rounds >= ATTEMPTS_MAX and time.monotonic() >= deadline:

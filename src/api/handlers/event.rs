@@ -23,7 +23,7 @@ use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
 use crate::conversation::{Action, ConversationId, Outcome};
 use crate::formats::Format;
-use crate::formats::redacted::{is_redacted, stand_in};
+use crate::formats::redacted::{is_redacted, placeholder};
 use crate::formats::view::View;
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions, StoredEvent, erasure_number};
 
@@ -131,9 +131,9 @@ async fn target(
 /// The command that redacts an event, which was read at `version`. The message that stands in for it is made
 /// here, so that replicas need not read the old one.
 fn redaction(StoredEvent { seq, body, .. }: &StoredEvent, version: u64) -> Result<Action, ApiError> {
-    let stand_in = std::str::from_utf8(body).ok().and_then(stand_in);
-    let stand_in = stand_in.ok_or_else(|| ApiError::Internal(format!("event {seq} cannot be read")))?;
-    Ok(Action::Redact { seq: *seq, stand_in, at_version: Some(version) })
+    let placeholder = std::str::from_utf8(body).ok().and_then(placeholder);
+    let placeholder = placeholder.ok_or_else(|| ApiError::Internal(format!("event {seq} cannot be read")))?;
+    Ok(Action::Redact { seq: *seq, placeholder, at_version: Some(version) })
 }
 
 /// The other events that a redaction of `seq` under this name reaches, at `version` or later.

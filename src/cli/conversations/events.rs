@@ -235,7 +235,7 @@ impl Follower<'_> {
     }
 
     fn broken(&self, error: &ClientError) -> Broken {
-        if self.client.may_pass(error) { Broken::Maybe } else { Broken::For(error.to_string()) }
+        if self.client.is_transient(error) { Broken::Maybe } else { Broken::For(error.to_string()) }
     }
 }
 

@@ -103,7 +103,7 @@ pub(crate) async fn send_piece(
     let mut attempts = 1;
     loop {
         match client.exchange(Method::POST, PATH, command.clone()).await {
-            Err(error) if attempts < ATTEMPTS_MAX && client.may_pass(&error) => {}
+            Err(error) if attempts < ATTEMPTS_MAX && client.is_transient(&error) => {}
             Err(ClientError::Rejected { status: 409, current_version: Some(version), .. })
                 if attempts > 1 || may_be_there =>
             {

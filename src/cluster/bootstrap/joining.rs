@@ -32,7 +32,7 @@ impl Joining {
         self.own.learn_address(through).await;
         let change = StateChange::Admit { node: self.me, record: self.own.current(), replace: self.replace };
         let request = ChangeRequest { change, hops_left: calls::HOPS_MAX };
-        let (why, may_pass) = match calls::call(&self.peers, through, calls::CHANGE, &request).await {
+        let (why, is_transient) = match calls::call(&self.peers, through, calls::CHANGE, &request).await {
             Ok(ChangeResponse { failure: None }) => return true,
             Ok(ChangeResponse { failure: Some(ChangeFailure { kind, why }) }) => {
                 (why, kind == FailureKind::Unavailable)
@@ -45,7 +45,7 @@ impl Joining {
         };
         let mut last = self.rejected.lock();
         if *last != why {
-            if may_pass {
+            if is_transient {
                 warn!(event = "join_refused", reason = why, "it is tried again");
             } else {
                 error!(event = "join_refused", reason = why);

@@ -13,7 +13,7 @@ use crate::cluster::settings::NodeParts;
 use crate::cluster::state::{ClusterState, NodeId, NodeRecord};
 use crate::cluster::upgrade::Upgrade;
 use crate::conversation::{Action, Command, ConversationId, FrameLocation, Location, Outcome};
-use crate::formats::redacted::{stand_in, stand_in_for_lost};
+use crate::formats::redacted::{placeholder, placeholder_for_lost};
 use crate::peer::{CallError, Lane, Rejected};
 use crate::shards::placement::group_of;
 use crate::shards::{NodeTask, TaskReport};
@@ -109,7 +109,7 @@ impl Tasks {
         let taken = self.on_replica(&command.id, move |store, id| {
             // For messages that were redacted after the backup.
             let placeholders =
-                bodies.iter().filter_map(|body| Some(stand_in(str::from_utf8(body).ok()?)?.body));
+                bodies.iter().filter_map(|body| Some(placeholder(str::from_utf8(body).ok()?)?.body));
             store.offer(id, &Vec::from_iter(placeholders.chain(bodies.iter().cloned())))
         });
         Ok(taken.await?.unwrap_or(0) as u64)
@@ -137,11 +137,11 @@ impl Tasks {
             return Ok(report);
         }
         for (seq, meta) in events {
-            let stand_in = stand_in_for_lost(&meta).ok_or("the event has no placeholder")?;
+            let placeholder = placeholder_for_lost(&meta).ok_or("the event has no placeholder")?;
             match self
                 .parts
                 .shards
-                .propose(id, Action::Redact { seq, stand_in, at_version })
+                .propose(id, Action::Redact { seq, placeholder, at_version })
                 .await
                 .map_err(text)?
             {

@@ -174,7 +174,7 @@ impl Applying<'_> {
                 change.check_no_reply(None)?;
                 Ok(change.tombstone())
             }
-            Action::Redact { seq, stand_in, at_version } => {
+            Action::Redact { seq, placeholder, at_version } => {
                 let mut change = self.change_existing(conversation)?;
                 if at_version.is_some_and(|version| version < change.conversation.first_version()) {
                     return Err(Rejection::NotFound.into());
@@ -184,7 +184,7 @@ impl Applying<'_> {
                 if (1..change.conversation.uncopied().bodies_before).contains(&instances[0]) {
                     return Err(Rejection::BeingCopied.into());
                 }
-                change.redact(*seq, &instances, stand_in)
+                change.redact(*seq, &instances, placeholder)
             }
             Action::Rewind { to_seq, idempotency, counted } => {
                 if conversation.is_none() {

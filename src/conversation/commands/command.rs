@@ -135,7 +135,7 @@ pub enum Action {
     /// Replaces the message of an event with a placeholder that has no content.
     Redact {
         seq: u64,
-        stand_in: NewMessage,
+        placeholder: NewMessage,
         /// The version at which the event was read. Rejected if the id has begun a new generation since.
         at_version: Option<u64>,
     },

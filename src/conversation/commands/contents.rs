@@ -142,11 +142,11 @@ impl Action {
                 checkpoints.for_each(|entry| visit(&entry.data));
             }
             Action::WriteCheckpoints(change) => change.add.iter().for_each(|entry| visit(&entry.data)),
-            Action::Redact { stand_in, .. } => visit(&stand_in.body),
+            Action::Redact { placeholder, .. } => visit(&placeholder.body),
             Action::Fork(fork) => fork.bodies.iter().for_each(visit),
             Action::Fill(fill) => match &fill.part {
                 FillPart::Bodies { bodies, .. } => bodies.iter().for_each(visit),
-                FillPart::Redacted { stand_in, .. } => visit(&stand_in.body),
+                FillPart::Redacted { placeholder, .. } => visit(&placeholder.body),
                 FillPart::Nothing | FillPart::Records(_) => {}
             },
             Action::BeginReply(begin) => begin.bodies().iter().map(Chunks::stored).for_each(visit),

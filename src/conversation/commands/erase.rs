@@ -59,7 +59,7 @@ impl ChangeTo<'_> {
         &mut self,
         seq: u64,
         instances: &[u64],
-        stand_in: &NewMessage,
+        placeholder: &NewMessage,
     ) -> Result<Effects, Stopped> {
         self.has_event(seq)?;
         let entry = self.entry;
@@ -72,12 +72,12 @@ impl ChangeTo<'_> {
         let mut idempotency_put = Vec::new();
         let mut event_ids = Vec::new();
         for &instance in instances {
-            let Some(redacted) = events.get(instance)?.with_body_of(stand_in, entry.locations[0]) else {
+            let Some(redacted) = events.get(instance)?.with_body_of(placeholder, entry.locations[0]) else {
                 if instance != seq {
                     // A client has wrongly declared it a copy.
                     continue;
                 }
-                let message = format!("event {seq} has more or fewer parts than its stand-in");
+                let message = format!("event {seq} has more or fewer parts than its placeholder");
                 return Err(Rejection::InvalidRange { message, covering: None }.into());
             };
             if instance < first_open && runs.last().is_none_or(|run| run.first_seq() != run_of(instance)) {
@@ -258,10 +258,11 @@ mod tests {
         assert_eq!(real.apply(write(1, 8)), written(1, false));
         assert_eq!(real.apply(write(2, 9)), Outcome::Rejected(Rejection::EventIdTaken { seq: 1 }));
         real.apply(append(vec![text(1); EVENT_RUN as usize]));
-        let mut stand_in = NewMessage { body: Bytes::from_static(b"(erased)"), ..text(0) };
-        stand_in.parts[0].kind = PartKind::new("data-erased").unwrap();
+        let mut placeholder = NewMessage { body: Bytes::from_static(b"(erased)"), ..text(0) };
+        placeholder.parts[0].kind = PartKind::new("data-erased").unwrap();
         for version in [EVENT_RUN + 2, EVENT_RUN + 3] {
-            let outcome = real.apply(Action::Redact { seq: 1, stand_in: stand_in.clone(), at_version: None });
+            let outcome =
+                real.apply(Action::Redact { seq: 1, placeholder: placeholder.clone(), at_version: None });
             let index = real.index;
             let summaries = Vec::new();
             assert_eq!(outcome, Outcome::Redacted { index, version, summaries });
@@ -278,7 +279,7 @@ mod tests {
         let mut real = Harness::of_generation(9);
         real.apply(put());
         real.apply(append(vec![text(1)]));
-        let read_at = |version| Action::Redact { seq: 1, stand_in: text(0), at_version: Some(version) };
+        let read_at = |version| Action::Redact { seq: 1, placeholder: text(0), at_version: Some(version) };
         assert_eq!(real.apply(read_at(8)), Outcome::Rejected(Rejection::NotFound));
         let redacted = real.apply(read_at(10));
         assert!(matches!(redacted, Outcome::Redacted { version: 11, .. }), "{redacted:?}");

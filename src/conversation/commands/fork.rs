@@ -114,11 +114,11 @@ impl ChangeTo<'_> {
                 let replaced_events = self.locate_bodies(*first_seq)?;
                 (Uncopied { bodies_before: *first_seq, ..before }, Effects { replaced_events, ..unchanged })
             }
-            FillPart::Redacted { version, seq, stand_in }
+            FillPart::Redacted { version, seq, placeholder }
                 if *version > before.erased_after && before.records_before == 1 =>
             {
                 // The source names each of its copies, too.
-                let effects = self.redact(*seq, &[*seq], stand_in)?;
+                let effects = self.redact(*seq, &[*seq], placeholder)?;
                 (Uncopied { erased_after: *version, ..before }, effects)
             }
             _ => return Ok(unchanged),

@@ -180,11 +180,11 @@ impl Fill {
                 out.varint(*first_seq);
                 write_bodies(out, bodies);
             }
-            FillPart::Redacted { version, seq, stand_in } => {
+            FillPart::Redacted { version, seq, placeholder } => {
                 out.u8(ERASED);
                 out.varint(*version);
                 out.varint(*seq);
-                write_messages(out, std::slice::from_ref(stand_in));
+                write_messages(out, std::slice::from_ref(placeholder));
             }
         }
     }
@@ -204,7 +204,7 @@ impl Fill {
             ERASED => FillPart::Redacted {
                 version: input.varint()?,
                 seq: read_seq(input)?,
-                stand_in: read_one_message(input, base, locations)?,
+                placeholder: read_one_message(input, base, locations)?,
             },
             other => return Err(CodecError::UnknownOrdinal { what: "part of a fork", value: other.into() }),
         };

@@ -489,8 +489,8 @@ fn pinned_messages_outlast_cuts_summaries_and_trims_until_they_are_rewound_or_re
         assert_eq!(chat.trim(0, 256), 256, "{policy}");
         assert_eq!(of_pinned(&chat), both, "{policy}");
 
-        let stand_in = spoken(RoleKind::User, REDACTED_PART, ToolRef::None, 0);
-        chat.apply(Action::Redact { seq: 6, stand_in, at_version: None });
+        let placeholder = spoken(RoleKind::User, REDACTED_PART, ToolRef::None, 0);
+        chat.apply(Action::Redact { seq: 6, placeholder, at_version: None });
         assert_eq!(of_pinned(&chat), both[..1], "{policy}");
         chat.apply(Action::rewind(1, None));
         chat.apply(append(vec![said(10), text(10)]));

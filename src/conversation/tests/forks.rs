@@ -131,7 +131,7 @@ fn fork_of(source: &Harness, messages: &[NewMessage], at_seq: u64) -> Fork {
 fn redact(source: &mut Harness, messages: &mut [NewMessage], seq: u64) {
     let said = &mut messages[seq as usize - 1];
     said.body = Bytes::from(format!("erased {seq}"));
-    let outcome = source.apply(Action::Redact { seq, stand_in: said.clone(), at_version: None });
+    let outcome = source.apply(Action::Redact { seq, placeholder: said.clone(), at_version: None });
     assert!(matches!(outcome, Outcome::Redacted { .. }), "{outcome:?}");
 }
 
@@ -145,7 +145,7 @@ fn next_part(source: &Harness, messages: &[NewMessage], at_seq: u64, uncopied: U
     }
     let redacted = source.current().next_erased(&source.id, &source.store, erased_after, at_seq);
     if let Some((version, seq)) = redacted.unwrap() {
-        return FillPart::Redacted { version, seq, stand_in: messages[seq as usize - 1].clone() };
+        return FillPart::Redacted { version, seq, placeholder: messages[seq as usize - 1].clone() };
     }
     let first_seq = bodies_before.saturating_sub(150).max(1);
     let messages = &messages[first_seq as usize - 1..bodies_before as usize - 1];
@@ -268,8 +268,8 @@ proptest! {
                 }
             }
             let part = next_part(&source, &messages, at_seq, uncopied);
-            if let FillPart::Redacted { seq, stand_in, .. } = &part {
-                copy.apply(Action::Redact { seq: *seq, stand_in: stand_in.clone(), at_version: None });
+            if let FillPart::Redacted { seq, placeholder, .. } = &part {
+                copy.apply(Action::Redact { seq: *seq, placeholder: placeholder.clone(), at_version: None });
             }
             uncopied = fill(&mut fork, &from, &part);
         }
@@ -482,7 +482,7 @@ fn a_redaction_in_the_source_during_the_copy_reaches_the_fork() {
     for seq in [5, 700, 850] {
         redact(&mut source, &mut messages, seq);
     }
-    let again = Action::Redact { seq: 700, stand_in: text(0), at_version: None };
+    let again = Action::Redact { seq: 700, placeholder: text(0), at_version: None };
     assert_eq!(fork.apply(again.clone()), Outcome::Rejected(Rejection::BeingCopied));
     let version = fork.current().version();
     let mut uncopied = fill(&mut fork, &from, &FillPart::Nothing);

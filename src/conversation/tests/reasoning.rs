@@ -129,8 +129,8 @@ impl Chat {
             0 => drop(self.real.apply(Action::rewind(-1, None))),
             1 => drop(self.real.apply(Action::Switch(Switch { to_seq: seq, ..Switch::default() }))),
             2 => {
-                let stand_in = self.unique(spoken(RoleKind::User, REDACTED_PART, ToolRef::None, 0));
-                self.real.apply(Action::Redact { seq, stand_in, at_version: None });
+                let placeholder = self.unique(spoken(RoleKind::User, REDACTED_PART, ToolRef::None, 0));
+                self.real.apply(Action::Redact { seq, placeholder, at_version: None });
             }
             // Rejected if it is a tool result.
             3 | 4 if self.real.log().events().get(seq).is_ok_and(|meta| meta.role == RoleKind::User) => {

@@ -142,8 +142,8 @@ impl Chat {
                 let seq = (self.kinds.len() as u64).saturating_sub(*back);
                 // Without its user message a turn is no longer what the checks expect.
                 if seq > 0 && self.kind(seq) == Kind::Result && self.redacted.insert(seq) {
-                    let stand_in = tool("tool_result", ToolRef::None, 0);
-                    self.real.apply(Action::Redact { seq, stand_in, at_version: None });
+                    let placeholder = tool("tool_result", ToolRef::None, 0);
+                    self.real.apply(Action::Redact { seq, placeholder, at_version: None });
                     self.changed(seq, seq);
                 }
             }

@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::redacted::stand_in;
+use crate::redacted::placeholder;
 use crate::request::{self, Shown};
 
 /// A log, in which each event has a message and its marks: `r` rewound, `l` later, `x` redacted. A digit
@@ -35,7 +35,7 @@ impl Log {
         let stored = |(message, marks): (Value, &'static str)| {
             let body = Message::read(&message.to_string(), None).unwrap().body();
             let body = if marks.contains('x') {
-                stand_in(str::from_utf8(&body).unwrap()).unwrap().body
+                placeholder(str::from_utf8(&body).unwrap()).unwrap().body
             } else {
                 body
             };

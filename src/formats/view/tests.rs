@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::original::original;
-use crate::redacted::{is_redacted, stand_in};
+use crate::redacted::{is_redacted, placeholder};
 use crate::reply::tests::{assembly, stored, streams};
 
 /// Messages that no stream has, each after its format. The view `text` shows each "seen" in them.
@@ -129,7 +129,7 @@ fn other_roles_are_hidden() {
 fn a_redacted_message_keeps_its_position() {
     let body =
         stored(r#"{"id":"m","role":"user","parts":[{"type":"text","text":"a"}]}"#, Some(Format::AiSdk));
-    let body = stand_in(&body).unwrap().body;
+    let body = placeholder(&body).unwrap().body;
     assert!(is_redacted(View::Text.message(std::str::from_utf8(&body).unwrap()).unwrap().as_bytes()));
 }
 

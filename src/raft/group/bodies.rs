@@ -62,7 +62,7 @@ impl Group {
             (node, self.node.network.bodies(node, to, request, CALL_LIMIT).await)
         };
         let mut responses: FuturesUnordered<_> = others.iter().map(ask).collect();
-        let mut may_pass = false;
+        let mut is_transient = false;
         while let Some((node, response)) = responses.next().await {
             match response {
                 Ok(copies) => {
@@ -70,18 +70,18 @@ impl Group {
                         match copy {
                             OwnCopy::Whole(body) if location.is_of(&body) => found.bodies[*at] = Some(body),
                             OwnCopy::Damaged => {}
-                            OwnCopy::Whole(_) | OwnCopy::Unknown => may_pass = true,
+                            OwnCopy::Whole(_) | OwnCopy::Unknown => is_transient = true,
                         }
                     }
                 }
                 Err(CallError::NotSent(_)) => found.unreachable.push(node),
-                Err(CallError::Lost(_) | CallError::Rejected(_)) => may_pass = true,
+                Err(CallError::Lost(_) | CallError::Rejected(_)) => is_transient = true,
             }
             if lacking.iter().all(|(at, _)| found.bodies[*at].is_some()) {
                 return;
             }
         }
-        found.may_pass |= may_pass;
+        found.is_transient |= is_transient;
     }
 
     /// Serves another replica's request. [`OwnCopy::Unknown`] tells it that the body was removed since it
@@ -165,7 +165,7 @@ mod tests {
         empty_cache(2);
         let found = read_on_leader(&cluster).await;
         assert_eq!(found.bodies, [None, whole[1].clone()]);
-        assert!(found.unreachable.is_empty() && !found.may_pass, "{found:?}");
+        assert!(found.unreachable.is_empty() && !found.is_transient, "{found:?}");
         cluster.stop().await;
     }
 }

@@ -12,7 +12,7 @@ use crate::conversation::{
 };
 use crate::formats::event_id::id_digest;
 use crate::formats::json::fields_of;
-use crate::formats::redacted::stand_in_for_lost;
+use crate::formats::redacted::placeholder_for_lost;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::{BodyReader, next_batch};
 use crate::shards::{ChangePage, EventPage, EventsQuery, FoundEvent, ReadError, Selection, StoredEvent};
@@ -125,7 +125,8 @@ pub(super) fn plan(
     if query.as_placeholders {
         let messages = c.messages(id, context, metas.iter().map(|meta| meta.seq))?;
         for (event, message) in events.iter_mut().zip(&messages) {
-            event.body = stand_in_for_lost(message).map(|stand_in| stand_in.body).unwrap_or_default();
+            event.body =
+                placeholder_for_lost(message).map(|placeholder| placeholder.body).unwrap_or_default();
         }
     }
     if query.with_part_tokens {

@@ -142,7 +142,7 @@ impl Bodies<'_> {
             self.read = match first.is_local() {
                 true => {
                     let found = self.store.scanned_bodies(self.reading, self.id, &batch)?;
-                    if let Some(error) = found.lack(&batch).filter(|_| found.may_pass) {
+                    if let Some(error) = found.lack(&batch).filter(|_| found.is_transient) {
                         return Err(error.into());
                     }
                     found.bodies

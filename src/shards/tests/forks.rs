@@ -13,7 +13,7 @@ use super::fake::{Cluster, FRESH, WriteFault, id, put, say};
 use crate::conversation::{
     Action, CompactRange, ConversationId, ForkRef, Guard, Outcome, Rejection, Revisions, WindowQuery,
 };
-use crate::formats::redacted::stand_in;
+use crate::formats::redacted::placeholder;
 use crate::shards::remote::transport::Method;
 use crate::shards::routing::local::LocalReplica;
 use crate::shards::routing::placement::group_of;
@@ -206,9 +206,12 @@ async fn content_that_is_redacted_in_the_source_is_not_copied() {
     let Family { cluster, source, .. } = &family;
     let said = family.bodies(1, source).await;
     family.fork_uncopied(2, EVENTS).await;
-    let stand_in = stand_in(std::str::from_utf8(&said[1]).unwrap()).unwrap();
-    let redacted =
-        cluster.node(3).propose(source, Action::Redact { seq: 2, stand_in, at_version: None }).await.unwrap();
+    let placeholder = placeholder(std::str::from_utf8(&said[1]).unwrap()).unwrap();
+    let redacted = cluster
+        .node(3)
+        .propose(source, Action::Redact { seq: 2, placeholder, at_version: None })
+        .await
+        .unwrap();
     assert!(matches!(redacted, Outcome::Redacted { .. }), "{redacted:?}");
     let left = family.bodies(1, source).await;
     assert_ne!(left, said);

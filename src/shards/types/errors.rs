@@ -160,7 +160,7 @@ impl From<StoreError> for ReadError {
     fn from(error: StoreError) -> Self {
         match error {
             error if error.is_unreadable() => Unavailable::Reported(error.to_string()).into(),
-            StoreError::Damaged { may_pass: true, .. } => Unavailable::Damaged.into(),
+            StoreError::Damaged { is_transient: true, .. } => Unavailable::Damaged.into(),
             StoreError::Damaged { .. } => Self::Lost(error.to_string()),
             StoreError::History(error @ HistoryError::NotCopied) => error.into(),
             error => Self::Internal(error.to_string()),

@@ -29,7 +29,7 @@ use crate::conversation::{
     ForkRef, ForkSource, HistoryError, Outcome, OverdueConversations, Records, Rejection, Uncopied,
     plan_events,
 };
-use crate::formats::redacted::stand_in;
+use crate::formats::redacted::placeholder;
 use crate::logging::Retried;
 use crate::raft::Pace;
 use crate::shards::blocking::run_blocking;
@@ -279,9 +279,10 @@ impl Shards {
         let bodies: Vec<Bytes> = events.iter().map_while(body).collect();
         let Some((version, seq)) = erased else { return Ok(FillPart::Bodies { first_seq, bodies }) };
         let body = bodies.first().and_then(|body| std::str::from_utf8(body).ok());
-        let stand_in = body.and_then(stand_in);
-        let stand_in = stand_in.ok_or_else(|| ReadError::Internal(format!("event {seq} cannot be read")))?;
-        Ok(FillPart::Redacted { version, seq, stand_in })
+        let placeholder = body.and_then(placeholder);
+        let placeholder =
+            placeholder.ok_or_else(|| ReadError::Internal(format!("event {seq} cannot be read")))?;
+        Ok(FillPart::Redacted { version, seq, placeholder })
     }
 
     fn store_of(&self, id: &ConversationId) -> Result<Arc<GroupStore>, Unavailable> {
@@ -334,7 +335,7 @@ fn bytes_of(part: &FillPart) -> usize {
         FillPart::Nothing => 0,
         FillPart::Records(records) => records.encoded_len(),
         FillPart::Bodies { bodies, .. } => bodies.iter().map(Bytes::len).sum(),
-        FillPart::Redacted { stand_in, .. } => stand_in.body.len(),
+        FillPart::Redacted { placeholder, .. } => placeholder.body.len(),
     }
 }
 

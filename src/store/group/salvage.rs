@@ -44,7 +44,7 @@ pub(crate) struct Found {
     /// The nodes that could not be asked.
     pub(crate) unreachable: Vec<u128>,
     /// Whether a replica in reach could not say if it has a body. Another attempt may succeed.
-    pub(crate) may_pass: bool,
+    pub(crate) is_transient: bool,
 }
 
 /// What a replica has of a body that another one asks for.
@@ -60,7 +60,11 @@ impl Found {
     /// The error for the first body that was found nowhere.
     pub(crate) fn lack(&self, locations: &[Location]) -> Option<StoreError> {
         let at = &locations[self.bodies.iter().position(Option::is_none)?];
-        Some(StoreError::Damaged { segment: at.segment, offset: file_offset(at), may_pass: self.may_pass })
+        Some(StoreError::Damaged {
+            segment: at.segment,
+            offset: file_offset(at),
+            is_transient: self.is_transient,
+        })
     }
 
     pub(super) fn all(self, locations: &[Location]) -> Result<Vec<Bytes>, StoreError> {
@@ -98,7 +102,7 @@ impl GroupStore {
         match replicas {
             Some(replicas) => replicas.fill(id, locations, &mut found),
             // The replica has not started yet, or has stopped.
-            None => found.may_pass = true,
+            None => found.is_transient = true,
         }
         self.shared.metrics.salvaged_messages_total.inc_by(before - lacking(&found));
         found
@@ -183,7 +187,7 @@ impl GroupStore {
                 let damaged: Vec<Location> =
                     here.filter_map(|(at, body)| body.is_none().then_some(*at)).collect();
                 let found = self.salvage(id, &damaged, vec![None; damaged.len()]);
-                assessment.is_uncertain |= found.may_pass || !found.unreachable.is_empty();
+                assessment.is_uncertain |= found.is_transient || !found.unreachable.is_empty();
                 for (at, body) in damaged.into_iter().zip(found.bodies) {
                     match body {
                         Some(_) => _ = assessment.repairable.insert(at.segment),

@@ -150,7 +150,7 @@ impl Exporter<'_> {
             let found = self.store.bodies_uncached(id, &new)?;
             // The receiver may have the last good copy, which the snapshot would replace. A receiver of
             // release 0.3.0, which accepts no gap, never says that it has none.
-            let is_uncertain = found.may_pass || found.unreachable.contains(&self.receiver);
+            let is_uncertain = found.is_transient || found.unreachable.contains(&self.receiver);
             if let Some(error) = found.lack(&new).filter(|_| is_uncertain) {
                 return Err(error);
             }

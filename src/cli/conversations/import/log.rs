@@ -241,7 +241,7 @@ impl<'a> Begun<'a> {
             };
             lines.input.go_to(first)?;
             match known {
-                Err(FailedAt::Node(error)) if attempts < ATTEMPTS_MAX && self.client.may_pass(&error) => {
+                Err(FailedAt::Node(error)) if attempts < ATTEMPTS_MAX && self.client.is_transient(&error) => {
                     attempts += 1;
                     sleep(ATTEMPTS_APART).await;
                 }

@@ -184,10 +184,10 @@ impl Action {
             Action::Restore(restore) => restore.write(out),
             Action::Write(write) => write.write_to(out),
             Action::WriteCheckpoints(change) => change.write_to(out),
-            Action::Redact { seq, stand_in, at_version } => {
+            Action::Redact { seq, placeholder, at_version } => {
                 at_version.iter().for_each(|version| out.varint(*version));
                 out.varint(*seq);
-                write_messages(out, std::slice::from_ref(stand_in));
+                write_messages(out, std::slice::from_ref(placeholder));
             }
             Action::Rewind { to_seq, idempotency, counted } => {
                 out.varint(rewind::encoded(*to_seq));
@@ -275,7 +275,7 @@ impl Action {
             REDACT | REDACT_AS_READ => Action::Redact {
                 at_version: (ordinal == REDACT_AS_READ).then(|| input.varint()).transpose()?,
                 seq: input.varint()?,
-                stand_in: read_one_message(input, base, locations)?,
+                placeholder: read_one_message(input, base, locations)?,
             },
             REWIND | REWIND_ONCE => Action::Rewind {
                 counted: if ordinal == REWIND { Counted::AlsoRewinds } else { Counted::Summaries },

@@ -131,7 +131,7 @@ impl Pair {
         let seq = (at * (self.model.events.len() as u64 + 1)).div_ceil(1_000);
         let event = seq.checked_sub(1).and_then(|index| self.model.events.get_mut(index as usize));
         let Some(ModelEvent { message, .. }) = event else {
-            let outcome = self.real.apply(Action::Redact { seq, stand_in: text(0), at_version: None });
+            let outcome = self.real.apply(Action::Redact { seq, placeholder: text(0), at_version: None });
             return assert!(
                 matches!(outcome, Outcome::Rejected(Rejection::InvalidRange { .. })),
                 "{outcome:?}"
@@ -143,8 +143,8 @@ impl Pair {
         }
         message.body = Bytes::from_static(b"(erased)");
         message.hints = Hints::NONE;
-        let stand_in = NewMessage { token_count: 0, ..message.clone() };
-        let outcome = self.real.apply(Action::Redact { seq, stand_in, at_version: None });
+        let placeholder = NewMessage { token_count: 0, ..message.clone() };
+        let outcome = self.real.apply(Action::Redact { seq, placeholder, at_version: None });
         self.model.items.push(ModelItem::Redacted(seq));
         // Windows of older versions change too, and so does what a repeated request must be like.
         self.windows.iter_mut().for_each(|plan| plan.version = u64::MAX);

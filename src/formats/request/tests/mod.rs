@@ -17,7 +17,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::super::Format;
-use super::super::redacted::stand_in;
+use super::super::redacted::placeholder;
 use super::{Change, RequestInput, Shown, Target, Unready, request};
 use crate::providers::rules;
 use fastpaca_conversation::REDACTED_PART;
@@ -174,9 +174,9 @@ proptest! {
         let mut bodies = bodies(&events);
         let mut gone = vec![false; bodies.len()];
         for (at, body) in bodies.iter_mut().enumerate().filter(|(at, _)| redactions.get(*at) == Some(&true)) {
-            let stand_in = stand_in(body).expect("a stored message");
-            gone[at] = stand_in.parts.iter().all(|part| part.kind.as_str() == REDACTED_PART);
-            *body = String::from_utf8(stand_in.body.into()).unwrap();
+            let placeholder = placeholder(body).expect("a stored message");
+            gone[at] = placeholder.parts.iter().all(|part| part.kind.as_str() == REDACTED_PART);
+            *body = String::from_utf8(placeholder.body.into()).unwrap();
         }
         let all = shown(&bodies);
         let kept = all.iter().zip(&gone).filter(|(_, gone)| !**gone);
