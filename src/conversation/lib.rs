@@ -73,6 +73,7 @@ pub use record::description::{Description, Status};
 pub use record::edits::LogEdit;
 pub use record::event_ids::{EventId, EventIds};
 pub use record::fingerprint::Fingerprint;
+pub use record::gaps::Gaps;
 pub use record::generation::Hidden;
 pub use record::idempotency::{IdempotencyIndex, IdempotencyRecord, KEPT_KEYS, KEPT_MS, MAX_KEYS};
 pub use record::log::{
@@ -91,7 +92,6 @@ pub use record::relations::{Relation, RelationKind, Relations};
 pub use record::replies::{
     CHUNK_PAGE_BYTES, RepliesPage, RepliesPlan, RepliesQuery, ReplyNeed, ReplyOptions,
 };
-pub use record::rewound::RewoundSet;
 pub use record::rewrite::{Rewrite, Upcoming};
 pub use record::runs::{
     Change, ChangeKind, ChangeRun, CompactRange, EVENT_RUN, EventRun, History, HistoryError, Summary, run_of,

@@ -101,8 +101,8 @@ pub(crate) async fn redact(
     summaries.sort_unstable();
     summaries.dedup();
     let summaries = summaries.into_iter().map(Range::from).collect();
-    let redaction = Redaction { erasure: erasure_number(&id, index), version, summaries };
-    Ok(response::json(StatusCode::ACCEPTED, &redaction))
+    let accepted = Redaction { erasure: erasure_number(&id, index), version, summaries };
+    Ok(response::json(StatusCode::ACCEPTED, &accepted))
 }
 
 /// An event that is to be redacted.

@@ -303,8 +303,8 @@ pub(crate) fn listing<'a>(
         }
         json.raw(r#","replying":"#).bool(description.is_replying);
         match hit {
-            Some(Hit::Event { seq, is_rewound, snippet }) => {
-                let rewound = if *is_rewound { r#","taken_back":true"# } else { "" };
+            Some(Hit::Event { seq, is_gap, snippet }) => {
+                let rewound = if *is_gap { r#","taken_back":true"# } else { "" };
                 json.hit(&format!(r#""seq":{seq}{rewound}"#), snippet);
             }
             Some(Hit::Metadata(key, snippet)) => {

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 use crate::cli::client::{ClientError, path_of};
 use crate::cli::responses::parse;
-use crate::conversation::RewoundSet;
+use crate::conversation::Gaps;
 
 /// The response to `GET .../edits`.
 #[derive(Debug, Default, Deserialize)]
@@ -89,7 +89,7 @@ impl Edits {
         parse(&get(&path).await?, &path)
     }
 
-    pub(super) fn rewound(&self) -> RewoundSet {
+    pub(super) fn rewound(&self) -> Gaps {
         self.edits.iter().filter(|edit| edit.rewinds()).map(|edit| (edit.from_seq, edit.to_seq)).collect()
     }
 

@@ -85,7 +85,7 @@ impl ChangeTo<'_> {
             summaries.windows(2).all(|pair| pair[0].to_seq < pair[1].from_seq),
             "summaries are sorted and do not overlap"
         );
-        if summary.is_rewound() {
+        if summary.is_gap() {
             join_rewound(summaries);
             self.conversation.lose_joined(from_seq..=to_seq);
         }
@@ -102,12 +102,12 @@ impl ChangeTo<'_> {
         };
         let from = across.from_seq;
         let to = across.to_seq;
-        if !across.is_rewound() {
+        if !across.is_gap() {
             let message = format!("a restored summary cuts through the summary of {from} to {to}");
             return Err(Rejection::InvalidRange { message, covering: Some((from, to)) });
         }
         across.to_seq = seq - 1;
-        summaries.insert(at + 1, Summary::rewound(seq, to));
+        summaries.insert(at + 1, Summary::gap(seq, to));
         Ok(())
     }
 
@@ -139,7 +139,7 @@ impl ChangeTo<'_> {
         for summary in conversation.summaries.iter().filter(cut) {
             let from = summary.from_seq;
             let to = summary.to_seq;
-            if !summary.is_rewound() {
+            if !summary.is_gap() {
                 let message = format!(
                     "from_seq {from_seq} to to_seq {to_seq} cuts through the summary of {from} to {to}"
                 );
@@ -167,7 +167,7 @@ pub(crate) fn check_room(
     let mut parts: usize = replacement.iter().map(|message| message.parts.len()).sum();
     for summary in summaries[..replaced.start].iter().chain(&summaries[replaced.end..]) {
         count += 1;
-        ranges += usize::from(summary.is_rewound());
+        ranges += usize::from(summary.is_gap());
         messages += summary.replacement.len();
         parts += summary.replacement.iter().map(|meta| meta.parts.count()).sum::<usize>();
     }

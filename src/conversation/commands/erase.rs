@@ -133,8 +133,7 @@ impl ChangeTo<'_> {
         let at_ms = command.now_ms;
         let conversation = &*self.conversation;
         let covers = |summary: &&Summary| {
-            !summary.is_rewound()
-                && instances.iter().any(|seq| (summary.from_seq..=summary.to_seq).contains(seq))
+            !summary.is_gap() && instances.iter().any(|seq| (summary.from_seq..=summary.to_seq).contains(seq))
         };
         let summaries = conversation.summaries.iter().filter(covers);
         let summaries = summaries.map(|summary| (summary.from_seq, summary.to_seq)).collect();

@@ -71,7 +71,7 @@ pub(crate) fn begin(
     forked.summaries.clone_from(&summaries);
     // In this order, each one covers those before it that it overlaps.
     let history = fork.rewound.iter().cloned().chain(superseded).chain(summaries);
-    let history = history.filter(|summary| fork.lineage.is_empty() || !summary.is_rewound());
+    let history = history.filter(|summary| fork.lineage.is_empty() || !summary.is_gap());
     let mut change = entry.change_to(&mut forked);
     let mut full_changes = Vec::new();
     for inherited in &fork.lineage {

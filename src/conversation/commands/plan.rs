@@ -199,7 +199,7 @@ pub(crate) struct Revisions {
 pub(crate) struct Revision {
     pub(crate) seq: u64,
     content: u64,
-    is_rewound: bool,
+    is_gap: bool,
 }
 
 impl Revision {
@@ -211,11 +211,7 @@ impl Revision {
 impl Revisions {
     /// The revisions that are in the transcript up to `upto_seq`, newest first.
     fn in_transcript(&self, upto_seq: u64) -> impl Iterator<Item = Revision> {
-        self.all
-            .iter()
-            .rev()
-            .copied()
-            .filter(move |revision| !revision.is_rewound && revision.seq <= upto_seq)
+        self.all.iter().rev().copied().filter(move |revision| !revision.is_gap && revision.seq <= upto_seq)
     }
 
     /// The seq of the newest revision in the transcript that has the message's content.
@@ -245,7 +241,7 @@ impl Revisions {
         let is_same = move |revision: &Revision| {
             revision.content == self.own.content || is_redacted && revision.is_redacted()
         };
-        self.all.iter().copied().filter(is_same).filter(move |revision| replace || !revision.is_rewound)
+        self.all.iter().copied().filter(is_same).filter(move |revision| replace || !revision.is_gap)
     }
 
     fn was_stored(&self) -> bool {
@@ -267,7 +263,7 @@ impl Revisions {
         if current.is_redacted() || is_outdated || self.equal(u64::MAX).is_some() {
             return Ok(None);
         }
-        Ok(if current.is_rewound { stopped } else { Some(current.seq) })
+        Ok(if current.is_gap { stopped } else { Some(current.seq) })
     }
 
     /// The event that the message stands for, if `upto_seq` is the last one that the write keeps. `None` if
@@ -283,7 +279,7 @@ impl Revisions {
             };
         }
         match self.current() {
-            Some(current) if !current.is_rewound && current.seq <= upto_seq => Ok(Some(current.seq)),
+            Some(current) if !current.is_gap && current.seq <= upto_seq => Ok(Some(current.seq)),
             Some(current) if current.is_redacted() && write.rewind_to.is_none() => Ok(Some(current.seq)),
             Some(current) if current.is_redacted() => Err(Rejection::EventIdTaken { seq: current.seq }),
             // A stale history must not bring back what the conversation has left behind.
@@ -352,7 +348,7 @@ impl ChangeTo<'_> {
             let revision = |(seq, stored): (u64, EventId)| Revision {
                 seq,
                 content: stored.content,
-                is_rewound: of.skipped.contains(seq),
+                is_gap: of.skipped.contains(seq),
             };
             let (all, mut later): (Vec<_>, _) =
                 events.into_iter().map(revision).partition(|revision| revision.seq <= of.last_seq);

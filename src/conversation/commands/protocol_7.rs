@@ -127,7 +127,7 @@ impl Conversation {
     fn frees_its_id(&self, seq: u64) -> bool {
         let at = self.summaries.partition_point(|summary| summary.to_seq < seq);
         let covering = self.summaries.get(at).filter(|summary| summary.from_seq <= seq);
-        covering.is_some_and(Summary::is_rewound)
+        covering.is_some_and(Summary::is_gap)
     }
 
     /// The event that has this id now.

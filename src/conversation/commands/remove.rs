@@ -12,10 +12,10 @@ use super::outcome::Outcome;
 use crate::messages::message::{MessageMeta, RoleKind, ToolLink};
 use crate::messages::pairing::PAIR_REACH;
 use crate::messages::side::user_speaks;
+use crate::record::gaps::Gaps;
 use crate::record::in_force::summaries_without;
 use crate::record::rejection::{Rejection, Stopped};
 use crate::record::relations::{Relation, RelationKind};
-use crate::record::rewound::RewoundSet;
 use crate::record::runs::{ChangeKind, ChangeRun, CompactRange, Summary};
 use crate::record::state::Counted;
 
@@ -98,7 +98,7 @@ impl ChangeTo<'_> {
 
     /// The range of a summary that has some of these events, and others too.
     pub(super) fn cut_summary(&self, from: u64, to: u64) -> Option<(u64, u64)> {
-        let overlaps = |it: &&Summary| !it.is_rewound() && it.from_seq <= to && from <= it.to_seq;
+        let overlaps = |it: &&Summary| !it.is_gap() && it.from_seq <= to && from <= it.to_seq;
         let mut ranges =
             self.conversation.summaries.iter().filter(overlaps).map(|it| (it.from_seq, it.to_seq));
         ranges.find(|(from_seq, to_seq)| *from_seq < from || to < *to_seq)
@@ -125,7 +125,7 @@ impl ChangeTo<'_> {
     pub(super) fn remove_summarised(&mut self, range: (u64, u64), summaries: Vec<Summary>) -> Vec<ChangeRun> {
         self.conversation.summaries = summaries;
         self.conversation.lose_joined(range.0..=range.1);
-        self.record(ChangeKind::Compaction(Summary::rewound(range.0, range.1)))
+        self.record(ChangeKind::Compaction(Summary::gap(range.0, range.1)))
     }
 
     /// Removes messages that are not in the transcript.
@@ -133,7 +133,7 @@ impl ChangeTo<'_> {
         if self.check_removal(removal)? {
             return Ok(self.wrote(removal.from_seq, false));
         }
-        let others = self.removed_along((removal.from_seq, removal.to_seq), &RewoundSet::NONE, along)?;
+        let others = self.removed_along((removal.from_seq, removal.to_seq), &Gaps::NONE, along)?;
         let removals = [removal].into_iter().chain(others);
         let full_changes = removals.flat_map(|removal| self.record(ChangeKind::Related(removal))).collect();
         Ok(Effects { full_changes, ..self.wrote(removal.from_seq, true) })
@@ -143,7 +143,7 @@ impl ChangeTo<'_> {
     fn removed_along(
         &self,
         range: (u64, u64),
-        skipped: &RewoundSet,
+        skipped: &Gaps,
         along: Along,
     ) -> Result<Vec<Relation>, Stopped> {
         let Applying { command, outside, .. } = *self.entry;
@@ -158,7 +158,7 @@ impl ChangeTo<'_> {
         let runs = self.log().relations()?.runs(range.0, range.1, skipped);
         let mut originals = Vec::from_iter(runs.iter().map(|run| (run.original, run.original + run.len - 1)));
         originals.sort_unstable();
-        let own: RewoundSet = originals.into_iter().collect();
+        let own: Gaps = originals.into_iter().collect();
         let mut all = own.clone();
         all.extend(tree.other_texts_of(&all)?);
         if along == Along::TextsAndRounds {
@@ -169,12 +169,12 @@ impl ChangeTo<'_> {
         }
         let others =
             all.ranges().iter().flat_map(|range| own.outside(*range)).flat_map(|(from, to)| from..=to);
-        let others: RewoundSet = others.filter(|seq| !tree.is_removed(*seq)).map(|seq| (seq, seq)).collect();
+        let others: Gaps = others.filter(|seq| !tree.is_removed(*seq)).map(|seq| (seq, seq)).collect();
         Ok(others.ranges().iter().copied().map(removal_of).collect())
     }
 
     /// The originals of the calls that the results in a range belong to, unless the transcript has them.
-    fn calls_of(&self, range: (u64, u64), skipped: &RewoundSet) -> Result<BTreeSet<u64>, Stopped> {
+    fn calls_of(&self, range: (u64, u64), skipped: &Gaps) -> Result<BTreeSet<u64>, Stopped> {
         let relations = self.log().relations()?;
         let shown = relations.places(&self.log().transcript()?);
         let mut events = self.log().events();
@@ -187,7 +187,7 @@ impl ChangeTo<'_> {
     }
 
     /// The originals of the results that these messages have on other branches.
-    fn results_of(&self, originals: &RewoundSet) -> Result<BTreeSet<u64>, Stopped> {
+    fn results_of(&self, originals: &Gaps) -> Result<BTreeSet<u64>, Stopped> {
         let relations = self.log().relations()?;
         let shown = relations.places(&self.log().transcript()?);
         let mut events = self.log().events();
@@ -198,8 +198,7 @@ impl ChangeTo<'_> {
         }
         let calls = relations.instances_of(calls);
         let last_seq = self.conversation.last_seq;
-        let in_reach: RewoundSet =
-            calls.iter().map(|call| (*call, last_seq.min(call + PAIR_REACH))).collect();
+        let in_reach: Gaps = calls.iter().map(|call| (*call, last_seq.min(call + PAIR_REACH))).collect();
         let mut results = BTreeSet::new();
         for seq in in_reach.ranges().iter().flat_map(|(from_seq, to_seq)| *from_seq..=*to_seq) {
             let meta = events.get(seq)?;

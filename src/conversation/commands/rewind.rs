@@ -37,7 +37,7 @@ impl RewindPlan {
             let message = format!("to_seq {upto_seq} is after the last event ({last_seq})");
             return Err(Rejection::InvalidRange { message, covering: None }.into());
         }
-        let is_lifted = |summary: &Summary| !summary.is_rewound() && summary.to_seq > upto_seq;
+        let is_lifted = |summary: &Summary| !summary.is_gap() && summary.to_seq > upto_seq;
         let summaries =
             if current.iter().any(is_lifted) { summaries_upto(upto_seq, log)? } else { current.clone() };
         Ok(RewindPlan::within(upto_seq, *last_seq, summaries, counted)?)
@@ -70,7 +70,7 @@ impl RewindPlan {
         let earlier = summaries.iter().filter(|range| upto_seq < range.from_seq && range.to_seq < to_seq);
         let earlier = earlier.map(|range| (range.from_seq, range.to_seq)).collect();
         summaries.retain(|summary| summary.to_seq <= upto_seq);
-        summaries.push(Summary::rewound(upto_seq + 1, last_seq));
+        summaries.push(Summary::gap(upto_seq + 1, last_seq));
         join_rewound(&mut summaries);
         // The last one is what is rewound now.
         check_room(&summaries[..summaries.len() - 1], 0..0, &[], counted)?;
@@ -217,7 +217,7 @@ mod tests {
         let rewound = real.apply(Action::rewind(5, None));
         assert!(matches!(rewound, Outcome::Rewound { from_seq: 6, to_seq: 20, .. }), "{rewound:?}");
         let summaries = real.current().summaries().iter();
-        let ranges = summaries.map(|summary| (summary.from_seq, summary.to_seq, summary.is_rewound()));
+        let ranges = summaries.map(|summary| (summary.from_seq, summary.to_seq, summary.is_gap()));
         assert_eq!(ranges.collect::<Vec<_>>(), [(2, 4, false), (6, 20, true)]);
     }
 

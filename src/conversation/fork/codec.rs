@@ -99,7 +99,7 @@ impl Fork {
         let summaries = rewound.split_off(first);
         let superseded = if has_superseded { read_summaries(input)? } else { Vec::new() };
         if !summaries.windows(2).all(are_sorted)
-            || !rewound.iter().all(Summary::is_rewound)
+            || !rewound.iter().all(Summary::is_gap)
             || rewound.iter().chain(&summaries).chain(&superseded).any(|of| of.to_seq > source.at_seq)
         {
             return Err(CodecError::Invalid("summaries of a fork"));

@@ -3,10 +3,10 @@
 //! A fork at a rewound event gets that event's branch: it inherits the source as it was before that rewind.
 //! But it inherits every removal, also a later one, and one that named a later copy.
 
+use crate::record::gaps::Gaps;
 use crate::record::history::Log;
 use crate::record::relations::{Relation, RelationKind, Relations};
 use crate::record::removals::Removals;
-use crate::record::rewound::RewoundSet;
 use crate::record::runs::{Change, ChangeKind, HistoryError, Summary};
 use crate::record::transcript::ChangedRange;
 
@@ -42,7 +42,7 @@ impl Lineage {
                 }
                 _ if lineage.rewound_at.is_some() => continue,
                 (_, Some(ChangedRange::Removed((from_seq, to_seq)))) if from_seq <= at_seq => {
-                    ChangeKind::Compaction(Summary::rewound(from_seq, to_seq.min(at_seq)))
+                    ChangeKind::Compaction(Summary::gap(from_seq, to_seq.min(at_seq)))
                 }
                 (_, Some(ChangedRange::Rewound((from_seq, _)))) if from_seq <= at_seq => {
                     // Without the summaries that once separated them, rewound ranges are joined. A restore
@@ -72,19 +72,13 @@ impl Lineage {
 
     /// Removes those of the source's `removed` nodes that the changes so far, which `of_fork` has read,
     /// leave.
-    fn remove(
-        &mut self,
-        removed: &RewoundSet,
-        mut of_fork: Removals<'_>,
-        relations: &Relations,
-        at_seq: u64,
-    ) {
+    fn remove(&mut self, removed: &Gaps, mut of_fork: Removals<'_>, relations: &Relations, at_seq: u64) {
         let inherited = |(from_seq, to_seq): (u64, u64)| (from_seq, to_seq.min(at_seq));
         for events in relations.events_of(removed) {
             self.removed.extend(of_fork.gaps.outside(inherited(events)));
         }
         for (from_seq, to_seq) in self.removed.clone() {
-            let removal = ChangeKind::Compaction(Summary::rewound(from_seq, to_seq));
+            let removal = ChangeKind::Compaction(Summary::gap(from_seq, to_seq));
             of_fork.read(at_seq, &removal);
             self.push(at_seq, removal);
         }

@@ -11,9 +11,9 @@ use super::{Fork, Records};
 use crate::messages::message::{EventRef, Location, MessageMeta, NewMessage};
 use crate::messages::pairing::RecentCalls;
 use crate::record::event_ids::EventIds;
+use crate::record::gaps::Gaps;
 use crate::record::history::{Events, Log};
 use crate::record::origin::{ForkSource, SourceRef};
-use crate::record::rewound::RewoundSet;
 use crate::record::runs::{Change, ChangeKind, History, HistoryError, run_of};
 use crate::{Conversation, ConversationId};
 
@@ -81,12 +81,11 @@ impl Conversation {
             let events = self.messages(id, outside, first_seq..=at_seq)?;
             // A compaction leaves calls open. But in a fork, inherited rewinds may look like compactions.
             let is_fork = self.generation.origin.is_some();
-            let inherited =
-                rewound.iter().chain(&summaries).filter(|summary| is_fork && summary.is_rewound());
+            let inherited = rewound.iter().chain(&summaries).filter(|summary| is_fork && summary.is_gap());
             let rewinds = lineage.iter().filter(|change| matches!(change.kind, ChangeKind::Rewound { .. }));
             let ranges = rewinds.filter_map(|change| change.kind.gap());
             let ranges = ranges.chain(inherited.map(|summary| (summary.from_seq, summary.to_seq)));
-            let ranges: RewoundSet = ranges.collect();
+            let ranges: Gaps = ranges.collect();
             let recent = RecentCalls::of_links(first_seq, &events, |seq| ranges.contains(seq));
             let message = |seq: u64| (seq, events[(seq - first_seq) as usize].clone());
             calls.extend(recent.messages().into_iter().map(message));

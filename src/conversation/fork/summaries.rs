@@ -34,7 +34,7 @@ impl Inherited {
         removed: &[(u64, u64)],
     ) -> Result<Inherited, HistoryError> {
         let source = log.conversation;
-        let is_plain = |summary: &Summary| summary.is_rewound() || summary.from_seq > at_seq;
+        let is_plain = |summary: &Summary| summary.is_gap() || summary.from_seq > at_seq;
         if rewound_at.is_none() && removed.is_empty() && source.summaries.iter().all(is_plain) {
             let summaries = cut_off(source.summaries.clone(), at_seq);
             return Ok(Inherited { summaries, ..Inherited::default() });
@@ -42,7 +42,7 @@ impl Inherited {
         let mut in_force = InForce::upto(at_seq);
         let mut rewound = InForce::upto(0);
         for (from_seq, to_seq) in removed {
-            let removal = ChangeKind::Compaction(Summary::rewound(*from_seq, *to_seq));
+            let removal = ChangeKind::Compaction(Summary::gap(*from_seq, *to_seq));
             in_force.read(&removal);
             rewound.read(&removal);
         }
@@ -127,7 +127,7 @@ fn covered_parts(rewound: &[Summary], summaries: &[Summary], superseded: &[Summa
     let edges: BTreeSet<u64> = edges.collect();
     let is_covered = |seq: u64| {
         let next = summaries.get(summaries.partition_point(|summary| summary.to_seq < seq));
-        next.is_some_and(|summary| summary.from_seq <= seq && !summary.is_rewound())
+        next.is_some_and(|summary| summary.from_seq <= seq && !summary.is_gap())
     };
     let mut parts = Vec::new();
     for range in rewound {
@@ -135,7 +135,7 @@ fn covered_parts(rewound: &[Summary], summaries: &[Summary], superseded: &[Summa
         let end = range.to_seq + 1;
         for next in edges.range(from_seq + 1..end).copied().chain([end]) {
             if is_covered(from_seq) {
-                parts.push(Summary::rewound(from_seq, next - 1));
+                parts.push(Summary::gap(from_seq, next - 1));
             }
             from_seq = next;
         }

@@ -288,7 +288,7 @@ impl RecentCalls {
     pub(crate) fn of_links(
         first_seq: u64,
         metas: &[MessageMeta],
-        is_rewound: impl Fn(u64) -> bool,
+        is_gap: impl Fn(u64) -> bool,
     ) -> RecentCalls {
         let mut recent = RecentCalls::default();
         for (seq, meta) in (first_seq..).zip(metas) {
@@ -311,7 +311,7 @@ impl RecentCalls {
                 }
             }
         }
-        recent.calls.retain(|call| !is_rewound(call.seq));
+        recent.calls.retain(|call| !is_gap(call.seq));
         let mut resolved = 0;
         let mut pending = 0;
         recent.calls.reverse();

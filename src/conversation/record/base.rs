@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::event_ids::EventIds;
+use super::gaps::Gaps;
 use super::history::{Events, Log};
 use super::identity::Places;
 use super::relations::Relations;
-use super::rewound::RewoundSet;
 use super::runs::{History, HistoryError};
 use super::transcript::Transcript;
 use super::tree::spans;
@@ -32,8 +32,9 @@ pub enum Age {
 pub struct Compared<E> {
     pub seq: u64,
     pub age: Age,
-    /// Whether it is rewound now.
-    pub is_rewound: bool,
+    /// Whether the transcript lacks it now.
+    #[serde(rename = "is_rewound")]
+    pub is_gap: bool,
     /// The original of its message. `None` from older nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub original: Option<u64>,
@@ -137,7 +138,7 @@ impl Conversation {
             }
             let is_old = || relations.texts(seq).any(|text| text <= base_end);
             listed.push(Compared {
-                is_rewound: !now.contains(seq),
+                is_gap: !now.contains(seq),
                 repeats_base: age == Age::Later && now.contains(seq) && is_old(),
                 ..Compared::of(events.get(seq)?.event(seq), age, relations)
             });
@@ -170,8 +171,7 @@ impl Conversation {
         let first =
             listed().filter_map(|event| event.original).min().map_or(0, |seq| then.last_upto(seq - 1));
         let gaps = then.skipped.since(first).iter().rev();
-        let spans =
-            gaps.flat_map(|(from, to)| spans(*from, *to, &RewoundSet::NONE, relations).into_iter().rev());
+        let spans = gaps.flat_map(|(from, to)| spans(*from, *to, &Gaps::NONE, relations).into_iter().rev());
         let nodes =
             spans.filter(|span| span.node == span.seq).flat_map(|span| (span.seq..span.seq + span.len).rev());
         let mut events = Events::new(self, id, context);
@@ -199,7 +199,7 @@ impl Compared<EventRef> {
         Compared {
             seq,
             age,
-            is_rewound: true,
+            is_gap: true,
             original: Some(relations.original(seq)),
             follows: None,
             repeats_base: false,
@@ -213,8 +213,7 @@ impl Compared<EventRef> {
 impl<E> Compared<E> {
     /// The same event with its message in another form.
     pub fn with<T>(&self, message: T) -> Compared<T> {
-        let Compared { seq, age, is_rewound, original, follows, repeats_base, edited_to, is_trimmed, .. } =
-            *self;
-        Compared { seq, age, is_rewound, original, follows, repeats_base, edited_to, is_trimmed, message }
+        let Compared { seq, age, is_gap, original, follows, repeats_base, edited_to, is_trimmed, .. } = *self;
+        Compared { seq, age, is_gap, original, follows, repeats_base, edited_to, is_trimmed, message }
     }
 }

@@ -8,8 +8,8 @@ use std::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::gaps::Gaps;
 use super::history::Events;
-use super::rewound::RewoundSet;
 use super::runs::{History, HistoryError};
 use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
 use crate::{Conversation, ConversationId, EventRef};
@@ -105,7 +105,7 @@ impl Conversation {
             return Ok(found);
         }
         let copies = self.relations(id, outside)?.0.iter().filter(|relation| relation.is_copy());
-        let copies: RewoundSet = copies.map(|copy| (copy.from_seq, copy.to_seq)).collect();
+        let copies: Gaps = copies.map(|copy| (copy.from_seq, copy.to_seq)).collect();
         let mut events = Events::new(self, id, outside);
         let first_seq = copies.before_newest(limit as u64, self.last_seq) + 1;
         for (from_seq, to_seq) in Vec::from_iter(copies.outside((first_seq, self.last_seq))).into_iter().rev()

@@ -17,8 +17,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::gaps::Gaps;
 use super::relations::{RelationKind, Relations};
-use super::rewound::RewoundSet;
 use super::transcript::Transcript;
 use super::tree::spans;
 
@@ -59,10 +59,10 @@ impl Places {
 
 impl Relations {
     /// The runs of the events from `from_seq` to `to_seq` that are not `skipped`.
-    pub(crate) fn runs(&self, from_seq: u64, to_seq: u64, skipped: &RewoundSet) -> Vec<Run> {
+    pub(crate) fn runs(&self, from_seq: u64, to_seq: u64, skipped: &Gaps) -> Vec<Run> {
         let mut runs = Vec::new();
         for events in spans(from_seq, to_seq, skipped, self) {
-            for nodes in spans(events.node, events.node + events.len - 1, &RewoundSet::NONE, self) {
+            for nodes in spans(events.node, events.node + events.len - 1, &Gaps::NONE, self) {
                 let seq = events.seq + (nodes.seq - events.node);
                 runs.push(Run { seq, original: self.original(nodes.seq), len: nodes.len });
             }
@@ -133,7 +133,7 @@ impl Relations {
             if copy.kind == RelationKind::Moved {
                 take(Run { seq: copy.from_seq, original: copy.of_seq, len: to_seq - copy.from_seq + 1 });
             } else {
-                self.runs(copy.from_seq, to_seq, &RewoundSet::NONE).into_iter().rev().for_each(take);
+                self.runs(copy.from_seq, to_seq, &Gaps::NONE).into_iter().rev().for_each(take);
             }
             if wanted.is_empty() {
                 break;

@@ -32,10 +32,10 @@ impl InForce {
                 self.insert_unless_covered(summary)
             }
             Some(ChangedRange::Removed((from_seq, to_seq))) => {
-                self.insert_unless_covered(&Summary::rewound(from_seq, to_seq))
+                self.insert_unless_covered(&Summary::gap(from_seq, to_seq))
             }
             Some(ChangedRange::Rewound((from_seq, to_seq))) => {
-                self.insert_unless_covered(&Summary::rewound(from_seq, to_seq));
+                self.insert_unless_covered(&Summary::gap(from_seq, to_seq));
                 self.upto_seq = self.upto_seq.min(from_seq - 1);
             }
             Some(ChangedRange::Summarised(_)) | None => {}
@@ -87,7 +87,7 @@ pub(crate) fn summaries_upto(upto_seq: u64, log: Log<'_>) -> Result<Vec<Summary>
 /// The summaries that would be in force after a removal of this range, with its gap. Reads every change.
 pub(crate) fn summaries_without(range: (u64, u64), log: Log<'_>) -> Result<Vec<Summary>, HistoryError> {
     let mut in_force = InForce::upto(u64::MAX);
-    in_force.insert_unless_covered(&Summary::rewound(range.0, range.1));
+    in_force.insert_unless_covered(&Summary::gap(range.0, range.1));
     in_force.read_all(log)
 }
 
@@ -95,7 +95,7 @@ pub(crate) fn summaries_without(range: (u64, u64), log: Log<'_>) -> Result<Vec<S
 /// last words would otherwise soon have more ranges than a conversation may have.
 pub(crate) fn join_rewound(summaries: &mut Vec<Summary>) {
     summaries.dedup_by(|next, range| {
-        let continues = range.is_rewound() && next.is_rewound() && range.to_seq + 1 == next.from_seq;
+        let continues = range.is_gap() && next.is_gap() && range.to_seq + 1 == next.from_seq;
         if continues {
             range.to_seq = next.to_seq;
         }

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::gaps::Gaps;
 use super::history::{Events, Log};
 use super::queue::QueueChange;
 use super::relations::Relation;
-use super::rewound::RewoundSet;
 use super::runs::{ChangeKind, History, HistoryError, Summary};
 use crate::messages::message::{EventRef, MessageMeta};
 use crate::{Conversation, ConversationId};
@@ -32,12 +32,12 @@ pub fn plan_events(
     history: &dyn History,
     range: &EventRange,
 ) -> Result<Vec<EventRef>, HistoryError> {
-    plan_events_without(&RewoundSet::NONE, conversation, id, history, range)
+    plan_events_without(&Gaps::NONE, conversation, id, history, range)
 }
 
 /// Like [`Self::plan_events`], without the `skipped` events, whose records are not even read.
 pub fn plan_events_without(
-    skipped: &RewoundSet,
+    skipped: &Gaps,
     conversation: &Conversation,
     id: &ConversationId,
     history: &dyn History,

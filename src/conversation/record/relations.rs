@@ -15,8 +15,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::gaps::Gaps;
 use super::history::Log;
-use super::rewound::RewoundSet;
 use super::runs::{ChangeKind, History, HistoryError, MAX_COUNT};
 use crate::codec::{CodecError, Reader, Writer};
 use crate::{Conversation, ConversationId};
@@ -148,7 +148,7 @@ impl Relations {
     }
 
     /// These nodes, and all events that are copies of them.
-    pub(crate) fn events_of(&self, nodes: &RewoundSet) -> Vec<(u64, u64)> {
+    pub(crate) fn events_of(&self, nodes: &Gaps) -> Vec<(u64, u64)> {
         let copies = self.0.iter().filter(|relation| relation.kind == RelationKind::Copy);
         let copies = copies.flat_map(|copy| copied_ranges(copy, nodes));
         let mut ranges = Vec::from_iter(copies.chain(nodes.ranges().iter().copied()));
@@ -199,7 +199,7 @@ impl Relations {
 }
 
 /// The copies that a relation makes of the events in a set.
-pub(super) fn copied_ranges(copy: &Relation, set: &RewoundSet) -> impl Iterator<Item = (u64, u64)> {
+pub(super) fn copied_ranges(copy: &Relation, set: &Gaps) -> impl Iterator<Item = (u64, u64)> {
     let first = copy.of_seq;
     let last = copy.last_named();
     let offset = copy.from_seq - copy.of_seq;

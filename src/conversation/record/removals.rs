@@ -3,8 +3,8 @@
 //! A removal reaches every node that its messages have at that time. A later node is from a sync that has
 //! brought the message back.
 
+use super::gaps::Gaps;
 use super::relations::{RelationKind, Relations, copied_ranges};
-use super::rewound::RewoundSet;
 use super::runs::ChangeKind;
 use super::transcript::ChangedRange;
 
@@ -12,14 +12,14 @@ use super::transcript::ChangedRange;
 pub(crate) struct Removals<'a> {
     relations: &'a Relations,
     /// What the transcript lacks after the changes so far.
-    pub(crate) gaps: RewoundSet,
+    pub(crate) gaps: Gaps,
     /// Ranges of removed originals, each after the last seq of the log at that time.
     originals: Vec<(u64, (u64, u64))>,
 }
 
 impl<'a> Removals<'a> {
     pub(crate) fn new(relations: &'a Relations) -> Removals<'a> {
-        Removals { relations, gaps: RewoundSet::default(), originals: Vec::new() }
+        Removals { relations, gaps: Gaps::default(), originals: Vec::new() }
     }
 
     /// Reads the next change, which followed the event `after_seq`.
@@ -29,7 +29,7 @@ impl<'a> Removals<'a> {
                 self.relations.runs(from_seq, to_seq, &self.gaps)
             }
             (_, ChangeKind::Related(removal)) if removal.kind == RelationKind::Removed => {
-                self.relations.runs(removal.from_seq, removal.to_seq, &RewoundSet::NONE)
+                self.relations.runs(removal.from_seq, removal.to_seq, &Gaps::NONE)
             }
             _ => Vec::new(),
         };
@@ -40,13 +40,13 @@ impl<'a> Removals<'a> {
     }
 
     /// The removed nodes.
-    pub(crate) fn nodes(mut self) -> RewoundSet {
+    pub(crate) fn nodes(mut self) -> Gaps {
         let mut nodes: Vec<(u64, u64)> = self.originals.iter().map(|(_, range)| *range).collect();
         if nodes.is_empty() {
-            return RewoundSet::default();
+            return Gaps::default();
         }
         // Going backwards, these are the originals that were removed after a relation.
-        let mut removed_later = RewoundSet::default();
+        let mut removed_later = Gaps::default();
         for moved in self.relations.0.iter().rev().filter(|relation| relation.kind == RelationKind::Moved) {
             while let Some((_, range)) = self.originals.pop_if(|(after_seq, _)| *after_seq >= moved.from_seq)
             {

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::gaps::Gaps;
 use super::history::Log;
 use super::identity::Places;
 use super::relations::Relation;
-use super::rewound::RewoundSet;
 use super::runs::{Change, ChangeKind, History, HistoryError};
 use super::transcript::Transcript;
 use crate::{Conversation, ConversationId};
@@ -99,7 +99,7 @@ fn kept(
     let relations = log.relations()?;
     let places = Places::of(relations.runs(rewound.0, rewound.1, &Transcript::at(log, before)?.skipped));
     let mut kept: Vec<Kept> = Vec::new();
-    for copies in relations.runs(appended.0, appended.1, &RewoundSet::NONE) {
+    for copies in relations.runs(appended.0, appended.1, &Gaps::NONE) {
         for old in places.within(copies.original, copies.len) {
             let from_seq = copies.seq + (old.original - copies.original);
             let to_seq = from_seq + old.len - 1;

@@ -343,12 +343,12 @@ impl Change {
 }
 
 impl Summary {
-    /// A range that was rewound.
-    pub(crate) fn rewound(from_seq: u64, to_seq: u64) -> Summary {
+    /// A range that was rewound or removed.
+    pub(crate) fn gap(from_seq: u64, to_seq: u64) -> Summary {
         Summary { from_seq, to_seq, replacement: Arc::default() }
     }
 
-    pub(crate) fn is_rewound(&self) -> bool {
+    pub(crate) fn is_gap(&self) -> bool {
         self.replacement.is_empty()
     }
 

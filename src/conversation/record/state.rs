@@ -2,7 +2,7 @@
 //! checkpoint writes it as a whole.
 //!
 //! Message bodies are not in the record but in the journal. Full runs of messages and changes leave the
-//! record and kept by the store. For example, after creation, 130 messages and one compaction:
+//! record, and the store keeps them. For example, after creation, 130 messages and one compaction:
 //!
 //! ```text
 //! version     0          1 to 130     131
@@ -34,11 +34,11 @@ use super::annotations::Annotations;
 use super::cached::Cached;
 use super::checkpoints::Checkpoints;
 use super::description::Status;
+use super::gaps::Gaps;
 use super::generation::Generation;
 use super::idempotency::KeyWindow;
 use super::progress::ArchiveProgress;
 use super::queue::Queue;
-use super::rewound::RewoundSet;
 use super::runs::{
     Change, ChangeKind, EVENT_RUN, MAX_COUNT, Summary, metas_heap_bytes, read_changes, write_changes,
 };
@@ -110,7 +110,7 @@ pub struct Conversation {
     pub(crate) trimmed_seq: u64,
     /// Current summaries by position.
     pub(crate) summaries: Vec<Summary>,
-    pub(crate) rewound: Cached<RewoundSet>,
+    pub(crate) rewound: Cached<Gaps>,
     /// The first message, if it is a system message. It stays in the window.
     pub(crate) leading_system: Option<Box<MessageMeta>>,
     /// The newest messages: those that fill no run yet.
@@ -271,7 +271,7 @@ impl Conversation {
             self.leading_system.iter().map(|meta| size_of::<MessageMeta>() + meta.parts.heap_bytes());
         self.metadata.len()
             + summaries.sum::<usize>()
-            + self.rewound.get().map_or(0, |known| size_of::<RewoundSet>() + size_of_val(known.ranges()))
+            + self.rewound.get().map_or(0, |known| size_of::<Gaps>() + size_of_val(known.ranges()))
             + self.annotations.as_deref().map_or(0, Annotations::heap_bytes)
             + leading.sum::<usize>()
             + metas_heap_bytes(&self.open)

@@ -12,8 +12,8 @@
 
 use std::borrow::Cow;
 
+use super::gaps::Gaps;
 use super::history::Log;
-use super::rewound::RewoundSet;
 use super::runs::{ChangeKind, History, HistoryError, Summary};
 use crate::{Conversation, ConversationId};
 
@@ -21,7 +21,7 @@ use crate::{Conversation, ConversationId};
 #[derive(Clone, Debug, Default)]
 pub struct Transcript<'a> {
     pub last_seq: u64,
-    pub skipped: Cow<'a, RewoundSet>,
+    pub skipped: Cow<'a, Gaps>,
 }
 
 /// What a change does to a range of events. A pair is the first and the last seq.
@@ -39,7 +39,7 @@ impl ChangeKind {
     pub(crate) fn range(&self) -> Option<ChangedRange<'_>> {
         match self {
             ChangeKind::Rewound { from_seq, to_seq } => Some(ChangedRange::Rewound((*from_seq, *to_seq))),
-            ChangeKind::Compaction(gap) if gap.is_rewound() => {
+            ChangeKind::Compaction(gap) if gap.is_gap() => {
                 Some(ChangedRange::Removed((gap.from_seq, gap.to_seq)))
             }
             ChangeKind::Compaction(summary) => Some(ChangedRange::Summarised(summary)),
@@ -71,7 +71,7 @@ impl<'a> Transcript<'a> {
             return Ok(Transcript { last_seq: *last_seq, ..Transcript::default() });
         }
         let skipped = rewound.get_or_find(|| {
-            if summaries.iter().all(Summary::is_rewound) {
+            if summaries.iter().all(Summary::is_gap) {
                 return Ok(summaries.iter().map(|gap| (gap.from_seq, gap.to_seq)).collect());
             }
             gaps(log, version)
@@ -95,7 +95,7 @@ impl<'a> Transcript<'a> {
     }
 }
 
-fn gaps(log: Log<'_>, version: u64) -> Result<RewoundSet, HistoryError> {
+fn gaps(log: Log<'_>, version: u64) -> Result<Gaps, HistoryError> {
     let mut gaps = Vec::new();
     for change in log.changes(..=version)? {
         gaps.extend(change?.1.kind.gap());

@@ -20,10 +20,10 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::event_ids::EventIds;
+use super::gaps::Gaps;
 use super::history::Log;
 use super::relations::{Relation, RelationKind, Relations};
 use super::removals::Removals;
-use super::rewound::RewoundSet;
 use super::runs::{EVENT_RUN, HistoryError, run_of};
 use super::transcript::{ChangedRange, Transcript};
 use crate::messages::message::StoredPart;
@@ -38,7 +38,7 @@ pub(crate) struct Span {
 }
 
 /// The spans of the events from `from_seq` to `to_seq` that are not `skipped`.
-pub(crate) fn spans(from_seq: u64, to_seq: u64, skipped: &RewoundSet, relations: &Relations) -> Vec<Span> {
+pub(crate) fn spans(from_seq: u64, to_seq: u64, skipped: &Gaps, relations: &Relations) -> Vec<Span> {
     let mut spans = Vec::new();
     let mut seq = skipped.at_or_after(from_seq);
     while seq <= to_seq {
@@ -69,7 +69,7 @@ pub struct Tree<'a> {
     /// The parent of each event that directly follows a cut.
     parents: BTreeMap<u64, u64>,
     /// By their nodes.
-    removed: RewoundSet,
+    removed: Gaps,
     /// The nodes that may not be children of the event before them, by parent.
     children: OnceCell<BTreeMap<u64, BTreeSet<u64>>>,
     /// The nodes that an edit has replaced in place.
@@ -150,8 +150,8 @@ impl Tree<'_> {
         let in_no_branch = self.relations.events_of(&nodes.into_iter().collect()).into_iter().collect();
 
         let mut chosen = Vec::new();
-        let mut seen = RewoundSet::default();
-        let runs = |skipped: &RewoundSet| self.relations.runs(1, current.last_seq, skipped).into_iter();
+        let mut seen = Gaps::default();
+        let runs = |skipped: &Gaps| self.relations.runs(1, current.last_seq, skipped).into_iter();
         for run in runs(&current.skipped).chain(runs(&in_no_branch).rev()) {
             let originals = (run.original, run.original + run.len - 1);
             let unseen = seen.outside(originals);
@@ -185,11 +185,11 @@ impl Tree<'_> {
     /// own revisions.
     pub fn other_texts(&self, seq: u64) -> Result<BTreeSet<u64>, HistoryError> {
         let original = self.relations.original(seq);
-        self.other_texts_of(&RewoundSet::from_iter([(original, original)]))
+        self.other_texts_of(&Gaps::from_iter([(original, original)]))
     }
 
     /// Like [`Self::other_texts`], for the messages with these originals.
-    pub(crate) fn other_texts_of(&self, originals: &RewoundSet) -> Result<BTreeSet<u64>, HistoryError> {
+    pub(crate) fn other_texts_of(&self, originals: &Gaps) -> Result<BTreeSet<u64>, HistoryError> {
         let edits = self.relations.0.iter().filter(|relation| relation.kind == RelationKind::Edited);
         let edits = edits.map(|edit| (edit.of_seq, edit.from_seq, true));
         let revisions = self.superseded()?.into_iter().map(|(old, new)| (old, new, false));

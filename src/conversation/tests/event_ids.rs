@@ -84,7 +84,7 @@ impl Model {
         let mut events = self.events.clone();
         let mut seqs = Vec::new();
         for own in messages {
-            let known = own.and_then(|own| newest(&events, own.id)).filter(|seq| !self.is_rewound(*seq));
+            let known = own.and_then(|own| newest(&events, own.id)).filter(|seq| !self.is_gap(*seq));
             match known {
                 Some(seq) if events[seq as usize - 1] != *own => {
                     return Outcome::Rejected(Rejection::EventIdTaken { seq });
@@ -120,7 +120,7 @@ impl Model {
         Outcome::Written(Written { seqs, token_counts, version, created: false, deduped })
     }
 
-    fn is_rewound(&self, seq: u64) -> bool {
+    fn is_gap(&self, seq: u64) -> bool {
         self.rewound.iter().any(|(from, to)| (*from..=*to).contains(&seq))
     }
 
@@ -184,7 +184,7 @@ fn run(real: &mut Harness, model: &mut Model, op: Op) {
             model.is_closed = true;
         }
     }
-    let rewound = real.current().summaries().iter().filter(|summary| summary.is_rewound());
+    let rewound = real.current().summaries().iter().filter(|summary| summary.is_gap());
     model.rewound = match real.rules {
         // A summary over a rewound message kept its ID taken.
         Rules::Protocol7 => rewound.map(|summary| (summary.from_seq, summary.to_seq)).collect(),

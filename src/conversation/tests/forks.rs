@@ -90,7 +90,7 @@ fn repeat(
             let action = match *change {
                 // A summary of what was rewound would hide that.
                 Amendment::Summed { from_seq, to_seq }
-                    if to_seq <= at_seq && !is_rewound(chat, from_seq, to_seq) =>
+                    if to_seq <= at_seq && !is_gap(chat, from_seq, to_seq) =>
                 {
                     let range = CompactRange { from: Some(from_seq), to: Some(to_seq) };
                     Action::summarise(range, vec![summary(from_seq)], None, None)
@@ -115,8 +115,8 @@ fn repeat(
 }
 
 /// Whether any of these events was rewound.
-fn is_rewound(chat: &Harness, from_seq: u64, to_seq: u64) -> bool {
-    let mut ranges = chat.current().summaries().iter().filter(|summary| summary.is_rewound());
+fn is_gap(chat: &Harness, from_seq: u64, to_seq: u64) -> bool {
+    let mut ranges = chat.current().summaries().iter().filter(|summary| summary.is_gap());
     ranges.any(|range| range.from_seq <= to_seq && from_seq <= range.to_seq)
 }
 

@@ -240,7 +240,7 @@ fn the_most_ranges_fit_into_the_smallest_segment() {
     let mut real = Harness::new();
     real.apply(put());
     let mut full = real.current().clone();
-    full.summaries = (1..=MAX_RANGES as u64).map(|n| Summary::rewound(20 * n, 20 * n)).collect();
+    full.summaries = (1..=MAX_RANGES as u64).map(|n| Summary::gap(20 * n, 20 * n)).collect();
     assert!(full.encode().len() < (1 << 20) - 2 * MAX_METADATA_BYTES);
     let room =
         |count| commands::compaction::check_room(&full.summaries[..count], 0..0, &[], Counted::Summaries);

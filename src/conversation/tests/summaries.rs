@@ -174,7 +174,7 @@ impl Chat {
 
     fn is_summarised(&self, seq: u64) -> bool {
         let covers = |summary: &Summary| (summary.from_seq..=summary.to_seq).contains(&seq);
-        self.real.current().summaries().iter().any(|summary| covers(summary) && !summary.is_rewound())
+        self.real.current().summaries().iter().any(|summary| covers(summary) && !summary.is_gap())
     }
 
     /// The next plan. Checks its range and its summary input.

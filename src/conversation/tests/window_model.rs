@@ -82,14 +82,14 @@ impl Model {
             for_request,
         };
         let covered = |seq: u64| summaries.iter().any(|(from, to, _)| (*from..=*to).contains(&seq));
-        let first_seq = (1..).find(|seq| !log.is_rewound(*seq)).unwrap();
+        let first_seq = (1..).find(|seq| !log.is_gap(*seq)).unwrap();
         let first = log.messages.get(first_seq as usize - 1);
         let system = first.filter(|first| first.role == RoleKind::System && !covered(first_seq));
         let alone = |first: &&NewMessage| first.parts.iter().all(|part| part.tool == ToolRef::None);
         let system = system.filter(|_| log.who(first_seq).is_some()).filter(alone);
         let mut pieces = log.pieces(&covered, first_seq + u64::from(system.is_some()));
         // A message without anything for a model does not separate the last piece from a summary after it.
-        let counts = |seq: &u64| !log.is_rewound(*seq) && (covered(*seq) || log.who(*seq).is_some());
+        let counts = |seq: &u64| !log.is_gap(*seq) && (covered(*seq) || log.who(*seq).is_some());
         let newest = (1..=log.messages.len() as u64).rev().find(counts);
         log.edit(&mut pieces, newest.is_some_and(covered));
         let says_something = |message: &NewMessage| !message.parts.iter().all(|part| is_silent(&part.kind));
@@ -126,7 +126,7 @@ impl Log<'_> {
         self.links.get(&result).copied().filter(|call| call.0 != result.0)
     }
 
-    fn is_rewound(&self, seq: u64) -> bool {
+    fn is_gap(&self, seq: u64) -> bool {
         self.rewound.iter().any(|(from, to)| (*from..=*to).contains(&seq))
     }
 
@@ -210,7 +210,7 @@ impl Log<'_> {
         let mut pieces: Vec<Piece> = Vec::new();
         let mut stretches: Vec<Vec<Said>> = vec![Vec::new()];
         let seqs = first_seq..=self.messages.len() as u64;
-        for seq in seqs.filter(|seq| !self.is_rewound(*seq)) {
+        for seq in seqs.filter(|seq| !self.is_gap(*seq)) {
             if covered(seq) {
                 stretches.push(Vec::new());
             } else {
@@ -334,7 +334,7 @@ impl Log<'_> {
                 continue;
             }
             let whole = is_whole_exchange(&self.parts(at.0)[at.1].kind);
-            let apart = call.0 < first || self.is_rewound(call.0);
+            let apart = call.0 < first || self.is_gap(call.0);
             if apart && kept(piece, at) && !whole {
                 if !self.for_request || self.replaced.iter().any(|range| range.contains(&call.0)) {
                     set(piece, at, PartEdit::Text);

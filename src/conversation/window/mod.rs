@@ -372,7 +372,7 @@ pub fn plan_served_window(
     planner.changed_by = changed_by;
     let (plan, is_due) = planner.window(true)?;
     let explained = if query.explain { &view.summaries[..] } else { &[] };
-    let left_out = explained.iter().filter(|summary| !summary.is_rewound());
+    let left_out = explained.iter().filter(|summary| !summary.is_gap());
     let left_out = left_out.map(|summary| (summary.from_seq, summary.to_seq));
     let left_out = left_out
         .filter(|&(from_seq, to_seq)| !plan.segments.contains(&Segment::Summary { from_seq, to_seq }));

@@ -15,8 +15,8 @@ use crate::Transcript;
 use crate::messages::kinds::{is_reasoning, is_silent, is_text, is_whole_exchange, needs_result};
 use crate::messages::message::{MessageMeta, RoleKind, ToolLink};
 use crate::messages::side::Side;
+use crate::record::gaps::Gaps;
 use crate::record::history::{Events, Log};
-use crate::record::rewound::RewoundSet;
 use crate::record::runs::HistoryError;
 
 /// How many messages at the beginning of a log are searched for its task and its first billed input.
@@ -82,7 +82,7 @@ pub(super) struct Pinned {
 /// Reads the transcript at a version, including those that a summary covers.
 pub(super) struct TranscriptReader<'a> {
     events: Events<'a>,
-    rewound: Cow<'a, RewoundSet>,
+    rewound: Cow<'a, Gaps>,
     last_seq: u64,
 }
 

@@ -118,7 +118,7 @@ impl WindowParts<'_> {
         let mut notes = 0;
         while seq > after && self.markers.len() < most {
             let inserted_at_ms = match self.view.covering(seq) {
-                Some(range) if range.is_rewound() => {
+                Some(range) if range.is_gap() => {
                     seq = range.from_seq - 1;
                     continue;
                 }

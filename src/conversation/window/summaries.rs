@@ -23,7 +23,7 @@ pub(super) fn plan_summaries(
     view: &View<'_>,
     is_shown: fn(&MessageMeta) -> bool,
 ) -> Result<Vec<PlannedSummary>, HistoryError> {
-    let summaries = view.summaries.iter().filter(|summary| !summary.is_rewound());
+    let summaries = view.summaries.iter().filter(|summary| !summary.is_gap());
     summaries.map(|summary| plan_summary(view, summary, is_shown)).collect()
 }
 

@@ -342,7 +342,7 @@ impl<'a> Turns<'a> {
         let all = &self.view.summaries;
         let first = all.partition_point(|summary| summary.from_seq < older);
         for summary in all[first..].iter().take_while(|summary| summary.from_seq < newer) {
-            if !summary.is_rewound() && self.ends_turn(summary)? {
+            if !summary.is_gap() && self.ends_turn(summary)? {
                 return Ok(true);
             }
         }
@@ -475,7 +475,7 @@ impl<'a> Turns<'a> {
         while after > call_seq.max(1) {
             let before = after - 1;
             match self.view.covering(before) {
-                Some(range) if range.is_rewound() => {
+                Some(range) if range.is_gap() => {
                     after = range.from_seq;
                     continue;
                 }

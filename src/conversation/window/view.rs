@@ -164,7 +164,7 @@ impl<'a> View<'a> {
 
     /// The first seq after the rewound and removed events with which the log begins.
     pub(super) fn first_seq(&self) -> u64 {
-        let gaps = self.summaries.iter().take_while(|range| range.is_rewound());
+        let gaps = self.summaries.iter().take_while(|range| range.is_gap());
         gaps.fold(1, |seq, gap| if gap.from_seq == seq { gap.to_seq + 1 } else { seq })
     }
 
@@ -204,7 +204,7 @@ impl<'a> View<'a> {
     pub(super) fn next_live(&self, mut seq: u64) -> (u64, bool) {
         let mut crossed_summary = false;
         while let Some(summary) = self.covering(seq) {
-            crossed_summary |= !summary.is_rewound();
+            crossed_summary |= !summary.is_gap();
             seq = summary.from_seq - 1;
         }
         (seq, crossed_summary)
@@ -220,7 +220,7 @@ impl<'a> View<'a> {
         let mut next = seq + 1;
         let mut crossed_summary = false;
         while let Some(range) = self.covering(next) {
-            crossed_summary |= !range.is_rewound();
+            crossed_summary |= !range.is_gap();
             next = range.to_seq + 1;
         }
         (next <= self.last_seq).then_some((next, crossed_summary))
@@ -241,7 +241,7 @@ impl<'a> View<'a> {
 
     /// The ranges that were rewound, by position.
     pub(super) fn rewound(&self) -> impl Iterator<Item = &Summary> {
-        self.summaries.iter().filter(|summary| summary.is_rewound())
+        self.summaries.iter().filter(|summary| summary.is_gap())
     }
 
     /// Number of messages from `from_seq` to `to_seq` that were not rewound.

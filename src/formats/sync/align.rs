@@ -321,14 +321,14 @@ impl<'a> Lists<'a> {
     /// Makes a pair. If the event was replaced or moved since the base version, the message stands for its
     /// newest revision.
     fn pair(&self, sent: usize, event: usize, relation: Relation) -> Pair {
-        let Compared { original, is_rewound, .. } = self.events[event];
+        let Compared { original, is_gap, .. } = self.events[event];
         let is_it = |at: usize| {
             original.is_some() && self.events[at].original == original
                 || self.stored(at).has_id_of(self.stored(event))
         };
-        let is_newer_revision = |at: &usize| !self.events[*at].is_rewound && is_it(*at);
+        let is_newer_revision = |at: &usize| !self.events[*at].is_gap && is_it(*at);
         let later = (event..self.events.len()).rev().take_while(|at| self.events[*at].age == Age::Later);
-        match later.take_while(|_| is_rewound).find(is_newer_revision) {
+        match later.take_while(|_| is_gap).find(is_newer_revision) {
             Some(event) if self.relation(sent, event) == Relation::Advanced => {
                 Pair { sent, event, relation: Relation::Advanced }
             }
@@ -351,7 +351,7 @@ impl<'a> Lists<'a> {
         let mut start = 0;
         let mut new_results = 0;
         for position in aligned.rest.clone() {
-            let is_taken = |at: usize| !self.events[at].is_rewound && self.has_same_id(position, at);
+            let is_taken = |at: usize| !self.events[at].is_gap && self.has_same_id(position, at);
             let is_passed = |at: usize| self.events[at].original.is_some_and(|it| passed.contains(&it));
             let found = later[start..]
                 .iter()

@@ -152,7 +152,7 @@ pub fn plan<'a>(
 ) -> Result<Plan<'a>, MovedOn> {
     let lists = Lists::new(history, events);
     let mut aligned = lists.align_with_base();
-    let is_in_transcript = |at: &usize| !events[*at].is_rewound;
+    let is_in_transcript = |at: &usize| !events[*at].is_gap;
     let later = || (0..events.len()).filter(|at| events[*at].age == Age::Later).filter(is_in_transcript);
     let is_required = |at: &usize| !lists.stored(*at).is_optional();
 
@@ -219,10 +219,10 @@ pub fn plan<'a>(
     plan.rewound = rewound.next().map(|first| (first, rewound.next_back().unwrap_or(first)));
     for pair in pairs {
         let event = &events[pair.event];
-        if event.is_rewound || lists.is_redacted(pair.event) {
+        if event.is_gap || lists.is_redacted(pair.event) {
             plan.skipped.push(pair.sent);
         }
-        if pair.sent + 1 == history.messages.len() && !event.is_rewound && pair.event < start {
+        if pair.sent + 1 == history.messages.len() && !event.is_gap && pair.event < start {
             plan.last_seq = Some(event.seq);
         }
     }
@@ -263,7 +263,7 @@ struct Planner<'p, 'a> {
 impl<'a> Planner<'_, 'a> {
     /// The events of the transcript in a range of indices.
     fn in_transcript(&self, range: Range<usize>) -> impl DoubleEndedIterator<Item = usize> {
-        range.filter(|at| !self.lists.events[*at].is_rewound && self.lists.events[*at].age != Age::Earlier)
+        range.filter(|at| !self.lists.events[*at].is_gap && self.lists.events[*at].age != Age::Earlier)
     }
 
     /// The index of the newest user message.
@@ -299,7 +299,7 @@ impl<'a> Planner<'_, 'a> {
     /// The new state of each event whose calls the history has taken further, by its index.
     fn advanced(&self) -> Result<BTreeMap<usize, String>, MovedOn> {
         let mut advanced = BTreeMap::new();
-        for pair in self.aligned.pairs.iter().filter(|pair| !self.lists.events[pair.event].is_rewound) {
+        for pair in self.aligned.pairs.iter().filter(|pair| !self.lists.events[pair.event].is_gap) {
             advanced
                 .extend(self.advance(pair.sent, pair.event, pair.relation)?.map(|json| (pair.event, json)));
         }
@@ -312,13 +312,13 @@ impl<'a> Planner<'_, 'a> {
         if relation == Relation::Same {
             return Ok(None);
         }
-        if let Some(turn) = self.last_turn().filter(|turn| *turn > at && !lists.events[at].is_rewound) {
+        if let Some(turn) = self.last_turn().filter(|turn| *turn > at && !lists.events[at].is_gap) {
             return Err(MovedOn::CallIsClosed { seq: lists.events[turn].seq });
         }
         if relation == Relation::Contradicts {
             return Err(MovedOn::CallDiffers { seq: lists.events[at].seq });
         }
-        if self.has_closed_calls && !lists.events[at].is_rewound {
+        if self.has_closed_calls && !lists.events[at].is_gap {
             return Err(MovedOn::CallWasClosed { seq: lists.events[at].seq });
         }
         let sent = (lists.history.messages[position], lists.sent(position));
@@ -370,7 +370,7 @@ impl<'a> Planner<'_, 'a> {
     fn append(&self, positions: &[usize], plan: &mut Plan<'a>) -> Result<(), MovedOn> {
         let lists = self.lists;
         let History { messages, format, .. } = self.lists.history;
-        let rewound = self.aligned.base_left.iter().filter(|at| lists.events[**at].is_rewound);
+        let rewound = self.aligned.base_left.iter().filter(|at| lists.events[**at].is_gap);
         let rewound: BTreeMap<u64, usize> =
             rewound.filter_map(|at| Some((lists.stored(*at).id?, *at))).collect();
         let dropped = self.in_transcript(self.end..lists.events.len());
@@ -401,8 +401,8 @@ impl<'a> Planner<'_, 'a> {
             } else {
                 advanced = self.advance(position, *event, lists.relation(position, *event))?;
             }
-            let stays = !lists.events[*event].is_rewound
-                && (*event < self.end || lists.events[*event].age == Age::Later);
+            let stays =
+                !lists.events[*event].is_gap && (*event < self.end || lists.events[*event].age == Age::Later);
             plan.new.extend(before.iter().map(lacked));
             plan.new.extend((!stays).then(|| self.again(*event, Some(position), advanced)));
             plan.new.extend(after.iter().map(lacked));

@@ -66,11 +66,11 @@ impl Log {
             let follows = marks.chars().find_map(|mark| mark.to_digit(10)).map(u64::from);
             let age =
                 if marks.contains('l') { Age::Later } else { follows.map_or(Age::Base, |_| Age::Earlier) };
-            let is_rewound = marks.contains('r') || follows.is_some();
+            let is_gap = marks.contains('r') || follows.is_some();
             Compared {
                 seq,
                 age,
-                is_rewound,
+                is_gap,
                 original: Some(seq),
                 follows,
                 repeats_base: false,

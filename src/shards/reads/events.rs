@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::conversation::{
-    ApplyContext, Conversation, ConversationId, EventRange, EventRef, HistoryError, Location, Relations,
-    RewoundSet, Status, Transcript, Upcoming, changes_after, part_tokens, plan_events_without,
+    ApplyContext, Conversation, ConversationId, EventRange, EventRef, Gaps, HistoryError, Location,
+    Relations, Status, Transcript, Upcoming, changes_after, part_tokens, plan_events_without,
 };
 use crate::formats::event_id::id_digest;
 use crate::formats::json::fields_of;
@@ -100,7 +100,7 @@ pub(super) fn plan(
     };
     let (skipped, end) = match &branch {
         Some(branch) => (&*branch.skipped, branch.last_seq),
-        None => (if query.skip_rewound { &*current.skipped } else { const { &RewoundSet::NONE } }, last_seq),
+        None => (if query.skip_rewound { &*current.skipped } else { const { &Gaps::NONE } }, last_seq),
     };
     let cursor = match query.cursor {
         Some(seq) if query.cursor_follows_copies && query.skip_rewound && branch.is_none() => {
@@ -245,7 +245,7 @@ async fn find_in_bodies(bodies: BodyReader<'_>, event_id: u64, version: u64) -> 
 }
 
 /// The range of seqs that a query means, in a log of `last_seq` events. The `skipped` ones do not count.
-fn resolve(query: &EventsQuery, last_seq: u64, skipped: &RewoundSet) -> EventRange {
+fn resolve(query: &EventsQuery, last_seq: u64, skipped: &Gaps) -> EventRange {
     let mut range = EventRange {
         from_seq: 1,
         to_seq: query.to_seq.unwrap_or(last_seq).min(last_seq),
@@ -281,7 +281,7 @@ mod tests {
     }
 
     fn resolved(query: EventsQuery, last_seq: u64) -> (u64, u64, bool) {
-        let range = resolve(&query, last_seq, &RewoundSet::NONE);
+        let range = resolve(&query, last_seq, &Gaps::NONE);
         (range.from_seq, range.to_seq, range.newest_first)
     }
 

@@ -65,7 +65,7 @@ pub struct SearchPage {
 pub enum Hit {
     Event {
         seq: u64,
-        is_rewound: bool,
+        is_gap: bool,
         snippet: Snippet,
     },
     /// In the value of this key.
@@ -168,7 +168,7 @@ impl Shards {
             searched.hit = events
                 .pop()
                 .and_then(|event| {
-                    Some(Hit::Event { seq: event.seq, is_rewound: event.rewound, snippet: event.hit? })
+                    Some(Hit::Event { seq: event.seq, is_gap: event.rewound, snippet: event.hit? })
                 })
                 .or(searched.hit);
             at = Resume { seq: scan.last_seq.unwrap_or(0), found: scan.found, ..at };

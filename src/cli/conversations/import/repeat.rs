@@ -11,7 +11,7 @@ use super::log::Begun;
 use crate::cli::client::{Client, ClientError, path_of};
 use crate::cli::conversations::edits::{Edit, Edits, Kind};
 use crate::cli::responses::parse;
-use crate::conversation::RewoundSet;
+use crate::conversation::Gaps;
 
 /// The conversation in which edits are repeated.
 pub(super) struct Target<'a> {
@@ -25,7 +25,7 @@ pub(super) struct Target<'a> {
     had: Edits,
     /// The events whose metadata had been patched before the import.
     patched: BTreeSet<u64>,
-    rewound: RewoundSet,
+    rewound: Gaps,
     /// Somebody has rewound it here. A summary from the file could bring back what they have removed.
     has_own_rewinds: bool,
 }

@@ -10,7 +10,7 @@ use super::event::{id_of, text_digest_of};
 use crate::cli::client::{Client, ClientError, encoded};
 use crate::cli::conversations::edits::{Edit, Edits, Kind};
 use crate::cli::conversations::events::{NDJSON, RANGE_PATIENCE};
-use crate::conversation::RewoundSet;
+use crate::conversation::Gaps;
 use crate::formats::date::date;
 use crate::formats::json::get_field;
 
@@ -158,8 +158,8 @@ impl Stored {
 #[derive(Default)]
 struct Shape {
     /// The events that are not in the transcript.
-    gaps: RewoundSet,
-    removed: RewoundSet,
+    gaps: Gaps,
+    removed: Gaps,
     /// The parents of the events that directly follow a rewind or a removal.
     parents: BTreeMap<u64, u64>,
     /// By the first seq of some copies: their last seq, and the event that the first one is a copy of.

@@ -9,8 +9,7 @@ use crate::record::rejection::Stopped;
 use crate::record::unanswered::Unanswered;
 use crate::replies::{ReplyEnd, ReplyInfo, ReplyStatus};
 use crate::{
-    ChangeKind, CompactRange, Counted, Location, Outcome, Rejection, Relation, RelationKind, RewoundSet,
-    Write,
+    ChangeKind, CompactRange, Counted, Gaps, Location, Outcome, Rejection, Relation, RelationKind, Write,
 };
 
 impl ChangeTo<'_> {
@@ -138,7 +137,7 @@ impl ChangeTo<'_> {
     }
 
     /// The first event after `last_before`, if all of those are from other replies that began there, too.
-    fn first_alternative(&self, last_before: u64, rewound: &RewoundSet) -> Result<Option<u64>, Stopped> {
+    fn first_alternative(&self, last_before: u64, rewound: &Gaps) -> Result<Option<u64>, Stopped> {
         let conversation = &*self.conversation;
         if !conversation.annotations.as_ref().is_some_and(|annotations| annotations.has_replies_side_by_side)
         {

@@ -48,7 +48,7 @@ pub(super) fn commands_of_generations() -> Vec<(&'static str, Command)> {
         ..Guard::default()
     };
     let expiry = Expiry { due_ms: 1_700_000_000_500, after_ms: Some(60_000) };
-    let rewound = vec![Summary::rewound(1, 1)];
+    let rewound = vec![Summary::gap(1, 1)];
     let mut versions = restored().versions;
     versions.push(RestoredVersion::Change(ChangeKind::Rewound { from_seq: 2, to_seq: 2 }));
     versions.push(RestoredVersion::Change(ChangeKind::Redacted { seq: 1 }));

@@ -115,7 +115,7 @@ impl Backlog {
             let covering = view.covering(next);
             next = covering.map_or(seq, |summary| summary.to_seq) + 1;
             let boundary = match covering {
-                Some(summary) if summary.is_rewound() => None,
+                Some(summary) if summary.is_gap() => None,
                 Some(summary) => {
                     backlog.add_summary(summary, compactor.window.parts.is_left_out(seq), limits)
                 }

@@ -72,7 +72,7 @@ pub fn check_summary(
         return Ok(Some(Harm::Blank));
     }
     let Some(old) = view.covering(to_seq) else { return Ok(None) };
-    if old.is_rewound() {
+    if old.is_gap() {
         let brings_back = old.from_seq <= from_seq && !draft.is_blank;
         return Ok((brings_back && !draft.is_guarded).then_some(Harm::Cleared));
     }

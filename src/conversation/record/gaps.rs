@@ -2,13 +2,13 @@
 
 /// The events that a transcript lacks, because they were rewound or removed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct RewoundSet {
+pub struct Gaps {
     /// First and last seq, by position. At least one other event lies between two ranges.
     ranges: Vec<(u64, u64)>,
 }
 
-impl RewoundSet {
-    pub const NONE: RewoundSet = RewoundSet { ranges: Vec::new() };
+impl Gaps {
+    pub const NONE: Gaps = Gaps { ranges: Vec::new() };
 
     /// The first and the last seq of each range, by position.
     pub fn ranges(&self) -> &[(u64, u64)] {
@@ -76,15 +76,15 @@ impl RewoundSet {
     }
 }
 
-impl Extend<u64> for RewoundSet {
+impl Extend<u64> for Gaps {
     fn extend<I: IntoIterator<Item = u64>>(&mut self, seqs: I) {
         seqs.into_iter().for_each(|seq| self.insert((seq, seq)));
     }
 }
 
-impl FromIterator<(u64, u64)> for RewoundSet {
-    fn from_iter<I: IntoIterator<Item = (u64, u64)>>(ranges: I) -> RewoundSet {
-        let mut all = RewoundSet::default();
+impl FromIterator<(u64, u64)> for Gaps {
+    fn from_iter<I: IntoIterator<Item = (u64, u64)>>(ranges: I) -> Gaps {
+        let mut all = Gaps::default();
         ranges.into_iter().for_each(|range| all.insert(range));
         all
     }
