@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::event::{at_least, named};
+use super::one_event::{at_least, named};
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, EventName, Id, JsonBody};

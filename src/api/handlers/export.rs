@@ -13,8 +13,8 @@ use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderName, HeaderValue, header};
 
-use super::event::check_generation;
-use super::events::{EventsRequest, check_branch};
+use super::log_pages::{EventsRequest, check_branch};
+use super::one_event::check_generation;
 use crate::api::access::Principal;
 use crate::api::error::ApiError;
 use crate::api::scope::{Scope, StreamPermit};

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use percent_encoding::utf8_percent_encode;
 use tokio::time::timeout;
 
-use super::event::named;
+use super::one_event::named;
 use crate::api::access::LINK_PARAMETER;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;

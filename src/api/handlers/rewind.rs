@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::response::Response;
 
-use super::events::{PAGE_BYTES_MAX, PAGE_MAX};
+use super::log_pages::{PAGE_BYTES_MAX, PAGE_MAX};
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody};

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::event::at_least;
+use super::one_event::at_least;
 use crate::api::body_parser::Counter;
 use crate::api::error::{ApiError, BATCH_SETTING};
 use crate::api::precondition::Preconditions;

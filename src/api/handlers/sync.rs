@@ -11,7 +11,7 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::event::at_least;
+use super::one_event::at_least;
 use crate::api::body_parser::{Counter, NotParsed};
 use crate::api::dialect::Dialect;
 use crate::api::error::body::Range;

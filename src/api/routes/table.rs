@@ -11,9 +11,9 @@ use crate::api::access::Right::{
     View, Write,
 };
 use crate::api::handlers::{
-    append, checkpoints, cluster, compact, compaction, conversations, edit, edits, erasures, event,
-    event_metadata, events, files, fingerprint, health, internal, listing, node_tasks, overflow, queue,
-    recall, recovery, rewind, root, switch, sync, transcript, window,
+    append, checkpoints, cluster, conversations, erasures, event_metadata, files, fingerprint, health,
+    internal, listing, log_changes, log_pages, node_tasks, one_event, overflow, plan_summary, queue, recall,
+    recovery, replace_message, rewind, root, store_summary, switch, sync, transcript, window,
 };
 use crate::api::replies::{read, replay, write};
 use crate::api::{console, stream};
@@ -49,9 +49,9 @@ pub(super) fn api() -> Vec<Route> {
         route(PATCH, "/v1/conversations/{id}/metadata", Write, Work, conversations::patch_metadata)
             .doc(conversations::patch_metadata_doc),
         route(POST, "/v1/conversations/{id}/events", Write, Work, append::append).doc(append::append_doc),
-        route(GET, "/v1/conversations/{id}/events", Shared, LastingIf(events::waits), events::read)
-            .doc(events::read_doc),
-        route(GET, "/v1/conversations/{id}/tail", Shared, Work, events::tail).doc(events::tail_doc),
+        route(GET, "/v1/conversations/{id}/events", Shared, LastingIf(log_pages::waits), log_pages::read)
+            .doc(log_pages::read_doc),
+        route(GET, "/v1/conversations/{id}/tail", Shared, Work, log_pages::tail).doc(log_pages::tail_doc),
         route(POST, "/v1/conversations/{id}/sync", Write, Work, sync::sync).doc(sync::sync_doc),
         route(GET, "/v1/conversations/{id}/transcript", Read, Work, transcript::read).doc(transcript::read_doc),
         route(GET, "/v1/conversations/{id}/fingerprint", Read, Work, fingerprint::read)
@@ -63,20 +63,20 @@ pub(super) fn api() -> Vec<Route> {
             .doc(recovery::report_doc)
             .without_aliases(),
         route(GET, "/v1/conversations/{id}/recall", Inspect, Work, recall::recall).doc(recall::recall_doc),
-        route(GET, "/v1/conversations/{id}/compaction", Inspect, Work, compaction::plan)
-            .doc(compaction::plan_doc),
-        route(POST, "/v1/conversations/{id}/compaction", Inspect, Work, compaction::plan_to_fit)
-            .doc(compaction::plan_to_fit_doc),
-        route(POST, "/v1/conversations/{id}/compact", Write, Work, compact::compact)
-            .doc(compact::compact_doc),
+        route(GET, "/v1/conversations/{id}/compaction", Inspect, Work, plan_summary::plan)
+            .doc(plan_summary::plan_doc),
+        route(POST, "/v1/conversations/{id}/compaction", Inspect, Work, plan_summary::plan_to_fit)
+            .doc(plan_summary::plan_to_fit_doc),
+        route(POST, "/v1/conversations/{id}/compact", Write, Work, store_summary::compact)
+            .doc(store_summary::compact_doc),
         route(POST, "/v1/conversations/{id}/rewind", Write, Work, rewind::rewind).doc(rewind::rewind_doc),
         route(POST, "/v1/conversations/{id}/switch", Write, Work, switch::switch).doc(switch::switch_doc),
-        route(GET, "/v1/conversations/{id}/edits", Read, Work, edits::read).doc(edits::read_doc),
-        route(POST, "/v1/conversations/{id}/edits", Write, Work, edits::relate).doc(edits::relate_doc),
+        route(GET, "/v1/conversations/{id}/edits", Read, Work, log_changes::read).doc(log_changes::read_doc),
+        route(POST, "/v1/conversations/{id}/edits", Write, Work, log_changes::relate).doc(log_changes::relate_doc),
         route(GET, "/v1/conversations/{id}/stream", Follow, Lasting, stream::open).doc(stream::open_doc),
-        route(GET, "/v1/conversations/{id}/events/{seq}", Shared, Work, event::read).doc(event::read_doc),
-        route(PUT, "/v1/conversations/{id}/events/{seq}", Write, Work, edit::edit).doc(edit::edit_doc),
-        route(DELETE, "/v1/conversations/{id}/events/{seq}", Write, Work, event::redact).doc(event::redact_doc),
+        route(GET, "/v1/conversations/{id}/events/{seq}", Shared, Work, one_event::read).doc(one_event::read_doc),
+        route(PUT, "/v1/conversations/{id}/events/{seq}", Write, Work, replace_message::edit).doc(replace_message::edit_doc),
+        route(DELETE, "/v1/conversations/{id}/events/{seq}", Write, Work, one_event::redact).doc(one_event::redact_doc),
         route(PATCH, "/v1/conversations/{id}/events/{seq}/metadata", Write, Work, event_metadata::patch)
             .doc(event_metadata::patch_doc),
         route(GET, "/v1/conversations/{id}/events/{seq}/files/{file}", File, Work, files::read)

@@ -1,4 +1,15 @@
 //! The record of a conversation, and its history: what apply changes and what reads look at.
+//!
+//! | Topic | Files |
+//! | --- | --- |
+//! | The record; start with `state` | `state`, `generation`, `annotations`, `metadata`, `times`, `progress`, `cached` |
+//! | History that has left the record | `runs`, `outline`, `history`, `in_force` |
+//! | The transcript and its branches | `transcript`, `gaps`, `tree`, `removals`, `relations`, `identity`, `closed_calls` |
+//! | Retries | `idempotency`, `event_ids` |
+//! | Turns | `replies`, `queue`, `unanswered`, `checkpoints` |
+//! | Forks | `origin`, `pins` |
+//! | Reads | `description`, `log`, `edits`, `rewrite`, `base`, `fingerprint`, `recounted` |
+//! | Why a command changes nothing | `rejection` |
 
 pub(crate) mod annotations;
 pub(crate) mod base;

@@ -1,5 +1,5 @@
 //! Reads the log: pages forwards and backwards, and long polls. An export is in `export`, a single event in
-//! `event`.
+//! `one_event`.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use axum::response::Response;
 use http::request::Parts as Head;
 use tokio::time::timeout;
 
-use super::{event, export};
+use super::{export, one_event};
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
@@ -108,7 +108,7 @@ async fn page(
         return Ok(unchanged);
     }
     let (page, reset) = first_page(&scope.app.shards, id, &mut query, options).await?;
-    event::check_generation(&page, found_at)?;
+    one_event::check_generation(&page, found_at)?;
     let response = response::event_page(
         scope.dialect,
         &scope.viewer(id, links),
@@ -174,7 +174,7 @@ async fn poll(
     // follows a conversation.
     let watcher = shards.watch(id)?;
     let (first, reset) = first_page(shards, id, &mut query, options).await?;
-    event::check_generation(&first, found_at)?;
+    one_event::check_generation(&first, found_at)?;
     let page = if is_awaited(&first) && !reset {
         let later = tokio::select! {
             later = timeout(wait, arrival(shards, watcher, id, &query, &first)) => later.ok(),
@@ -397,7 +397,7 @@ impl EventsRequest {
     async fn resolve_id(mut self, scope: &Scope, id: &ConversationId) -> Result<EventsRequest, ApiError> {
         let Some(named) = self.named.take() else { return Ok(self) };
         let (Named::Only(event_id) | Named::Cursor(event_id)) = &named;
-        let (seq, options) = event::find(scope, id, event_id, self.options).await?;
+        let (seq, options) = one_event::find(scope, id, event_id, self.options).await?;
         self.options = options;
         self.found_at = options.min_version;
         match named {

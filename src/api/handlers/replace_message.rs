@@ -6,7 +6,7 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::event::named;
+use super::one_event::named;
 use crate::api::body_parser::Counter;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;

@@ -10,7 +10,7 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::events::{revision, unchanged, with_etag};
+use super::log_pages::{revision, unchanged, with_etag};
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::error::body::Range;
