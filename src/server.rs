@@ -382,7 +382,6 @@ impl ClusterView for ArchivedCluster {
 
 fn cluster_settings(config: &Config, node_id: u128, address: SocketAddr) -> ClusterSettings {
     ClusterSettings {
-        final_after: config.seal_after,
         node_id,
         name: config.node_name.clone(),
         seeds: config.cluster_seeds.clone(),

@@ -14,7 +14,6 @@ use super::plan::Planner;
 use super::postgres::{FailureKind, Postgres, WriteError};
 use super::service::{ArchiveSettings, ClusterView};
 use crate::clock::now_ms;
-use crate::conversation::PROTOCOL_15;
 use crate::metrics::Metrics;
 use crate::shards::{Lagging, Shards};
 
@@ -167,7 +166,7 @@ impl Flusher {
                 cluster,
                 batch_rows: self.settings.batch_rows,
                 // Older nodes could not read such rows back.
-                is_compact: self.settings.is_compact && self.shards.requires_protocol(PROTOCOL_15),
+                is_compact: self.settings.is_compact,
             };
             self.tasks.spawn(async move { Done::Batch(batch::paced(context, ids).await) });
         }

@@ -16,8 +16,7 @@ use super::last_seen::LastSeen;
 use super::own::markers;
 use super::settings::NodeParts;
 use super::state::{ClusterState, META_GROUP, NodeId, NodeState};
-use crate::cluster::upgrade::SEALING_PROTOCOL;
-use crate::conversation::PROTOCOL_15;
+use crate::conversation::OLDEST_PROTOCOL;
 use crate::shards::Placement;
 
 /// Time between two checks for a newer state, if no replica here reports one.
@@ -172,10 +171,9 @@ impl KnownState {
             self.parts.shards.reject_writes(false);
         }
         self.parts.shards.protocol_is_required(document.state.needs);
-        if document.state.needs >= SEALING_PROTOCOL {
+        // From then on, no release that cannot read sealed files starts with this data.
+        if document.state.needs >= OLDEST_PROTOCOL {
             self.parts.node.allow_sealing();
-        }
-        if document.state.needs >= PROTOCOL_15 {
             self.parts.node.compress_snapshots();
         }
         self.parts.peers.set_markers(markers::of(&document.state));

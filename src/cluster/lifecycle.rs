@@ -67,7 +67,6 @@ impl Cluster {
             own: own.clone(),
             known: known.clone(),
             writer: writer.clone(),
-            sealing_after: settings.final_after,
         });
         let tasks = Arc::new(Tasks::new(me, &parts, &upgrade));
         let control = Arc::new(Control::new(me, &parts, &known, &writer, status, &tasks));

@@ -1,7 +1,6 @@
 //! What a node's membership in its cluster starts with.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::peer::Peers;
 use crate::raft::Node;
@@ -21,8 +20,6 @@ pub struct ClusterSettings {
     pub advertise: Option<String>,
     /// Listen address. Used until another node has reported the address it sees.
     pub listen: String,
-    /// How long after the last node was upgraded the upgrade to sealing becomes final.
-    pub final_after: Duration,
 }
 
 /// The parts of the node that the cluster works with.

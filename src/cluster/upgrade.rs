@@ -22,8 +22,6 @@ use super::state::{ClusterState, NodeId, NodeRecord};
 use crate::clock::now_ms;
 use crate::peer::{PROTOCOLS, Peers};
 
-/// From this version on, a node reads sealed files.
-pub(super) const SEALING_PROTOCOL: u16 = 14;
 /// How long an upgrade can be rolled back if no request needs the new version.
 const FINAL_AFTER: Duration = Duration::from_secs(24 * 3_600);
 /// How often it is checked whether an upgrade can become final.
@@ -37,8 +35,6 @@ pub(super) struct Upgrade {
     pub(super) own: Arc<OwnRecord>,
     pub(super) known: Arc<KnownState>,
     pub(super) writer: Arc<StateWriter>,
-    /// How long a cluster that began before release 0.3.0 waits until it requires [`SEALING_PROTOCOL`].
-    pub(super) sealing_after: Duration,
 }
 
 /// What a node reports of its part.
@@ -52,7 +48,7 @@ pub(super) struct UpgradeReport {
 
 impl UpgradeReport {
     pub(super) fn of(notes: UpgradeNotes) -> UpgradeReport {
-        let spoken = notes.spoken.filter(|(protocol, _)| *protocol > SEALING_PROTOCOL);
+        let spoken = notes.spoken.filter(|(protocol, _)| *protocol > PROTOCOLS.0);
         let final_at_ms = spoken.map(|(_, since_ms)| since_ms + FINAL_AFTER.as_millis() as u64);
         UpgradeReport { final_at_ms, is_held: notes.held_at.is_some() }
     }
@@ -75,19 +71,14 @@ impl Upgrade {
             if state.needs >= newest && self.note(|notes| *notes = UpgradeNotes::default()).await.is_ok() {
                 return;
             }
-            if state.older_than(SEALING_PROTOCOL).is_none() && state.needs < SEALING_PROTOCOL - 1 {
-                // This node proposes commands that releases before 0.3.0 cannot read. If one of them is put
-                // back, it must reject the cluster state, instead of halting at such a command.
-                let _ = self.change(StateChange::Require { protocol: SEALING_PROTOCOL - 1 }).await;
+            if state.older_than(PROTOCOLS.0).is_none() && state.needs < PROTOCOLS.0 {
+                // This node proposes commands that releases before the last one cannot read. If one of them
+                // is put back, it must reject the cluster state, instead of halting at such a command.
+                let _ = self.change(StateChange::Require { protocol: PROTOCOLS.0 }).await;
             }
-            let (protocol, after) = if state.needs < SEALING_PROTOCOL {
-                (SEALING_PROTOCOL, self.sealing_after)
-            } else {
-                (newest, FINAL_AFTER)
-            };
-            let is_due = self.spoken_for(state, protocol).await.is_some_and(|time| time >= after);
-            if is_due && self.change(StateChange::Require { protocol }).await.is_ok() {
-                info!(event = "upgrade_final", protocol, "older versions can no longer join");
+            let is_due = self.spoken_for(state, newest).await.is_some_and(|time| time >= FINAL_AFTER);
+            if is_due && self.change(StateChange::Require { protocol: newest }).await.is_ok() {
+                info!(event = "upgrade_final", protocol = newest, "older versions can no longer join");
             }
         }
     }

@@ -502,8 +502,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "seal_after_ms",
         default: Some("86400000"),
         example: "",
-        doc: "Reclaiming compresses the messages of a conversation that has not changed for this long. After \
-              an upgrade from a release before 0.3.0, sealing also begins only after this time.",
+        doc: "Reclaiming compresses the messages of a conversation that has not changed for this long.",
         field: |c| Field::Millis(&mut c.seal_after, 0..=315_360_000_000),
     },
     Setting {

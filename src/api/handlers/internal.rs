@@ -15,9 +15,7 @@ use crate::api::scope::Scope;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query, whole_number};
 use crate::api::wire::response;
-use crate::conversation::{
-    Action, CheckpointCursor, ConversationId, FrameLocation, GroupCommand, Outcome, PROTOCOL_15,
-};
+use crate::conversation::{Action, CheckpointCursor, ConversationId, FrameLocation, GroupCommand, Outcome};
 use crate::shards::placement::GROUPS;
 use crate::shards::{Consistency, Cursor, DigestPage, Erased, ErasurePage, ErasuresQuery, ReadOptions};
 
@@ -58,9 +56,6 @@ pub(crate) async fn history(
     Params(HistoryFrom { cursor, id }): Params<HistoryFrom>,
     Params(options): Params<ReadOptions>,
 ) -> Result<Response, ApiError> {
-    // Until the upgrade is final, the release before it must be able to restore the backup.
-    let takes_copies = cursor.takes_copies && scope.app.shards.requires_protocol(PROTOCOL_15);
-    let cursor = Cursor { takes_copies, ..cursor };
     let excerpt = scope.app.shards.excerpt(&id, cursor, options).await?.ok_or(ApiError::NotFound)?;
     let media = HeaderValue::from_static("application/vnd.msgpack");
     Ok(([(header::CONTENT_TYPE, media)], excerpt.encode()).into_response())

@@ -19,7 +19,7 @@ use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::request::{Compact, CompactOptions};
 use crate::api::wire::response;
 use crate::conversation::{
-    Action, CompactRange, ConversationId, Guard, Harm, NewMessage, Outcome, PROTOCOL_15, Rejection, Relation,
+    Action, CompactRange, ConversationId, Guard, Harm, NewMessage, Outcome, Rejection, Relation,
     RelationKind, RoleKind, SummaryDraft, Written,
 };
 use crate::formats::json::{get_field, string};
@@ -111,7 +111,7 @@ impl Compaction {
             return Ok(None);
         };
         // The command that removes rounds also finds rewound ones.
-        if self.options.has_whole_rounds && scope.app.shards.requires_protocol(PROTOCOL_15) {
+        if self.options.has_whole_rounds {
             return Ok(None);
         }
         let removal = Relation { kind: RelationKind::Removed, from_seq, to_seq, of_seq: from_seq };

@@ -13,7 +13,6 @@ use crate::cluster::own::record::OwnRecord;
 use crate::cluster::placement::initial_placement;
 use crate::cluster::settings::NodeParts;
 use crate::cluster::state::{ClusterId, ClusterState, META_GROUP, NodeId, NodeRecord, NodeState};
-use crate::cluster::upgrade::SEALING_PROTOCOL;
 use crate::peer::{PROTOCOLS, Peers};
 use crate::raft::Node;
 use crate::shards::Shards;
@@ -56,7 +55,7 @@ impl NewCluster {
         let mut state = ClusterState::initial(cluster, records);
         // A new cluster has no release to roll back to, and must seal while a backup is restored into it.
         // A version is rejected if an older node takes part.
-        let _ = state.require(PROTOCOLS.1).or_else(|_| state.require(SEALING_PROTOCOL));
+        let _ = state.require(PROTOCOLS.1).or_else(|_| state.require(PROTOCOLS.0));
         match document::save(&self.shards, None, &state).await {
             Ok(_) => info!(event = "cluster_founded", %cluster, nodes = members.len()),
             Err(SaveError::Conflict) => {}

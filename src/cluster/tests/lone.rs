@@ -49,7 +49,6 @@ impl LoneNode {
         let parts = NodeParts { node, peers, shards, failure };
 
         let settings = ClusterSettings {
-            final_after: Duration::MAX,
             node_id: me.0,
             name: "a".into(),
             seeds: Vec::new(),

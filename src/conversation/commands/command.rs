@@ -23,10 +23,10 @@ use crate::record::state::Counted;
 use crate::record::times::NewExpiry;
 use crate::restore::Restore;
 
-/// Every node speaks this version of the peer protocol or a newer one. It is that of release 0.3.0.
-pub const OLDEST_PROTOCOL: u16 = 14;
-/// The peer protocol of all commands, reads and calls that nodes of release 0.3.0 do not know.
-pub const PROTOCOL_15: u16 = 15;
+/// Every node speaks this version of the peer protocol or a newer one. It is that of release 0.4.0.
+pub const OLDEST_PROTOCOL: u16 = 15;
+/// The peer protocol of all commands, reads and calls that nodes of release 0.4.0 do not know.
+pub const PROTOCOL_16: u16 = 16;
 
 /// One replicated command.
 #[derive(Clone, PartialEq, Debug)]
@@ -84,7 +84,7 @@ impl Command {
 
     /// The oldest version of the peer protocol whose nodes read it and apply it alike.
     pub fn required_protocol(&self) -> u16 {
-        if self.rules == Rules::Protocol15 { PROTOCOL_15 } else { self.action.required_protocol() }
+        self.action.required_protocol()
     }
 
     /// Whether the command may have another effect under [`Rules::Protocol8`].

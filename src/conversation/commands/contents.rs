@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::command::{Action, OLDEST_PROTOCOL, PROTOCOL_15};
+use super::command::{Action, OLDEST_PROTOCOL};
 use super::replies::{EndReply, ReplyStep};
 use crate::fork::FillPart;
 use crate::messages::hints::Receipt;
@@ -232,7 +232,6 @@ impl Action {
     /// The oldest version of the peer protocol whose nodes read it and apply it alike.
     pub(crate) fn required_protocol(&self) -> u16 {
         match self {
-            Action::Restore(piece) if piece.has_copies() => PROTOCOL_15,
             // The last release knows these. A new action, or a new field of one of them, gets an arm of its
             // own above.
             Action::Put(_)

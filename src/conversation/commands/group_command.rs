@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::command::{Action, Command, OLDEST_PROTOCOL, PROTOCOL_15};
+use super::command::{Action, Command, OLDEST_PROTOCOL};
 use crate::codec::CodecError;
 use crate::messages::codec::FrameLocation;
 use crate::messages::message::Location;
@@ -34,8 +34,8 @@ impl GroupCommand {
     pub fn required_protocol(&self) -> u16 {
         match self {
             GroupCommand::Command(command, _) => command.required_protocol(),
-            GroupCommand::RestoredErasures(_) => PROTOCOL_15,
-            GroupCommand::Watermarks(_)
+            GroupCommand::RestoredErasures(_)
+            | GroupCommand::Watermarks(_)
             | GroupCommand::Trims(_)
             | GroupCommand::Overdue(_)
             | GroupCommand::ErasuresDone(_)

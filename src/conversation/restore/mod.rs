@@ -114,11 +114,6 @@ impl Restore {
         })
     }
 
-    /// Whether the piece refers to the bodies of earlier events, which came with protocol 15.
-    pub(crate) fn has_copies(&self) -> bool {
-        self.versions.iter().any(|version| matches!(version, RestoredVersion::Copy { .. }))
-    }
-
     /// Whether it lacks all that was added to the first release's pieces without a new ordinal.
     pub(crate) fn fits_format_1(&self) -> bool {
         let is_added = |version: &RestoredVersion| match version {
