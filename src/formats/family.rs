@@ -19,6 +19,8 @@ const PROVIDER_FIELDS: [&str; 2] = ["model_provider", "provider_name"];
 const SIGNING_PROVIDERS: [&str; 2] = ["anthropic", "bedrock"];
 /// How deep in a reply's metadata these are looked for.
 const DEPTH_MAX: usize = 5;
+/// The vendors in the IDs of models on Bedrock, such as `us.meta.llama4`.
+const BEDROCK_VENDORS: [&str; 4] = ["amazon", "anthropic", "deepseek", "meta"];
 /// Words in the names of models that share a name with a family, but not its rules.
 const UNRELATED: [&str; 3] = ["oss", "distill", "distilled"];
 
@@ -125,15 +127,17 @@ const UNKNOWN: Rules = Rules { roles: Roles::Joined, ..UNNAMED };
 /// The model that gets a request, as far as the request depends on it. By default, none is named.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Model {
+    family: Option<&'static str>,
     pub(crate) rules: Rules,
     /// What it does with signed reasoning. `None` unless it is Claude, and its version is known.
     pub binding: Option<ReasoningRule>,
     is_on_bedrock: bool,
+    bedrock_vendor: Option<&'static str>,
 }
 
 impl Default for Model {
     fn default() -> Model {
-        Model { rules: UNNAMED, binding: None, is_on_bedrock: false }
+        Model { family: None, rules: UNNAMED, binding: None, is_on_bedrock: false, bedrock_vendor: None }
     }
 }
 
@@ -148,12 +152,13 @@ impl Model {
             version if version > (5, 0) => ReasoningRule::Bound,
             _ => ReasoningRule::NeededInOpenTurn,
         };
-        let rules = rules_of(name.rsplit('/').next().unwrap_or_default()).unwrap_or(UNKNOWN);
+        let known = family_of(name.rsplit('/').next().unwrap_or_default());
+        let family = known.map(|(family, _)| family);
         Model {
-            rules,
-            binding: claude_version(&name)
-                .filter(|_| rules.breakpoints == Breakpoints::Accepted)
-                .map(binding),
+            family,
+            rules: known.map_or(UNKNOWN, |(_, rules)| rules),
+            binding: claude_version(&name).filter(|_| family == Some("claude")).map(binding),
+            bedrock_vendor: bedrock_vendor(&name),
             is_on_bedrock: name.contains("anthropic.claude") || name.contains(":bedrock:"),
         }
     }
@@ -162,7 +167,7 @@ impl Model {
     /// for the client.
     pub fn of_family(family: &str) -> Result<Model, String> {
         let model = Model::named(family);
-        if model.rules == UNKNOWN || model.rules == UNNAMED {
+        if model.family.is_none() {
             let names = FAMILIES.map(|(name, ..)| name).join(", ");
             return Err(format!("family must be one of {names}, or the name of such a model"));
         }
@@ -176,9 +181,11 @@ impl Model {
         let Some(family) = family else { return named };
         let binding = family.binding.or(named.binding).unwrap_or(ReasoningRule::Bound);
         Model {
+            family: family.family,
             rules: family.rules,
             binding: family.is_claude().then_some(binding),
             is_on_bedrock: named.is_on_bedrock || family.is_on_bedrock,
+            bedrock_vendor: named.bedrock_vendor.or(family.bedrock_vendor),
         }
     }
 
@@ -187,12 +194,23 @@ impl Model {
         self.rules == UNKNOWN
     }
 
+    /// The name of its family, if that is known.
+    pub fn family(self) -> Option<&'static str> {
+        self.family
+    }
+
+    /// Whether its provider rejects a request in which the assistant speaks first. On Bedrock, only Claude
+    /// accepts one.
+    pub fn needs_opening(self) -> bool {
+        self.bedrock_vendor.map_or(self.is_claude(), |vendor| vendor != "anthropic")
+    }
+
     pub fn roles(self) -> Roles {
         self.rules.roles
     }
 
     pub(crate) fn is_claude(self) -> bool {
-        self.rules.breakpoints == Breakpoints::Accepted
+        self.family == Some("claude")
     }
 
     pub(crate) fn is_claude_on_bedrock(self) -> bool {
@@ -201,7 +219,7 @@ impl Model {
 }
 
 /// The first word that identifies a family decides, since fine-tuned models name their teachers too.
-fn rules_of(name: &str) -> Option<Rules> {
+fn family_of(name: &str) -> Option<(&'static str, Rules)> {
     let words = || name.split(|char: char| !char.is_ascii_alphabetic());
     if words().any(|word| UNRELATED.contains(&word)) {
         return None;
@@ -209,7 +227,16 @@ fn rules_of(name: &str) -> Option<Rules> {
     let is_of_o_series = matches!(name.as_bytes(), [b'o', b'1'..=b'9', ..]);
     is_of_o_series.then_some("gpt").into_iter().chain(words()).find_map(|word| {
         let family = FAMILIES.iter().find(|(name, others, _)| *name == word || others.contains(&word));
-        family.map(|(.., rules)| *rules)
+        family.map(|(name, _, rules)| (*name, *rules))
+    })
+}
+
+fn bedrock_vendor(name: &str) -> Option<&'static str> {
+    let parts = name.split('.');
+    parts.clone().zip(parts.skip(1)).find_map(|(before, after)| {
+        let word = before.rsplit(|char: char| !char.is_ascii_alphanumeric()).next()?;
+        let names_model = after.starts_with(|char: char| char.is_ascii_lowercase());
+        BEDROCK_VENDORS.into_iter().find(|vendor| names_model && *vendor == word)
     })
 }
 
@@ -267,10 +294,21 @@ mod tests {
             ("us.amazon.nova-pro-v1:0", "nova"),
             ("deepseek-v4-pro", "deepseek"),
         ] {
+            assert_eq!(Model::named(name).family(), Some(family), "{name}");
             assert_eq!(Model::named(name).rules, Model::of_family(family).unwrap().rules, "{name}");
         }
         for name in ["smart", "ollama/phi4", "gpt-oss-20b", "deepseek-r1-distill-llama-70b", "innovator"] {
             assert!(Model::named(name).is_unknown() && Model::of_family(name).is_err(), "{name}");
+        }
+    }
+
+    #[test]
+    fn the_provider_decides_whether_the_user_must_speak_first() {
+        for name in ["claude-opus-5-5", "bedrock/us.meta.llama4-scout", "amazon.nova-pro-v1:0"] {
+            assert!(Model::named(name).needs_opening(), "{name}");
+        }
+        for name in ["us.anthropic.claude-opus-5-5-v1:0", "llama4-scout", "deepseek.3", "gpt-5.5"] {
+            assert!(!Model::named(name).needs_opening(), "{name}");
         }
     }
 

@@ -92,6 +92,10 @@ interface WindowSize {
   receipt?: string;
   /** The named model rejects its reasoning once anything before that has changed. */
   binds_reasoning?: boolean;
+  /** The family of the named model, such as `claude`, if the server knows it. */
+  family?: string;
+  /** With `family`: whether the model's provider needs a user message first. */
+  needs_opening?: boolean;
   /** After a rejection: the step that has made the history plainer. */
   fallback?: string;
   /** The named model restricts the order of roles, or may do so. */

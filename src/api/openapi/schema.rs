@@ -547,6 +547,10 @@ pub(crate) struct Window {
     binds_reasoning: Option<bool>,
     /// The step of the fallback that has changed this window: `strict`, `clean`, `files` or `text`.
     fallback: Option<String>,
+    /// The family of the named model, such as `claude`, if it is known.
+    family: Option<String>,
+    /// With `family`: whether the model's provider needs a user message first. A `request` has one.
+    needs_opening: Option<bool>,
     /// The order of roles that the model needs: `joined`, `one_system` or `alternating`. A `request` has it.
     roles: Option<String>,
     needs_compaction: bool,

@@ -184,6 +184,7 @@ fn write(
     let model = window.reply_model.as_deref().map_or(params.model, Model::named);
     let roles = if fallback.step().is_some() { Roles::Alternating } else { model.roles() };
     window.roles = roles;
+    window.model = model;
     let format = params.target.map(|target| target.format);
     let sizes = params.whole.map(|whole| RequestSizes {
         budget_tokens: whole.budget_tokens,

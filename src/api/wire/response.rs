@@ -181,6 +181,10 @@ impl Json {
         if window.binds_reasoning {
             self.raw(r#","binds_reasoning":true"#);
         }
+        if let Some(family) = window.model.family() {
+            self.raw(r#","family":"#).string(family);
+            self.raw(r#","needs_opening":"#).bool(window.model.needs_opening());
+        }
         if let Some(roles) = window.roles.name() {
             self.raw(r#","roles":"#).string(roles);
         }

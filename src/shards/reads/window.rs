@@ -216,6 +216,7 @@ async fn fetch(
         binds_reasoning: query.reasoning == Some(ReasoningRule::Bound),
         reply_model: None,
         roles: Roles::Any,
+        model: Model::default(),
         changed: plan.changed,
         has_closed_calls: false,
         segments: plan.segments,

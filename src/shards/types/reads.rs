@@ -11,7 +11,7 @@ use crate::conversation::{
     CompactionQuery, Cut, Learned, LeftOut, OverBudget, Receipt, Rewrite, Segment, Status, WindowQuery,
 };
 use crate::formats::converted::ConvertedTools;
-use crate::formats::family::Roles;
+use crate::formats::family::{Model, Roles};
 use crate::formats::request::Section;
 use crate::formats::search::{Snippet, TermSet};
 use crate::formats::view::View;
@@ -116,6 +116,9 @@ pub struct Window {
     /// The order of roles that the model needs. The edge sets it.
     #[serde(skip)]
     pub roles: Roles,
+    /// The model that the read names, or that its alias stands for. The edge sets it.
+    #[serde(skip)]
+    pub model: Model,
     /// For a request: the seqs of the messages that were edited in place or lack parts, sorted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changed: Vec<u64>,

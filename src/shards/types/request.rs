@@ -91,6 +91,7 @@ impl ReadRequest {
 
 /// The result of a [`ReadRequest`] for a conversation that exists.
 #[derive(Debug, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant)] // Most reads are windows, which a box would only slow down.
 pub(in crate::shards) enum ReadResponse {
     Description(Description),
     Version(u64),

@@ -17,7 +17,7 @@ from .._recovery import Recovery
 from .._runtime import Signal
 from .._types import Json, ModelCall, Settings
 from .events import answers, digest, has_reasoning, says, text
-from .roles import needs_opening
+from .family import needs_opening
 
 
 class Chat(AsyncConversation[Any]):
@@ -161,9 +161,10 @@ class Chat(AsyncConversation[Any]):
             raise
         entry = Entry(window["next_delta"], last.completed(window), read_for or last.read_for)
         window["messages"] = list(entry.messages)
-        # For the `Layout`. The server's `roles` do not cover this rule.
-        is_claude = "claude" in (self._family or "").lower() or bool(window.get("binds_reasoning"))
-        window["needs_opening"] = needs_opening(self._call.get("model") or query.get("model") or "", is_claude)
+        if "family" not in window:
+            model = self._call.get("model") or query.get("model") or ""
+            family = "claude" if window.get("binds_reasoning") else self._family
+            window["needs_opening"] = needs_opening(model, family)
         cache.put(self.id, entry)
         return window
 

@@ -6,7 +6,6 @@ create. With a `format`, the server repairs that. An adapter's window only names
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Protocol, TypeVar
@@ -19,15 +18,6 @@ T = TypeVar("T")
 # The server writes the same texts.
 NO_REPLY = "(The assistant did not reply.)"
 OPENING = "(The assistant speaks first.)"
-# The vendor in the ID of a model on Bedrock, such as `us.meta.llama4`.
-BEDROCK_VENDOR = re.compile(r"\b(amazon|anthropic|deepseek|meta)\.[a-z]")
-
-
-def needs_opening(model: str, is_claude: bool) -> bool:
-    """Whether the provider rejects a request in which the assistant speaks first. On Bedrock, Claude accepts one."""
-    if vendor := BEDROCK_VENDOR.search(model):
-        return vendor[1] != "anthropic"
-    return is_claude or "claude" in model.lower()
 
 
 class Dialect(Protocol[T]):

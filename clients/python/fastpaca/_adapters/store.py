@@ -21,6 +21,7 @@ from .._reply import IDLE_SECONDS, AsyncReply
 from .._runtime import Tasks, Work, finish
 from .._types import ConversationOptions, ReplyOptions
 from .chat import Chat
+from .family import is_claude
 
 T = TypeVar("T")
 
@@ -63,7 +64,7 @@ class Store:
 
     def is_claude(self, model: str) -> bool:
         """Whether the framework's model is Claude. If its name is an alias, only the application's options say so."""
-        return "claude" in f"{model} {self._options.get('family') or self._options.get('model')}".lower()
+        return is_claude(model, self._options.get("family") or self._options.get("model"))
 
     async def run(self, work: Work[T]) -> T:
         if self._blocks:
