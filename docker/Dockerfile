@@ -16,7 +16,7 @@ RUN command -v make >/dev/null || \
     { apt-get update && apt-get install -y --no-install-recommends make && rm -rf /var/lib/apt/lists/*; }
 WORKDIR /src
 # Dependencies are built first, with an empty crate. This layer is reused until Cargo.lock changes.
-COPY Cargo.toml Cargo.lock build.rs ./
+COPY Cargo.toml Cargo.lock ./
 COPY benches benches
 COPY patches patches
 COPY tests/support/Cargo.toml tests/support/
