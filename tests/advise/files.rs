@@ -131,10 +131,10 @@ fn nginx_takes_the_configuration() {
         return;
     }
     each(|dir, _| {
-        let pid = format!("pid {};", dir.join("nginx.pid").display());
-        let printed = passes(
-            nginx().args(["-t", "-q", "-g", &pid, "-p"]).arg(dir).arg("-c").arg(dir.join("nginx.conf")),
-        );
+        // Even a check binds the address, and only root may bind port 80.
+        let config = fs::read_to_string(dir.join("nginx.conf")).unwrap();
+        let config = config.replace("listen 80", &format!("listen unix:{}", dir.join("socket").display()));
+        let printed = passes(nginx(dir, &config).args(["-t", "-q", "-g", "pid nginx.pid;"]));
         assert!(!printed.contains("[emerg]") && !printed.contains("[warn]"), "{printed}");
     });
 }

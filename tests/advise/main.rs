@@ -21,6 +21,8 @@ mod samples;
 mod scaling;
 mod today;
 
+use std::fs;
+use std::path::Path;
 use std::process::{Command, Output};
 
 use support::process::program;
@@ -45,8 +47,15 @@ fn printed(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn nginx() -> Command {
-    Command::new(support::skip::find("nginx").expect("the test has checked that it is installed"))
+/// nginx with this configuration, and with all its files in `dir`: only root may create the default ones.
+fn nginx(dir: &Path, config: &str) -> Command {
+    let kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+    let paths = kinds.map(|kind| format!("{kind}_temp_path {kind};")).concat();
+    fs::write(dir.join("test.conf"), config.replace("http {", &format!("http {{ {paths}"))).unwrap();
+    let mut nginx =
+        Command::new(support::skip::find("nginx").expect("the test has checked that it is installed"));
+    nginx.args(["-e", "stderr", "-c", "test.conf", "-p"]).arg(dir);
+    nginx
 }
 
 /// Runs a tool that must succeed, and returns its output.

@@ -24,12 +24,8 @@ struct Nginx(Child);
 impl Nginx {
     /// Runs a configuration in one process, with all its files in `dir`.
     fn start(dir: &Path, config: &str) -> Nginx {
-        let kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
-        let paths = kinds.map(|kind| format!("{kind}_temp_path {kind};")).concat();
-        let http = format!("http {{ {paths} client_body_timeout {}ms;", DEFAULT_PAUSE.as_millis());
-        fs::write(dir.join("nginx.conf"), config.replace("http {", &http)).unwrap();
-        let mut nginx = nginx();
-        nginx.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(dir);
+        let http = format!("http {{ client_body_timeout {}ms;", DEFAULT_PAUSE.as_millis());
+        let mut nginx = nginx(dir, &config.replace("http {", &http));
         Nginx(nginx.args(["-g", "daemon off; master_process off; pid nginx.pid;"]).spawn().unwrap())
     }
 }

@@ -45,10 +45,12 @@ fn profile_dir() -> PathBuf {
 /// A directory for the servers of one test, on the disk of the build directory instead of a tmpfs. It is kept
 /// if `FASTPACA_TEST_KEEP` is set.
 pub fn test_dir() -> TempDir {
+    let parent = profile_dir().with_file_name("tmp");
+    std::fs::create_dir_all(&parent).expect("the build directory is writable");
     tempfile::Builder::new()
         .prefix("test-")
         .disable_cleanup(std::env::var_os("FASTPACA_TEST_KEEP").is_some())
-        .tempdir_in(profile_dir().with_file_name("tmp"))
+        .tempdir_in(parent)
         .expect("the build directory is writable")
 }
 
