@@ -1,6 +1,6 @@
 //! Tests the server against the providers' own Python packages. Each script describes how.
 //!
-//! `FASTPACA_TEST_SEED` selects other conversations, and `FASTPACA_TEST_CYCLES` sets their number.
+//! `FASTPACA_SEED` selects other conversations, and `FASTPACA_TEST_CYCLES` sets their number.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)] // Tests panic on failure and print what they did.
 
@@ -25,8 +25,8 @@ fn passes(script: &str, arguments: &[&str]) {
 
 #[test]
 fn the_packages_of_providers_accept_requests() {
-    let [seed, talks] = ["FASTPACA_TEST_SEED", "FASTPACA_TEST_CYCLES"]
-        .map(|name| env::var(name).unwrap_or_else(|_| "1".into()));
+    let [seed, talks] =
+        ["FASTPACA_SEED", "FASTPACA_TEST_CYCLES"].map(|name| env::var(name).unwrap_or_else(|_| "1".into()));
     passes("check.py", &["--turns", "6", "--seed", &seed, "--talks", &talks]);
 }
 

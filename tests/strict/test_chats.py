@@ -1,4 +1,7 @@
-"""Whole chats through every client, against the strict provider. `SEEDS=N` runs N of each, and `SEED=N` replays one."""
+"""Whole chats through every client, against the strict provider.
+
+`SEEDS=N` runs N of each, and `FASTPACA_SEED=N` replays one.
+"""
 
 import os
 
@@ -8,7 +11,11 @@ from chats import Chat
 from fastpaca import Fastpaca
 from record import BACKUP, KEY, SETUPS, command
 
-SEEDS = [os.environ["SEED"]] if "SEED" in os.environ else [str(n + 1) for n in range(int(os.environ.get("SEEDS", 1)))]
+SEEDS = (
+    [os.environ["FASTPACA_SEED"]]
+    if "FASTPACA_SEED" in os.environ
+    else [str(n + 1) for n in range(int(os.environ.get("SEEDS", 1)))]
+)
 
 pytestmark = [
     pytest.mark.usefixtures("typescript"),
@@ -42,7 +49,7 @@ def upgraded(seed):
 
 
 def assert_no_faults(chat):
-    report = "\n".join([f"Replay with SEED={chat.seed}.", *map(": ".join, chat.faults[:20])])
+    report = "\n".join([f"Replay with FASTPACA_SEED={chat.seed}.", *map(": ".join, chat.faults[:20])])
     if chat.faults:
         pytest.fail(report, pytrace=False)
 

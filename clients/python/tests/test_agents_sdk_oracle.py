@@ -1,6 +1,7 @@
 """Plays random scenarios with `SQLiteSession` and with `FastpacaSession`, and compares what everybody saw.
 
-`SEEDS=200` plays more of them, and `SEED=17` one. `WithSQLite` spells out the differences that the guide names.
+`SEEDS=200` plays more of them, and `FASTPACA_SEED=17` one.
+`WithSQLite` spells out the differences that the guide names.
 """
 
 import asyncio
@@ -37,7 +38,7 @@ from fastpaca.openai_agents._run import INTERRUPTED
 from openai.types.responses import ResponseReasoningItem
 from support import PADDING, assert_window_of, unpadded
 
-SEEDS = [int(os.environ["SEED"])] if "SEED" in os.environ else range(int(os.environ.get("SEEDS", 4)))
+SEEDS = [int(os.environ["FASTPACA_SEED"])] if "FASTPACA_SEED" in os.environ else range(int(os.environ.get("SEEDS", 4)))
 TOOLS = ["look", "look", "pay", "pay", "fail", "crash", "hang", "leak", "banned", "ask_clerk", "transfer_to_expert"]
 
 
@@ -394,11 +395,11 @@ def test_a_scenario_is_the_same_as_with_sqlite(fastpaca_server, monkeypatch, see
     for at, (seen, right) in enumerate(itertools.zip_longest(actual, expected)):
         step = sum(kind == "user" for kind, *_ in expected[:at])
         assert seen == right, (
-            f"SEED={seed} differs in step {step}:\n{brief(seen)}\n{brief(right)}\n{plan['steps'][step]}"
+            f"FASTPACA_SEED={seed} differs in step {step}:\n{brief(seen)}\n{brief(right)}\n{plan['steps'][step]}"
         )
 
 
-@pytest.mark.parametrize("seed", SEEDS if {"SEED", "SEEDS"} & set(os.environ) else [2])
+@pytest.mark.parametrize("seed", SEEDS if {"FASTPACA_SEED", "SEEDS"} & set(os.environ) else [2])
 def test_a_small_context_only_takes_old_items_from_the_model(fastpaca_server, monkeypatch, seed):
     monkeypatch.setattr("fastpaca._reply.HEARTBEAT_SECONDS", 0.05)
     limits = {"context_tokens": 600, "output_tokens": 50}

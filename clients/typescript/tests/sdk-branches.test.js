@@ -8,8 +8,8 @@ import { branches, history } from "fastpaca/ai-sdk";
 import { App, calls, Pause, says, texts, use } from "./sdk-app.js";
 import { fp, picker } from "./support.js";
 
-const seeds = process.env.SEED
-  ? [Number(process.env.SEED)]
+const seeds = process.env.FASTPACA_SEED
+  ? [Number(process.env.FASTPACA_SEED)]
   : Array.from({ length: Number(process.env.SEEDS ?? 4) }, (_, at) => at + 1);
 const childrenIn = (nodes) => Map.groupBy(nodes, ({ parentId }) => parentId);
 const idsIn = (nodes) =>
@@ -18,7 +18,7 @@ const idsIn = (nodes) =>
   );
 
 for (const seed of seeds) {
-  test(`a reload has the page's tree after random edits, regenerates and approvals: SEED=${seed}`, async () => {
+  test(`a reload has the page's tree after random edits, regenerates and approvals: FASTPACA_SEED=${seed}`, async () => {
     const pick = picker(seed);
     let count = 0;
     const app = new App(() => pick([says("Yes"), says("Yes"), calls(use("pay", `c${count++}`))]), {

@@ -1,6 +1,6 @@
 // Runs random chats twice, with the plain SDK and with Fastpaca. The model's inputs, the tools that ran and the page
 // must be equal, apart from the differences that the guide names. In a small context, the model gets a part of that
-// input, and rejects what is too large. `SEEDS=100` runs more, and `SEED=7` replays one.
+// input, and rejects what is too large. `SEEDS=100` runs more, and `FASTPACA_SEED=7` replays one.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -16,8 +16,8 @@ const ACTIONS = 17;
 const FIRST_TURNS = 7;
 const SMALL_CONTEXT = 2_000;
 const MARKER = /messages? .{0,30}omitted/i;
-const seeds = process.env.SEED
-  ? [Number(process.env.SEED)]
+const seeds = process.env.FASTPACA_SEED
+  ? [Number(process.env.FASTPACA_SEED)]
   : Array.from({ length: Number(process.env.SEEDS ?? 4) }, (_, at) => at + 1);
 
 /** Texts and call IDs collide on purpose. */
@@ -162,7 +162,7 @@ function assertIsCutFrom(prompt, whole) {
 }
 
 for (const seed of seeds) {
-  test(`a random chat is the same as with the plain SDK: SEED=${seed}`, async () => {
+  test(`a random chat is the same as with the plain SDK: FASTPACA_SEED=${seed}`, async () => {
     const expected = await run(seed, { isPlain: true });
     for (const [at, { isChanged, ...step }] of (await run(seed, seed % 2 ? {} : { context: 50_000 })).entries()) {
       assert.deepEqual(...[step, expected[at]].map((each) => (isChanged ? withoutReasoning(each) : each)));
