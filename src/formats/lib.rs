@@ -74,6 +74,9 @@ pub mod sync;
 pub mod tokens;
 pub mod view;
 
+#[cfg(feature = "rules")]
+pub use providers::rules::broken as broken_rules;
+
 /// A provider's SDK, whose messages have a shape of their own.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Format {

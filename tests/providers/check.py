@@ -2,9 +2,10 @@
 
     python check.py http://127.0.0.1:4000 [--key KEY] [--seed 1] [--talks 5] [--turns 12]
 
-Conversations continue with replies from a stub that rejects what the providers reject. Streams break off, results are
-missing, late or in another order, the provider changes during a conversation, and summaries replace messages. After
-every step, a request is made for every provider with many budgets. The printed seed determines every conversation.
+Conversations continue with replies from a stub. Streams break off, results are missing, late or in another order, the
+provider changes during a conversation, and summaries replace messages. After every step, a request is made for every
+provider with many budgets. The printed seed determines every conversation. Each request is printed as a line of JSON,
+which `main.rs` checks against the provider's rules.
 
 At the end, Claude works on one user message for longer than fits into its windows, and thinks only once.
 """
@@ -12,19 +13,24 @@ At the end, Claude works on one user message for longer than fits into its windo
 import argparse
 import json
 import random
+import re
 import sys
 import urllib.error
 import urllib.parse
 import urllib.request
 from typing import Any
 
-import rules
 from sdks import Ask, asks, calls, results, user_message
 from stub import Stub
 
 Json = Any
 BUDGETS = [1, 20, 45, 70, 100, 150, 250, 1_000, 100_000]
 NOT_NOW = {"over_budget", "awaiting_results", "nothing_to_answer"}
+
+
+def in_camel_case(text: str) -> str:
+    """Spells the fields of a JSON text as Gemini's package sends them. It returns its own messages in snake case."""
+    return re.sub(r'_([a-z])(?=\w*": )', lambda found: found[1].upper(), text)
 
 
 class Server:
@@ -82,14 +88,14 @@ class Talk:
 
     def send(self, provider: str, request: Json) -> list[Json]:
         """Send a request to the provider's package, which must accept it."""
+        line = json.dumps({"conversation": self.name, "format": provider, "request": request})
+        print(in_camel_case(line) if provider == "gemini" else line)
         try:
             if provider in self.ask:
                 return self.ask[provider](request)
         except Exception as error:
             error.add_note(f"{self.name}, {provider}: {json.dumps(request)}")
             raise
-        if faults := rules.broken(provider, request):
-            raise SystemExit(f"{self.name}, {provider}: {json.dumps(request)}\n{faults}")
         return []
 
     def check(self) -> None:
@@ -169,7 +175,7 @@ def main() -> None:
         talk.work()
         requests += talk.requests
     stub.close()
-    print(f"{requests} requests were accepted, none rejected")
+    print(f"{requests} requests were accepted", file=sys.stderr)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Replaces the providers on loopback: rejects what they reject, and invents responses to other requests.
+"""Replaces the providers on loopback: invents a response to each request.
 
 The responses depend on a seed. They have texts, reasoning and up to three parallel calls. While `works` is set, each
 has one call, and only the first after a user message has reasoning, as when Claude is not asked to interleave.
@@ -10,8 +10,6 @@ import re
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
-
-import rules
 
 Json = Any
 PATHS = {
@@ -37,10 +35,8 @@ class Stub:
             def do_POST(self) -> None:
                 body = json.loads(self.rfile.read(int(self.headers["content-length"])))
                 provider = next(provider for path, provider in PATHS.items() if re.search(path, self.path))
-                faults = rules.broken(provider, body)
-                response = {"error": {"message": "; ".join(faults)}} if faults else stub.respond(provider, body)
-                data = json.dumps(response).encode()
-                self.send_response(400 if faults else 200)
+                data = json.dumps(stub.respond(provider, body)).encode()
+                self.send_response(200)
                 self.send_header("content-type", "application/json")
                 self.send_header("content-length", str(len(data)))
                 self.end_headers()

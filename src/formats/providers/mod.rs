@@ -17,7 +17,7 @@ mod bedrock;
 mod gemini;
 mod openai_chat;
 mod openai_responses;
-#[cfg(test)]
+#[cfg(any(test, feature = "rules"))]
 pub(super) mod rules;
 
 use std::borrow::Cow;
@@ -50,7 +50,7 @@ pub(super) struct Provider {
     /// Appends the fields of a request. The flag is [`Target::strict`](super::request::Target::strict).
     pub(super) write: fn(&mut Out, &[Message<'_>], &Arranged<'_>, bool),
     pub(super) stream: Stream,
-    #[cfg(test)]
+    #[cfg(any(test, feature = "rules"))]
     check: fn(&serde_json::Value, &mut rules::Faults),
 }
 

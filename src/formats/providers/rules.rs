@@ -8,7 +8,8 @@ use serde_json::Value;
 use crate::Format;
 
 /// The rules of `format` that a request breaks, as text. Empty if the provider accepts it.
-pub(crate) fn broken(format: Format, request: &Value) -> Vec<String> {
+#[allow(unreachable_pub)] // Only the feature `rules` exports it.
+pub fn broken(format: Format, request: &Value) -> Vec<String> {
     let mut faults = Faults::default();
     (format.provider().check)(request, &mut faults);
     faults.0
@@ -63,19 +64,21 @@ pub(super) fn same<'v>(calls: &[&'v str], results: &[&'v str]) -> bool {
 }
 
 /// While tool calls are open, Claude wants back what it thought before it made them. In these tests, the id
-/// of a call begins with the format of the model that made it, and each model thinks first.
+/// of a call begins with the format of the model that made it, and each model thinks first. Before a call
+/// whose id ends with `_more`, it has not thought again.
 pub(super) fn check_reasoning(turns: &[(&str, Vec<&Value>)], format: &str, faults: &mut Faults) {
     let is_result = |block: &&Value| block["type"] == "tool_result" || block["toolResult"].is_object();
     let is_thought = |block: &&Value| {
         matches!(text(block, "type"), "thinking" | "redacted_thinking")
             || block["reasoningContent"].is_object()
     };
-    let is_own_call = |block: &&Value| {
-        text(block, "id").starts_with(format) || text(&block["toolUse"], "toolUseId").starts_with(format)
-    };
     let last_user = turns.iter().rposition(|(role, blocks)| *role == "user" && !blocks.iter().all(is_result));
-    for (_, blocks) in &turns[last_user.map_or(0, |at| at + 1)..] {
-        let before = blocks.iter().position(is_own_call).map(|call| &blocks[..call]);
+    for (at, (_, blocks)) in turns[last_user.map_or(0, |at| at + 1)..].iter().enumerate() {
+        let follows_thought = |block: &&Value| {
+            let id = block["id"].as_str().unwrap_or(text(&block["toolUse"], "toolUseId"));
+            id.starts_with(format) && (at == 0 || !id.ends_with("_more"))
+        };
+        let before = blocks.iter().position(follows_thought).map(|call| &blocks[..call]);
         let holds = before.is_none_or(|before| before.iter().any(is_thought));
         faults.check(holds, "expected thinking, but found a tool call");
     }

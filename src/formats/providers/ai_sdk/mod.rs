@@ -2,7 +2,7 @@
 
 mod read;
 pub(super) mod rebuild;
-#[cfg(test)]
+#[cfg(any(test, feature = "rules"))]
 mod rules;
 pub(super) mod steps;
 mod stream;
@@ -24,6 +24,6 @@ pub(super) static PROVIDER: Provider = Provider {
     stored_breakpoints: Some(BreakpointLimits { in_system: 4, in_messages: 4 }),
     write: |out, messages, arranged, _| write::write(out, messages, arranged),
     stream: stream::STREAM,
-    #[cfg(test)]
+    #[cfg(any(test, feature = "rules"))]
     check: rules::check,
 };

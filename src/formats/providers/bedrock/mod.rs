@@ -1,6 +1,6 @@
 //! Bedrock Converse.
 
-#[cfg(test)]
+#[cfg(any(test, feature = "rules"))]
 mod rules;
 mod stream;
 mod write;
@@ -20,6 +20,6 @@ pub(super) static PROVIDER: Provider = Provider {
     stored_breakpoints: Some(BREAKPOINTS),
     write: |out, messages, arranged, _| write::write(out, messages, arranged),
     stream: stream::STREAM,
-    #[cfg(test)]
+    #[cfg(any(test, feature = "rules"))]
     check: rules::check,
 };

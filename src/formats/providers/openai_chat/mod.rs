@@ -1,7 +1,7 @@
 //! OpenAI Chat Completions, and the servers that imitate it.
 
 mod calls;
-#[cfg(test)]
+#[cfg(any(test, feature = "rules"))]
 mod rules;
 mod stream;
 mod write;
@@ -22,6 +22,6 @@ pub(super) static PROVIDER: Provider = Provider {
     stored_breakpoints: Some(BreakpointLimits { in_messages: 3, ..BREAKPOINTS }),
     write: write::write,
     stream: stream::STREAM,
-    #[cfg(test)]
+    #[cfg(any(test, feature = "rules"))]
     check: rules::check,
 };

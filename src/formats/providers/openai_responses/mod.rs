@@ -1,6 +1,6 @@
 //! OpenAI Responses.
 
-#[cfg(test)]
+#[cfg(any(test, feature = "rules"))]
 mod rules;
 mod stream;
 mod write;
@@ -20,6 +20,6 @@ pub(super) static PROVIDER: Provider = Provider {
     stored_breakpoints: None,
     write: |out, messages, arranged, _| write::write(out, messages, &arranged.turns),
     stream: stream::STREAM,
-    #[cfg(test)]
+    #[cfg(any(test, feature = "rules"))]
     check: rules::check,
 };
