@@ -8,7 +8,7 @@ import { AssistantRuntimeProvider } from "@assistant-ui/react";
 import { DefaultChatTransport, lastAssistantMessageIsCompleteWithApprovalResponses, type UIMessage } from "ai";
 import type { Branches } from "fastpaca/ai-sdk";
 import { useRouter } from "next/navigation";
-import { type ReactNode, useEffect, useMemo, useState, useTransition } from "react";
+import { type ReactNode, useEffect, useState, useTransition } from "react";
 
 import { eraseChat } from "@/app/actions";
 import type { Listed } from "@/lib/chats";
@@ -46,7 +46,6 @@ export function Assistant({
   });
 
   useEffect(() => known.show(chat.messages), [known, chat.messages]);
-  const error = useMemo(() => chat.error && inWords(chat.error), [chat.error]);
 
   // A page that loads during a regenerate must count as running, or assistant-ui drops the earlier replies.
   const [isRegenerating, setRegenerating] = useState(
@@ -70,7 +69,8 @@ export function Assistant({
   };
 
   const runtime = useAISDKRuntime(
-    { ...chat, status, error, stop },
+    // assistant-ui would make a message of each error, and count that as a version.
+    { ...chat, status, error: undefined, stop },
     {
       messageRepository: loaded,
       isSendDisabled: isStopping,
@@ -98,7 +98,10 @@ export function Assistant({
     let isWanted = true;
     const timer = setInterval(async () => {
       const tree = document.hidden ? undefined : await known.fetchNewer(id);
-      if (!tree || !isWanted || !known.update(tree)) return;
+      if (!tree || !isWanted) return;
+      // After a regenerate that failed, assistant-ui has dropped the earlier replies.
+      const lacksVersions = runtime.thread.export().messages.length < tree.messages.length;
+      if (!known.update(tree) && !lacksVersions) return;
       // The text of a rejected message returns to the composer.
       if (status === "error" && last?.role === "user" && !tree.messages.some(({ message }) => message.id === last.id))
         runtime.thread.composer.setText(last.parts.map((part) => (part.type === "text" ? part.text : "")).join(""));
@@ -115,7 +118,10 @@ export function Assistant({
   return (
     <AssistantRuntimeProvider runtime={runtime}>
       <Sidebar />
-      <Thread />
+      <Thread
+        error={chat.error && inWords(chat.error)}
+        onRetry={last?.role === "user" ? () => void chat.regenerate() : undefined}
+      />
     </AssistantRuntimeProvider>
   );
 }

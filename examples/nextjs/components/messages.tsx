@@ -2,7 +2,6 @@ import {
   ActionBarPrimitive as Actions,
   BranchPickerPrimitive as Branch,
   ComposerPrimitive as Composer,
-  ErrorPrimitive,
   MessagePrimitive as Message,
   type ToolCallMessagePartProps,
 } from "@assistant-ui/react";
@@ -46,11 +45,6 @@ export function AssistantMessage(): ReactNode {
   return (
     <Message.Root className="message assistant">
       <Message.Parts components={{ Text: Markdown, tools: { Fallback: ToolCall } }} />
-      <Message.Error>
-        <ErrorPrimitive.Root className="error">
-          <ErrorPrimitive.Message />
-        </ErrorPrimitive.Root>
-      </Message.Error>
       <Actions.Root className="actions" hideWhenRunning>
         <Versions />
         <Actions.Reload className="icon" aria-label="Regenerate">

@@ -1,6 +1,8 @@
 import { AuiIf, ComposerPrimitive as Composer, ThreadPrimitive } from "@assistant-ui/react";
 import type { ReactNode } from "react";
 
+import { useFallbackFocus } from "@/lib/focus";
+
 import { Icon } from "./icon";
 import { AssistantMessage, EditedMessage, UserMessage } from "./messages";
 
@@ -11,7 +13,8 @@ const SUGGESTIONS = [
   "Count, while I reload the page",
 ];
 
-export function Thread(): ReactNode {
+export function Thread({ error, onRetry }: { error?: string; onRetry?: () => void }): ReactNode {
+  const input = useFallbackFocus();
   return (
     <ThreadPrimitive.Viewport className="thread" role="main">
       <AuiIf condition={({ thread }) => thread.isEmpty}>
@@ -36,8 +39,18 @@ export function Thread(): ReactNode {
         }
       </ThreadPrimitive.Messages>
       <ThreadPrimitive.ViewportFooter className="footer">
+        {error && (
+          <div className="error" role="alert">
+            {error}
+            {onRetry && (
+              <button className="secondary" onClick={onRetry}>
+                Try again
+              </button>
+            )}
+          </div>
+        )}
         <Composer.Root className="composer">
-          <Composer.Input aria-label="Message" placeholder="Ask about a trip" autoFocus />
+          <Composer.Input ref={input} aria-label="Message" placeholder="Ask about a trip" autoFocus />
           <AuiIf condition={({ thread }) => !thread.isRunning}>
             <Composer.Send className="primary round" aria-label="Send">
               <Icon name="send" />

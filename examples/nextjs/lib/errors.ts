@@ -7,8 +7,8 @@ const WORDS: Record<string, string> = {
   too_large: "This message is too large to store.",
 };
 
-export function inWords(error: Error): Error {
+export function inWords(error: Error): string {
   // That is how `fetch` reports a lost connection.
-  if (error instanceof TypeError) return new Error("The server cannot be reached. Please try again.");
-  return new Error(WORDS[error.message] ?? "Something went wrong. Please try again.");
+  if (error instanceof TypeError) return "The server cannot be reached. Please try again.";
+  return WORDS[error.message] ?? "Something went wrong. Please try again.";
 }

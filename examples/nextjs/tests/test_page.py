@@ -183,6 +183,27 @@ def test_a_reply_goes_on_through_a_reload_until_it_is_stopped(page, server):
     keeps(page, "Count", "1, 2, 3", versions=["2 / 2"])
 
 
+def test_requests_that_fail_leave_no_versions_and_the_keyboard_keeps_its_focus(page):
+    def press(name):
+        button(page, name).last.press("Enter")
+        expect(page.get_by_label("Message", exact=True)).to_be_focused()
+
+    def fail_twice(name, *texts, versions):
+        page.route("**/api/chat", lambda route: route.fulfill(status=500))
+        for attempt in (name, "Try again"):
+            with page.expect_response("**/api/chat"):
+                press(attempt)
+            expect(page.locator(".error")).to_contain_text("went wrong")
+            shows(page, *texts[:-1])
+        page.unroute_all()
+        press("Try again")
+        keeps(page, *texts, versions=versions)
+
+    fail_twice("Plan a day in Lisbon", "Lisbon", "Evening", versions=[])
+    fail_twice("Regenerate", "Lisbon", "Evening", versions=["2 / 2"])
+    press("Previous version")
+
+
 @pytest.mark.skipif("SCREENSHOT" not in os.environ, reason="takes the README's picture")
 def test_screenshot(page):
     for text in ("A weekend in Copenhagen", "What to see in Kyoto", "Plan a day in Lisbon"):
