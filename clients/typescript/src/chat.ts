@@ -336,7 +336,10 @@ export class Chat {
    * Begins a reply, and writes the model's stream to it in the background. If the provider rejects the handle's
    * `request`, a function is called again, as in `complete`.
    */
-  async reply<Chunk>(source: Source<Chunk>, options: ReplyOptions = {}): Promise<Reply<Chunk>> {
+  reply<Chunk>(source: Source<Chunk>, options?: ReplyOptions): Promise<Reply<Chunk>>;
+  /** A call into which an untyped `request` is spread has the type of a whole response, even with `stream: true`. */
+  reply(source: (signal: AbortSignal) => PromiseLike<object>, options?: ReplyOptions): Promise<Reply<any>>;
+  async reply(source: any, options: ReplyOptions = {}): Promise<Reply<unknown>> {
     const defaults = { format: this.format ?? "text", estimator: this.estimator } as const;
     const requests = { receipts: this.receipts, caller: this.caller };
     const reply = await Reply.begin(this.client.http, this.id, source, { ...defaults, ...options }, requests);

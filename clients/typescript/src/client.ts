@@ -2,9 +2,9 @@
 
 import { Chat, ChatOptions } from "./chat.js";
 import { follow } from "./follow.js";
-import { Credential, eventPath, Http, isRefused, path, queryString, randomId } from "./http.js";
+import { Credential, eventPath, Http, isRefused, OUTLASTS_OUTAGE, path, queryString, randomId } from "./http.js";
 import { withUrls } from "./links.js";
-import { withMetadata } from "./metadata.js";
+import { hasResult, withMetadata } from "./metadata.js";
 import { Recent } from "./recent.js";
 import { readFor } from "./room.js";
 import { STALE_MAX } from "./summaries.js";
@@ -209,7 +209,8 @@ export class Fastpaca {
     }: AppendOptions | QueueOptions = typeof options === "string" ? { idempotency_key: options } : options;
     const events = withMetadata(Array.isArray(event) ? event : [event], { pin, usage, receipt });
     const body = Array.isArray(event) ? { events } : { event: events[0] };
-    return this.http.json("POST", path(conversation, "/events"), { ...rest, ...body, idempotency_key });
+    const patience = events.some(hasResult) ? OUTLASTS_OUTAGE : undefined;
+    return this.http.json("POST", path(conversation, "/events"), { ...rest, ...body, idempotency_key }, { patience });
   }
 
   /** Makes the transcript end with a list of messages, atomically. `Chat.sync` sends less. */
@@ -219,7 +220,8 @@ export class Fastpaca {
     options: SyncOptions & { format: Format },
   ): Promise<Synced> {
     const { idempotency_key = randomId(), ...rest } = options;
-    return this.http.json("POST", path(conversation, "/sync"), { ...rest, messages, idempotency_key });
+    const patience = hasResult(messages.at(-1)) ? OUTLASTS_OUTAGE : undefined;
+    return this.http.json("POST", path(conversation, "/sync"), { ...rest, messages, idempotency_key }, { patience });
   }
 
   /** The log from one seq to another, page by page. `limit` in the query bounds the total. */

@@ -20,8 +20,11 @@ export interface Patience {
   /** How long to keep trying. */
   totalMs: number;
   /** How long the first attempts wait for a response. Later rounds wait longer. */
-  attemptMs: number;
+  attemptMs?: number;
 }
+
+/** For what must not be lost, such as the result of a tool that has run. A reply waits as long by default. */
+export const OUTLASTS_OUTAGE: Patience = { totalMs: 60_000 };
 
 /** A key, a token, or a function that fetches a new token whenever the last one has expired. */
 export type Credential = string | (() => string | Promise<string>);

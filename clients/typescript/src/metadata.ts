@@ -23,3 +23,11 @@ export function isFromModel(message: object): boolean {
     ? /^(assistant|model|ai|bot|gpt)$/i.test(role)
     : typeof type === "string" && !/_(output|response)$/.test(type);
 }
+
+/** Whether a message of any format has the result of a tool. */
+export function hasResult(message: object | undefined): boolean {
+  const { role, type, content, parts = content } = Object(message);
+  const isResult = (part: any) =>
+    /^tool[-_]result$/.test(part?.type) || /^output-/.test(part?.state) || part?.toolResult || part?.functionResponse;
+  return role === "tool" || String(type).endsWith("_output") || (Array.isArray(parts) && parts.some(isResult));
+}

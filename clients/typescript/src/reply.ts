@@ -19,8 +19,6 @@ const ATTEMPT_MAX_MS = 5_000;
 /** A request takes no further chunk beyond either bound. */
 const BATCH_CHUNKS_MAX = 500;
 const BATCH_CHARACTERS_MAX = 250_000;
-/** An urgent chunk waits this long for those that come with it, such as the results of parallel tools. */
-const URGENT_MS = 10;
 const ERROR_CHARACTERS_MAX = 2_000;
 
 /** The stream of a provider's SDK, or a function that calls the model once the reply has begun. */
@@ -282,8 +280,7 @@ export class Reply<T> implements AsyncIterable<T> {
   private add(json: string, chunk?: T): void {
     this.unsent.push(json);
     this.chunks.push(chunk);
-    if (chunk !== undefined && this.batches.isUrgent?.(chunk))
-      this.dueAt = Math.min(this.dueAt, Date.now() + URGENT_MS);
+    if (chunk !== undefined && this.batches.isUrgent?.(chunk)) this.dueAt = 0;
     this.notify();
   }
 

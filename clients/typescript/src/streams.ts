@@ -15,6 +15,8 @@ export function readerOf<T>(stream: Stream<T>): Reader<T> {
       close: () => void reader.cancel().catch(() => {}),
     };
   }
+  if (!(Symbol.asyncIterator in stream))
+    throw new TypeError("a reply needs a stream: call the model with `stream: true`");
   const iterator = stream[Symbol.asyncIterator]();
   const close = () => {
     // A generator's `return` waits for the next chunk. The streams of OpenAI and Anthropic can be aborted sooner.

@@ -61,7 +61,8 @@ export async function* watch(client: Fastpaca, id: string, options: WatchOptions
     } catch (error) {
       // The conversation was erased while there was no connection.
       if (hasBegun && isRefused(error, "not_found")) return yield ERASED;
-      if (!hasBegun || isFinal(error)) throw error;
+      // A page that shows its connection also waits for the first one.
+      if (!(hasBegun || onConnection) || isFinal(error)) throw error;
       onConnection?.(false);
       await sleep(POLL_MS, signal);
     }

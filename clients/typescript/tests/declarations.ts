@@ -107,6 +107,16 @@ export async function hooks(fp: Fastpaca) {
   streamText({ model: "m", prepareStep: () => ({}), ...request });
 }
 
+export async function aRequestIsSpreadIntoAStreamingCall(fp: Fastpaca): Promise<void> {
+  const chat = fp.conversation("chat-1", { format: "openai-chat" });
+  await chat.reply(async () => openai.chat.completions.create({ model: "m", stream: true, ...(await chat.request()) }));
+  const typed = await chat.reply(async () =>
+    openai.chat.completions.create({ model: "m", stream: true, ...(await chat.request<"openai-chat">()) }),
+  );
+  // @ts-expect-error: with a format, the chunks have their type
+  for await (const chunk of typed) console.log(chunk.choice);
+}
+
 export async function requestsHaveTheFieldsOfTheirFormat(fp: Fastpaca): Promise<void> {
   const chat = fp.conversation("chat-1", { format: "openai-responses" });
   const { input } = await chat.request<"openai-responses">();

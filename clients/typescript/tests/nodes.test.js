@@ -1,54 +1,16 @@
 // A client and its replies outlast the loss of a node.
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync } from "node:fs";
 import { createServer } from "node:http";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Fastpaca } from "fastpaca";
-import { resume } from "fastpaca/ai-sdk";
+import { history, resume } from "fastpaca/ai-sdk";
 
-import { collect, fp, KEY, model, proxy, textOf, until, user } from "./support.js";
-
-async function freePort() {
-  const server = createServer();
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  const { port } = server.address();
-  await once(server.close(), "close");
-  return port;
-}
-
-/** A server that keeps its address and its data when it is killed and started again. */
-function node(t, port, settings = {}) {
-  const env = {
-    PATH: process.env.PATH,
-    FASTPACA_LISTEN: `127.0.0.1:${port}`,
-    FASTPACA_DATA_DIR: mkdtempSync("node-"),
-    FASTPACA_API_KEY: KEY,
-    FASTPACA_PIN_WORKERS: "false",
-    FASTPACA_SEGMENT_BYTES: "16MiB",
-    ...settings,
-  };
-  const url = `http://127.0.0.1:${port}`;
-  let child;
-  const start = async () => {
-    child = spawn("fastpaca", ["serve", "--stop-on-stdin-close"], { env, stdio: ["pipe", "ignore", "ignore"] });
-    while (
-      !(await fetch(`${url}/health/ready`).then(
-        ({ ok }) => ok,
-        () => false,
-      ))
-    ) {
-      assert.equal(child.exitCode, null);
-      await sleep(50);
-    }
-  };
-  t.after(() => child.kill("SIGKILL"));
-  return { url, start, kill: () => (child.kill("SIGKILL"), once(child, "exit")) };
-}
+import { App, calls, Pause, says } from "./sdk-app.js";
+import { collect, fp, freePort, KEY, model, node, proxy, textOf, until, user } from "./support.js";
 
 /** Writes a reply, with a page that follows it, and has something happen in the middle. */
 async function assertSurvives(t, urls, happen, options) {
@@ -199,4 +161,34 @@ test("a reply survives the loss of its writer's node in a cluster", async (t) =>
     nodes.map(({ url }) => url),
     (say) => nodes[0].kill().then(say),
   );
+});
+
+test("the result of a tool waits out an outage that other requests give up on", async (t) => {
+  const server = node(t, await freePort());
+  await server.start();
+  const client = new Fastpaca(server.url, KEY);
+  const pause = new Pause();
+  // So long a result is counted before the next step, which takes a request.
+  const app = new App([calls("look"), says("Paid.")], { client: () => client, context: 8_000 });
+  app.tools.look.execute = () => pause.wait().then(() => (app.ran.push("look"), "receipt ".repeat(1_000)));
+  const message = { id: "pay", role: "user", parts: [{ type: "text", text: "Pay" }] };
+  const response = await app.post({ id: app.id, message });
+  const call = { type: "function_call", call_id: "c", name: "pay", arguments: "{}" };
+  const result = { type: "function_call_output", call_id: "c", output: "receipt" };
+  const [appended, synced] = ["appended", "synced"].map((id) =>
+    client.conversation(id, { format: "openai-responses" }),
+  );
+  for (const chat of [appended, synced]) await chat.append(user("Pay"), call);
+  await pause.reached;
+
+  await server.kill();
+  pause.release();
+  const writes = Promise.all([response.text(), appended.append(result), synced.sync([user("Pay"), call, result])]);
+  await assert.rejects(client.get(app.id));
+  await sleep(1000 * Number(process.env.OUTAGE_SECONDS ?? 4));
+  await server.start();
+  await writes;
+  for (const chat of [appended, synced]) assert.deepEqual((await chat.messages()).at(-1), result);
+  assert.match(JSON.stringify((await history(client, app.id)).messages), /receipt.*Paid\./);
+  assert.deepEqual(app.ran, ["look"]);
 });

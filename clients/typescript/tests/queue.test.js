@@ -3,11 +3,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { App, calls, Pause, says, texts } from "./sdk-app.js";
 import { assistant, collect, fp, model, textOf, until, user } from "./support.js";
 
 const QUEUE = { if_replying: "queue" };
-const later = { id: "later", role: "user", parts: [{ type: "text", text: "And in blue?" }] };
 
 test("a page shows queued messages until they are withdrawn or have joined", async (t) => {
   const chat = fp.conversation("queued");
@@ -47,36 +45,3 @@ test("a writer takes queued messages between rounds", async () => {
   assert.equal((await reply.wait()).due_version, undefined);
   assert.deepEqual((await chat.messages()).map(textOf), ["Hello", "First", "one", "Second"]);
 });
-
-test("a page of the AI SDK goes on after a message that was queued elsewhere", async () => {
-  const pause = new Pause();
-  const app = new App([says("Red", pause), says("Both.")]);
-  const sent = (await app.page()).sendMessage({ text: "Colours?" });
-  await pause.reached;
-  await app.chat.append([later], QUEUE);
-  pause.release();
-  await sent;
-  await app.settled();
-  const page = await app.page();
-  await page.sendMessage();
-  await app.assertShows(page);
-  assert.deepEqual(texts(page.messages), ["Colours?", "Red", "And in blue?", "Both."]);
-});
-
-for (const [tool, respond] of Object.entries({
-  pick: (page) => page.addToolOutput({ tool: "pick", toolCallId: "pick", output: "red" }),
-  pay: (page) => page.addToolApprovalResponse({ id: page.lastMessage.parts.at(-1).approval.id, approved: true }),
-})) {
-  test(`a queued message waits for the page's response to ${tool}, and the turn goes on`, async () => {
-    const app = new App([calls(tool), says("Done.")]);
-    const page = await app.page();
-    await page.sendMessage({ text: "Colours?" });
-    await app.settled();
-    assert.equal((await app.chat.append([later], QUEUE)).queue, "awaits_results");
-    await respond(page);
-    await until(() => page.errors.length > 0 || texts(page.messages).includes("Done."));
-    await app.settled();
-    assert.deepEqual(page.errors, []);
-    assert.deepEqual(texts(await app.stored()).toSorted(), ["And in blue?", "Colours?", "Done."]);
-  });
-}

@@ -6,7 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { Chat } from "@ai-sdk/react";
 import { Fastpaca } from "fastpaca";
-import { history, resume, turn } from "fastpaca/ai-sdk";
+import { enqueue, history, resume, turn } from "fastpaca/ai-sdk";
 
 import * as ai from "./sdk-version.js";
 import { fp, KEY, until } from "./support.js";
@@ -92,6 +92,7 @@ export class App {
    * @param setup.client Returns the client for a request, which stands for the process that gets it.
    * @param setup.stream Replaces the usual call of `streamText`.
    * @param setup.during What happens while a tool runs.
+   * @param setup.mask What the route makes of the JSON of a body.
    * @param setup.isPlain Uses only the SDK, with the page's own history.
    */
   constructor(script, setup = {}) {
@@ -160,8 +161,18 @@ export class App {
     return this.setup.stream?.(call) ?? ai.toUIMessageStream({ stream: ai.streamText(call).stream });
   }
 
-  async post(body) {
+  #masked(value) {
+    return this.setup.mask ? JSON.parse(this.setup.mask(JSON.stringify(value))) : value;
+  }
+
+  enqueue(text) {
+    const message = { id: crypto.randomUUID(), role: "user", parts: [{ type: "text", text }] };
+    return enqueue(fp, this.#masked({ id: this.id, message }));
+  }
+
+  async post(sent) {
     const { tools, setup } = this;
+    const body = this.#masked(sent);
     if (setup.isPlain) {
       this.plainCall = new AbortController();
       const messages = await ai.convertToModelMessages(body.messages, { tools });
@@ -222,7 +233,7 @@ export class App {
     const messages = await this.stored();
     await ai.validateUIMessages({ messages });
     assert.deepEqual(page.errors, []);
-    assert.deepEqual(visible(messages), visible(page.messages));
+    assert.deepEqual(visible(messages), visible(this.#masked(page.messages)));
   }
 }
 

@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { branches, enqueue, history, recallTool, turn } from "fastpaca/ai-sdk";
+import { branches, history, recallTool, turn } from "fastpaca/ai-sdk";
 
 import { App, calls, Pause, says, texts, use, words } from "./sdk-app.js";
 import * as ai from "./sdk-version.js";
@@ -162,27 +162,6 @@ test("a page that still shows a removed turn does not bring it back", async () =
   assert.deepEqual([page.errors, texts(await app.stored())], [["moved_on"], ["Hello", "Hi"]]);
 });
 
-test("a queued message is in the history while it waits, and one request replies to it", async () => {
-  const pause = new Pause();
-  const app = new App([says("Day 1", pause), says("Five days")], { context: CONTEXT });
-  const page = await app.page();
-  const asked = page.ask("Plan three days");
-  await pause.reached;
-  const message = asks("Make it five");
-  const { queued } = await enqueue(fp, { id: app.id, message });
-  assert.deepEqual((await history(fp, app.id)).queued, [{ queued, message }]);
-  await assert.rejects(enqueue(fp, { id: app.id, message: { ...asks("No"), role: "system" } }), { status: 400 });
-  pause.release();
-  await asked;
-  await until(async () => (await history(fp, app.id)).due);
-
-  const replies = await Promise.allSettled([1, 2].map(() => app.post({ id: app.id, trigger: "reply-to-queue" })));
-  assert.deepEqual(replies.map(({ reason }) => reason?.status).sort(), [409, undefined]);
-  await app.settled();
-  const { messages, due } = await history(fp, app.id);
-  assert.deepEqual([texts(messages), due], [["Plan three days", "Day 1", "Make it five", "Five days"], undefined]);
-});
-
 test("an edit in place keeps the versions of later replies in the tree", async () => {
   const app = new App([says("Hi"), says("ADA"), says("BEN")]);
   const page = await app.page();
@@ -193,4 +172,59 @@ test("an edit in place keeps the versions of later replies in the tree", async (
   const { messages, headId } = await branches(fp, app.id);
   assert.deepEqual(texts(messages.map(({ message }) => message)), ["Hello", "Hi", "A name?", "ADA", "BEN"]);
   assert.deepEqual([messages[3].parentId, messages[4].parentId, headId], [second.id, second.id, page.lastMessage.id]);
+});
+
+test("a page resumes the reply after an approval, and sees it stop", async () => {
+  const pause = new Pause();
+  const pay = { ...use("pay"), providerMetadata: { test: { item: "1" } } };
+  const app = new App([calls(pay), says("Paid.", pause)]);
+  const first = await app.page();
+  await first.ask("Pay the bill");
+  await first.decide(true);
+  await pause.reached;
+  const page = await app.page();
+  const resumed = page.resumeStream();
+  await until(() => page.errors.length > 0 || texts(page.messages).at(-1) === "Paid.");
+  await Promise.all([app.stop(), resumed]);
+  assert.deepEqual([page.errors, page.calls("output-available").length, app.ran], [[], 1, ["pay"]]);
+});
+
+test("tools that `activeTools` hides take no room", async () => {
+  const hidden = { description: "Looks up a record. ".repeat(100), inputSchema: ai.jsonSchema({ type: "object" }) };
+  const activeTools = ["look"];
+  const setups = [
+    { options: { activeTools } },
+    { options: { prepareStep: () => ({ activeTools }) } },
+    ...(ai.isAtLeast("7") ? [{ stream: streamed((call) => ({ ...call, activeTools })) }] : []),
+  ];
+  for (const setup of setups) {
+    const app = new App([], { context: 8_000, ...setup });
+    for (let at = 0; at < 50; at++) app.tools[`find${at}`] = hidden;
+    const page = await app.page();
+    await page.ask("Hello");
+    assert.deepEqual([page.errors, texts(page.messages)], [[], ["Hello", "Fine."]]);
+  }
+});
+
+test("a retry has the files that the application has downloaded itself", async (t) => {
+  t.mock.method(console, "warn", () => {});
+  const loaded = [];
+  const experimental_download = async (files) =>
+    files.map(({ url }) => {
+      loaded.push(url.pathname);
+      return url.pathname === "/private" ? { data: new Uint8Array([1, 2, 3]), mediaType: "image/png" } : null;
+    });
+  const tooLong = Object.assign(new Error("prompt is too long: 3000 tokens > 2000 maximum"), { statusCode: 400 });
+  const stream = streamed((call) => ({ ...call, experimental_download }));
+  const app = new App([tooLong], { context: CONTEXT, stream });
+  const earlier = (_, at) => ({ ...asks("lorem ipsum ".repeat(100)), role: at % 2 ? "assistant" : "user" });
+  await app.chat.append(Array.from({ length: 10 }, earlier), { create: { policy: "auto" } });
+  const files = ["public", "private"].map((name) => ({
+    type: "file",
+    mediaType: "image/png",
+    url: `${fp.url}/${name}`,
+  }));
+  await (await app.page()).sendMessage({ text: "What are these?", files });
+  const [first, second] = app.prompts.map((prompt) => prompt.at(-1).content.filter(({ type }) => type === "file"));
+  assert.deepEqual([second, loaded], [first, ["/public", "/private"]]);
 });

@@ -1,17 +1,19 @@
 // Runs random chats twice, with the plain SDK and with Fastpaca. The model's inputs, the tools that ran and the page
 // must be equal, apart from the differences that the guide names. In a small context, the model gets a part of that
-// input, and rejects what is too large. `SEEDS=100` runs more, and `FASTPACA_SEED=7` replays one.
+// input, and rejects what is too large. The application has guards, its user queues messages, and Fastpaca has outages.
+// `SEEDS=100` runs more, and `FASTPACA_SEED=7` replays one.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { Fastpaca } from "fastpaca";
 
 import { App, calls, Pause, says, texts, thinks, use, visible, words } from "./sdk-app.js";
-import { isAtLeast } from "./sdk-version.js";
-import { fp, KEY, picker } from "./support.js";
+import * as ai from "./sdk-version.js";
+import { all, fp, KEY, picker, proxy } from "./support.js";
 
-const ACTIONS = 17;
+const ACTIONS = 18;
 /** A chat begins with enough turns to fill the small context. */
 const FIRST_TURNS = 7;
 const SMALL_CONTEXT = 2_000;
@@ -20,17 +22,33 @@ const seeds = process.env.FASTPACA_SEED
   ? [Number(process.env.FASTPACA_SEED)]
   : Array.from({ length: Number(process.env.SEEDS ?? 4) }, (_, at) => at + 1);
 
+const OUTAGE_MAX_MS = 1000 * Number(process.env.OUTAGE_SECONDS ?? 0.3);
+
+/** The route masks a card in what the user says, a transform a key in what the model says, and a middleware a name. */
+const mask = (json) => json.replaceAll("CARD", "card");
+function guarded(call) {
+  const transform = (part, out) =>
+    out.enqueue(part.type === "text-delta" ? { ...part, text: part.text.replaceAll("KEY", "key") } : part);
+  const transformParams = ({ params }) => ({
+    ...params,
+    prompt: JSON.parse(JSON.stringify(params.prompt).replaceAll("NAME", "name")),
+  });
+  const model = ai.wrapLanguageModel({ model: call.model, middleware: { transformParams } });
+  const experimental_transform = () => new TransformStream({ transform });
+  return ai.toUIMessageStream({ stream: ai.streamText({ ...call, model, experimental_transform }).stream });
+}
+
 /** Texts and call IDs collide on purpose. */
-async function run(seed, setup) {
+async function run(t, seed, setup) {
   const { isPlain } = setup;
   const pick = picker(seed);
-  const text = () => pick(["Yes", "Yes", "No", " \u{1F600}\n"]) + " well".repeat(80);
+  const text = (secret = "KEY") => pick(["Yes", "Yes", "NAME", secret, " \u{1F600}\n"]) + " well".repeat(80);
   const tool = () => pick(["look", "pay", "pay", "pick", "crash", "load", "query"]);
   // The plain SDK confuses calls that share an ID if one of them needs an approval or the page's result. Its
   // older versions always do.
   let count = 0;
   const call = (name, at) =>
-    use(name, ["pay", "pick"].includes(name) || !isAtLeast("7.1") ? `own-${++count}` : `call-${at}`);
+    use(name, ["pay", "pick"].includes(name) || !ai.isAtLeast("7.1") ? `own-${++count}` : `call-${at}`);
   const responses = [
     () => says(text()),
     () => says(text(), text()),
@@ -42,22 +60,29 @@ async function run(seed, setup) {
   ];
   const forced = [];
   // Most requests reach the same process, and what another one remembers is out of date.
-  const usual = new Fastpaca(fp.url, KEY);
-  const other = new Fastpaca(fp.url, KEY);
-  const pickClient = picker(-seed);
+  let isDown = false;
+  const relay = await proxy(t, () => (isDown ? "down" : undefined));
+  const usual = new Fastpaca(relay.url, KEY);
+  const other = new Fastpaca(relay.url, KEY);
+  // For the choices that the plain SDK does not have.
+  const pickOwn = picker(-seed);
+  const duringTool = [];
   const app = new App(() => forced.shift() ?? pick(responses)(), {
     ...setup,
-    client: () => pickClient([usual, usual, usual, other]),
+    mask,
+    stream: guarded,
+    during: () => duringTool.shift()?.(),
+    client: () => pickOwn([usual, usual, usual, other]),
   });
   let page = await app.page();
 
   const shown = (role) => visible(page.messages).filter((message) => !role || message.role === role);
-  const ask = () => page.ask(text());
+  const ask = () => page.ask(text("CARD"));
   const actions = {
     ask,
     askAgain: ask,
     regenerate: () => page.regenerate({ messageId: pick(shown()).id }),
-    edit: () => page.sendMessage({ text: text(), messageId: pick(shown("user")).id }),
+    edit: () => page.sendMessage({ text: text("CARD"), messageId: pick(shown("user")).id }),
     reload: async () => (page = await app.page({ messages: page.messages })),
     async stop() {
       const pause = new Pause();
@@ -66,6 +91,54 @@ async function run(seed, setup) {
       await pause.reached;
       await page.shows("Once upon");
       await Promise.all([app.stop(), asked]);
+    },
+    /** The plain SDK gets the message after the turn. Here, a worker and two kinds of pages compete for its reply. */
+    async queue() {
+      const pause = new Pause();
+      const queued = `Then pay by CARD, order ${++count}`;
+      forced.push(says("Wait", pause), calls(call("look", "a")), says(text()));
+      const asked = ask();
+      await pause.reached;
+      if (!isPlain) await app.enqueue(queued);
+      pause.release();
+      await Promise.all([asked, app.settled()]);
+      if (isPlain) return page.ask(queued);
+
+      const messages = await app.stored();
+      const resent = { id: app.id, messages, trigger: "submit-message", messageId: messages.at(-1).id };
+      const bodies = [
+        { id: app.id, trigger: "reply-to-queue" },
+        resent,
+        { ...resent, seen: messages.map(({ id }) => id) },
+      ];
+      const compete = async (list) =>
+        (await Promise.allSettled(list.map((body) => app.post(body))))
+          .map(({ reason }) => reason?.status ?? 200)
+          .sort();
+      let during;
+      duringTool.push(async () => (during = await compete(bodies)));
+      const first = await compete([pickOwn(bodies), pickOwn(bodies)]);
+      await app.settled();
+      assert.deepEqual(
+        [first, during, await compete(bodies)],
+        [
+          [200, 409],
+          [409, 409, 409],
+          [409, 409, 409],
+        ],
+      );
+      await actions.reload();
+    },
+    /** It begins while a tool runs. */
+    async outage() {
+      forced.push(calls(call("look", "a")));
+      if (!isPlain)
+        duringTool.push(() => {
+          isDown = true;
+          relay.cut();
+          void sleep(pickOwn([0.2, 0.5, 1]) * OUTAGE_MAX_MS).then(() => (isDown = false));
+        });
+      await ask();
     },
     /** The plain SDK would run everything again, so only Fastpaca gets this request. */
     async repeat() {
@@ -87,9 +160,9 @@ async function run(seed, setup) {
         await (pick([true, false]) ? page.sendMessage() : page.regenerate());
       } else if (page.calls("approval-requested").length > 0) {
         // The plain SDK 7.0.0 never completes a denied call.
-        await page.decide(pick([true, true, false]) || (isAtLeast("7") && !isAtLeast("7.1")), "Because");
+        await page.decide(pick([true, true, false]) || (ai.isAtLeast("7") && !ai.isAtLeast("7.1")), "Because");
       } else if (page.calls("input-available").length > 0) {
-        await page.answer(text());
+        await page.answer(text("NAME"));
       } else {
         return;
       }
@@ -98,10 +171,13 @@ async function run(seed, setup) {
 
   const trace = [];
   for (let step = 0; step < ACTIONS; step++) {
-    const action = step < FIRST_TURNS ? "ask" : pick(Object.keys(actions));
+    const action = step < FIRST_TURNS ? "ask" : step === FIRST_TURNS ? "queue" : pick(Object.keys(actions));
     await actions[action]();
     await finishTurn();
     if (!isPlain) await app.assertShows(page);
+    const log = isPlain ? "" : JSON.stringify(await all(app.chat.events()));
+    assert.doesNotMatch(log, /CARD|KEY/);
+    assert.doesNotMatch(JSON.stringify(app.prompts), /CARD|KEY|NAME/);
     const isChanged = isPlain ? undefined : JSON.stringify(await app.chat.messages()).includes('"receipt":"changed"');
     trace.push({
       step,
@@ -127,7 +203,11 @@ function comparable(step) {
   const json = JSON.stringify(step, (name, value) =>
     name === "id" || name === "approvalId" || isBreakpoint(value) ? undefined : value,
   );
-  return JSON.parse(json.replace(/(call-[ab])_\d+/g, "$1").replaceAll("The user did not allow this call.\\n\\n", ""));
+  return JSON.parse(
+    mask(json)
+      .replace(/(call-[ab])_\d+/g, "$1")
+      .replaceAll("The user did not allow this call.\\n\\n", ""),
+  );
 }
 
 /** Reasoning that followed a denial, or results in another order, is bound to a request that is not repeated. */
@@ -162,12 +242,12 @@ function assertIsCutFrom(prompt, whole) {
 }
 
 for (const seed of seeds) {
-  test(`a random chat is the same as with the plain SDK: FASTPACA_SEED=${seed}`, async () => {
-    const expected = await run(seed, { isPlain: true });
-    for (const [at, { isChanged, ...step }] of (await run(seed, seed % 2 ? {} : { context: 50_000 })).entries()) {
+  test(`a random chat is the same as with the plain SDK: FASTPACA_SEED=${seed}`, async (t) => {
+    const expected = await run(t, seed, { isPlain: true });
+    for (const [at, { isChanged, ...step }] of (await run(t, seed, seed % 2 ? {} : { context: 50_000 })).entries()) {
       assert.deepEqual(...[step, expected[at]].map((each) => (isChanged ? withoutReasoning(each) : each)));
     }
-    const small = await run(seed, { context: SMALL_CONTEXT });
+    const small = await run(t, seed, { context: SMALL_CONTEXT });
     assert.match(JSON.stringify(small), MARKER);
     for (const [at, { isChanged: _, ...step }] of small.entries()) {
       assert.deepEqual(

@@ -1,6 +1,10 @@
-// A server for each test file, a proxy that misbehaves on demand, and a model that the test feeds by hand.
+// A server for each test file, one that can be killed, a proxy that misbehaves on demand, and a model that the test
+// feeds by hand.
 
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { mkdtempSync } from "node:fs";
 import { createServer, request } from "node:http";
 import { after } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -87,4 +91,41 @@ export async function proxy(t, fate) {
   const relay = { url: `http://127.0.0.1:${server.address().port}`, bytes: 0, cut: () => server.closeAllConnections() };
   t.after(() => (server.close(), relay.cut()));
   return relay;
+}
+
+export async function freePort() {
+  const server = createServer();
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const { port } = server.address();
+  await once(server.close(), "close");
+  return port;
+}
+
+/** A server that keeps its address and its data when it is killed and started again. */
+export function node(t, port, settings = {}) {
+  const env = {
+    PATH: process.env.PATH,
+    FASTPACA_LISTEN: `127.0.0.1:${port}`,
+    FASTPACA_DATA_DIR: mkdtempSync("node-"),
+    FASTPACA_API_KEY: KEY,
+    FASTPACA_PIN_WORKERS: "false",
+    FASTPACA_SEGMENT_BYTES: "16MiB",
+    ...settings,
+  };
+  const url = `http://127.0.0.1:${port}`;
+  let child;
+  const start = async () => {
+    child = spawn("fastpaca", ["serve", "--stop-on-stdin-close"], { env, stdio: ["pipe", "ignore", "ignore"] });
+    while (
+      !(await fetch(`${url}/health/ready`).then(
+        ({ ok }) => ok,
+        () => false,
+      ))
+    ) {
+      assert.equal(child.exitCode, null);
+      await sleep(50);
+    }
+  };
+  t.after(() => child.kill("SIGKILL"));
+  return { url, start, kill: () => (child.kill("SIGKILL"), once(child, "exit")) };
 }

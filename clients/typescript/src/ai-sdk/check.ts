@@ -6,6 +6,7 @@ import { encode } from "../json.js";
 import type { NextRequest } from "../types.js";
 import { callsOf, UIMessage } from "./message.js";
 import { partsOf } from "./parts.js";
+import { contentOf } from "./room.js";
 
 /** The message that a reply answers or continues, and the version at which the transcript ends with it. */
 export interface Newest {
@@ -47,11 +48,12 @@ export function checkSteps(messages: ModelMessage[], steps: Pick<StepResult<Tool
   if (missing) throw lost(`the result of the call ${missing.toolCallId}`);
 }
 
+/** A system message after it may be sent as the user's too. */
 function hasTexts(messages: ModelMessage[], { parts }: UIMessage): boolean {
-  const content = messages.filter(({ role }) => role === "user").at(-1)?.content;
-  if (content === undefined) return false;
-  const sent =
-    typeof content === "string" ? content : content.map((part) => (part.type === "text" ? part.text : "")).join("\n");
+  const roles = messages.map(({ role }) => role);
+  const end = roles.lastIndexOf("user") + 1;
+  if (end === 0) return false;
+  const sent = contentOf(messages.slice(roles.lastIndexOf("assistant", end - 1) + 1, end)).text;
   return parts.every(({ type, text }) => type !== "text" || sent.includes(JSON.parse(encode(text)).trim()));
 }
 

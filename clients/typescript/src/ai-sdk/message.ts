@@ -72,6 +72,11 @@ export function callsOf(parts: Part[]): Part[] {
   return parts.filter((part) => part?.toolCallId !== undefined && part.state !== "input-streaming");
 }
 
+/** As the server decides it: a reply is empty if it has at most reasoning and markers. */
+export function isEmptyReply({ parts }: UIMessage): boolean {
+  return parts.every((part) => ["step-start", "reasoning", "custom"].includes(part?.type) || part?.text === "");
+}
+
 export function toolNameOf({ type, toolName }: Part): string {
   return (toolName as string | undefined) ?? type.slice("tool-".length);
 }
@@ -83,7 +88,9 @@ export function withResponses(stored: UIMessage, sent: UIMessage): UIMessage {
   const parts = stored.parts.map((call) => {
     // Some providers use the same IDs in every step, so the nth call with an ID gets the nth response.
     const hasItsId = ({ toolCallId }: Part) => toolCallId === call.toolCallId;
-    const response = responses.filter(hasItsId)[calls.filter(hasItsId).indexOf(call)];
+    const own = calls.filter(hasItsId);
+    // A page begins the reply to a queued message with the parts of its last message.
+    const response = responses.filter(hasItsId).slice(-own.length)[own.indexOf(call)];
     return response ? withResult(withApproval(call, response), response) : call;
   });
   return { ...stored, parts };

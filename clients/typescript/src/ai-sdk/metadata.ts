@@ -9,9 +9,11 @@ export interface WindowFields {
   reserved_tokens?: number;
   /** The model behind an alias, as its response has named it. */
   model_id?: string;
+  /** The reply is to a queued message. Only this package reads it. */
+  from_queue?: true;
 }
 
-const FIELDS = ["pinned", "receipt", "billed_tokens", "reserved_tokens", "model_id"];
+const FIELDS = ["pinned", "receipt", "billed_tokens", "reserved_tokens", "model_id", "from_queue"];
 
 /** `undefined` if nothing else is left. */
 export function withoutWindow(metadata: any): any {

@@ -1,12 +1,17 @@
 // Wraps the model of one step, so that a request that it rejects is made shorter or plainer, and sent again.
 
+import type { ModelMessage } from "ai";
+
 import { recovering, Recovery } from "../recovery.js";
 import { readable, readerOf } from "../streams.js";
+import { repeatedDownload } from "./downloads.js";
 import type { Prompt } from "./request.js";
 import { Model, ModelCall, modelPrompt } from "./sdk.js";
 
 /** The attempts of one step. */
 export interface Retries {
+  /** Those of the first attempt. */
+  messages: ModelMessage[];
   /** Makes the next request as the server has advised. */
   refit(): Promise<Prompt>;
   /** The requests to try after those of the server. */
@@ -29,7 +34,10 @@ export function withRecovery(model: Model, recovery: Recovery, retries: Retries)
   const doStream = async (call: ModelCall) => {
     let result!: Awaited<ReturnType<Model["doStream"]>>;
     const open = async (isRetry: boolean) => {
-      if (isRetry) prompt = await modelPrompt(model, lastResort ?? (await retries.refit()), call.abortSignal);
+      if (isRetry) {
+        const download = repeatedDownload(retries.messages, call.prompt);
+        prompt = await modelPrompt(model, lastResort ?? (await retries.refit()), download);
+      }
       result = await model.doStream({ ...call, prompt: prompt ?? call.prompt });
       return readerOf(result.stream);
     };

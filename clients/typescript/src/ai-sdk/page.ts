@@ -9,7 +9,7 @@ import type { FormattedEvent, Metadata, Part, QueueState, ShowOptions } from "..
 import { isConverted, UIMessage } from "./message.js";
 import { forPage, withoutWindow } from "./metadata.js";
 import { withoutModelOutput } from "./outputs.js";
-import { Chunk, followed, withoutAutoSend } from "./stream.js";
+import { Chunk, followed, forInstalledVersion, withoutAutoSend } from "./stream.js";
 
 /** How many of the newest events `resume` searches for the page's last message. Notes may follow that. */
 const TAIL_MAX = 20;
@@ -189,7 +189,8 @@ export async function resume(
   lastMessageId?: string | null,
 ): Promise<Response> {
   const connection = new AbortController();
-  const chunks = withoutAutoSend(forPage(followed(client.http, id, afterVersion ?? undefined, connection.signal)));
+  const stored = followed(client.http, id, afterVersion ?? undefined, connection.signal);
+  const chunks = withoutAutoSend(forInstalledVersion(forPage(stored)));
   // Until there is a response, the page stays ready. So a reply whose route has failed does not block it.
   const first = await chunks.next();
   const fits =

@@ -4,7 +4,7 @@
 import type { ModelMessage, PrepareStepFunction, ToolSet } from "ai";
 
 import type { Fastpaca } from "../client.js";
-import { isRefused } from "../http.js";
+import { isFinal, isRefused, OUTLASTS_OUTAGE, path } from "../http.js";
 import { marked } from "../instructions.js";
 import { digest } from "../json.js";
 import { changed } from "../receipts.js";
@@ -135,6 +135,7 @@ export class Run {
     this.recovery = recovery;
     this.rejected = undefined;
     const model = withRecovery(await resolved(call.model, step.model), recovery, {
+      messages,
       refit: () => this.refit(recovery).then(() => this.prompt(call.instructions)),
       lastResorts: () => this.withPlainerTail(call.instructions),
     });
@@ -209,7 +210,18 @@ export class Run {
   }
 
   private read(query: RequestOptions): Promise<NextRequest> {
-    return this.context.read({ ...query, ...this.retry }, this.tools);
+    return this.patiently(() => this.context.read({ ...query, ...this.retry }, this.tools));
+  }
+
+  /** The reply waits out an outage, so a read between its steps must too. */
+  private async patiently<T>(read: () => Promise<T>): Promise<T> {
+    try {
+      return await read();
+    } catch (error) {
+      if (isFinal(error)) throw error;
+      await this.context.client.http.json("GET", path(this.context.id), undefined, { patience: OUTLASTS_OUTAGE });
+      return read();
+    }
   }
 
   /** A tool that writes to the stream is made inside it, so only the call has it. */
@@ -228,7 +240,9 @@ export class Run {
     const { client, id } = this.context;
     // Until a reply is stored, the server knows only the alias.
     const model = this.window.roles === "joined" ? this.servedBy : undefined;
-    const { binds_reasoning } = model ? await client.window(id, { model, at_version: 0 }) : this.window;
+    const { binds_reasoning } = model
+      ? await this.patiently(() => client.window(id, { model, at_version: 0 }))
+      : this.window;
     if (binds_reasoning) this.tail.messages = withoutReasoning(this.tail.messages);
   }
 
@@ -328,7 +342,7 @@ export class Run {
       context_tokens: COUNT_TOKENS_MAX,
       at_version: 0,
     };
-    const { reserved_tokens = 0 } = await this.context.client.window(this.context.id, query);
+    const { reserved_tokens = 0 } = await this.patiently(() => this.context.client.window(this.context.id, query));
     return (
       reserved_tokens * Math.max(1, text.length / COUNT_CHARACTERS_MAX) +
       files * FILE_TOKENS +

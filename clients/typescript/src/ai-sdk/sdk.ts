@@ -3,6 +3,7 @@
 
 import type { LanguageModel, ModelMessage, PrepareStepFunction, ToolSet } from "ai";
 
+import type { Download } from "./downloads.js";
 import { partsOf } from "./parts.js";
 import type { Call } from "./room.js";
 import type { Tools } from "./tools.js";
@@ -64,6 +65,13 @@ export async function isVersion5(): Promise<boolean> {
   } catch {
     return false;
   }
+}
+
+/** Whether the pages of the installed version accept a chunk. Version 6 rejects the types and fields that it does not know. */
+export async function isAccepted(chunk: object): Promise<boolean> {
+  const sdk = await import("ai").catch(() => undefined);
+  const result = await sdk?.asSchema?.(sdk.uiMessageChunkSchema).validate?.(chunk);
+  return result?.success ?? true;
 }
 
 /** Calls a tool's `toModelOutput`, which gets only the output in version 5. */
@@ -141,7 +149,7 @@ export async function resolved(chosen: LanguageModel, own: LanguageModel): Promi
 export async function modelPrompt(
   model: Model,
   { system, messages }: { system?: Step["instructions"]; messages: ModelMessage[] },
-  abortSignal?: AbortSignal,
+  download: Download,
 ): Promise<ModelCall["prompt"]> {
   const internal = await import("ai/internal").catch(() => undefined);
   if (!internal?.convertToLanguageModelPrompt) throw unsupported("a rejected request cannot be converted again");
@@ -149,8 +157,7 @@ export async function modelPrompt(
   const converted = await internal.convertToLanguageModelPrompt({
     prompt,
     supportedUrls: await model.supportedUrls,
-    download: undefined,
-    abortSignal,
+    download,
     provider: model.provider.split(".")[0],
   });
   if (system && converted[0]?.role !== "system") throw unsupported("a retry would lack the instructions");

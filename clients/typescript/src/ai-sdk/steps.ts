@@ -3,6 +3,7 @@
 
 import type { ModelMessage } from "ai";
 
+import { isRefused } from "../http.js";
 import { normalised, staysApart } from "../instructions.js";
 import { copy, digest, isEqual } from "../json.js";
 import { RECALL_TOOL } from "../recall.js";
@@ -75,7 +76,14 @@ export class Steps implements Calls {
       context_tokens: options.context_tokens,
       output_tokens: options.output_tokens,
     };
-    return new Steps(context, room, await context.read(room));
+    try {
+      return new Steps(context, room, await context.read(room));
+    } catch (error) {
+      // The call may offer only a few of the tools. Its first step is fitted to those.
+      if (!room.tools || !isRefused(error, "over_budget", "invalid_request")) throw error;
+      const withoutTools = { ...room, tools: undefined };
+      return new Steps(context, withoutTools, await context.read(withoutTools));
+    }
   }
 
   private constructor(

@@ -1,12 +1,13 @@
 // Turns a browser's request into a list that the server may sync. The browser is not trusted with history: every
 // message of the assistant in that list comes from the log.
 
+import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { isRefused, path, Refused } from "../http.js";
 import { hasForeignLink } from "../links.js";
-import type { Conversation, EventsOptions, FormattedEvent, Settings, SyncOptions } from "../types.js";
+import type { Conversation, EventsOptions, FormattedEvent, QueueState, Settings, SyncOptions } from "../types.js";
 import type { Newest } from "./check.js";
-import { callsOf, ConvertDataPart, invalid, UIMessage, userMessage, withResponses } from "./message.js";
+import { callsOf, ConvertDataPart, invalid, isEmptyReply, UIMessage, userMessage, withResponses } from "./message.js";
 
 /** How many of a page's newest messages are looked up, until one is in the transcript. */
 const LOOKUPS_MAX = 100;
@@ -16,7 +17,7 @@ export interface TurnBody {
   id: string;
   messages?: unknown[];
   message?: unknown;
-  /** That of `useChat`, or `reply-to-queue` for a request without messages. */
+  /** That of `useChat`, or `reply-to-queue` for a request without messages, from a page or a worker. */
   trigger?: string;
   messageId?: string;
   /** The IDs of all messages that the page has ever shown. They tell a page that has dropped messages from a stale one. */
@@ -36,6 +37,8 @@ export interface Stored extends Newest {
   replaces?: boolean;
   /** The reply continues the message. */
   continues?: boolean;
+  /** The reply is to a queued message. */
+  fromQueue?: true;
   /** The ID that the page has for the reply, if any. */
   messageId?: string;
 }
@@ -55,12 +58,16 @@ export class Store {
     return messagesOf(this.body);
   }
 
+  private get lastSeq(): number {
+    return this.conversation?.last_seq ?? 0;
+  }
+
   async run(): Promise<Stored> {
     const {
       sent,
       body: { trigger },
     } = this;
-    if (trigger === "reply-to-queue") return this.joined();
+    if (trigger === "reply-to-queue") return this.unanswered();
     const last = sent.at(-1);
     if (!isMessage(last)) throw invalid("the last message needs an id and parts");
     if (last.role !== "user" && last.role !== "assistant") throw invalid("a new message must have the role user");
@@ -89,37 +96,62 @@ export class Store {
     const { seen } = this.body;
     if (seen === undefined) return;
     if (!Array.isArray(seen)) throw invalid("`seen` must be a list of message IDs");
-    // Most transcripts end with such a message.
-    for (const limit of [1, LOOKUPS_MAX]) {
-      const newest = await this.read({ order: "desc", limit, include_taken_back: false, media: "link" });
-      const id = newest.find((event) => fitsList(event) && isOnEveryPage(event.message))?.message.id;
-      if (id === undefined) continue;
-      if (seen.includes(id) || this.sent.some((message) => message?.id === id)) return;
+    const id = (await this.newest((event) => fitsList(event) && isOnEveryPage(event.message)))?.message.id;
+    if (id !== undefined && !seen.includes(id) && !this.sent.some((message) => message?.id === id))
       throw movedOn("the page has not seen the newest message");
-    }
   }
 
-  /** The queued messages that await a reply. */
-  private async joined(): Promise<Stored> {
-    type Taken = { version: number; seqs: number[] };
-    const { version, seqs } = await this.client.http.json<Taken>("POST", path(this.body.id, "/queue/take"), {});
-    const [newest] = seqs.length > 0 ? await this.read({ cursor: seqs[seqs.length - 1] - 1, limit: 1 }) : [];
-    if (newest === undefined) throw movedOn("no queued message awaits a reply");
-    return { version, seq: newest.seq, message: { ...newest.message, parts: newest.message.parts ?? [] } };
+  /** The user message that ends the transcript, if no reply to it has begun. This stops and rewinds nothing. */
+  private async unanswered(): Promise<Stored> {
+    const { http } = this.client;
+    const { id } = this.body;
+    const { queue, messages } = await this.queue();
+    // Only a restore leaves messages in the queue that nothing holds back.
+    if (queue === "due" && messages.length > 0) await http.json("POST", path(id, "/queue/take"), {});
+    // The version was read first, so the reply begins only if all of this still holds.
+    const version = this.conversation?.version;
+    if (version === undefined) throw changed();
+    const isSaid = ({ erased, message }: Event) => !erased && message.role !== "system" && !isNote(message);
+    const newest = await this.newest(isSaid);
+    // A message that had nothing to wait for is never due.
+    const hasNoReply = async () => {
+      const { replies, last } = await http.json<{ replies: unknown[]; last?: object }>("GET", path(id, "/replies"));
+      return replies.length === 0 && last === undefined;
+    };
+    if (newest?.message.role !== "user" || !(queue === "due" || (await hasNoReply())))
+      throw movedOn("no queued message awaits a reply");
+    const message = { ...newest.message, parts: newest.message.parts ?? [] };
+    return { version, seq: newest.seq, message, fromQueue: true };
   }
 
-  /** A stored user message: an edit, a regenerate, or the same request again. */
+  /** A stored user message: an edit, a regenerate, or a request for its first reply. */
   private async repeat(known: Event, sent: UIMessage): Promise<Stored> {
     const list = [userMessage(sent, this.options.convertDataPart)];
-    if (this.body.trigger !== "regenerate-message" && this.body.messageId !== sent.id) {
+    if (this.body.trigger !== "regenerate-message") {
       try {
-        return await this.syncFrom(known, list);
+        const stored = await this.syncFrom(known, list);
+        return (await this.queue()).queue === "due" ? { ...stored, fromQueue: true } : stored;
       } catch (error) {
+        if (!isRefused(error, "moved_on")) throw error;
         // Only an edit differs at the message itself.
-        if (!isRefused(error, "moved_on") || error.details.seq !== known.seq) throw error;
+        const isEdit = error.details.seq === known.seq || (await this.isSavedUnchanged(known));
+        if (!isEdit) throw error;
       }
     }
     return { ...(await this.syncFrom(known, list, { rewind: true })), replaces: true };
+  }
+
+  /**
+   * `useChat` sends the same for an edit that changes nothing as for `sendMessage()` without a message. It is an edit
+   * if the page has shown the reply. A page without `seen` is believed, unless that reply was to the queue.
+   */
+  private async isSavedUnchanged({ seq, message: { id } }: Event): Promise<boolean> {
+    const { messageId, seen } = this.body;
+    if (messageId !== id) return false;
+    const later = await this.read({ cursor: seq, limit: LOOKUPS_MAX, include_taken_back: false, media: "link" });
+    const reply = later.find((event) => fitsList(event) && event.message.id && event.message.role === "assistant");
+    if (reply === undefined) return true;
+    return seen ? seen.includes(reply.message.id) : !reply.message.metadata?.window?.from_queue;
   }
 
   /** A page keeps a message that was rejected as too large. That must not block those after it. */
@@ -185,9 +217,7 @@ export class Store {
   /** A reply that failed before its first token is on the page, but not in the log. */
   private async retry(sent: UIMessage[], failed: UIMessage, rewound?: Event): Promise<Stored> {
     if (rewound) throw movedOn("the page has a message that was rewound");
-    if (failed.parts.some((part) => part?.type !== "step-start" && part?.type !== "reasoning" && part?.text !== "")) {
-      throw invalid("a new message must have the role user");
-    }
+    if (!isEmptyReply(failed)) throw invalid("a new message must have the role user");
     const before = sent.at(-2);
     const query = { order: "desc", limit: 1, include_taken_back: false } as const;
     const asked = isMessage(before) ? await this.find(before) : (await this.read(query))[0];
@@ -208,30 +238,27 @@ export class Store {
     }
     if (message.parts.every((part, at) => part === stored.parts[at])) {
       // `sendAutomaticallyWhen` posts a message that ends in calls again, also after a stop.
-      if (interrupted === "stopped") throw movedOn("the reply was stopped");
+      if (interrupted === "stopped" && !isEmptyReply(stored)) throw movedOn("the reply was stopped");
       if (callsOf(sent.parts).length < callsOf(stored.parts).length) throw movedOn("this message was continued before");
-      const version = await this.dueAfter(known);
-      if (version !== undefined) return { version, seq: known.seq, message, continues: true, messageId: stored.id };
+      // Its results have let queued messages join. To continue it would move it after them.
+      if (await this.isFollowedByDue(known)) return this.unanswered();
     }
     const later = (await this.unshown(known)).filter(({ role }) => role !== "user");
     const { version, appended } = await this.sync([message, ...later], { if_replying: "reject" });
     return { version, seq: appended[0] ?? known.seq, message, continues: true, messageId: stored.id };
   }
 
-  /** The version, if the event's results have let queued messages join. The page may lack those, and the reply is to them too. */
-  private async dueAfter({ seq }: Event): Promise<number | undefined> {
-    const later =
-      seq < (this.conversation?.last_seq ?? 0)
-        ? await this.read({ cursor: seq, limit: LOOKUPS_MAX, include_taken_back: false })
-        : [];
-    if (later.length === 0 || later.some(({ message }) => message.role !== "user")) return undefined;
-    const { queue } = await this.client.http.json<{ queue?: string }>("GET", path(this.body.id, "/queue"));
-    return queue === "due" ? this.conversation?.version : undefined;
+  /** Whether only queued messages follow an event, and await a reply. */
+  private async isFollowedByDue({ seq }: Event): Promise<boolean> {
+    if (seq >= this.lastSeq) return false;
+    const later = await this.read({ cursor: seq, limit: LOOKUPS_MAX, include_taken_back: false, media: "link" });
+    if (later.length === 0 || later.some(({ message }) => message.role !== "user")) return false;
+    return (await this.queue()).queue === "due";
   }
 
   /** The messages after an event that even a current page may lack: the application's own, and interrupted replies. */
   private async unshown({ seq }: Event): Promise<UIMessage[]> {
-    if (seq >= (this.conversation?.last_seq ?? 0)) return [];
+    if (seq >= this.lastSeq) return [];
     const later = (await this.read({ cursor: seq, limit: LOOKUPS_MAX, include_taken_back: false }))
       .filter(fitsList)
       .map(({ message }) => message);
@@ -249,7 +276,9 @@ export class Store {
   private async keptBefore(end: number): Promise<UIMessage[]> {
     const { id } = this.body;
     const ids = new Set(this.sent.filter(isMessage).map((message) => message.id));
-    const isDeleted = (message: UIMessage) => isOnEveryPage(message) && !ids.has(message.id);
+    const seen = this.body.seen && new Set(this.body.seen);
+    const isDeleted = (message: UIMessage) =>
+      isOnEveryPage(message) && !ids.has(message.id) && (seen?.has(message.id) ?? true);
     const query = { format: "ai-sdk", include_taken_back: false } as const;
     let from = end;
     let hasGap = false;
@@ -278,6 +307,17 @@ export class Store {
     const [event] = await this.read({ id });
     if (event && event.message.role !== role) throw invalid("the message's id belongs to another role");
     return event;
+  }
+
+  /** The newest event of the transcript that fits. Most transcripts end with it. */
+  private async newest(fits: (event: Event) => boolean): Promise<Event | undefined> {
+    const query = { order: "desc", include_taken_back: false, media: "link" } as const;
+    const [last] = await this.read({ ...query, limit: 1 });
+    return last === undefined || fits(last) ? last : (await this.read({ ...query, limit: LOOKUPS_MAX })).find(fits);
+  }
+
+  private queue(): Promise<{ queue?: QueueState; messages: unknown[] }> {
+    return this.client.http.json("GET", path(this.body.id, "/queue"));
   }
 
   private async read(query: EventsOptions): Promise<Event[]> {

@@ -3,10 +3,14 @@
 import { Http, isFinal, path, randomId, segment, sleep } from "../http.js";
 import type { Reply } from "../reply.js";
 import { serverSentEvents } from "../sse.js";
+import { isAccepted } from "./sdk.js";
 
 /** How often in a row a page's stream is opened again. The reply's writer waits about as long. */
 const RECONNECTS_MAX = 20;
 const DRAIN_MAX_MS = 1_000;
+/** The types and fields of the server's chunks that an older page can do without. */
+const NEWER_TYPES = ["tool-approval-response", "reset-step"];
+const OPTIONAL_FIELDS = ["providerMetadata", "toolMetadata", "citations", "reason"];
 
 export interface Chunk {
   type: string;
@@ -108,4 +112,23 @@ export async function* withoutAutoSend(chunks: AsyncIterable<Chunk>, continuedId
     }
     yield chunk;
   }
+}
+
+/**
+ * The server writes some chunks itself, as version 7 has them: those that rebuild a continued message, `reset-step` and
+ * `abort`. An older page gets as much of them as it accepts.
+ */
+export async function* forInstalledVersion(chunks: AsyncIterable<Chunk>): AsyncGenerator<Chunk> {
+  const knowsResponses = await isAccepted({ type: "tool-approval-response", approvalId: "", approved: true });
+  // Without its response, a request for approval would ask the user again.
+  let request: Chunk | undefined;
+  for await (const chunk of chunks) {
+    if (request && chunk.type !== "tool-approval-response") yield request;
+    request = !knowsResponses && chunk.type === "tool-approval-request" ? chunk : undefined;
+    if (request || (NEWER_TYPES.includes(chunk.type) && !(await isAccepted(chunk)))) continue;
+    const required = Object.entries(chunk).filter(([name]) => !OPTIONAL_FIELDS.includes(name));
+    const isWhole = required.length === Object.keys(chunk).length || (await isAccepted(chunk));
+    yield isWhole ? chunk : (Object.fromEntries(required) as unknown as Chunk);
+  }
+  if (request) yield request;
 }

@@ -31,12 +31,13 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
   model?: string | { modelId: string };
   /** The model's family, if its name does not tell. */
   family?: Room["family"];
-  /** The `ToolLoopAgent` that gets the request. It supplies the defaults of `model`, `tools` and `prepareStep`. */
+  /** The `ToolLoopAgent` that gets the request. It supplies the defaults of `model`, `tools`, `activeTools` and `prepareStep`. */
   agent?: {
     settings: {
       instructions?: unknown;
       model?: string | { modelId: string };
       tools?: Tools;
+      activeTools?: readonly string[];
       prepareStep?: Callbacks["prepareStep"];
     };
   };
@@ -48,6 +49,8 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
   instructions?: Instructions;
   /** All tools of the call. Their `toModelOutput` is applied, and they wait until their call is stored. */
   tools?: T;
+  /** Passed on in `request`. Early releases of AI SDK 6 do not report the call's own. */
+  activeTools?: readonly string[];
   /** What a new turn does to a reply that is still being written. The default is `stop`. */
   if_replying?: "reject" | "stop";
   /** Rewinds the stored messages that a page with a new user message lacks. Let the page send `seen` too. */
@@ -102,6 +105,7 @@ export async function turn<T extends Tools | undefined = undefined>(
     model = agent?.settings.model,
     prepareStep = agent?.settings.prepareStep,
     tools = agent?.settings.tools,
+    activeTools = agent?.settings.activeTools,
     ...rest
   } = given;
   const {
@@ -114,7 +118,7 @@ export async function turn<T extends Tools | undefined = undefined>(
     summarise,
     ...settings
   } = rest;
-  const call = { output_tokens, model, prepareStep, onStart, instructions, tools };
+  const call = { output_tokens, model, prepareStep, onStart, instructions, tools, activeTools };
   const create = withDefaults(settings, context_tokens);
   const estimator = estimatorFor(nameOf(model));
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
@@ -142,7 +146,7 @@ export async function turn<T extends Tools | undefined = undefined>(
         : Steps.read({ client, id: chat.id, options: { ...call, context_tokens, agent, fallback }, read }));
       const { prompt } = steps;
       const pace = new Pace(batch_ms);
-      const writer = new Writer(messageId, continued?.message, steps, pace, warn);
+      const writer = new Writer(messageId, continued?.message, { from_queue: stored.fromQueue }, steps, pace, warn);
       const batches = { batch_ms: pace.batchMs, isUrgent: (chunk: Chunk) => pace.isUrgent(chunk) };
       // This is the lock: of several equal requests, only one begins its reply and gets to call the model.
       const reply = await chat.reply((signal) => writer.chunks(signal), {
@@ -163,7 +167,13 @@ export async function turn<T extends Tools | undefined = undefined>(
       const waiting = tools && guarded(tools, (id) => writer.isStored(reply, id), warn);
       // An agent of AI SDK 6 ignores `system`.
       const forAgent = agent && !agent.settings.instructions && { instructions: prompt.system };
-      const request = { ...prompt, ...forAgent, abortSignal: reply.signal, ...(waiting && { tools: waiting }) };
+      const request = {
+        ...prompt,
+        ...forAgent,
+        abortSignal: reply.signal,
+        ...(waiting && { tools: waiting }),
+        ...(given.activeTools && { activeTools }),
+      };
       return { request: request as Turn<T>["request"], save: (stream) => writer.save(reply, stream), done };
     } catch (error) {
       const isInTheWay = mayStop && isRefused(error, "replying");

@@ -4,7 +4,7 @@ import { sleep } from "../http.js";
 import type { Reply } from "../reply.js";
 import { readable } from "../streams.js";
 import type { UIMessage } from "./message.js";
-import { forPage, withWindow } from "./metadata.js";
+import { forPage, WindowFields, withWindow } from "./metadata.js";
 import { withModelOutputs } from "./outputs.js";
 import { closesCall, Pace } from "./pace.js";
 import { MessageReceipt } from "./receipt.js";
@@ -33,6 +33,7 @@ export class Writer {
   constructor(
     private messageId: string | undefined,
     private readonly continued: UIMessage | undefined,
+    private readonly fields: WindowFields,
     private readonly steps: Calls,
     private readonly pace: Pace,
     private readonly warn: (message: string) => void,
@@ -71,7 +72,7 @@ export class Writer {
     const sentBefore = (chunk: Chunk) => this.steps.sentBefore(chunk);
     const receipt = new MessageReceipt(sentBefore, this.continued);
     const converted = withModelOutputs(chunks, (chunk) => sentBefore(chunk).tools, this.continued);
-    return withWindow(converted, (chunk) => receipt.fieldsBefore(chunk));
+    return withWindow(converted, (chunk) => ({ ...this.fields, ...receipt.fieldsBefore(chunk) }));
   }
 
   save<C extends Chunk>(reply: Reply<Chunk>, stream: Streamed<C>): ReadableStream<C> {

@@ -36,7 +36,7 @@ test("the examples of ${page} run", async () => {\n${code.replace(IMPORT, "")}\n
 
 const [repository] = process.argv.slice(2);
 const guides = readdirSync(join(repository, "docs"), { recursive: true }).filter((path) => path.endsWith(".md"));
-for (const page of ["README.md", ...guides.map((path) => `docs/${path}`)]) {
+for (const page of ["README.md", "clients/typescript/README.md", ...guides.map((path) => `docs/${path}`)]) {
   const examples = [...readFileSync(join(repository, page), "utf8").matchAll(EXAMPLE)].map(([, code]) => code);
   const name = page.replace(".md", "").replaceAll("/", "-");
   const frame = existsSync(`manual/${name}.ts`) ? readFileSync(`manual/${name}.ts`, "utf8") : undefined;

@@ -66,3 +66,7 @@ assert.deepEqual(
   [stored.messages.length, stored.messages.at(-1).parts.at(-1).text, stored.details.first.metadata],
   [6, REPLY, { rating: "good" }],
 );
+
+await Promise.all([replyToQueue("chat-2"), replyToQueue("chat-2")]);
+await Promise.all(jobs);
+assert.deepEqual([statuses.slice(-2).sort(), (await history(fp, "chat-2")).messages.length], [[200, 409], 2]);
