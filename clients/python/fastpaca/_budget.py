@@ -12,6 +12,10 @@ from ._types import Json, ModelCall, Settings
 
 # The models that the default estimator counts too low, also in the names that gateways and clouds give them.
 FAMILY = re.compile(r"(claude|gemini)-[a-z0-9.-]+")
+TRUNCATED = (
+    "The model's server cuts requests silently: it has read {billed_tokens} of about {sent_tokens} tokens. Its context "
+    "seems to have only {context_tokens} tokens. Raise it, or lower `context_tokens`."
+)
 # The items of OpenAI Responses that only an application writes, although they may have an ID.
 APPLICATIONS_ITEMS = (
     "function_call_output",
@@ -91,6 +95,11 @@ def is_models(message: Json) -> bool:
     if kind.endswith("_output") and kind not in APPLICATIONS_ITEMS:
         return bool(message["execution"] == "server" if message.get("execution") else message.get("id"))
     return kind not in APPLICATIONS_ITEMS
+
+
+def is_marker(message: Json) -> bool:
+    """Whether the window has made this message up, to show where others are missing."""
+    return "to_seq" in message and bool(message["metadata"].get("window", {}).get("omitted"))
 
 
 def is_note(message: Json) -> bool:

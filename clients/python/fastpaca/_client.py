@@ -331,7 +331,10 @@ class AsyncFastpaca(Client):
         return await self._read_for_call(conversation, "window", *_budget.split(options))
 
     async def _read_for_call(self, conversation: str, resource: str, call: ModelCall, query: Json) -> Json:
-        return await self._http.json("POST" if call else "GET", path(conversation, resource), {**call} or None, **query)
+        read = await self._http.json("POST" if call else "GET", path(conversation, resource), {**call} or None, **query)
+        if read and (truncation := read.get("truncation")):
+            self._http.warn_once("truncation", _budget.TRUNCATED.format(**truncation))
+        return read
 
     async def compact(
         self, conversation: str, summarise: Callable[[list[Json]], str | Awaitable[str]], keep: int = 20
@@ -345,7 +348,7 @@ class AsyncFastpaca(Client):
             window = await self.window(conversation)
             if not window["needs_compaction"]:
                 return
-            summaries = [message for message in window["messages"] if "to_seq" in message]
+            summaries = [m for m in window["messages"] if "to_seq" in m and not _budget.is_marker(m)]
             covered = max((message["to_seq"] for message in summaries), default=0)
             to_seq = (await self.get(conversation))["last_seq"] - keep
             if to_seq <= covered:

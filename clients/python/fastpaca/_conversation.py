@@ -513,6 +513,9 @@ class AsyncConversation(Generic[Request]):
         stale = 0
         done = None
         query: Json = {}
+        if call:
+            # The family decides what takes room, so the plan needs it as the window does.
+            call = cast(ModelCall, present(family=self._family) | call)
         while plan := await self._client._read_for_call(self.id, "compaction", call, query):
             if (plan["from_seq"], plan["to_seq"]) == done:
                 raise ValueError(f"the summary is too long: it may have {plan['max_tokens']} tokens")

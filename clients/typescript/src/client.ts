@@ -267,6 +267,10 @@ export class Fastpaca {
     if (window.omitted && !query.explain) {
       this.http.warnOnce("a window left out or changed parts of messages. Read it with explain=true to see which.");
     }
+    if (window.truncation) {
+      const context = `its context seems to have only ${window.truncation.context_tokens} tokens`;
+      this.http.warnOnce(`the model's server cuts requests silently: ${context}. Raise it, or lower context_tokens.`);
+    }
     return window;
   }
 

@@ -92,6 +92,8 @@ interface WindowSize {
   receipt?: string;
   /** The named model rejects its reasoning once anything before that has changed. */
   binds_reasoning?: boolean;
+  /** The billed input shows that the model's server cuts requests, probably to `context_tokens`. */
+  truncation?: { sent_tokens: number; billed_tokens: number; context_tokens: number };
   /** The family of the named model, such as `claude`, if the server knows it. */
   family?: string;
   /** With `family`: whether the model's provider needs a user message first. */

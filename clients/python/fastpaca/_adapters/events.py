@@ -11,6 +11,7 @@ import json
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
+from .._budget import is_marker as is_marker
 from .._cache import derived
 from .._types import Json
 from .tool_parts import parts_of, steps
@@ -33,11 +34,6 @@ def says(framework: str, parts: list[Json], message: Json) -> bool:
 
 def answers(call: str, message: Json) -> bool:
     return any(part["type"] == "tool-result" and part["toolCallId"] == call for part in parts_of(message))
-
-
-def is_marker(message: Json) -> bool:
-    """Whether the window has made this message up, to show where others are missing."""
-    return "to_seq" in message and bool(message["metadata"].get("window", {}).get("omitted"))
 
 
 def is_rewritten(message: Json) -> bool:
