@@ -1,11 +1,15 @@
 //! Reads the events of OpenAI Responses. Each item becomes a message.
 //!
 //! Finished items arrive whole, and the last event repeats them all. So deltas matter only for a text that
-//! was interrupted. Items are known by `output_index`, because some servers change their ids in every event.
+//! was interrupted, or that the last event leaves out, as Ollama's does before a call.
+//!
+//! Items are known by their `output_index` and their type, because some servers change their ids in every
+//! event. Ollama gives several items the same index, and llama.cpp sends none.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use crate::fields::is_empty;
 use crate::json::items;
 use crate::providers::{Response, Stream};
 use crate::reply::Progress;
@@ -15,6 +19,9 @@ use crate::reply::report::{Finish, Report, Usage};
 
 pub(super) const STREAM: Stream =
     Stream { cue, text_delta, assemble, names_events: true, ends_with_done: false };
+
+/// How many items with the same index are searched for the one that an event is about.
+const SAME_INDEX_MAX: usize = 64;
 
 const MESSAGE: &str = r#"{"type":"message","role":"assistant","content":[]}"#;
 const TEXT: &str = r#"{"type":"output_text","annotations":[],"text":""}"#;
@@ -42,34 +49,82 @@ fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
 struct Item {
     draft: PartialJson,
     is_done: bool,
+    /// Whether readers have seen text of it.
+    has_deltas: bool,
+    /// Its type, and its `call_id` or else its `id`, as the first event had them.
+    kind: String,
+    id: Option<String>,
+}
+
+/// The items so far, by their index and then in the order of their arrival.
+#[derive(Default)]
+struct Output(BTreeMap<(usize, usize), Item>);
+
+impl Output {
+    /// The item that an event changes. `None` if there is no room for it, or the event does not matter.
+    fn item(&mut self, event: &str, chunk: &str) -> Option<&mut Item> {
+        let whole = field(chunk, &["item"]).filter(|_| event.starts_with("response.output_item."));
+        let is_of_message = match field(chunk, &["part"]) {
+            Some(part) => event.starts_with("response.content_part.") && kind(part) != "reasoning_text",
+            None => event.starts_with("response.output_text.") || event.starts_with("response.refusal."),
+        };
+        let wanted = whole.map(kind).or(is_of_message.then_some("message".into()))?;
+        let at = index(chunk, "output_index");
+        let newest = self.0.range((at, 0)..=(at, usize::MAX)).rev().take(SAME_INDEX_MAX);
+        let mut alike = newest.filter(|(_, item)| item.kind == wanted);
+        let call_id = whole.and_then(|whole| field(whole, &["call_id"]));
+        let id = call_id.or_else(|| field(whole?, &["id"]));
+        let found = match whole {
+            None => alike.next(),
+            Some(_) => {
+                let same = alike.clone().find(|(_, item)| id.is_some() && item.id.as_deref() == id);
+                let oldest_open = || alike.clone().filter(|(_, item)| !item.is_done).last();
+                let repeated = || alike.clone().next().filter(|_| call_id.is_none());
+                if event.ends_with("done") { same.or_else(oldest_open).or_else(repeated) } else { same }
+            }
+        };
+        let has_room = || !is_full(self.0.len(), || text_delta(chunk).is_some());
+        let key = found.map(|(key, _)| *key).or_else(|| has_room().then_some((at, self.0.len())))?;
+        let new = || Item { kind: wanted.into(), id: id.map(String::from), ..Item::default() };
+        Some(self.0.entry(key).or_insert_with(new))
+    }
+
+    /// Takes the items of the last event. If these have no text, the streamed text stays before their calls.
+    fn replace<'j>(&mut self, all: impl Iterator<Item = &'j str>) {
+        let mut finished = Vec::new();
+        for item in all {
+            if !is_full(finished.len(), || kind(item) == "message") {
+                finished.push(Item { draft: PartialJson::of(item), is_done: true, ..Item::default() });
+            }
+        }
+        let streamed = std::mem::take(&mut self.0).into_values().filter(|item| item.has_deltas);
+        if !finished.iter().any(|item| item.draft.kind() == "message" && item.draft.has("content")) {
+            let after_reasoning = finished.iter().take_while(|item| item.draft.kind() == "reasoning").count();
+            finished.splice(after_reasoning..after_reasoning, streamed);
+        }
+        self.0 = finished.into_iter().enumerate().map(|(at, item)| ((at, at), item)).collect();
+    }
 }
 
 fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
-    let mut output: BTreeMap<usize, Item> = BTreeMap::new();
+    let mut output = Output::default();
     for chunk in response.chunks {
         let event = kind(chunk);
-        let at = index(chunk, "output_index");
-        let has_room = output.contains_key(&at) || !is_full(output.len(), || text_delta(chunk).is_some());
-        if event.starts_with("response.") && has_room {
-            output.entry(at).or_default().add(&event, chunk);
+        if let Some(item) = output.item(&event, chunk) {
+            item.add(&event, chunk);
         }
         let Some(whole) = field(chunk, &["response"]) else { continue };
         describe(&event, whole, report);
         let mut all = items(field(whole, &["output"]).unwrap_or_default()).peekable();
         // Some servers repeat nothing here.
         if matches!(&*event, "response.completed" | "response.incomplete") && all.peek().is_some() {
-            output.clear();
-            for item in all {
-                if !is_full(output.len(), || kind(item) == "message") {
-                    output.insert(output.len(), Item { draft: PartialJson::of(item), is_done: true });
-                }
-            }
+            output.replace(all);
         }
     }
     // From the end, because unsigned reasoning stays only with what it led to.
     let mut kept = Vec::<PartialJson>::new();
     let mut has_call = false;
-    for (position, item) in output.into_values().rev().enumerate() {
+    for (position, item) in output.0.into_values().rev().enumerate() {
         let Some(item) = item.finish(report.finish_reason, position == 0) else { continue };
         // Reasoning that only refers to what OpenAI has stored stays, since later items are bound to it.
         let is_stranded = is_unsigned(&item) && (kept.is_empty() || item.has("content") && !has_call);
@@ -107,17 +162,20 @@ impl Item {
         let get = |name| field(chunk, &[name]);
         match (event, get("item"), get("part"), get("delta"), get("annotation")) {
             ("response.output_item.added" | "response.output_item.done", Some(item), ..) => {
-                *self = Item { draft: PartialJson::of(item), is_done: event.ends_with("done") };
+                self.draft = PartialJson::of(item);
+                self.is_done = event.ends_with("done");
             }
             _ if self.is_done => {}
             ("response.content_part.added" | "response.content_part.done", _, Some(part), ..) => {
                 *self.part(chunk, TEXT) = PartialJson::of(part);
             }
             ("response.output_text.delta", _, _, Some(text), _) => {
-                self.part(chunk, TEXT).at("text").append(text)
+                self.part(chunk, TEXT).at("text").append(text);
+                self.has_deltas |= !is_empty(text);
             }
             ("response.refusal.delta", _, _, Some(text), _) => {
-                self.part(chunk, REFUSAL).at("refusal").append(text)
+                self.part(chunk, REFUSAL).at("refusal").append(text);
+                self.has_deltas |= !is_empty(text);
             }
             ("response.output_text.annotation.added", .., Some(annotation)) => {
                 self.part(chunk, TEXT).at("annotations").push(annotation);
@@ -139,7 +197,7 @@ impl Item {
     }
 
     fn finish(self, ending: Finish, is_last: bool) -> Option<PartialJson> {
-        let Item { mut draft, is_done } = self;
+        let Item { mut draft, is_done, .. } = self;
         let stays = match (draft.kind(), draft.get("status")) {
             ("message", _) => {
                 if !is_done {
