@@ -29,6 +29,7 @@ use super::Format;
 use super::reply::attempts::Cue;
 use super::reply::draft::PartialJson;
 use super::reply::report::Report;
+use super::request::Target;
 use super::request::arrange::Arranged;
 use super::request::out::Out;
 use super::request::read::Message;
@@ -47,8 +48,8 @@ pub(super) struct Provider {
     pub(super) calls: CallShape,
     /// `None` if the format has no cache breakpoints.
     pub(super) stored_breakpoints: Option<BreakpointLimits>,
-    /// Appends the fields of a request. The flag is [`Target::strict`](super::request::Target::strict).
-    pub(super) write: fn(&mut Out, &[Message<'_>], &Arranged<'_>, bool),
+    /// Appends the fields of a request.
+    pub(super) write: fn(&mut Out, &[Message<'_>], &Arranged<'_>, Target),
     pub(super) stream: Stream,
     #[cfg(any(test, feature = "rules"))]
     check: fn(&serde_json::Value, &mut rules::Faults),

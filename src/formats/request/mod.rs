@@ -100,7 +100,7 @@ pub struct Target {
 }
 
 impl Target {
-    fn roles(self) -> Roles {
+    pub(crate) fn roles(self) -> Roles {
         if self.strict { Roles::Alternating } else { self.model.roles().max(self.roles) }
     }
 }

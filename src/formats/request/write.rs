@@ -30,7 +30,7 @@ pub(crate) const UNSIGNED: &str = "\"skip_thought_signature_validator\"";
 /// Appends the request as JSON.
 pub(super) fn write(out: &mut Out, target: Target, messages: &[Message<'_>], arranged: &Arranged<'_>) {
     out.push(b'{');
-    (target.format.provider().write)(out, messages, arranged, target.strict);
+    (target.format.provider().write)(out, messages, arranged, target);
     out.push(b'}');
 }
 

@@ -18,7 +18,7 @@ pub(super) static PROVIDER: Provider = Provider {
         has_encoded_input: true,
     },
     stored_breakpoints: None,
-    write: |out, messages, arranged, _| write::write(out, messages, &arranged.turns),
+    write: |out, messages, arranged, target| write::write(out, messages, &arranged.turns, target),
     stream: stream::STREAM,
     #[cfg(any(test, feature = "rules"))]
     check: rules::check,

@@ -1,11 +1,16 @@
 //! Writes requests for OpenAI Responses: `{input}`, a list of items. Calls, results and reasoning are items
 //! of their own.
+//!
+//! llama.cpp rejects a message of the assistant without a `type`, which is optional for OpenAI. So a reply
+//! never loses its type, and gets one if the model may have a chat template.
 
 use std::borrow::Cow;
 
+use crate::family::Roles;
 use crate::fields::literal;
-use crate::json::fields_of;
+use crate::json::{fields_of, get_field};
 use crate::reduce::BLANK_IMAGE;
+use crate::request::Target;
 use crate::request::arrange::{Seam, Turn, TurnContent};
 use crate::request::block::{Block, Input, MessagePart, Output};
 use crate::request::media::{Body, Kind, Media};
@@ -13,17 +18,29 @@ use crate::request::out::Out;
 use crate::request::read::{Message, Speaker};
 use crate::request::round::CallOutcome;
 use crate::request::write::{
-    INTERRUPTED, all_text, begin, call_values, entry, file_name, native_result, output_text, pieces,
-    plain_text, push, start, write_location,
+    INTERRUPTED, NO_REPLY, all_text, begin, call_values, entry, file_name, native_result, output_text,
+    pieces, plain_text, push, write_location,
 };
 
-pub(super) fn write(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
+const TYPE: &str = r#","type":"message""#;
+
+pub(super) fn write(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>], target: Target) {
     out.push_str("\"input\":[");
     // The assistant's output is a list of items, which have no roles to alternate.
     for group in turns.chunk_by(|_, next| next.seam == Seam::Joined && next.speaker == Speaker::User) {
         let turn = &group[0];
-        start(out, turn);
-        let message = &messages[turn.at];
+        out.start(turn.at);
+        if turn.seam == Seam::AfterReply {
+            entry(out, &[r#"{"role":"assistant","content":"#, NO_REPLY, TYPE, "}"]);
+        }
+        let mut message = Cow::Borrowed(&messages[turn.at]);
+        if turn.speaker == Speaker::Assistant
+            && target.roles() != Roles::Any
+            && get_field(&message.fields, "type").is_none()
+        {
+            message.to_mut().fields.to_mut().push_str(TYPE);
+        }
+        let message = &*message;
         match &turn.content {
             _ if group.len() > 1 => {
                 write_pieces(out, message, turn, &pieces(group).map(Cow::into_owned).collect::<Vec<_>>())
@@ -91,8 +108,10 @@ fn end_message(out: &mut Out, message: &Message<'_>, whole: bool) {
     if whole || message.fields.is_empty() {
         out.push_str(&message.fields);
     } else {
-        let kept =
-            fields_of(&message.fields).filter(|field| !matches!(&*field.name, "id" | "type" | "status"));
+        let kept = fields_of(&message.fields).filter(|field| match &*field.name {
+            "type" => message.speaker == Speaker::Assistant,
+            name => !matches!(name, "id" | "status"),
+        });
         kept.for_each(|field| push(out, &[",", field.text]));
     }
     out.push(b'}');
