@@ -5,6 +5,7 @@
 //! users.
 
 use fastpaca_conversation::ReasoningRule;
+use serde::{Deserialize, Serialize};
 
 use crate::fields::is_spelling;
 use crate::json::{fields_of, string};
@@ -22,7 +23,7 @@ const DEPTH_MAX: usize = 5;
 /// The vendors in the IDs of models on Bedrock, such as `us.meta.llama4`.
 const BEDROCK_VENDORS: [&str; 4] = ["amazon", "anthropic", "deepseek", "meta"];
 /// Words in the names of models that share a name with a family, but not its rules.
-const UNRELATED: [&str; 3] = ["oss", "distill", "distilled"];
+const UNRELATED: [&str; 2] = ["distill", "distilled"];
 
 /// Which order of roles a model needs. Each rule includes those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -55,12 +56,33 @@ impl Roles {
 pub(crate) enum Reasoning {
     /// All that the format can carry.
     Any,
-    /// That, except Claude's on Bedrock.
+    /// That, except another family's on Bedrock.
+    Own,
+    /// As `Own`. It signs nothing, and needs its reasoning back in Anthropic's and Bedrock's formats too.
     Unsigned,
-    /// As `Unsigned`. In Chat Completions, each message with calls must have `reasoning_content`.
+    /// As `Unsigned`, but not on Bedrock. In Chat Completions, each message with calls must have
+    /// `reasoning_content`.
     RequiredWithCalls,
     /// Neither Claude's, nor any in the extra fields of Chat Completions.
     Rejected,
+}
+
+/// What a model does with the unsigned reasoning before the newest user message.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
+pub enum OldReasoning {
+    /// It reads it, or may do so.
+    #[default]
+    Read,
+    /// Its chat template drops it.
+    Dropped,
+    /// As `Dropped`, but its provider may require that of a message with calls.
+    KeptWithCalls,
+}
+
+impl OldReasoning {
+    pub fn is_read(&self) -> bool {
+        *self == OldReasoning::Read
+    }
 }
 
 /// Whether a model accepts Claude's cache breakpoints in a format that other models share.
@@ -69,6 +91,8 @@ pub(crate) enum Breakpoints {
     Accepted,
     /// The model may be Claude. A client that asks for breakpoints expects that.
     IfAskedFor,
+    /// Only on Bedrock, for five minutes, and in no message with tool results.
+    OnBedrock,
     Rejected,
 }
 
@@ -101,22 +125,27 @@ const fn rules(roles: Roles, reasoning: Reasoning, breakpoints: Breakpoints, too
 
 /// Each family's name, other words that identify it in the name of a model, and its rules.
 #[rustfmt::skip]
-const FAMILIES: [(&str, &[&str], Rules); 9] = {
-    use Breakpoints::{Accepted, Rejected};
-    use Reasoning::{RequiredWithCalls, Unsigned};
+const FAMILIES: [(&str, &[&str], Rules); 13] = {
+    use Breakpoints::{Accepted, IfAskedFor, OnBedrock, Rejected};
+    use Reasoning::{Own, RequiredWithCalls, Unsigned};
+    const OPEN: Rules = rules(Joined, Unsigned, IfAskedFor, Tools::Any);
     use Roles::{Alternating, Joined, OneSystem};
     const MISTRALS: [&str; 7] =
         ["mixtral", "ministral", "magistral", "devstral", "codestral", "pixtral", "voxtral"];
     [
         ("claude",   &[],          rules(Roles::Any,  Reasoning::Any,      Accepted, Tools::Any)),
-        ("gpt",      &["chatgpt"], rules(Roles::Any,  Unsigned,            Rejected, Tools::FreeText)),
-        ("gemini",   &[],          rules(Roles::Any,  Unsigned,            Rejected, Tools::Signed)),
+        ("gpt",      &["chatgpt"], rules(Roles::Any,  Own,                 Rejected, Tools::FreeText)),
+        ("gemini",   &[],          rules(Roles::Any,  Own,                 Rejected, Tools::Signed)),
         ("deepseek", &[],          rules(Joined,      RequiredWithCalls,   Rejected, Tools::Any)),
         ("mistral",  &MISTRALS,    rules(Alternating, Reasoning::Rejected, Rejected, Tools::Minimal)),
         ("gemma",    &[],          rules(Alternating, Unsigned,            Rejected, Tools::Any)),
         ("qwen",     &["qwq"],     rules(OneSystem,   Unsigned,            Rejected, Tools::Any)),
         ("llama",    &[],          rules(Joined,      Reasoning::Rejected, Rejected, Tools::ResultsAlone)),
-        ("nova",     &[],          rules(Joined,      Reasoning::Rejected, Rejected, Tools::Any)),
+        ("nova",     &[],          rules(Joined,      Reasoning::Rejected, OnBedrock, Tools::Any)),
+        ("gpt-oss",  &[],          OPEN),
+        ("kimi",     &[],          OPEN),
+        ("glm",      &[],          OPEN),
+        ("minimax",  &[],          OPEN),
     ]
 };
 /// If no model is named, only the format's rules apply.
@@ -133,11 +162,20 @@ pub struct Model {
     pub binding: Option<ReasoningRule>,
     is_on_bedrock: bool,
     bedrock_vendor: Option<&'static str>,
+    /// `None` if its name does not tell.
+    old_reasoning: Option<OldReasoning>,
 }
 
 impl Default for Model {
     fn default() -> Model {
-        Model { family: None, rules: UNNAMED, binding: None, is_on_bedrock: false, bedrock_vendor: None }
+        Model {
+            family: None,
+            rules: UNNAMED,
+            binding: None,
+            is_on_bedrock: false,
+            bedrock_vendor: None,
+            old_reasoning: None,
+        }
     }
 }
 
@@ -152,13 +190,15 @@ impl Model {
             version if version > (5, 0) => ReasoningRule::Bound,
             _ => ReasoningRule::NeededInOpenTurn,
         };
-        let known = family_of(name.rsplit('/').next().unwrap_or_default());
+        let own_name = name.rsplit('/').next().unwrap_or_default();
+        let known = family_of(own_name);
         let family = known.map(|(family, _)| family);
         Model {
             family,
             rules: known.map_or(UNKNOWN, |(_, rules)| rules),
             binding: claude_version(&name).filter(|_| family == Some("claude")).map(binding),
             bedrock_vendor: bedrock_vendor(&name),
+            old_reasoning: old_reasoning(family, own_name),
             is_on_bedrock: name.contains("anthropic.claude") || name.contains(":bedrock:"),
         }
     }
@@ -179,6 +219,7 @@ impl Model {
     pub fn of(name: Option<&str>, family: Option<Model>) -> Model {
         let named = name.map(Model::named).unwrap_or_default();
         let Some(family) = family else { return named };
+        let is_contradicted = named.family.is_some() && named.family != family.family;
         let binding = family.binding.or(named.binding).unwrap_or(ReasoningRule::Bound);
         Model {
             family: family.family,
@@ -186,6 +227,7 @@ impl Model {
             binding: family.is_claude().then_some(binding),
             is_on_bedrock: named.is_on_bedrock || family.is_on_bedrock,
             bedrock_vendor: named.bedrock_vendor.or(family.bedrock_vendor),
+            old_reasoning: family.old_reasoning.or(named.old_reasoning.filter(|_| !is_contradicted)),
         }
     }
 
@@ -209,12 +251,20 @@ impl Model {
         self.rules.roles
     }
 
+    /// Qwen without a version counts as Qwen 3.
+    pub fn old_reasoning(self) -> OldReasoning {
+        let of_family = if self.family == Some("qwen") { OldReasoning::Dropped } else { OldReasoning::Read };
+        self.old_reasoning.unwrap_or(of_family)
+    }
+
     pub(crate) fn is_claude(self) -> bool {
         self.family == Some("claude")
     }
 
-    pub(crate) fn is_claude_on_bedrock(self) -> bool {
+    /// Whether its name is one of Bedrock, and it accepts cache breakpoints there.
+    pub(crate) fn caches_on_bedrock(self) -> bool {
         self.is_claude() && self.is_on_bedrock
+            || self.rules.breakpoints == Breakpoints::OnBedrock && self.bedrock_vendor.is_some()
     }
 }
 
@@ -225,10 +275,39 @@ fn family_of(name: &str) -> Option<(&'static str, Rules)> {
         return None;
     }
     let is_of_o_series = matches!(name.as_bytes(), [b'o', b'1'..=b'9', ..]);
-    is_of_o_series.then_some("gpt").into_iter().chain(words()).find_map(|word| {
+    let is_open_gpt = words().zip(words().skip(1)).any(|pair| pair == ("gpt", "oss"));
+    let first = is_open_gpt.then_some("gpt-oss").or(is_of_o_series.then_some("gpt"));
+    first.into_iter().chain(words()).find_map(|word| {
         let family = FAMILIES.iter().find(|(name, others, _)| *name == word || others.contains(&word));
         family.map(|(name, _, rules)| (*name, *rules))
     })
+}
+
+/// By the chat templates that come with these models. Qwen reads its old reasoning since version 3.7.
+fn old_reasoning(family: Option<&str>, name: &str) -> Option<OldReasoning> {
+    let is_dropped = match family {
+        _ if name.contains("deepseek-r1") || name.contains("deepseek.r1") => {
+            return Some(OldReasoning::KeptWithCalls);
+        }
+        Some("qwen") => ((3, 0)..(3, 7)).contains(&version_after("qwen", name)?),
+        Some("gemma") => version_after("gemma", name)?.0 == 4,
+        Some("gpt-oss") => true,
+        _ => return None,
+    };
+    Some(if is_dropped { OldReasoning::Dropped } else { OldReasoning::Read })
+}
+
+/// Major and minor version in names such as `qwen3.5-9b`, `qwen3p5` and `gemma-4-31b`. In `gemma-7b`, the digit
+/// is a size.
+fn version_after(family: &str, name: &str) -> Option<(u8, u8)> {
+    let digit = |text: &[u8]| match text {
+        [_, b'0'..=b'9' | b'b', ..] => None,
+        [digit @ b'0'..=b'9', ..] => Some(digit - b'0'),
+        _ => None,
+    };
+    let version = name.rsplit_once(family)?.1.trim_start_matches('-').as_bytes();
+    let minor = if let [_, b'.' | b'p', minor @ ..] = version { digit(minor) } else { None };
+    Some((digit(version)?, minor.unwrap_or(0)))
 }
 
 fn bedrock_vendor(name: &str) -> Option<&'static str> {
@@ -293,11 +372,13 @@ mod tests {
             ("us.meta.llama4-maverick-17b-instruct-v1:0", "llama"),
             ("us.amazon.nova-pro-v1:0", "nova"),
             ("deepseek-v4-pro", "deepseek"),
+            ("openai.gpt-oss-120b-1:0", "gpt-oss"),
+            ("moonshot.kimi-k2-thinking", "kimi"),
         ] {
             assert_eq!(Model::named(name).family(), Some(family), "{name}");
             assert_eq!(Model::named(name).rules, Model::of_family(family).unwrap().rules, "{name}");
         }
-        for name in ["smart", "ollama/phi4", "gpt-oss-20b", "deepseek-r1-distill-llama-70b", "innovator"] {
+        for name in ["smart", "ollama/phi4", "deepseek-r1-distill-llama-70b", "innovator"] {
             assert!(Model::named(name).is_unknown() && Model::of_family(name).is_err(), "{name}");
         }
     }
@@ -310,6 +391,23 @@ mod tests {
         for name in ["us.anthropic.claude-opus-5-5-v1:0", "llama4-scout", "deepseek.3", "gpt-5.5"] {
             assert!(!Model::named(name).needs_opening(), "{name}");
         }
+    }
+
+    #[test]
+    fn the_version_decides_whether_old_reasoning_is_read() {
+        let is_read =
+            |name, family| Model::of(Some(name), Model::of_family(family).ok()).old_reasoning().is_read();
+        let qwens = ["qwen3:8b", "Qwen/Qwen3.6-27B", "qwen.qwen3-32b-v1:0", "qwq-32b", "qwen-plus"];
+        for name in qwens.into_iter().chain(["gemma-4-31b", "gpt-oss:20b", "deepseek-r1-distill-llama-70b"]) {
+            assert!(!is_read(name, ""), "{name}");
+        }
+        for name in
+            ["", "smart", "qwen2.5:7b", "qwen3p8-max", "qwen4", "gemma3:4b", "gemma-4b", "deepseek-v4"]
+        {
+            assert!(is_read(name, ""), "{name}");
+        }
+        assert!(!is_read("local", "qwen") && !is_read("gemma4", "gemma"));
+        assert!(is_read("qwen3.8", "qwen") && is_read("qwen3.6", "qwen3.8") && is_read("qwen3", "claude"));
     }
 
     #[test]

@@ -52,6 +52,7 @@ pub enum Change {
     CacheBreakpointMoved,
     CacheTtlRaised,
     CacheTtlLowered,
+    CacheTtlRejected,
 }
 
 impl Change {
@@ -100,6 +101,9 @@ impl Change {
             Change::CacheTtlRaised => "A cache breakpoint lasts an hour, as a later one or `cache_ttl` does.",
             Change::CacheTtlLowered => {
                 "A cache breakpoint lasts five minutes, because one in the tools or instructions does."
+            }
+            Change::CacheTtlRejected => {
+                "A cache breakpoint lasts five minutes, since the model accepts no more."
             }
         }
     }

@@ -4,6 +4,8 @@
 //! - None follows one that expires sooner.
 //! - Each finds a cached prefix only within the 20 blocks that end with it.
 //!
+//! Nova has the same rules on Bedrock, and [some more](Breakpoints::OnBedrock).
+//!
 //! Breakpoints have three sources. Those that were [`Posted`] with the tools and instructions cannot be
 //! changed. Those that were stored with messages accumulate, so the oldest are left out. The rest are added.
 //!
@@ -118,8 +120,11 @@ impl Request<'_> {
     pub(super) fn plan_breakpoints(&mut self, json: &mut Vec<u8>, start: usize, entries: &mut Vec<Boundary>) {
         let Some(limits) = self.target.format.provider().stored_breakpoints else { return };
         let posted = self.caching.posted.unwrap_or_default();
-        let is_on_bedrock = self.target.model.is_claude_on_bedrock();
-        let speller = Speller { json, format: self.target.format, is_on_bedrock };
+        let format = self.target.format;
+        let is_on_bedrock = self.target.model.caches_on_bedrock();
+        let is_restricted = self.target.model.rules.breakpoints == Breakpoints::OnBedrock
+            && (format == Format::Bedrock || format == Format::AiSdk && is_on_bedrock);
+        let speller = Speller { json, format, is_on_bedrock, skips_results: is_restricted };
         let mut planner = Planner::new(speller, start, entries, !self.arranged.system.is_empty());
         let mut free = BREAKPOINTS_MAX.saturating_sub(posted.in_instructions + posted.in_tools);
         let mut in_messages = limits.in_messages;
@@ -131,7 +136,11 @@ impl Request<'_> {
             planner.rank_stored();
         }
         planner.choose(free, limits.in_system, in_messages);
-        self.edit(&mut planner, posted.shortest.unwrap_or(CacheTtl::Hour));
+        if is_restricted {
+            self.edit(&mut planner, CacheTtl::FiveMinutes, Change::CacheTtlRejected);
+        } else {
+            self.edit(&mut planner, posted.shortest.unwrap_or(CacheTtl::Hour), Change::CacheTtlLowered);
+        }
         let Planner { last_boundary, edits, .. } = planner;
         entries.truncate(last_boundary + 1);
         apply(edits, json, entries);
@@ -143,6 +152,7 @@ impl Request<'_> {
         let accepts = match (self.target.format, self.target.model.rules.breakpoints) {
             _ if self.target.strict => false,
             (Format::Bedrock | Format::OpenaiChat, Breakpoints::Rejected) => false,
+            (Format::OpenaiChat, Breakpoints::OnBedrock) => false,
             (Format::Bedrock | Format::OpenaiChat, Breakpoints::IfAskedFor) => asked.is_some(),
             _ => true,
         };
@@ -175,8 +185,9 @@ impl Request<'_> {
         }
     }
 
-    /// Collects the edits that leave the chosen breakpoints, none of which lasts more than `longest`.
-    fn edit(&mut self, planner: &mut Planner<'_>, longest: CacheTtl) {
+    /// Collects the edits that leave the chosen breakpoints, none of which lasts more than `longest`. One
+    /// that would have gets the note `lowered`.
+    fn edit(&mut self, planner: &mut Planner<'_>, longest: CacheTtl, lowered: Change) {
         let speller = planner.speller;
         let edits = &mut planner.edits;
         let mut later = CacheTtl::FiveMinutes;
@@ -214,7 +225,7 @@ impl Request<'_> {
                 edits.push(speller.add(place, ttl, candidate.stored.as_ref()));
             }
             if ttl < candidate.ttl {
-                note(Change::CacheTtlLowered);
+                note(lowered);
             } else if candidate.stored.as_ref().is_some_and(|stored| stored.ttl() < ttl) {
                 note(Change::CacheTtlRaised);
             }

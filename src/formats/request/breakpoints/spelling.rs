@@ -116,6 +116,8 @@ pub(super) struct Speller<'j> {
     pub(super) format: Format,
     /// Whether the AI SDK may send the request to Bedrock's Converse.
     pub(super) is_on_bedrock: bool,
+    /// Whether a message with tool results takes no breakpoint.
+    pub(super) skips_results: bool,
 }
 
 impl<'j> Speller<'j> {
@@ -154,6 +156,10 @@ impl<'j> Speller<'j> {
             return Some(Place::of(message));
         }
         let content = get_field(message, "content")?;
+        let has_result = || items(content).any(|block| get_field(block, "toolResult").is_some());
+        if self.skips_results && (is_tool || has_result()) {
+            return None;
+        }
         let place = self.in_content(content)?;
         if self.format != Format::AiSdk {
             return Some(place);

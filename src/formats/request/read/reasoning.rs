@@ -6,9 +6,12 @@ use super::super::block::Thought;
 use super::super::note::Change;
 use super::Reader;
 use crate::Format;
-use crate::family::{Model, Reasoning};
-use crate::fields::{Object, is_empty, scalar};
+use crate::family::{Model, Reasoning, named_by};
+use crate::fields::{Object, is_blank, is_empty, scalar};
 use crate::json::get_field;
+
+/// How GPT's encrypted reasoning begins on Bedrock: `rsn_` in base64.
+const GPT_ON_BEDROCK: &str = "\"cnNuX";
 
 pub(super) fn is_reasoning(kind: &str, part: &Object<'_>) -> bool {
     match kind {
@@ -42,20 +45,31 @@ impl<'a> Reader<'a> {
                 is_on_bedrock = options.is_some_and(|options| options.contains("edrock\":"));
                 true
             }
-            // An interrupted stream leaves reasoning without a signature.
             Format::Anthropic | Format::Bedrock => {
                 kind == "redacted_thinking"
                     || part.has("redactedContent")
                     || part.literal(&["signature"]).is_some_and(|signature| signature != "\"\"")
             }
         };
-        let has_no_text = part.literal(&["thinking", "text"]) == Some("\"\"");
+        let text = part.literal(&["thinking", "text"]);
+        let has_no_text = text == Some("\"\"");
         if !is_signed {
-            return Err(Change::UnsignedReasoning);
+            let is_needed = text.is_some_and(|text| !is_blank(text)) && self.needs_unsigned();
+            return if is_needed { Ok(Thought::Free) } else { Err(Change::UnsignedReasoning) };
         }
-        match self.target.model.rules.reasoning {
-            Reasoning::Unsigned | Reasoning::RequiredWithCalls if !is_on_bedrock => {}
+        let model = self.target.model;
+        let is_of_gpt = part.literal(&["redactedContent"]).is_some_and(|it| it.starts_with(GPT_ON_BEDROCK));
+        // Responses of Bedrock name no model, but applications may.
+        let author =
+            || if is_of_gpt { Some("gpt") } else { Model::named(&named_by(self.source.body)?).family() };
+        match model.rules.reasoning {
+            Reasoning::Rejected => return Err(Change::ForeignReasoning),
+            Reasoning::Any if is_of_gpt && model.is_claude() => return Err(Change::ForeignReasoning),
+            // Only Claude binds its reasoning to what precedes it.
+            Reasoning::Any if is_of_gpt => return Ok(Thought::Free),
             Reasoning::Any => {}
+            _ if !is_on_bedrock => {}
+            _ if author() == model.family() => return Ok(Thought::Free),
             _ => return Err(Change::ForeignReasoning),
         }
         self.notes.dependencies.add_signed_reasoning(self.source.seq);
@@ -64,6 +78,19 @@ impl<'a> Reader<'a> {
         } else {
             self.has_signed_reasoning = true;
             Ok(Thought::Free)
+        }
+    }
+
+    /// Whether reasoning without a signature goes back in Anthropic's or Bedrock's format. Open models sign
+    /// nothing. Claude leaves such reasoning only in an interrupted stream, and rejects it.
+    fn needs_unsigned(&self) -> bool {
+        let is_anthropic = self.target.format == Format::Anthropic;
+        let is_of_other_model =
+            || named_by(self.source.body).is_some_and(|name| !Model::named(&name).is_claude());
+        match self.target.model.rules.reasoning {
+            Reasoning::Unsigned => true,
+            Reasoning::RequiredWithCalls => is_anthropic,
+            _ => is_anthropic && self.target.model.is_unknown() && is_of_other_model(),
         }
     }
 }

@@ -284,3 +284,26 @@ fn posted_breakpoints_count_in_every_spelling_and_data_does_not() {
         [said("user", json!("Send.")), said("assistant", json!([call])), said("user", json!([result]))];
     assert_eq!(plan(&sent, Anthropic, AUTO).unwrap().request["messages"][1], sent[1]);
 }
+
+#[test]
+fn nova_gets_breakpoints_of_five_minutes_on_bedrock_and_none_after_results() {
+    const NOVA: &str = "us.amazon.nova-pro-v1:0";
+    let call = json!({"toolUse": {"toolUseId": "a", "name": "see", "input": {}}});
+    let result = json!({"toolResult": {"toolUseId": "a", "content": [{"text": "41"}]}});
+    let sent = [
+        said("user", json!([{"text": "Well?"}])),
+        said("assistant", json!([call])),
+        said("user", json!([result])),
+    ];
+    let planned = plan_for(NOVA, &sent, Bedrock.into(), AUTO).unwrap();
+    assert_eq!((planned.marks(), planned.changes), (vec!["instructions 5m".into(), "0 5m".into()], vec![]));
+
+    let hour = Target { cache_ttl: Some(CacheTtl::Hour), ..Bedrock.into() };
+    let planned = plan_for(NOVA, &sent, hour, Caching::default()).unwrap();
+    assert_eq!(planned.marks(), ["instructions 5m", "0 5m"]);
+    assert_eq!(planned.changes, [Change::CacheTtlRejected]);
+
+    let sent = [said("user", json!("Well?"))];
+    assert!(plan_for(NOVA, &sent, AiSdk.into(), AUTO).unwrap().request.to_string().contains("cachePoint"));
+    assert_eq!(plan_for(NOVA, &sent, OpenaiChat.into(), AUTO).unwrap().marks(), [""; 0]);
+}

@@ -99,23 +99,70 @@ fn what_a_window_adds_and_removes_keeps_the_roles_of_an_unknown_model_in_order()
 }
 
 #[test]
-fn the_next_model_gets_no_reasoning_that_it_rejects() {
+fn the_next_model_gets_its_own_reasoning_and_none_that_it_rejects() {
     let thought = json!({"reasoningContent": {"reasoningText": {"text": "Hm.", "signature": "c2ln"}}});
     let of_claude = said("assistant", json!([thought, {"text": "Yes."}]));
     let of_deepseek = json!({"role": "assistant", "content": "Yes.", "reasoning_content": "Hm."});
+    let encrypted =
+        |data| said("assistant", json!([{"reasoningContent": {"redactedContent": data}}, {"text": "Yes."}]));
+    let (of_gpt, redacted) = (encrypted("cnNuX3NlYWxlZA=="), encrypted("RXRrRUNrZ0k="));
+    let plain = json!([{"reasoningContent": {"reasoningText": {"text": "Hm."}}}, {"text": "Yes."}]);
+    let plain = said("assistant", plain);
+    let unsigned =
+        json!([{"type": "thinking", "thinking": "Hm.", "signature": ""}, {"type": "text", "text": "Yes."}]);
+    let of_phi = json!({"role": "assistant", "content": unsigned, "metadata": {"model": "phi4"}});
+    let unsigned = said("assistant", unsigned);
     for (format, reply, name, is_sent) in [
         (Bedrock, &of_claude, "us.anthropic.claude-sonnet-4-5", true),
         (Bedrock, &of_claude, "arn:aws:bedrock:::application-inference-profile/a1", true),
         (Bedrock, &of_claude, "us.amazon.nova-pro-v1:0", false),
         (Bedrock, &of_claude, "qwen.qwen3-32b-v1:0", false),
+        (Bedrock, &of_claude, "moonshot.kimi-k2-thinking", false),
+        (Bedrock, &of_claude, "openai.gpt-oss-120b-1:0", false),
+        (Bedrock, &redacted, "global.openai.gpt-5.6-terra", false),
+        (Bedrock, &of_gpt, "global.openai.gpt-5.6-terra", true),
+        (Bedrock, &of_gpt, "us.anthropic.claude-sonnet-4-5", false),
+        (Bedrock, &plain, "moonshot.kimi-k2-thinking", true),
+        (Bedrock, &plain, "us.deepseek.r1-v1:0", false),
+        (Bedrock, &plain, "us.anthropic.claude-sonnet-4-5", false),
+        (Anthropic, &unsigned, "qwen3:8b", true),
+        (Anthropic, &unsigned, "deepseek-v4-pro", true),
+        (Anthropic, &unsigned, "smart", false),
+        (Anthropic, &of_phi, "phi4", true),
+        (Anthropic, &of_phi, "claude-sonnet-4-5", false),
+        (Anthropic, &of_phi, "", false),
         (OpenaiChat, &of_deepseek, "qwen3.5", true),
         (OpenaiChat, &of_deepseek, "mistral-large-latest", false),
         (OpenaiChat, &of_deepseek, "llama-3.3-70b-versatile", false),
     ] {
         let sent = [user_message(), reply.clone(), user_message()];
         let target = for_model(format, name);
-        assert_eq!(json!(asked(&sent, target)).to_string().contains("Hm."), is_sent, "{name}");
+        let request = json!(asked(&sent, target)).to_string();
+        assert_eq!(
+            request.contains("Hm.") || request.contains("redactedContent"),
+            is_sent,
+            "{name}: {reply}"
+        );
         assert_eq!(changes(&shown(&bodies(&sent)), target).is_empty(), is_sent, "{name}");
+    }
+}
+
+#[test]
+fn a_reply_in_responses_has_a_type_if_it_came_with_one_or_the_model_may_have_a_template() {
+    let item = json!({"type": "message", "id": "msg_1", "role": "assistant", "content": [{"type": "output_text", "text": "Yes."}]});
+    let [call, result] = tool_round(json!({}));
+    let plain = said("assistant", json!("No."));
+    let sent =
+        bodies(&[user_message(), item, user_message(), plain, user_message(), call, result, user_message()]);
+    // After a cut, an item loses its id.
+    let window: Vec<_> =
+        shown(&sent).into_iter().map(|shown| Shown { seq: shown.seq + 9, ..shown }).collect();
+    for (name, expected) in
+        [("gpt-5.5", json!(["message", null])), ("gemma-3", json!(["message", "message", "message"]))]
+    {
+        let request = written(&window, for_model(OpenaiResponses, name), false).unwrap();
+        let replies = messages(&request).iter().filter(|item| item["role"] == "assistant");
+        assert_eq!(replies.map(|reply| reply["type"].clone()).collect::<Value>(), expected, "{request:#}");
     }
 }
 
