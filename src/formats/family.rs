@@ -297,8 +297,8 @@ fn old_reasoning(family: Option<&str>, name: &str) -> Option<OldReasoning> {
     Some(if is_dropped { OldReasoning::Dropped } else { OldReasoning::Read })
 }
 
-/// Major and minor version in names such as `qwen3.5-9b`, `qwen3p5` and `gemma-4-31b`. In `gemma-7b`, the digit
-/// is a size.
+/// Major and minor version in names such as `qwen3.5-9b`, `qwen3p5` and `gemma-4-31b`. In `gemma-7b`, the
+/// digit is a size.
 fn version_after(family: &str, name: &str) -> Option<(u8, u8)> {
     let digit = |text: &[u8]| match text {
         [_, b'0'..=b'9' | b'b', ..] => None,

@@ -141,6 +141,8 @@ metrics! {
     window_latency_ms: Histogram(LATENCY_MS) = "fastpaca_window_latency_ms",
     /// Tokens of the windows served.
     snapshot_token_count: Histogram(TOKENS) = "fastpaca_snapshot_token_count",
+    /// Windows served while the billed input showed that the model's server cuts requests without an error.
+    truncated_windows: Counter() = "fastpaca_truncated_windows_total",
     /// Failed model calls that clients have reported, by reason.
     model_errors: Counters("reason", MODEL_ERRORS) = "fastpaca_model_errors_total",
     /// Rejected model calls that succeeded with another request, by the step that helped.

@@ -26,6 +26,7 @@ mod http;
 mod identity;
 mod ids;
 mod lists;
+mod local_models;
 mod operations;
 mod origins;
 mod recall;

@@ -40,7 +40,7 @@ pub(crate) async fn plan(
     _: AcceptsJson,
     Params(request): Params<PlanRequest>,
 ) -> Result<Response, ApiError> {
-    respond(&scope, &id, request, None).await
+    respond(&scope, &id, request, None, Model::default()).await
 }
 
 /// Plans for the windows that are read with the same call in the body.
@@ -62,8 +62,9 @@ pub(crate) async fn plan_to_fit(
     .await?;
     request.query.budget_tokens = Some(whole.budget_tokens);
     request.query.reserved_tokens = Some(whole.reserved_tokens);
-    request.query.reasoning = Model::of(model.as_deref(), whole.family).binding;
-    respond(&scope, &id, request, model).await
+    let rules = Model::of(model.as_deref(), whole.family);
+    request.query.reasoning = rules.binding;
+    respond(&scope, &id, request, model, rules).await
 }
 
 async fn respond(
@@ -71,10 +72,12 @@ async fn respond(
     id: &ConversationId,
     request: PlanRequest,
     model: Option<String>,
+    rules: Model,
 ) -> Result<Response, ApiError> {
     let PlanRequest { query, estimator, converted, options } = request;
     let estimator = estimator.as_ref().unwrap_or(&scope.app.config.token_estimator).to_string();
-    let asked = CompactionRead { query, estimator, model, converted };
+    let (is_alias, old_reasoning) = (rules.is_unknown(), rules.old_reasoning());
+    let asked = CompactionRead { query, estimator, model, is_alias, old_reasoning, converted };
     let step = scope.app.shards.compaction(id, asked, options).await?;
     let Some(step) = step.ok_or(ApiError::NotFound)? else {
         return Ok(StatusCode::NO_CONTENT.into_response());

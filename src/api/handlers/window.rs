@@ -1,5 +1,6 @@
 //! The window of a conversation, also as a request to a provider's model.
 
+use std::sync::LazyLock;
 use std::time::Instant;
 
 use axum::body::Body;
@@ -19,12 +20,13 @@ use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
 use crate::api::wire::shape::must_be;
-use crate::conversation::{ConversationId, Revision, WindowQuery};
+use crate::conversation::{ConversationId, Revision, Truncation, WindowQuery};
 use crate::formats::Format;
 use crate::formats::converted::ConvertedTools;
 use crate::formats::fallback::Retry;
 use crate::formats::family::{Model, NAME_BYTES_MAX};
 use crate::formats::request::{CacheTtl, Target};
+use crate::logging::Retried;
 use crate::shards::ReadOptions;
 
 pub(crate) async fn read(
@@ -97,6 +99,10 @@ async fn respond(
     let metrics = &scope.app.metrics;
     metrics.window_latency_ms.observe(started.elapsed().as_secs_f64() * 1_000.0);
     metrics.snapshot_token_count.observe(rendered.used_tokens as f64);
+    if let Some(truncation) = rendered.truncation.filter(|_| is_current) {
+        metrics.truncated_windows.inc();
+        log_truncation(id, truncation);
+    }
     let is_as_described = !is_current || rendered.version == current;
     let body = match &request.delta {
         Some(delta) => Body::from(delta.apply(&rendered)?),
@@ -104,6 +110,24 @@ async fn respond(
     };
     let response = response::respond(StatusCode::OK, body);
     Ok(if is_as_described { cached.with_etag(response, revision) } else { response })
+}
+
+/// Logs rarely, because one model server may truncate every request of every conversation.
+fn log_truncation(
+    id: &ConversationId,
+    Truncation { sent_tokens, billed_tokens, context_tokens }: Truncation,
+) {
+    static TRUNCATIONS: LazyLock<Retried> = LazyLock::new(Retried::default);
+    if TRUNCATIONS.failed() {
+        let conversation_id = id.as_str();
+        tracing::warn!(
+            event = "model_truncates",
+            conversation_id,
+            sent_tokens,
+            billed_tokens,
+            context_tokens
+        );
+    }
 }
 
 pub(crate) fn read_doc(dialect: Dialect) -> Operation {

@@ -545,6 +545,7 @@ pub(crate) struct Window {
     next_delta: Option<String>,
     /// True if the named model rejects signed reasoning once anything before it has changed.
     binds_reasoning: Option<bool>,
+    truncation: Option<Truncation>,
     /// The step of the fallback that has changed this window: `strict`, `clean`, `files` or `text`.
     fallback: Option<String>,
     /// The family of the named model, such as `claude`, if it is known.
@@ -574,6 +575,16 @@ pub(crate) struct Window {
     omitted: Option<u64>,
     /// With `explain=true`: what was left out or changed, by message.
     notes: Option<Vec<RequestNote>>,
+}
+
+/// The billed input stands still while the requests grow, so the model's server seems to cut them.
+#[derive(ToSchema)]
+pub(crate) struct Truncation {
+    /// The tokens of the request that led to the newest reply.
+    sent_tokens: u64,
+    billed_tokens: u64,
+    /// The likely context size of that server.
+    context_tokens: u64,
 }
 
 /// A message that must be in the window, but does not fit into the budget.

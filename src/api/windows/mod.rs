@@ -161,6 +161,7 @@ async fn read(
         sections,
         model: asked.model.clone(),
         is_alias: params.model.is_unknown(),
+        old_reasoning: params.model.old_reasoning(),
     };
     let window = match params.options.consistency {
         // The leader has just confirmed `version`. A state with that version has every write that was

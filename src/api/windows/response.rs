@@ -11,6 +11,7 @@ use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 
 use super::Asked;
+use crate::conversation::Truncation;
 use crate::formats::request::{Boundary, Gap, Request, Section};
 use crate::shards::Window;
 
@@ -19,6 +20,7 @@ use crate::shards::Window;
 pub(crate) struct WindowResponse {
     pub version: u64,
     pub used_tokens: u64,
+    pub truncation: Option<Truncation>,
     /// What it was made for, besides its key in the cache.
     pub(super) asked: Asked,
     /// The whole JSON, in order: that of the sections, and the bytes between them.
@@ -73,10 +75,11 @@ impl WindowResponse {
             return None;
         }
         buffers.push(if done == 0 { json.into() } else { Bytes::copy_from_slice(&json[done..]) });
-        let Window { version, used_tokens, .. } = *window;
+        let Window { version, used_tokens, truncation, .. } = *window;
         Some(WindowResponse {
             version,
             used_tokens,
+            truncation,
             asked: Asked::default(),
             buffers: buffers.into(),
             sections: sections.into(),

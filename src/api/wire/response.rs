@@ -178,6 +178,11 @@ impl Json {
         if let Some(step) = fallback.step() {
             self.raw(r#","fallback":"#).string(step.name());
         }
+        if let Some(truncation) = window.truncation {
+            self.raw(r#","truncation":{"sent_tokens":"#).number(truncation.sent_tokens);
+            self.raw(r#","billed_tokens":"#).number(truncation.billed_tokens);
+            self.raw(r#","context_tokens":"#).number(truncation.context_tokens).raw("}");
+        }
         if window.binds_reasoning {
             self.raw(r#","binds_reasoning":true"#);
         }

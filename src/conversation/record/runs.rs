@@ -53,6 +53,12 @@ pub trait History {
     fn outline(&self, id: &ConversationId, first_seq: u64, runs: u64) -> Result<Arc<Outline>, HistoryError> {
         Ok(Arc::new(Outline::of_runs(first_seq, runs, |first_seq| self.event_run(id, first_seq))?))
     }
+
+    /// If the count of a message that was read lacks reasoning which the model drops: the tokens of that
+    /// reasoning. Stored counts lack none.
+    fn dropped_reasoning(&self, _seq: u64) -> Option<u32> {
+        None
+    }
 }
 
 /// Upper bound for seqs, versions and numbers of changes. No conversation comes near it. Decoders reject

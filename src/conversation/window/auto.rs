@@ -24,6 +24,9 @@
 //! exceeds the reported limit. So it causes a cut, and the next billed input corrects it. The user message of
 //! the rejected turn is shortened too, if it is what cannot fit.
 //!
+//! **[Dropped reasoning](super::dropped_reasoning).** The reasoning of a tool round takes room until the next
+//! user message. That of a final reply never does, since no request has it.
+//!
 //! **Forced cuts.** After a fixed number of messages, a log that exceeds the budget is cut
 //! whether or not its window is full. The replay begins at the last such cut, so its cost does not depend on
 //! the log's length.
@@ -44,6 +47,7 @@ use super::turns::{Round, Turns};
 use super::view::Overflow;
 use super::{ChangedBy, Reason};
 use crate::messages::hints::Receipt;
+use crate::messages::side::Side;
 use crate::record::runs::HistoryError;
 
 /// Forced cuts are a message apart for every this many tokens of the budget, within these bounds. So they are
@@ -111,9 +115,10 @@ pub(super) struct Crowded {
 /// A round or a user message, as the replay needs it.
 struct Step {
     round: Round,
-    /// Its tokens as they are shown, including its surplus.
+    /// Its tokens as they are shown, including its surplus and the reasoning that the model has yet to drop.
     tokens: u64,
     surplus: u64,
+    reasoning: u64,
     /// Position of the user message of its turn, which stays as long as any round of the turn does.
     user_message: Option<usize>,
 }
@@ -171,12 +176,16 @@ pub(super) fn cut(
         forced_cut_seq: 0,
     };
     let forced_cut = replay.read()?;
+    replay.restore_reasoning();
     let start = forced_cut.unwrap_or(0);
     let rejected = replay.rejected_step().filter(|(at, _)| *at >= start);
     for at in 0..replay.steps.len() {
         replay.learn(at, at > start)?;
         if let Some((_, excess)) = rejected.filter(|(rejected, _)| *rejected == at) {
             replay.reject(at, excess)?;
+        }
+        if replay.steps[at].round.is_user_message {
+            replay.drop_reasoning(at, at > start);
         }
         replay.shorten(at)?;
         replay.note_crowding(at);
@@ -245,8 +254,38 @@ impl Replay<'_, '_> {
             self.shortener.shorten(self.turns, self.editor, &mut round, self.bounds.round_room)?;
         }
         let size = round.size;
-        self.steps.push(Step { round, tokens: size.tokens, surplus: 0, user_message: None });
+        self.steps.push(Step { round, tokens: size.tokens, surplus: 0, reasoning: 0, user_message: None });
         Ok(size)
+    }
+
+    /// Adds the dropped reasoning to the steps that a request has had with it.
+    fn restore_reasoning(&mut self) {
+        let history = self.turns.view.log.history;
+        let mut precedes_result = false;
+        for step in self.steps.iter_mut().rev() {
+            let lines = &self.turns.lines[step.round.lines.clone()];
+            precedes_result =
+                !step.round.is_user_message && (precedes_result || lines[0].side == Side::Results);
+            if precedes_result {
+                let replies = lines.iter().filter(|line| line.side == Side::Assistant);
+                step.reasoning =
+                    replies.filter_map(|line| history.dropped_reasoning(line.seq)).map(u64::from).sum();
+                step.tokens += step.reasoning;
+            }
+        }
+    }
+
+    /// Removes the reasoning of the turn before the user message at this position. Up to a forced cut, the
+    /// window has no steps.
+    fn drop_reasoning(&mut self, at: usize, knows_window: bool) {
+        let turn = self.steps[..at].iter_mut().enumerate().rev();
+        for (position, step) in turn.take_while(|(_, step)| !step.round.is_user_message) {
+            let reasoning = std::mem::take(&mut step.reasoning);
+            step.tokens -= reasoning;
+            if knows_window && position >= self.window.first {
+                self.window.tokens = self.window.tokens.saturating_sub(reasoning);
+            }
+        }
     }
 
     /// The newest step of a request that overflowed, and by how much the budget exceeded its limit.
@@ -535,7 +574,7 @@ impl Replay<'_, '_> {
             }
         }
         if saved > 0 {
-            self.steps[at].tokens = tokens;
+            self.steps[at].tokens = tokens + self.steps[at].reasoning;
             self.steps[at].surplus = 0;
         }
         Ok(())

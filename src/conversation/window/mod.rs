@@ -12,6 +12,7 @@
 //! - Rounds that cannot fit the budget are shortened, see [`oversized`].
 //! - [`auto`] and [`stable_prefix`] find cuts that keep the beginning of a window for many turns.
 //! - Signed [`reasoning`] stays while the [`prefix`] before it is unchanged.
+//! - Unsigned reasoning takes no room once the model has [dropped](dropped_reasoning) it.
 //! - `max_tokens` is a wish of the policy. What it leaves out does not call for compaction.
 //! - With `"pairing": "off"`, a window is the newest messages that fit, by `first_rules`.
 
@@ -21,6 +22,7 @@ mod billed_inputs;
 mod changed_by;
 mod compaction;
 mod discounts;
+mod dropped_reasoning;
 mod edits;
 mod first_rules;
 mod oversized;
@@ -35,6 +37,7 @@ mod select;
 mod selection;
 mod stable_prefix;
 mod summaries;
+mod truncation;
 mod turns;
 mod view;
 
@@ -46,6 +49,7 @@ pub use self::compaction::{
     CompactionPlan, CompactionQuery, Harm, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, Source, SourceKind,
     SummaryDraft, SummaryInputLimits, SummaryStatus, check_summary, plan_compaction,
 };
+pub use self::dropped_reasoning::newest_user_message;
 pub use self::edits::MADE_UP_TOKENS;
 pub(super) use self::pinned::pinned_task;
 use self::planner::Planner;
@@ -53,6 +57,7 @@ pub use self::prefix::marker_tokens;
 pub use self::reasoning::ReasoningRule;
 #[cfg(test)]
 pub(super) use self::selection::SKIPPED_MAX;
+pub use self::truncation::{Stall, Truncation};
 use self::view::View;
 use super::messages::hints::Receipt;
 use super::messages::message::Location;
@@ -125,6 +130,10 @@ pub struct WindowPlan {
     pub shortened: Vec<Shortened>,
     /// The old results that a cut has shortened to a few words, sorted by seq.
     pub cleared: Vec<Shortened>,
+    /// The seqs of the messages whose bodies must lose their unsigned reasoning, sorted.
+    pub without_reasoning: Vec<u64>,
+    /// Only for a served window.
+    pub stall: Option<Stall>,
     /// For requests: the seqs of the messages that were edited in place or lack parts, sorted.
     pub changed: Vec<u64>,
     /// The seqs of the pinned messages, sorted.
@@ -370,7 +379,8 @@ pub fn plan_served_window(
     let view = View::at(query.at_version, Log::new(conversation, id, history))?;
     let mut planner = Planner::new(&view, *query, messages_max)?;
     planner.changed_by = changed_by;
-    let (plan, is_due) = planner.window(true)?;
+    let (mut plan, is_due) = planner.window(true)?;
+    plan.stall = truncation::stall(&plan, view.log, query.reserved_tokens.unwrap_or(0))?;
     let explained = if query.explain { &view.summaries[..] } else { &[] };
     let left_out = explained.iter().filter(|summary| !summary.is_gap());
     let left_out = left_out.map(|summary| (summary.from_seq, summary.to_seq));

@@ -36,7 +36,7 @@ use super::turns::{BATCH, Turns};
 use super::view::{Overflow, View};
 use super::{
     ChangedBy, Cut, Edit, PlanError, PlannedMessage, Reason, Shortened, WindowPlan, WindowQuery, compaction,
-    cut_seq, first_rules,
+    cut_seq, dropped_reasoning, first_rules,
 };
 use crate::messages::hints::Receipt;
 use crate::messages::message::{MessageMeta, ToolLink};
@@ -209,6 +209,7 @@ impl<'p> Planner<'p> {
             let by_turns = || self.plan_within(Caps { messages_max: u64::MAX, ..caps });
             (plan, tell_due && compaction::is_due(self, &by_turns()?)?, None)
         };
+        dropped_reasoning::leave_out(&mut plan, view.log, query.explain)?;
         if query.for_request {
             let relations = view.log.relations()?;
             let own = plan.messages.iter().filter(|message| message.to_seq.is_none());

@@ -311,7 +311,7 @@ impl<'a> Turns<'a> {
     }
 
     /// Passes everything up to the next older user message, and returns that.
-    fn skip_to_user_message(&mut self) -> Result<Option<Line>, HistoryError> {
+    pub(super) fn skip_to_user_message(&mut self) -> Result<Option<Line>, HistoryError> {
         while let Some(line) = self.lines.get(self.position.returned).copied() {
             self.position.returned += 1;
             if self.is_user_message(line)? {

@@ -2,11 +2,13 @@
 //!
 //! - [`without_media`] replaces inline images and files with placeholders.
 //! - [`with_shortened`] cuts the middle out of tool results, arguments and texts.
+//! - [`without_reasoning`] removes what a model would not read again. Only this changes the number of parts.
 //!
-//! The result is again a stored message, with as many parts, in the shape of the same provider. Everything
-//! else in it stays byte for byte.
+//! The result is again a stored message, in the shape of the same provider. Everything else in it stays byte
+//! for byte.
 
 mod media;
+mod reasoning;
 mod results;
 
 use std::ops::Range;
@@ -14,6 +16,8 @@ use std::ops::Range;
 pub(super) use self::media::BLANK_IMAGE;
 pub(crate) use self::media::without_binary_media;
 pub use self::media::without_media;
+pub(crate) use self::reasoning::{is_reasoning, is_silent};
+pub use self::reasoning::{without_reasoning, without_think_block};
 pub use self::results::with_shortened;
 pub(super) use self::results::{OMITTED, ends};
 

@@ -43,6 +43,7 @@ use spec::Method;
 pub use spec::{EstimatorError, EstimatorSpec};
 use visible::Visible;
 
+use crate::reduce::{is_reasoning, is_silent, without_reasoning};
 use crate::stored::{Stored, extra_text};
 
 /// Longer texts should be counted on a thread that may block. Counting this much takes 0.1 ms for English
@@ -177,6 +178,23 @@ impl Estimator {
         Some(Measured { total, ..measured })
     }
 
+    /// Counts a stored reply [without its reasoning](without_reasoning), given its `whole` count by any
+    /// estimator. Parts of reasoning count 0, and so does a reply that has nothing else. `None` if nothing is
+    /// removed.
+    pub fn measure_without_reasoning(&self, body: &str, whole: u32) -> Option<Measured> {
+        let shown = without_reasoning(body)?;
+        let own_whole = self.measure_stored(body)?.total.max(1);
+        // The other estimator may know the model better.
+        let scaled =
+            |tokens: u32| (u64::from(tokens) * u64::from(whole.max(own_whole)) / u64::from(own_whole)) as u32;
+        let Measured { total, parts } = self.measure_stored(&shown)?;
+        let mut kept = parts.into_iter();
+        let count = |part: &&str| if is_reasoning(part) { 0 } else { kept.next().map_or(0, scaled) };
+        let parts = Stored::read(body)?.parts.iter().map(count).collect();
+        let is_left = !Stored::read(&shown)?.parts.into_iter().all(is_silent);
+        Some(Measured { total: if is_left { scaled(total) } else { 0 }, parts })
+    }
+
     /// Splits `total` over the parts. The shares add up to `total`.
     fn spread(&self, total: u32, parts: &[&str]) -> Vec<u32> {
         if let [_] = parts {
@@ -202,6 +220,17 @@ impl Estimator {
         let Visible { text, other_tokens, .. } = Visible::of(json, &self.model);
         1 + (text.len() / BYTES_PER_TOKEN) as u64 + u64::from(other_tokens)
     }
+}
+
+/// A rough count of what any model reads of a stored message: its texts, calls and results, without reasoning
+/// and files.
+pub fn text_tokens(body: &str) -> u64 {
+    let shown = without_reasoning(body);
+    let parts = Stored::read(shown.as_deref().unwrap_or(body)).map(|stored| stored.parts).unwrap_or_default();
+    let model = Model::of(Method::NewestGpt, "");
+    let texts =
+        parts.into_iter().filter(|part| !is_reasoning(part)).map(|part| Visible::of(part, &model).text);
+    (texts.map(|text| text.len()).sum::<usize>() / BYTES_PER_TOKEN) as u64
 }
 
 /// How many more tokens Gemini makes than GPT-4o, because it has one for each digit and underscore. GPT-4o

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use super::read::none;
-use super::recount::{CountCache, look_recounted};
-use super::window::look;
+use super::recount::{CountCache, Counting, look_recounted};
+use super::window::{look, resolve_alias};
 use crate::conversation::{
-    Conversation, ConversationId, Harm, History, Source, SummaryDraft, check_summary, plan_compaction,
+    Conversation, ConversationId, Harm, History, Source, SummaryDraft, WindowQuery, check_summary,
+    plan_compaction,
 };
 use crate::formats::request::SummaryInput;
 use crate::shards::blocking::run_blocking;
@@ -48,8 +49,13 @@ pub(super) async fn compaction(
     counts: &Arc<CountCache>,
     asked: &CompactionRead,
 ) -> Result<Option<ReadResponse>, ReadError> {
-    let Some(plan) =
-        look_recounted(&bodies, counts, asked.model.as_deref(), &asked.query, plan_compaction).await?
+    let reply_model = if asked.is_alias {
+        Box::pin(resolve_alias(&bodies, &WindowQuery::default())).await?.0
+    } else {
+        None
+    };
+    let counting = Counting::new(asked.model.as_deref(), asked.old_reasoning, reply_model.as_deref());
+    let Some(plan) = look_recounted(&bodies, counts, counting, None, &asked.query, plan_compaction).await?
     else {
         return Ok(None);
     };

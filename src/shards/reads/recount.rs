@@ -1,4 +1,5 @@
-//! Plans with the token counts of the model that a read names, wherever these exceed the stored ones.
+//! Plans with the token counts of the model that a read names, wherever these exceed the stored ones. If
+//! the model drops its old reasoning, the replies before the newest user message are counted without it.
 //!
 //! A message may have been counted for another model. Its count for this one depends only on its body, so
 //! every replica finds the same, and a cut stays where it is. The counts are cached by [`Batch`]: a turn
@@ -8,6 +9,7 @@
 //! Those are counted, and it runs again. Trimmed messages keep their stored counts, because the planner reads
 //! further back than the window, which must not need the archive.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -18,8 +20,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::window::look;
 use crate::conversation::{
     Batch, ChangeRun, Conversation, ConversationId, EventRun, History, HistoryError, Location, MessageMeta,
-    Outline,
+    Outline, RoleKind, ToolLink, newest_user_message,
 };
+use crate::formats::family::{Model, OldReasoning};
 use crate::shards::ReadError;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::{BodyReader, next_batch};
@@ -30,10 +33,51 @@ const CACHE_BYTES: u64 = 8 << 20;
 const ENTRY_BYTES: u64 = 128;
 /// A cold read takes three attempts. Appends can cause more, so the last one plans with what it has.
 const ATTEMPTS_MAX: usize = 6;
+/// Counts the reasoning of a model that has no estimator.
+const DEFAULT_ESTIMATOR: &str = "gpt-4o";
 
 /// A hash of the conversation's generation and of the model. So the cache has no IDs for an erasure to
 /// remove.
 type Scope = u64;
+
+/// How the model of a read counts.
+#[derive(Clone, Copy)]
+pub(super) struct Counting<'a> {
+    model: &'a str,
+    old_reasoning: OldReasoning,
+}
+
+impl<'a> Counting<'a> {
+    /// `reply_model` is the model that an alias stands for.
+    pub(super) fn new(
+        model: Option<&'a str>,
+        old_reasoning: OldReasoning,
+        reply_model: Option<&str>,
+    ) -> Self {
+        let old_reasoning = match reply_model {
+            Some(name) if old_reasoning.is_read() => Model::named(name).old_reasoning(),
+            _ => old_reasoning,
+        };
+        Counting { model: model.unwrap_or_default(), old_reasoning }
+    }
+}
+
+/// The estimators of a read: for all messages, and for replies without their reasoning.
+#[derive(Clone, Copy)]
+struct Estimators {
+    whole: Option<Estimator>,
+    without_reasoning: Option<Estimator>,
+}
+
+impl Estimators {
+    /// The count of a message if it exceeds the `stored` one, and its count without reasoning if it has any.
+    fn measure(self, body: &[u8], stored: u32) -> (Option<Measured>, Option<Measured>) {
+        let Ok(body) = str::from_utf8(body) else { return (None, None) };
+        let larger =
+            self.whole.and_then(|it| it.measure_stored(body)).filter(|measured| measured.total > stored);
+        (larger, self.without_reasoning.and_then(|it| it.measure_without_reasoning(body, stored)))
+    }
+}
 
 pub(in crate::shards) struct CountCache(Cache<(Scope, Batch), Arc<Counts>, Weight>);
 
@@ -43,6 +87,8 @@ struct Counts {
     counted: usize,
     /// Those whose stored count is too low: their position, the checksum of their body, and their count.
     larger: Vec<(usize, u32, Measured)>,
+    /// Likewise the replies with reasoning that the model drops, and their counts without it.
+    without_reasoning: Vec<(usize, u32, Measured)>,
 }
 
 #[derive(Clone)]
@@ -50,7 +96,8 @@ struct Weight;
 
 impl Weighter<(Scope, Batch), Arc<Counts>> for Weight {
     fn weight(&self, _: &(Scope, Batch), counts: &Arc<Counts>) -> u64 {
-        let bytes = counts.larger.iter().map(|entry| size_of_val(entry) + size_of_val(&*entry.2.parts));
+        let entries = counts.larger.iter().chain(&counts.without_reasoning);
+        let bytes = entries.map(|entry| size_of_val(entry) + size_of_val(&*entry.2.parts));
         ENTRY_BYTES + bytes.sum::<usize>() as u64
     }
 }
@@ -77,6 +124,14 @@ struct Recounted<'a> {
     scope: Scope,
     /// Whether bodies outside the journal come from the source of a fork, and not from the archive.
     is_being_copied: bool,
+    old_reasoning: OldReasoning,
+    /// The seq of the newest user message, if the model drops the reasoning before it. Otherwise 0.
+    drops_before: u64,
+    /// The seqs of the messages that have lost reasoning, sorted, with its tokens.
+    dropped: RefCell<Vec<(u64, u32)>>,
+    /// Replies that are not counted yet may be mostly reasoning, and the window then reaches much further
+    /// back. So their counts are divided by this, which lets one attempt find many missing batches.
+    uncounted_divisor: u32,
     /// The planner reads a run several times.
     runs: RefCell<Vec<Arc<EventRun>>>,
     missing: RefCell<Vec<Missing>>,
@@ -90,19 +145,46 @@ impl Recounted<'_> {
         let counts = self.cache.0.get(&key).unwrap_or_default();
         let uncounted = metas.iter().enumerate().skip(counts.counted).filter(|(_, meta)| is_countable(meta));
         let messages: Vec<_> = uncounted.map(|(at, meta)| (at, meta.location, meta.token_count)).collect();
+        let mut recounted = Cow::Borrowed(metas);
         if !messages.is_empty() {
-            let counts = Counts { counted: metas.len(), larger: counts.larger.clone() };
+            for (at, _, tokens) in messages.iter().filter(|_| self.uncounted_divisor > 1) {
+                if metas[*at].role == RoleKind::Other {
+                    recounted.to_mut()[*at].set_counts(tokens / self.uncounted_divisor, &[]);
+                }
+            }
+            let counts = Counts { counted: metas.len(), ..Counts::clone(&counts) };
             self.missing.borrow_mut().push(Missing { key, counts, messages });
         }
-        let mut recounted = None;
-        for (position, crc, measured) in &counts.larger {
-            // A message may have been redacted or trimmed since.
-            if metas.get(*position).is_some_and(|meta| meta.location.crc == *crc && is_countable(meta)) {
-                let metas: &mut Vec<_> = recounted.get_or_insert_with(|| metas.to_vec());
-                metas[*position].set_counts(measured.total, &measured.parts);
+        // A message may have been redacted or trimmed since.
+        let is_current = |(position, crc, _): &&(usize, u32, Measured)| {
+            metas.get(*position).is_some_and(|meta| meta.location.crc == *crc && is_countable(meta))
+        };
+        for (position, _, measured) in counts.larger.iter().filter(is_current) {
+            recounted.to_mut()[*position].set_counts(measured.total, &measured.parts);
+        }
+        let mut dropped = Vec::new();
+        for (position, _, measured) in counts.without_reasoning.iter().filter(is_current) {
+            if self.drops(batch, *position, &metas[*position]) {
+                let meta = &mut recounted.to_mut()[*position];
+                dropped.push((batch.seq(*position), meta.token_count.saturating_sub(measured.total)));
+                meta.set_counts(measured.total, &measured.parts);
             }
         }
-        recounted
+        if let Some(&(first_seq, _)) = dropped.first() {
+            let mut all = self.dropped.borrow_mut();
+            let at = all.partition_point(|(seq, _)| *seq < first_seq);
+            all.splice(at..at, dropped);
+        }
+        if let Cow::Owned(metas) = recounted { Some(metas) } else { None }
+    }
+
+    /// Whether the model drops the reasoning of this message.
+    fn drops(&self, batch: Batch, position: usize, meta: &MessageMeta) -> bool {
+        let has_call =
+            || meta.parts.listed().unwrap_or_default().iter().any(|part| part.tool == ToolLink::Call);
+        matches!(batch, Batch::Run(_))
+            && batch.seq(position) < self.drops_before
+            && !(self.old_reasoning == OldReasoning::KeptWithCalls && has_call())
     }
 }
 
@@ -126,13 +208,19 @@ impl History for Recounted<'_> {
     fn outline(&self, id: &ConversationId, first_seq: u64, runs: u64) -> Result<Arc<Outline>, HistoryError> {
         self.history.outline(id, first_seq, runs)
     }
+
+    fn dropped_reasoning(&self, seq: u64) -> Option<u32> {
+        let dropped = self.dropped.borrow();
+        dropped.binary_search_by_key(&seq, |(seq, _)| *seq).ok().map(|at| dropped[at].1)
+    }
 }
 
-/// As [`look`], with the counts of `model` if it has an estimator.
+/// As [`look`], with the counts of a model for the window at a version.
 pub(super) async fn look_recounted<Q, T>(
     bodies: &BodyReader<'_>,
     cache: &Arc<CountCache>,
-    model: Option<&str>,
+    Counting { model, old_reasoning }: Counting<'_>,
+    at_version: Option<u64>,
     query: &Q,
     plan: impl Fn(&Conversation, &ConversationId, &dyn History, &Q) -> T + Copy + Send + 'static,
 ) -> Result<Option<T>, ReadError>
@@ -140,11 +228,16 @@ where
     Q: Clone + Send + 'static,
     T: Send + 'static,
 {
-    let Some((model, estimator)) = model.and_then(|model| Some((model, Estimator::parse(model).ok()?)))
-    else {
+    let drops = !old_reasoning.is_read();
+    let whole = if model.is_empty() { None } else { Estimator::parse(model).ok() };
+    if whole.is_none() && !drops {
         return look(bodies.store, bodies.id, query, plan).await;
-    };
-    let seed = xxh3_64_with_seed(bodies.id.as_str().as_bytes(), xxh3_64_with_seed(model.as_bytes(), 0));
+    }
+    let without_reasoning =
+        if drops { whole.or_else(|| Estimator::parse(DEFAULT_ESTIMATOR).ok()) } else { None };
+    let estimators = Estimators { whole, without_reasoning };
+    let of_model = xxh3_64_with_seed(model.as_bytes(), drops.into());
+    let seed = xxh3_64_with_seed(bodies.id.as_str().as_bytes(), of_model);
     let mut attempts = 0;
     loop {
         attempts += 1;
@@ -157,6 +250,15 @@ where
                 cache: &shared,
                 scope: xxh3_64_with_seed(generation.as_flattened(), seed),
                 is_being_copied: c.copied_from().is_some(),
+                old_reasoning,
+                // If this fails, so does the plan.
+                drops_before: if drops {
+                    newest_user_message(c, id, history, at_version).unwrap_or(0)
+                } else {
+                    0
+                },
+                dropped: RefCell::default(),
+                uncounted_divisor: if drops && !is_last { 4_u32.pow(attempts as u32 - 1) } else { 1 },
                 runs: RefCell::default(),
                 missing: RefCell::default(),
             };
@@ -166,7 +268,7 @@ where
             planned.ok_or_else(|| recounted.missing.take())
         };
         match look(bodies.store, bodies.id, query, attempt).await? {
-            Some(Err(missing)) => Box::pin(count(bodies, cache, estimator, missing)).await?,
+            Some(Err(missing)) => Box::pin(count(bodies, cache, estimators, missing)).await?,
             planned => return Ok(planned.and_then(Result::ok)),
         }
     }
@@ -175,7 +277,7 @@ where
 async fn count(
     bodies: &BodyReader<'_>,
     cache: &CountCache,
-    estimator: Estimator,
+    estimators: Estimators,
     missing: Vec<Missing>,
 ) -> Result<(), ReadError> {
     for Missing { key, mut counts, messages } in missing {
@@ -185,14 +287,16 @@ async fn count(
             let wanted = messages.iter().map(|(position, location, _)| (key.1.seq(*position), *location));
             let read = bodies.clone().read(wanted).await?;
             let is_small = read.iter().map(|body| body.len()).sum::<usize>() <= LARGE_TEXT_BYTES;
+            let stored: Vec<u32> = messages.iter().map(|(_, _, stored)| *stored).collect();
             let measure = move || {
-                let measured = read.iter().map(|body| estimator.measure_stored(str::from_utf8(body).ok()?));
+                let measured = read.iter().zip(stored).map(|(body, stored)| estimators.measure(body, stored));
                 Ok::<Vec<_>, ReadError>(measured.collect())
             };
             let measured = if is_small { measure()? } else { run_blocking(measure).await? };
-            for ((position, location, stored), measured) in messages.iter().zip(measured) {
-                let larger = measured.filter(|measured| measured.total > *stored);
-                counts.larger.extend(larger.map(|measured| (*position, location.crc, measured)));
+            for ((position, location, _), (larger, without_reasoning)) in messages.iter().zip(measured) {
+                let entry = |measured| (*position, location.crc, measured);
+                counts.larger.extend(larger.map(entry));
+                counts.without_reasoning.extend(without_reasoning.map(entry));
             }
         }
         cache.0.insert(key, Arc::new(counts));

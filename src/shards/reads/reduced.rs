@@ -12,7 +12,7 @@ use quick_cache::sync::Cache;
 
 use super::window::{WINDOW_ENTRY_BYTES, WINDOW_FRAME_BYTES};
 use crate::conversation::{ChangedBy, ConversationId, PlannedMessage, Shortened, WindowPlan};
-use crate::formats::reduce::{with_shortened, without_media};
+use crate::formats::reduce::{with_shortened, without_media, without_think_block};
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
 use crate::shards::{ReadError, WindowNote};
@@ -97,7 +97,7 @@ impl Reduced {
             if results.is_empty() {
                 continue;
             }
-            reduced.keep(message, read(reader, message).await?, results).await?;
+            reduced.keep(plan, message, read(reader, message).await?).await?;
             for Shortened { whole, tokens, .. } in results {
                 let text = format!("a part of {whole} tokens is shortened to {tokens} to fit the budget");
                 reduced.notes.push(WindowNote { seq: message.seq, text });
@@ -142,7 +142,7 @@ impl Reduced {
                 oldest += 1;
                 let Some((body, files)) = read_without_media(reader, cache, message).await? else { continue };
                 bytes -= self.bytes(message);
-                self.keep(message, body, Shortened::of_message(&plan.shortened, message)).await?;
+                self.keep(plan, message, body).await?;
                 bytes += self.bytes(message);
                 self.displaced_by = ChangedBy::Message(newest.seq);
                 let what = if files == 1 { "a file is".to_owned() } else { format!("{files} files are") };
@@ -157,21 +157,27 @@ impl Reduced {
         Ok(())
     }
 
-    /// Shows `body` for a message, with these results shortened.
+    /// Shows `body` for a message, shortened as the plan says.
     async fn keep(
         &mut self,
+        plan: &WindowPlan,
         message: &PlannedMessage,
         body: Bytes,
-        results: &[Shortened],
     ) -> Result<(), ReadError> {
+        let results = Shortened::of_message(&plan.shortened, message);
         let body = if results.is_empty() {
             body
         } else {
             let results = results.to_vec();
             let names_recall = self.names_recall;
-            compute(move || with_shortened(&String::from_utf8_lossy(&body), &results, names_recall))
-                .await?
-                .into()
+            let loses_reasoning = plan.without_reasoning.binary_search(&message.seq).is_ok();
+            let shorten = move || {
+                let body = String::from_utf8_lossy(&body);
+                // The plan has counted the text without that block.
+                let answer = if loses_reasoning { without_think_block(&body) } else { None };
+                with_shortened(answer.as_deref().unwrap_or(&body), &results, names_recall)
+            };
+            compute(shorten).await?.into()
         };
         self.bodies.insert(BodyKey::of(message), body);
         Ok(())

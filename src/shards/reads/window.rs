@@ -3,21 +3,22 @@
 
 use std::sync::Arc;
 
-use super::recount::{CountCache, look_recounted};
+use super::recount::{CountCache, Counting, look_recounted};
 use super::reduced::{PlaceholderCache, Reduced, SizeLimits};
 use super::sections::{fingerprint, leave_gaps};
 use crate::conversation::{
     self, ChangedBy, Conversation, ConversationId, Edit, History, Learned, PlanError, PlannedMessage,
-    ReasoningRule, Shortened, SummaryStatus, WindowPlan, WindowQuery, newest_replies, plan_served_window,
-    plan_usage,
+    ReasoningRule, Shortened, Stall, SummaryStatus, Truncation, WindowPlan, WindowQuery, newest_replies,
+    plan_served_window, plan_usage,
 };
 use crate::formats::family::{Model, Roles, is_from_signing_provider, named_by};
 use crate::formats::recall::marker;
-use crate::formats::reduce::with_shortened;
+use crate::formats::reduce::{with_shortened, without_reasoning};
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
 use crate::shards::{Forecast, ReadError, SectionKey, Usage, Window, WindowMessage, WindowRead};
 use crate::store::{GroupStore, UnlockedRead};
+use crate::tokens::text_tokens;
 
 /// Upper bound of what one entry of a window takes besides its body, both between nodes and in JSON. An entry
 /// is a message, a segment, a note or a range that was left out.
@@ -33,20 +34,22 @@ const RECOUNTED_MESSAGES: usize = 32;
 /// Most messages that are read to find a model's name. A response may be several, and a stopped one may lack
 /// it.
 const REPLIES_READ_MAX: usize = 4;
+/// Larger messages are not read to confirm a [`Stall`]. They are mostly files.
+const STALL_BODY_BYTES_MAX: u32 = 64 << 10;
 
 /// Returns the window, unless it takes more than `bytes_max` in a response between nodes even without media.
 pub(super) async fn window(
     bodies: BodyReader<'_>,
     placeholders: &PlaceholderCache,
     counts: &Arc<CountCache>,
-    WindowRead { query, sections, model, is_alias }: &WindowRead,
+    WindowRead { query, sections, model, is_alias, old_reasoning }: &WindowRead,
     bytes_max: u64,
 ) -> Result<Option<Window>, ReadError> {
-    let model = model.as_deref();
     let (reply_model, reasoning) =
         if *is_alias { Box::pin(resolve_alias(&bodies, query)).await? } else { (None, query.reasoning) };
+    let counting = Counting::new(model.as_deref(), *old_reasoning, reply_model.as_deref());
     let query = &WindowQuery { reasoning, ..*query };
-    let first = planned(&bodies, counts, model, query, bytes_max, ChangedBy::Nothing).await?;
+    let first = planned(&bodies, counts, counting, query, bytes_max, ChangedBy::Nothing).await?;
     let Some((mut plan, summaries)) = first else { return Ok(None) };
     // Reserve a fixed share for segments, notes and `left_out`, so that the messages do not depend on
     // `explain`.
@@ -63,7 +66,7 @@ pub(super) async fn window(
     if reduced.displaced_by != ChangedBy::Nothing && plan.cut.is_some() {
         let same = WindowQuery { at_version: Some(plan.version), ..*query };
         let Some(again) =
-            Box::pin(planned(&bodies, counts, model, &same, bytes_max, reduced.displaced_by)).await?
+            Box::pin(planned(&bodies, counts, counting, &same, bytes_max, reduced.displaced_by)).await?
         else {
             return Ok(None);
         };
@@ -73,8 +76,13 @@ pub(super) async fn window(
     let is_recounted = |section: &SectionKey| forecast.is_some_and(|of| section.last_seq >= of.recount_from);
     let sections = &sections[..sections.partition_point(|section| !is_recounted(section))];
     let has_closed_calls = query.for_request && has_closed_calls(&bodies, plan.version).await?;
+    let truncation = match &plan.stall {
+        Some(stall) => Box::pin(truncation(&bodies, stall)).await?,
+        None => None,
+    };
     Ok(Some(Window {
         forecast,
+        truncation,
         reply_model,
         has_closed_calls,
         ..fetch(bodies, plan, summaries, reduced, sections, query, bytes_max).await?
@@ -82,7 +90,7 @@ pub(super) async fn window(
 }
 
 /// The model that one of the newest replies names, and the rule for its reasoning.
-async fn resolve_alias(
+pub(super) async fn resolve_alias(
     bodies: &BodyReader<'_>,
     &WindowQuery { at_version, for_request, .. }: &WindowQuery,
 ) -> Result<(Option<String>, Option<ReasoningRule>), ReadError> {
@@ -108,6 +116,20 @@ async fn resolve_alias(
     Ok((None, None))
 }
 
+/// Confirms a stall by the bodies of the messages that the billed input lacks.
+async fn truncation(bodies: &BodyReader<'_>, stall: &Stall) -> Result<Option<Truncation>, ReadError> {
+    let added: Vec<_> =
+        stall.added.iter().filter(|added| added.location.len <= STALL_BODY_BYTES_MAX).collect();
+    let wanted: Vec<_> = added.iter().map(|message| (message.seq, message.location)).collect();
+    let read = bodies.clone().read(wanted.into_iter()).await?;
+    // The window may have shortened a message.
+    let tokens = read
+        .iter()
+        .zip(added)
+        .map(|(body, message)| text_tokens(&String::from_utf8_lossy(body)).min(message.token_count.into()));
+    Ok(stall.confirmed(tokens.sum()))
+}
+
 async fn has_closed_calls(bodies: &BodyReader<'_>, version: u64) -> Result<bool, ReadError> {
     let read =
         |c: &Conversation, id: &_, history: &dyn History, at: &u64| c.has_closed_calls(id, history, *at);
@@ -128,7 +150,7 @@ fn forecast(plan: &WindowPlan) -> Forecast {
 async fn planned(
     bodies: &BodyReader<'_>,
     counts: &Arc<CountCache>,
-    model: Option<&str>,
+    counting: Counting<'_>,
     query: &WindowQuery,
     bytes_max: u64,
     changed_by: ChangedBy,
@@ -136,7 +158,7 @@ async fn planned(
     let plan = move |c: &Conversation, id: &_, history: &dyn History, query: &_| {
         plan_served_window(c, id, history, query, bytes_max / WINDOW_ENTRY_BYTES, changed_by)
     };
-    match look_recounted(bodies, counts, model, query, plan).await? {
+    match look_recounted(bodies, counts, counting, query.at_version, query, plan).await? {
         Some(Err(PlanError::TooManyMessages { .. })) => Err(ReadError::WindowTooLarge { bytes_max }),
         plan => Ok(plan.transpose()?),
     }
@@ -163,7 +185,13 @@ async fn fetch(
         if bytes > bytes_max { Err(ReadError::WindowTooLarge { bytes_max }) } else { Ok(()) }
     };
     check(plan.messages.iter().map(|message| reduced.bytes(message)).sum())?;
-    let fingerprint = |message: &_| fingerprint(message).filter(|_| reduced.body(message).is_none());
+    let loses_reasoning = |message: &PlannedMessage| {
+        message.to_seq.is_none() && plan.without_reasoning.binary_search(&message.seq).is_ok()
+    };
+    let fingerprint = |message: &_| {
+        let of_whole = fingerprint(message).filter(|_| reduced.body(message).is_none());
+        of_whole.map(|of_whole| if loses_reasoning(message) { !of_whole } else { of_whole })
+    };
     let reused = leave_gaps(&mut plan.messages, sections, fingerprint);
     let fingerprints = plan.messages.iter().map(fingerprint).collect();
     let made = |message: &PlannedMessage| match message.edit {
@@ -183,7 +211,8 @@ async fn fetch(
             [] => body,
             cleared => with_shortened(&String::from_utf8_lossy(&body), cleared, query.names_recall).into(),
         };
-        let body = match message.edit {
+        let loses_reasoning = loses_reasoning(&message);
+        let mut body = match message.edit {
             Edit::Whole | Edit::Marker => body,
             Edit::Parts { parts, calls: of } => {
                 let calls: Vec<_> = of.iter().map_while(|call| Some((calls.next()?, call.part))).collect();
@@ -191,6 +220,9 @@ async fn fetch(
                     .map_err(|e| ReadError::Internal(format!("stored message {}: {e}", message.seq)))?
             }
         };
+        if loses_reasoning && let Some(shown) = without_reasoning(&String::from_utf8_lossy(&body)) {
+            body = shown.into();
+        }
         messages.push(WindowMessage {
             seq: message.seq,
             to_seq: message.to_seq,
@@ -212,6 +244,7 @@ async fn fetch(
         cut_to: plan.cut_to,
         adds_breakpoints: plan.adds_breakpoints,
         forecast: None,
+        truncation: None,
         receipt: plan.receipt,
         binds_reasoning: query.reasoning == Some(ReasoningRule::Bound),
         reply_model: None,

@@ -8,10 +8,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::conversation::{
-    CompactionQuery, Cut, Learned, LeftOut, OverBudget, Receipt, Rewrite, Segment, Status, WindowQuery,
+    CompactionQuery, Cut, Learned, LeftOut, OverBudget, Receipt, Rewrite, Segment, Status, Truncation,
+    WindowQuery,
 };
 use crate::formats::converted::ConvertedTools;
-use crate::formats::family::{Model, Roles};
+use crate::formats::family::{Model, OldReasoning, Roles};
 use crate::formats::request::Section;
 use crate::formats::search::{Snippet, TermSet};
 use crate::formats::view::View;
@@ -52,6 +53,8 @@ pub struct WindowRead {
     /// Whether that is an alias, so that the model which the newest reply names decides about reasoning.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_alias: bool,
+    #[serde(default, skip_serializing_if = "OldReasoning::is_read")]
+    pub old_reasoning: OldReasoning,
 }
 
 /// What a [`Section`] is recognised by.
@@ -110,6 +113,9 @@ pub struct Window {
     /// Whether the named model rejects reasoning whose prefix has changed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub binds_reasoning: bool,
+    /// Set while the model's server seems to cut the requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub truncation: Option<Truncation>,
     /// For [an alias](WindowRead::is_alias): the model that the newest reply names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reply_model: Option<String>,
@@ -168,6 +174,10 @@ pub struct CompactionRead {
     /// As for a window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_alias: bool,
+    #[serde(default, skip_serializing_if = "OldReasoning::is_read")]
+    pub old_reasoning: OldReasoning,
     #[serde(default, skip_serializing_if = "ConvertedTools::is_empty")]
     pub converted: ConvertedTools,
 }
