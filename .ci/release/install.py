@@ -123,8 +123,8 @@ def check_npm() -> None:
 
 
 def main() -> None:
-    sys.path.append(str(ROOT / "clients/python/tests"))
-    with import_module("scripted_model").ScriptedModel() as model:
+    sys.path.append(str(ROOT / "tests/strict"))
+    with import_module("manual").manual_model() as model:
         for provider in "ANTHROPIC", "OPENAI":
             os.environ.update({f"{provider}_BASE_URL": model.url, f"{provider}_API_KEY": "none"})
         with step("checksums and archive"):

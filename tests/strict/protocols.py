@@ -350,7 +350,9 @@ class Responses(OpenAI):
         return head | {"parallel_tool_calls": True, "tool_choice": "auto", "tools": []}
 
     def whole(self, output: Output) -> Json:
-        items: list[Json] = [{"type": "reasoning", "summary": [], "encrypted_content": str(output.signature)}]
+        items = list[Json]()
+        if output.signature:
+            items.append({"type": "reasoning", "summary": [], "encrypted_content": str(output.signature)})
         if output.text:
             part = {"type": "output_text", "text": output.text, "annotations": []}
             items.append({"type": "message", "role": "assistant", "status": "completed", "content": [part]})
@@ -358,7 +360,9 @@ class Responses(OpenAI):
             function = {"call_id": f"call_{output.id}_{at}", "name": name, "arguments": json.dumps(input)}
             items.append({"type": "function_call", "status": "completed", **function})
         kinds = {"reasoning": "rs", "message": "msg", "function_call": "fc"}
-        items = [{"id": f"{kinds[item['type']]}_{output.id}_{at}", **item} for at, item in enumerate(items)]
+        # Without reasoning, an ID is tied to nothing.
+        tie = "_" if output.signature else "x"
+        items = [{"id": f"{kinds[item['type']]}_{output.id}{tie}{at}", **item} for at, item in enumerate(items)]
         usage = self.usage(output, "input_tokens", "output_tokens")
         return self.head(output.id, output.model) | {"status": "completed", "output": items, "usage": usage}
 

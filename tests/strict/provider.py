@@ -13,6 +13,7 @@ from prompts import (
     Bill,
     Block,
     Cache,
+    Model,
     Prompt,
     Rejected,
     check_breakpoints,
@@ -46,6 +47,7 @@ class Says:
 class Call:
     prompt: Prompt
     outcome: Bill | Rejected
+    request: Json
 
 
 class Provider(ThreadingHTTPServer):
@@ -71,8 +73,9 @@ class Provider(ThreadingHTTPServer):
 
     def accept(self, protocol: Protocol, request: Json) -> tuple[Prompt, Bill]:
         self.on_request(request["model"])
-        limit = request.get("max_tokens") or request.get("max_completion_tokens") or request["max_output_tokens"]
-        prompt = Prompt(MODELS[request["model"]], [], limit)
+        limit = request.get("max_tokens") or request.get("max_completion_tokens") or request.get("max_output_tokens")
+        model = MODELS.get(request["model"]) or Model(request["model"], "openai-chat", ratio=1.1, thinking=None)
+        prompt = Prompt(model, [], limit or 0)
         try:
             prompt.blocks = self.more_tools * ("tools" in request) + protocol.blocks(request)
             if self.hidden_rule:
@@ -82,9 +85,9 @@ class Provider(ThreadingHTTPServer):
             check_thinking(prompt)
             protocol.check_size(prompt, self.contexts.get(request["model"], 200_000))
         except Rejected as rejected:
-            self.calls.append(Call(prompt, rejected))
+            self.calls.append(Call(prompt, rejected, request))
             raise
-        self.calls.append(Call(prompt, bill := self.cache.bill(prompt)))
+        self.calls.append(Call(prompt, bill := self.cache.bill(prompt), request))
         return prompt, bill
 
 
@@ -93,7 +96,7 @@ def output_of(says: Says, prompt: Prompt, bill: Bill) -> Output:
     thinks = model.thinking and not (
         model.thinking == "manual" and any(b.kind != "image" for b in prompt.blocks[prompt.turn :])
     )
-    signature = prompt.sign(says.id, says.thinking_tokens) if thinks else None
+    signature = prompt.sign(says.id, says.thinking_tokens) if thinks and says.thinking_tokens else None
     thought = "" if model.thinking == "bound" else "Let me see. " * (says.thinking_tokens // 5)
     tokens = round(model.ratio * count(says.text + json.dumps(says.calls))) + says.thinking_tokens * bool(thinks)
     return Output(says.id, model.name, signature, thought, says.text, says.calls, tokens, bill)

@@ -23,10 +23,10 @@ from langgraph.checkpoint.memory import InMemorySaver
 from pydantic_ai.capabilities import ProcessHistory
 from pydantic_ai.models.anthropic import AnthropicModel
 from pydantic_ai.providers.anthropic import AnthropicProvider
-from strict_provider import CONTEXT, OUTPUT, StrictProvider
+from small_context import CONTEXT, OUTPUT, SmallContext, extends, is_rejected
 from support import assistant, until, user
 
-OLDER = "claude-haiku-4-5"
+OLDER = "claude-sonnet-4-5"
 NEWER = "claude-sonnet-5-5"
 ALIAS = "smart"
 THINKING = {OLDER: {"type": "enabled", "budget_tokens": 100}, NEWER: {"type": "adaptive"}, ALIAS: {"type": "adaptive"}}
@@ -143,7 +143,7 @@ APPLICATIONS = {
 
 @pytest.fixture
 def provider():
-    with StrictProvider() as provider:
+    with SmallContext() as provider:
         yield provider
 
 
@@ -160,21 +160,21 @@ def pages(*numbers, words=350):
 def test_a_long_conversation_fits_keeps_its_task_and_extends_its_prefix(fastpaca, provider, start):
     ask = start()
     chat = fastpaca.conversation("chat")
-    provider.script = pages(*range(9))
+    provider.pages = pages(*range(9))
     ask(TASK)
     chat.append(user("Deliver to Lisbon."), pin=True)
-    provider.script = pages(*range(9, 14))
+    provider.pages = pages(*range(9, 14))
     ask("And the rest?")
 
     calls = provider.calls
     events = list(chat.events())
-    assert len(calls) == 16 and max(call.billed for call in calls) > 0.75 * CONTEXT
-    assert all(str(call.messages).count(TASK) == 1 for call in calls)
-    assert all(str(call.messages).count("Lisbon") == 1 for call in calls[10:])
+    assert len(calls) == 16 and max(call.prompt.tokens for call in calls) > 0.75 * CONTEXT
+    assert all(str(call.prompt.blocks).count(TASK) == 1 for call in calls)
+    assert all(str(call.prompt.blocks).count("Lisbon") == 1 for call in calls[10:])
     for page, call in enumerate(calls[1:10] + calls[11:]):
-        assert look_up(page, 350) in str(call.messages[-1])
-    assert "characters omitted" in str([call.messages for call in calls])
-    cuts = [new for old, new in itertools.pairwise(calls) if new.messages[: len(old.messages)] != old.messages]
+        assert look_up(page, 350) in str(call.prompt.blocks[-1])
+    assert "characters omitted" in str([call.prompt.blocks for call in calls])
+    cuts = [new for old, new in itertools.pairwise(calls) if not extends(new, old)]
     assert 1 <= len(cuts) <= 4
     assert all(("cache_control" in str(call.request)) == ("claude" in call.request["model"]) for call in calls)
 
@@ -182,8 +182,8 @@ def test_a_long_conversation_fits_keeps_its_task_and_extends_its_prefix(fastpaca
     for call, reply in zip(calls, [event for event in events if event["role"] == "assistant"], strict=True):
         usage = reply.get("usage") or reply["metadata"].get("usage", {})
         stated = reply["metadata"]["window"]
-        billed = usage.get("input_tokens", 0) + usage.get("cache_read_input_tokens", 0)
-        assert (billed or stated["billed_tokens"]) == call.billed and stated["reserved_tokens"] > 800
+        billed = sum(usage.get(f"{kind}input_tokens", 0) for kind in ("", "cache_read_", "cache_creation_"))
+        assert (billed or stated["billed_tokens"]) == call.prompt.tokens and stated["reserved_tokens"] > 800
     assert (chat.get()["policy"]["strategy"], chat.get()["token_budget"]) == ("auto", CONTEXT)
 
 
@@ -193,12 +193,12 @@ def test_a_long_conversation_fits_keeps_its_task_and_extends_its_prefix(fastpaca
 def test_oversized_messages_are_shortened_for_the_model_and_stay_whole_in_the_log(fastpaca, provider, start):
     ask = start()
     ask(TASK)
-    provider.script = [{"page": 0, "words": 5, "note": "Note" + " long" * 6_000}, *pages(1, words=6_000)]
+    provider.pages = [{"page": 0, "words": 5, "note": "Note" + " long" * 6_000}, *pages(1, words=6_000)]
     ask("Read" + " this" * 6_000)
     ask("Thanks.")
-    asked, called, returned = (call.messages for call in provider.calls[1:4])
+    asked, called, returned = (call.prompt.blocks for call in provider.calls[1:4])
     assert re.search(r"Read this[^']*characters omitted", str(asked[-1]))
-    assert re.search(r"Note long[^']*characters omitted", str(called[-2]))
+    assert re.search(r"Note long[^']*characters omitted", str([block for block in called if block.kind == "call"][-1]))
     assert re.search(r"page-1: stock[^']*characters omitted", str(returned[-1]))
     assert all(str(messages).count("Read this") == 1 for messages in (asked, called, returned))
     events = list(fastpaca.events("chat"))
@@ -237,10 +237,10 @@ def test_without_a_context_size_nothing_is_described_billed_or_cached(fastpaca, 
 def test_an_adapter_reports_an_overflow_and_calls_the_model_once_more(fastpaca, provider, name, caplog):
     application, variant = APPLICATIONS[name]
     ask = application(fastpaca, provider.url, context_tokens=10 * CONTEXT, **variant)
-    provider.script = pages(*range(10))
+    provider.pages = pages(*range(10))
     ask(TASK)
-    is_rejected = [call.billed + OUTPUT > CONTEXT for call in provider.calls]
-    assert is_rejected.count(False) == 11 < len(is_rejected) and (True, True) not in itertools.pairwise(is_rejected)
+    rejected = list(map(is_rejected, provider.calls))
+    assert rejected.count(False) == 11 < len(rejected) and (True, True) not in itertools.pairwise(rejected)
     assert len(list(fastpaca.events("chat"))) == 2 + 2 * 10 and caplog.text.count("Lower `context_tokens`") == 1
 
 
@@ -270,7 +270,8 @@ def test_a_breakpoint_on_the_tools_leaves_the_conversation_cached(fastpaca, prov
 def test_the_applications_own_cache_settings_stay(fastpaca, provider):
     options = {"context_tokens": CONTEXT}
     with_langchain(fastpaca, provider.url, middleware=[AnthropicPromptCachingMiddleware(ttl="1h")], **options)(TASK)
-    assert str(provider.calls).count("'cache_control'") == str(provider.calls).count("'1h'") > 0
+    request = str(provider.calls[0].request)
+    assert request.count("'cache_control'") == request.count("'1h'") > 0
     with_pydantic_ai(fastpaca, provider.url, settings={"cache": False}, **options)(TASK)
     assert "cache_control" not in provider.calls[1].request
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from fastpaca import Fastpaca
-from scripted_model import ScriptedModel
+from manual import manual_model
 
 ROOT = Path(__file__).parents[3]
 EXAMPLE = re.compile(r"^```python\n(.*?)^```\n(?:```text\n(.*?)^```)?", re.MULTILINE | re.DOTALL)
@@ -18,7 +18,7 @@ PAGES = [page for page in [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md")
 
 @pytest.fixture(scope="module")
 def model():
-    with ScriptedModel() as model:
+    with manual_model() as model:
         yield model
 
 

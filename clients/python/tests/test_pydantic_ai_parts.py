@@ -11,7 +11,7 @@ from pydantic_ai.capabilities import Hooks, ProcessHistory
 from pydantic_ai.models.anthropic import AnthropicModel
 from pydantic_ai.models.function import FunctionModel
 from pydantic_ai.providers.anthropic import AnthropicProvider
-from strict_provider import StrictProvider
+from small_context import SmallContext, extends
 
 needs_state = pytest.mark.skipif(not hasattr(m, "StatePart"), reason="this version has no state")
 ACCOUNT = "DE02-1203"
@@ -106,14 +106,14 @@ def test_only_a_tool_that_leaves_during_a_run_is_announced(fastpaca):
     def look_up(page: int):
         return "A page."
 
-    with StrictProvider() as provider:
+    with SmallContext() as provider:
         client = AnthropicProvider(base_url=provider.url, api_key="none")
         settings = {"max_tokens": 500, "anthropic_thinking": {"type": "adaptive"}}
         model = AnthropicModel("claude-sonnet-5-5", provider=client, settings=settings)
         history = FastpacaHistory(fastpaca, context_tokens=6_000, fallback=False)
         for tools in ([Tool(look_up, prepare=once)], [Tool(look_up, prepare=once)], [], []):
-            provider.script = [{"page": 1}] * len(tools)
+            provider.pages = [{"page": 1}] * len(tools)
             Agent(model, tools=tools, capabilities=[history]).run_sync("Go on.", conversation_id="chat")
     assert [str(call.request).count("no longer available") for call in provider.calls] == [0, 1, 0, 1, 0, 0]
     before, last = provider.calls[-2:]
-    assert last.messages[: len(before.messages)] == before.messages
+    assert extends(last, before)

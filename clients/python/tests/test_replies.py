@@ -1,4 +1,5 @@
 import asyncio
+import json
 import threading
 
 import anthropic
@@ -6,10 +7,26 @@ import httpx2
 import openai
 import pytest
 from fastpaca import ATTEMPTS_MAX, Refused
-from scripted_model import anthropic_chunks, server_sent_events
 from support import assistant, once, until, user
 
 PIECES = ["We ", "have ", "seven."]
+
+
+def server_sent_events(chunks):
+    return "".join(f"event: {chunk.get('type', 'message')}\ndata: {json.dumps(chunk)}\n\n" for chunk in chunks)
+
+
+def anthropic_chunks(pieces):
+    usage = {"input_tokens": 1, "output_tokens": 1}
+    message = {"id": "msg_1", "type": "message", "role": "assistant", "model": "m", "content": [], "usage": usage}
+    return [
+        {"type": "message_start", "message": message},
+        {"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": ""}},
+        *({"type": "content_block_delta", "index": 0, "delta": {"type": "text_delta", "text": p}} for p in pieces),
+        {"type": "content_block_stop", "index": 0},
+        {"type": "message_delta", "delta": {"stop_reason": "end_turn"}, "usage": usage},
+        {"type": "message_stop"},
+    ]
 
 
 def chat_chunks():

@@ -6,9 +6,8 @@ import anthropic
 import httpx2
 import openai
 import pytest
-from scripted_model import anthropic_chunks, server_sent_events
 from support import assistant, user
-from test_replies import responses_chunks
+from test_replies import anthropic_chunks, responses_chunks, server_sent_events
 
 MODEL = "claude-sonnet-5-5"
 HOUR = {"type": "ephemeral", "ttl": "1h"}
