@@ -1,6 +1,6 @@
 # `make check` changes no files here; `make fix` does.
 .DEFAULT_GOAL := help
-.PHONY: help run check lint fix test soak tools sbom dist test-dist bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container test-chart test-provider site drill fuzz-api
+.PHONY: help run check lint fix test test-all soak tools sbom dist test-dist bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container test-chart test-provider site drill fuzz-api
 
 help: ## List the targets.
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 15
@@ -23,8 +23,11 @@ fix: ## Format, apply what the lints suggest, and regenerate the generated pages
 	BLESS=1 cargo test --locked --test config --test advise --test docs
 	BLESS=1 cargo test --locked --test cli the_documentation
 
-test: tools ## All tests that this machine allows. Ends with those that it skipped.
-	.ci/check/tests
+test: tools ## The short loop: unit tests, the API, the command line, the manual, a failover, and both packages.
+	.ci/check/tests short
+
+test-all: tools ## All tests that this machine allows: also clusters, faults, the archive and real model servers.
+	.ci/check/tests long short
 
 sbom: ## Write target/fastpaca.cdx.json: what a release is made of, with licences and checksums (CycloneDX). Needs jq.
 	@mkdir -p target

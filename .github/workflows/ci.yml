@@ -36,7 +36,7 @@ jobs:
       - uses: ./.github/actions/setup
       - uses: actions/setup-python@v6
         with: { python-version: "3.11" }
-      - run: make test
+      - run: make test-all
 
   container:
     name: Container image
