@@ -1,6 +1,6 @@
 # `make check` changes no files here; `make fix` does.
 .DEFAULT_GOAL := help
-.PHONY: help run check lint fix test test-all soak tools sbom dist test-dist bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container test-chart test-provider site drill fuzz-api
+.PHONY: help run check lint fix test test-all soak tools sbom dist test-dist bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container test-chart test-litellm test-provider site drill fuzz-api
 
 help: ## List the targets.
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 15
@@ -73,6 +73,10 @@ test-container: ## Build the image on bases made here, and run it as docs/deploy
 test-chart: ## Lint and render the Helm chart, and start three nodes with its settings. Needs helm. SERVER=PATH skips the build.
 	$(if $(SERVER),,cargo build --locked)
 	"$$(.ci/install/python-packages)" docker/test/chart.py $(or $(SERVER),target/debug/fastpaca)
+
+test-litellm: ## Run whole chats through LiteLLM's proxy, in front of Ollama. Needs micromamba. SERVER=PATH skips the build.
+	$(if $(SERVER),,cargo build --locked)
+	.ci/check/model-servers $(or $(SERVER),target/debug/fastpaca) litellm
 
 test-provider: ## Run a few chats against a real model, which its provider bills. Takes MODEL, OPTIONS and SERVER.
 	$(if $(MODEL),,$(error Name the model, as in: make test-provider MODEL=claude-sonnet-5-5))
