@@ -241,6 +241,11 @@ async def pass_on(_: Request, rejection: Refused) -> Response:
     return JSONResponse(rejection.body, rejection.status)
 
 
+@app.exception_handler(Unreachable)
+async def report_outage(_: Request, __: Unreachable) -> Response:
+    return JSONResponse({"message": "The chats cannot be reached right now. Please try again."}, 503)
+
+
 app.mount("/fastpaca", StaticFiles(directory=HERE / "../../clients/typescript/dist"))
 app.mount("/marked", StaticFiles(directory=LIBRARIES / "marked/lib"))
 app.mount("/dompurify", StaticFiles(directory=LIBRARIES / "dompurify/dist"))

@@ -8,5 +8,6 @@ export async function backend(path, body, method = "POST") {
   });
   const result = await response.json().catch(() => ({}));
   if (response.ok) return result;
-  throw new Error([result.message, result.detail, response.statusText].find((words) => typeof words === "string"));
+  const reasons = [result.message, result.detail, "Something went wrong. Please try again."];
+  throw new Error(reasons.find((words) => typeof words === "string"));
 }

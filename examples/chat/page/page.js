@@ -1,7 +1,7 @@
 // The page reads from Fastpaca with a token, and shows only what it reads there. A reload and a second tab
 // therefore need no code of their own. Writes go to the backend, except for stopping a reply.
 
-import { Fastpaca } from "fastpaca";
+import { Fastpaca, Refused } from "fastpaca";
 
 import { backend } from "./backend.js";
 import { listChats } from "./list.js";
@@ -23,6 +23,23 @@ let draft = {};
 const name = () => location.hash.slice(1).split("/")[0];
 const chat = () => fp.conversation(`${user}/${name()}`);
 const post = (action, body, to = name()) => backend(`/chats/${to}/${action}`, body);
+
+/** Repeats a read until Fastpaca responds, as `watch` does. */
+async function patiently(read) {
+  for (;;) {
+    try {
+      const result = await read();
+      $("offline").hidden = true;
+      return result;
+    } catch (error) {
+      if (error instanceof Refused && !error.mayPass) throw error;
+      $("offline").hidden = false;
+      await new Promise((resolve) => setTimeout(resolve, 1000));
+    }
+  }
+}
+
+const showList = () => patiently(() => listChats(fp, user));
 
 function openChat() {
   const found = location.hash.split("/")[1];
@@ -48,7 +65,7 @@ async function watch(seq, found) {
     onConnection,
   })) {
     if (next.status === "erased") return void (location.hash = "");
-    if (next.events !== transcript.events) void listChats(fp, user);
+    if (next.events !== transcript.events) void showList();
     show(next);
     $(`message-${found}`)?.scrollIntoView({ block: "center" });
     found = undefined;
@@ -125,8 +142,13 @@ function show(next) {
 /** Shows the open chat's metadata, and the list. */
 async function showLabels() {
   const opened = name();
-  void listChats(fp, user);
-  const { title = "New chat", pinned, archived, share } = opened ? (await chat().get()).metadata : {};
+  void showList();
+  const {
+    title = "New chat",
+    pinned,
+    archived,
+    share,
+  } = opened ? (await patiently(() => fp.get(`${user}/${opened}`))).metadata : {};
   if (name() !== opened) return;
   const change = (action, body) => post(action, body).then(showLabels);
   const rename = (title) => title && change("labels", { title });
@@ -196,7 +218,7 @@ $("stop").onclick = () => chat().stop();
 $("choose").onclick = keepBranch;
 $("copy-link").onclick = (click) => copy($("link").href, click);
 $("unshare").onclick = () => post("unshare").then(showLabels);
-$("search").oninput = $("archived").onchange = () => listChats(fp, user);
+$("search").oninput = $("archived").onchange = showList;
 
 addEventListener("hashchange", openChat);
 addEventListener("focus", showLabels);

@@ -12,5 +12,5 @@ try {
     $("messages").append(message(event.seq, content(event)));
   }
 } catch (error) {
-  $("title").textContent = error.message;
+  $("title").textContent = error instanceof TypeError ? "The server cannot be reached. Please reload." : error.message;
 }

@@ -92,11 +92,11 @@ def model():
 
 
 @contextmanager
-def run_backend(model, data, *options):
+def run_backend(model, data, *options, **variables):
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     env = {name: value for name, value in os.environ.items() if not name.startswith(("FASTPACA_", "OPENAI_"))}
-    env |= {"OPENAI_BASE_URL": f"http://127.0.0.1:{model.server_port}/v1", "no_proxy": "127.0.0.1"}
+    env |= {"OPENAI_BASE_URL": f"http://127.0.0.1:{model.server_port}/v1", "no_proxy": "127.0.0.1"} | variables
     options = [f"--port={port}", f"--data={data}", *options]
     process = subprocess.Popen([sys.executable, "-B", Path(__file__).parents[1] / "app.py", *options], env=env)
 

@@ -2,8 +2,9 @@
 
 import json
 import re
+import socket
 
-from conftest import PATIENCE, until
+from conftest import PATIENCE, run_backend, until
 from playwright.sync_api import expect
 
 
@@ -249,3 +250,28 @@ def test_a_failure_is_shown_and_other_users_see_nothing(page, model, browser, mo
         stranger.goto(page.url)
         expect(stranger.locator("h1")).to_have_text("New chat")
         expect(stranger.locator("#chats a, .text")).to_have_count(0)
+
+
+def test_a_page_that_loads_during_an_outage_fills_afterwards(page, model):
+    send(page, "Hello")
+    model.next_call().end("Hi")
+    expect(page.locator("h1")).to_have_text("A fine title")
+    page.route("**/v1/**", lambda route: route.abort())
+    page.reload()
+    expect(page.locator("#offline")).to_be_visible()
+    page.unroute_all()
+    shows(page, "Hello", "Hi")
+    expect(page.locator("#chats a, h1")).to_have_text(["A fine title"] * 2)
+    expect(page.locator("#offline")).to_be_hidden()
+
+
+def test_a_message_that_cannot_be_stored_stays_in_the_composer(browser, model, tmp_path):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        down = {"FASTPACA_URL": f"http://127.0.0.1:{closed.getsockname()[1]}", "FASTPACA_API_KEY": "k" * 32}
+        with run_backend(model, tmp_path, **down) as url, browser.new_page() as page:
+            page.goto(url)
+            expect(page.locator("h1")).to_have_text("New chat")
+            send(page, "Hello")
+            expect(page.locator("#problem")).to_contain_text("cannot be reached right now")
+            expect(page.get_by_label("Message")).to_have_value("Hello")
