@@ -6,7 +6,7 @@ import { test } from "node:test";
 
 import { branches, history, recallTool, turn } from "fastpaca/ai-sdk";
 
-import { App, calls, Pause, says, texts, use, words } from "./sdk-app.js";
+import { App, calls, Pause, says, texts, thinks, use, words } from "./sdk-app.js";
 import * as ai from "./sdk-version.js";
 import { fp, until } from "./support.js";
 
@@ -228,3 +228,21 @@ test("a retry has the files that the application has downloaded itself", async (
   const [first, second] = app.prompts.map((prompt) => prompt.at(-1).content.filter(({ type }) => type === "file"));
   assert.deepEqual([second, loaded], [first, ["/public", "/private"]]);
 });
+
+for (const ending of ["stop", "failure"]) {
+  for (const retry of ["regenerate", "sendMessage"]) {
+    test(`${retry}() calls Claude again after a ${ending} before its first word`, needs("7.1"), async () => {
+      const pause = new Pause();
+      const begins = { type: "custom", kind: "anthropic.message_start" };
+      const rest = ending === "stop" ? [...thinks("Hm").slice(0, 2), pause] : [{ type: "error", error: "Overloaded" }];
+      const app = new App([[begins, ...rest], says("Blue.")], { context: CONTEXT });
+      const page = await app.page();
+      const asked = page.ask("A colour?");
+      if (ending === "stop") await page.shows("Hm").then(() => app.stop());
+      await Promise.all([asked, app.settled()]);
+      page.errors.length = 0;
+      await page[retry]();
+      assert.deepEqual([page.errors, texts(await app.stored())], [[], ["A colour?", "Blue."]]);
+    });
+  }
+}

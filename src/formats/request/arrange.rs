@@ -73,6 +73,13 @@ impl<'a> Turn<'a> {
         }
     }
 
+    /// Whether it is a turn of the assistant without [output](MessagePart::is_output).
+    pub(crate) fn is_empty_reply(&self) -> bool {
+        self.speaker == Speaker::Assistant
+            && matches!(&self.content, TurnContent::Pieces(pieces) if !pieces.iter().any(MessagePart::is_output))
+            && !self.begins_with_compaction()
+    }
+
     /// Whether its first part is a summary that Claude has written and signed.
     pub(crate) fn begins_with_compaction(&self) -> bool {
         let TurnContent::Pieces(pieces) = &self.content else { return false };

@@ -156,6 +156,11 @@ impl<'a> MessagePart<'a> {
         MessagePart::made(Block::Text(Cow::Owned(literal(text))))
     }
 
+    /// Whether it is output of a model. A reply without any is *empty*: it has at most reasoning and markers.
+    pub(crate) fn is_output(&self) -> bool {
+        !matches!(self.block, Block::Thought(_) | Block::Step | Block::Opaque | Block::Removed)
+    }
+
     /// The JSON of the part, if it is to be copied.
     pub(crate) fn native(&self) -> Option<&str> {
         self.is_native.then_some(&*self.raw)

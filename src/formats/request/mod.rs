@@ -247,6 +247,14 @@ fn make<'a>(
         // Earlier reasoning is bound to media that are no longer shown. Start again without that reasoning.
         return make(RequestInput { rebound: displaced_by, ..window }, gaps, target, purpose, spared);
     }
+    // An empty reply has answered nothing, so it must not keep the model from being called again.
+    let is_in_the_way = |last: &mut Turn<'_>| {
+        purpose == Purpose::NextCall && last.is_empty_reply() && !may_end_with(last, target)
+    };
+    while let Some(empty) = arranged.turns.pop_if(is_in_the_way) {
+        notes.add(messages[empty.at].seq, Change::EmptyMessage);
+        notes.dependencies.forbids_reuse = true;
+    }
     match arranged.turns.last() {
         _ if purpose == Purpose::History => {}
         // OpenAI accepts a request with only a system prompt.

@@ -147,6 +147,9 @@ impl Gist {
     }
 
     fn add(&mut self, part: &MessagePart<'_>, is_assistant: bool, is_loose: bool) {
+        if is_assistant && !part.is_output() {
+            return;
+        }
         let has_progress = self.has_progress();
         self.pieces.push(match &part.block {
             Block::Text(text) => return self.add_text(text),
@@ -160,7 +163,7 @@ impl Gist {
             }
             Block::Served(Served::Call(id)) if has_progress => return self.add_call(Some(id), "", ""),
             Block::Permission { id, .. } if !has_progress => return self.add_call(Some(id), "", ""),
-            // What else a model's message has is optional, or is compared as progress.
+            // Its other output is optional, or is compared as progress.
             _ if is_assistant => return,
             Block::ToolResult(result) => Piece::CallResult {
                 call: of_string(result.id.as_deref().or(result.name.as_deref()).unwrap_or_default()),
@@ -227,6 +230,11 @@ impl Gist {
 
     pub(super) fn says_nothing(&self) -> bool {
         self.is_note || self.is_redacted || self.pieces.is_empty()
+    }
+
+    /// Whether it is a message of the model that has nothing to compare, as after a stop during reasoning.
+    pub(super) fn is_silent_reply(&self) -> bool {
+        self.speaker == Some(Speaker::Assistant) && self.pieces.is_empty() && !self.is_redacted
     }
 
     pub(super) fn has_id_of(&self, other: &Gist) -> bool {

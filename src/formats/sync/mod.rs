@@ -27,7 +27,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use fastpaca_conversation::{Age, Compared};
+use fastpaca_conversation::{Age, Compared, Speaker};
 
 use self::align::{Aligned, Lists};
 use self::gist::{Relation, merged};
@@ -166,7 +166,13 @@ pub fn plan<'a>(
             .iter()
             .any(|pair| lists.stored(pair.event).is_foreign && !lists.stored(pair.event).says_nothing());
     let is_held = |at: &usize| is_required(at) || !lists.stored(*at).says_nothing() && translates;
-    let dropped = left.iter().copied().find(|at| is_held(at) || is_edited(at));
+    // A regenerate replaces the reply, even one that a history may lack.
+    let is_regenerate = history.may_rewind
+        && first_new.is_none()
+        && later().next().is_none()
+        && aligned.pairs.last().is_some_and(|pair| lists.sent(pair.sent).speaker != Some(Speaker::Assistant));
+    let is_replaced = |at: &usize| is_regenerate && lists.stored(*at).is_silent_reply();
+    let dropped = left.iter().copied().find(|at| is_held(at) || is_edited(at) || is_replaced(at));
     // Notes after the last common message belong to that message, so they stay.
     let first_dropped = |at: usize| left.iter().copied().find(|it| *it == at || !lists.stored(*it).is_note);
     let end = dropped.and_then(first_dropped).unwrap_or(events.len());

@@ -8,12 +8,13 @@ use crate::request::{self, Shown};
 /// puts it on another branch, after the event with that seq.
 struct Log(Vec<(String, &'static str)>);
 
-/// A message in short: `q…` is a user's, `a…` a reply, `t…` a result, `s…` a system message and `n…` a note.
-/// `#ID` adds an ID.
+/// A message in short: `q…` is a user's, `a…` a reply, `t…` a result, `s…` a system message, `n…` a note
+/// and `e…` an empty reply. `#ID` adds an ID.
 fn message(short: &str) -> Value {
     let (text, id) = short.split_once('#').map_or((short, None), |(text, id)| (text, Some(id)));
     let mut message = match &text[..1] {
         "n" => json!({"role": "assistant", "parts": [{"type": "data-note", "data": text}]}),
+        "e" => json!({"role": "assistant", "parts": [{"type": "custom", "kind": "anthropic.message_start"}]}),
         "q" => json!({"role": "user", "content": text}),
         "t" => json!({"role": "tool", "content": [
             {"type": "tool-result", "toolCallId": text, "toolName": "f", "output": {"type": "text", "value": text}}]}),
@@ -137,6 +138,13 @@ fn histories_are_merged_with_the_log() {
         ("q1 a1 n1 q2 a2 n2", "q1 a1 q9", "rewind", "-4 q9"),
         ("q1 n1", "q1 n1", "", ""),
         ("q1 n1#n", "q1 n2#n", "rewind", "-2 n2"),
+        // Empty replies
+        ("q1 e1", "q1", "", ""),
+        ("q1 e1", "q1", "rewind", "-2"),
+        ("q1 n1 e1 e2", "q1", "rewind", "-3"),
+        ("q1 n1", "q1", "rewind", ""),
+        ("q1 e1", "q1 q2", "rewind", "q2"),
+        ("q1 a1 e1", "q1 a1", "rewind", ""),
         // IDs
         ("q#1", "q#2", "", "differs 1"),
         ("q#1", "q a", "", "a"),

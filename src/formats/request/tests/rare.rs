@@ -32,6 +32,21 @@ fn openai_gets_no_id_of_a_ui_message() {
 }
 
 #[test]
+fn an_empty_reply_leaves_its_message_unanswered() {
+    let marker = json!({"type": "custom", "kind": "anthropic.message_start"});
+    let reply = |parts: Value| json!({"id": "a", "role": "assistant", "parts": parts});
+    let empty = reply(json!([{"type": "step-start"}, marker]));
+    for format in Format::ALL {
+        assert_eq!(asked(&[user_message(), empty.clone()], format), asked(&[user_message()], format));
+    }
+    let finished = reply(json!([marker, {"type": "text", "text": "Yes."}]));
+    assert_eq!(
+        asked(&[user_message(), finished, empty], Format::AiSdk),
+        Err(Unready::NothingToAnswer { seq: 2 })
+    );
+}
+
+#[test]
 fn images_of_googles_python_sdk_become_standard_base64() {
     let image = json!({"inlineData": {"mimeType": "image/png", "data": "a-b_"}});
     let sent = [json!({"role": "user", "parts": [image]})];
