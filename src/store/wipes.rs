@@ -2,10 +2,10 @@
 //! directory although it was erased, or its replica was removed.
 //!
 //! [`Wipes::schedule`] is called for each erasure: when its entry is applied, when a snapshot brings it, and
-//! when a group is opened that knows it from before. What was wiped already is not scheduled again. So
-//! pending wipes need not be saved. `wiped.json` has the rest: how far each group is wiped, and which
-//! replicas were removed since the last wipe. No later erasure reaches what they left, so the next wipe
-//! removes all of it.
+//! when a group is opened that knows it from before. That includes erasures that are done, since the files
+//! may be an older copy. What was wiped already is not scheduled again. So pending wipes need not be saved.
+//! `wiped.json` has the rest: how far each group is wiped, and which replicas were removed since the last
+//! wipe. No later erasure reaches what they left, so the next wipe removes all of it.
 //!
 //! A wipe cannot remove a file with a damaged message that no replica has. If that file may have erased data,
 //! the groups that use it are *held*: they do not count as wiped, and wait for the file instead of being due.
@@ -143,6 +143,14 @@ impl Wipes {
         if state.saved.wiped.get(&group).is_none_or(|upto| index > *upto) {
             let wipe = PendingWipe { since_ms: at_ms, upto: index };
             add(&mut state.pending, group, wipe);
+        }
+    }
+
+    /// No file ever had what was erased from this group up to this log index. Does IO.
+    pub(super) fn skip(&self, group: u16, upto: u64) {
+        if upto > self.state.lock().saved.wiped.get(&group).copied().unwrap_or(0) {
+            // A failure only costs a wipe.
+            let _ = self.save(|saved| _ = saved.wiped.insert(group, upto));
         }
     }
 

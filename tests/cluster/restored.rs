@@ -1,12 +1,14 @@
 //! A node whose volume was restored from an old copy, while the other nodes continued.
 
 use crate::ONE_AT_A_TIME;
+use crate::erased::erase;
 use crate::fault::node_of;
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Response;
 use support::cluster::{Cluster, Shape};
-use support::until;
+use support::files::is_in_a_file;
+use support::{until, word};
 
 const NODES: usize = 3;
 
@@ -63,11 +65,13 @@ async fn a_volume_from_the_past_is_rejected_until_it_is_replaced() {
     lag_becomes(&cluster, &[0, 1, 2], |lag| lag == 0.0).await;
 }
 
-/// No restore marker reveals such a copy. The node is let in, and lacks entries that it has acknowledged.
+/// No restore marker reveals such a copy. The node is let in, lacks entries that it has acknowledged, and has
+/// text whose erasure is done.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_made_since_the_last_restore_marker_gets_back_what_it_lacks() {
+async fn a_copy_made_since_the_last_restore_marker_gets_back_what_it_lacks_and_wipes_again() {
     let _alone = ONE_AT_A_TIME.lock().await;
-    let mut cluster = Cluster::start(Shape::of(NODES)).expect("loopback needs nothing special");
+    let mut cluster =
+        Cluster::start(Shape { seals: true, ..Shape::of(NODES) }).expect("loopback needs nothing special");
     let client = cluster.client(1);
     let restored = cluster.client(2);
     let events_there = async |version: u64| {
@@ -77,17 +81,25 @@ async fn a_copy_made_since_the_last_restore_marker_gets_back_what_it_lacks() {
     client.create("kept").await;
     client.append("kept", "before the copy").await.expect(201);
     events_there(1).await;
+    let (private, data) = (word(), cluster.members[2].node.data_dir().to_owned());
+    client.create("private").await;
+    client.append("private", &private).await.expect(201);
+    until("the node has the text", async || is_in_a_file(&data, &private)).await;
     // A node may be ready before it writes its restore marker, and a copy without the marker is rejected.
     until("the node has written its restore marker", async || has_restore_marker(&cluster, 2)).await;
     cluster.back_up(2);
     client.append("kept", "after the copy").await.expect(201);
     events_there(2).await;
+    let erasure = erase(&client, "/v1/conversations/private?erase=true").await;
+    let is_done = |response: &Response| response.json["done_at"].is_string();
+    client.ask_until(Method::GET, &format!("/v1/erasures/{erasure}"), None, is_done).await;
 
     cluster.kill(2);
     cluster.restore(2);
     cluster.spawn(2);
     cluster.wait_ready();
     assert_eq!(cluster.compare_digests().await, Vec::<String>::new());
+    until("the text is wiped again", async || !is_in_a_file(&data, &private)).await;
     // From here on, no append is committed without the restored node.
     cluster.terminate(0);
     client.append("kept", "with two nodes").await.expect(201);

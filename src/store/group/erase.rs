@@ -165,6 +165,12 @@ impl GroupStore {
         let erasures = ErasureLog::load(&self.index)?;
         self.may_have_erased.store(erasures.has_records(), Ordering::Relaxed);
         erasures.open().for_each(|(at, named_ms)| self.shared.wipes.schedule(named_ms, self.group(), at));
+        // Files from an older copy may still have what was wiped everywhere since.
+        let done = erasures.done();
+        if done.upto() > 0 {
+            let done_ms = done.portion_of(done.upto()).map_or(done.forgotten_ms(), |newest| newest.at_ms);
+            self.shared.wipes.schedule(done_ms, self.group(), done.upto());
+        }
         Ok(erasures)
     }
 

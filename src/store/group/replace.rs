@@ -38,10 +38,12 @@ impl GroupStore {
 
     /// Empties the memory, has `write` change the group's part of the index, and goes on from there. `write`
     /// gets the meta record that the index has, and returns the new one. Nothing can be read meanwhile, nor
-    /// afterwards if `write` fails. `is_whole` if `write` replaces all records.
+    /// afterwards if `write` fails. `is_whole` if `write` replaces all records. `is_new` if no file has
+    /// anything of this replica from before.
     pub(in crate::store) fn replace(
         &self,
         is_whole: bool,
+        is_new: bool,
         write: impl FnOnce(&GroupIndex, &RunCaches, Meta) -> Result<Meta, StoreError>,
     ) -> Result<(), StoreError> {
         let _index = self.index_lock.lock();
@@ -60,6 +62,9 @@ impl GroupStore {
         // An unlocked read may still hold a run that `write` has replaced. It must find this out before it
         // may cache runs again.
         self.shared.runs.note_replacement();
+        if is_new {
+            self.shared.wipes.skip(self.group(), self.index.done_erasures()?.upto());
+        }
         let erasures = self.load_erasures()?;
         self.look_for_due();
         self.state.lock().end_install(saved, erasures, is_whole);

@@ -73,7 +73,7 @@ impl GroupStore {
         let had_state = self.applied().is_some();
         let is_whole = base.is_none();
         let lists = self.lists();
-        self.replace(is_whole, |index, caches, previous| {
+        self.replace(is_whole, !had_state && !keeps_locations, |index, caches, previous| {
             if is_whole {
                 index.clear()?;
                 if had_state {
@@ -567,7 +567,7 @@ mod tests {
         source.put(0);
         let (at, blocks) = local_snapshot(&source);
         import(&target.store, None, at, &blocks).unwrap();
-        let spoilt = target.store.replace(false, |index, _, meta| {
+        let spoilt = target.store.replace(false, false, |index, _, meta| {
             let mut writer = index.writer(meta.tally);
             writer.put(&keys::head(0, &id("c0")), b"undecodable")?;
             Ok(index.commit(writer, meta)?)
