@@ -331,6 +331,7 @@ async fn start_node(
             lists: ListSettings { metadata_keys: config.indexed_metadata.clone(), groups: GROUPS },
             groups: GROUPS + 1,
             boot_id: boot_id(),
+            expects_peers: !config.cluster_seeds.is_empty() && config.cluster_size > 1,
         },
         journal,
         checkpoint_bytes: config.checkpoint_bytes,

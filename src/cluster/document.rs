@@ -1,4 +1,7 @@
 //! Reads and writes the cluster state, which is the newest event of the meta group's only conversation.
+//!
+//! If that event is damaged, an earlier one stands in. Another replica has the newest, or else this node is
+//! the only member, and writes the next state over it.
 
 use std::sync::Arc;
 
@@ -10,12 +13,16 @@ use super::state::{BadDocument, ClusterState, META_GROUP};
 use crate::conversation::{
     Action, ConversationId, EventRange, NewMessage, Outcome, Put, RoleKind, plan_events,
 };
+use crate::formats::redacted::placeholder_for_lost;
 use crate::raft::{Group, Node};
 use crate::shards::{Shards, WriteError};
 use crate::store::StoreError;
 
 /// The conversation that holds the state. Clients cannot access the meta group.
 const CONVERSATION: &str = "cluster";
+
+/// How many of the newest states are tried.
+const TRIED_MAX: usize = 16;
 
 /// A cluster state with its version.
 #[derive(Debug)]
@@ -66,7 +73,8 @@ async fn load(node: &Node, known: u64) -> Result<Option<Arc<Document>>, Document
         return Ok(None);
     }
     let read = tokio::task::spawn_blocking(move || load_blocking(&group)).await;
-    read.map_err(|e| DocumentError::Shape(format!("read task: {e}")))?
+    let read = read.map_err(|e| DocumentError::Shape(format!("read task: {e}")))??;
+    Ok(read.filter(|document| document.version > known))
 }
 
 /// Watches the version of the state that is applied here. The channel closes when a snapshot has brought
@@ -77,17 +85,53 @@ pub(super) fn versions(node: &Node) -> Option<watch::Receiver<u64>> {
 }
 
 fn load_blocking(group: &Group) -> Result<Option<Arc<Document>>, DocumentError> {
-    let newest =
-        EventRange { from_seq: 1, to_seq: u64::MAX, newest_first: true, limit: 1, limit_bytes: u64::MAX };
+    let newest = EventRange {
+        from_seq: 1,
+        to_seq: u64::MAX,
+        newest_first: true,
+        limit: TRIED_MAX,
+        limit_bytes: u64::MAX,
+    };
     let reading = group.store.reading();
     let found = group.store.read(&id(), |c, history| {
         plan_events(c, &id(), history, &newest).map(|events| (c.version(), events))
     })?;
     let Some((version, events)) = found.transpose().map_err(StoreError::from)? else { return Ok(None) };
-    let Some(event) = events.first() else { return Ok(None) };
-    let bodies = group.store.bodies(&reading, &id(), &[event.location])?;
-    let body = std::str::from_utf8(&bodies[0]).map_err(|e| DocumentError::Shape(e.to_string()))?;
-    Ok(Some(Arc::new(Document { version, state: decode_body(body)? })))
+    let Some((newest, earlier)) = events.split_first() else { return Ok(None) };
+    let read = |location| {
+        let bodies = group.store.bodies(&reading, &id(), &[location])?;
+        decode_body(std::str::from_utf8(&bodies[0]).map_err(|e| DocumentError::Shape(e.to_string()))?)
+    };
+    let damaged = match read(newest.location) {
+        Err(damaged @ DocumentError::Store(StoreError::Damaged { .. })) => damaged,
+        state => return Ok(Some(Arc::new(Document { version, state: state? }))),
+    };
+    let is_alone = group.voters().len() + group.learners().len() == 1;
+    match earlier.iter().find_map(|event| Some((event.seq, read(event.location).ok()?))) {
+        Some((_, state)) if is_alone => Ok(Some(Arc::new(Document { version, state }))),
+        // An event's seq is at most its version. So no change can be based on this state.
+        Some((seq, state)) => Ok(Some(Arc::new(Document { version: seq, state }))),
+        None if is_alone => Err(damaged),
+        None => Ok(None),
+    }
+}
+
+/// On the leader: redacts the earlier states that no replica can read. Nothing needs them, and their files
+/// would be kept and delay erasures for good. If this fails, a later call tries again.
+pub(super) async fn give_up_lost(node: &Node, shards: &Shards) -> Option<()> {
+    node.lost_conversations().find(|(lost, _)| *lost == id())?;
+    let store = node.group(META_GROUP)?.store.clone();
+    let find = move || {
+        let newest = store.read(&id(), |c, _| c.last_seq()).ok()??;
+        let events = store.events_with(&id(), &store.assess_now(&id()).ok()?.lost).ok()?;
+        Some(events.into_iter().filter(move |(seq, _)| *seq < newest))
+    };
+    for (seq, meta) in tokio::task::spawn_blocking(find).await.ok()?? {
+        let redact = Action::Redact { seq, placeholder: placeholder_for_lost(&meta)?, at_version: None };
+        shards.propose_to(META_GROUP, &id(), redact).await.ok()?;
+        node.shared.damage.ask_for_repair();
+    }
+    Some(())
 }
 
 /// Writes a new state if the current one still has version `expected`. `None` is for the first state. Returns

@@ -78,6 +78,8 @@ impl KnownState {
         loop {
             match self.newest().await {
                 Ok(Some(document)) => self.publish(document),
+                // The newest state is damaged here, and no other replica has responded yet.
+                Ok(None) if self.is_behind() => sleep(FIRST_INTERVAL).await,
                 Ok(None) => {}
                 Err(error) => {
                     self.parts.failure.raise(error.to_string(), false);
@@ -86,6 +88,11 @@ impl KnownState {
             }
             self.wait_for_news().await;
         }
+    }
+
+    /// Whether the replica here has applied a newer state.
+    fn is_behind(&self) -> bool {
+        document::versions(&self.parts.node).is_some_and(|versions| *versions.borrow() > self.version())
     }
 
     /// Waits until there may be a newer state.

@@ -13,6 +13,9 @@ const PLANNED_AFTER: Duration = Duration::from_secs(60);
 
 /// What this node still has to get, in words. `None` if it has everything.
 pub(super) fn lacking(me: NodeId, node: &Node, known: &KnownState) -> Option<String> {
+    if let Some(healing) = node.healing() {
+        return Some(healing);
+    }
     let document = known.document()?;
     let placed = placed_on(&document.state, me)?;
     let is_here = |(group, replica): &(u16, u64)| {

@@ -31,6 +31,12 @@ pub enum AppendError {
 /// The error that a visitor of recovered frames may return.
 pub type VisitError = Box<dyn std::error::Error + Send + Sync>;
 
+/// What to do about a node that cannot start with its damaged files.
+pub(crate) const REMEDY: &str = "Nothing was changed. \
+    Move the data directory aside and keep it, since it may have the last copy of a message. \
+    In a cluster, run `fastpaca scrub` on another node, then start this one with FASTPACA_REPLACE=true. \
+    A single node is restored with `fastpaca restore` (see node_down in docs/operations.md)";
+
 /// Why a journal could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -64,12 +70,7 @@ pub enum OpenError {
         newest: u16,
     },
     /// Bytes that were synced are not what was written.
-    #[error(
-        "{file} is corrupt at offset {offset}: {reason}. Nothing was changed. \
-         Move the data directory aside and keep it, since it may have the last copy of a message. \
-         In a cluster, run `fastpaca scrub` on another node, then start this one with FASTPACA_REPLACE=true. \
-         A single node is restored with `fastpaca restore` (see node_down in docs/operations.md)"
-    )]
+    #[error("{file} is corrupt at offset {offset}: {reason}. {REMEDY}")]
     Corrupt {
         /// The segment file.
         file: String,

@@ -180,6 +180,8 @@ pub(super) enum Damage {
     FileLength { expected: u32, found: u64 },
     #[error("the header of the next segment says that this one ends at {expected}")]
     SegmentEnd { expected: Position },
+    #[error("no intact batch follows, although the journal was synced up to {synced}")]
+    LostEnd { synced: Position },
     #[error("the segment is missing")]
     Missing,
     #[error("the segment names a checkpoint here, and there is none")]

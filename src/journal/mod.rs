@@ -12,6 +12,7 @@
 //!   Otherwise opening fails, and the error names file and offset. There is one exception: damage to the very
 //!   last batch before a crash looks like a torn write, so that batch is cut off. To close this gap, a
 //!   journal that is idle for [`Options::idle_delay`] writes a watermark, which proves the last batch.
+//! - A damaged journal opens only through an [`Inspection`], which says what is missing.
 //!
 //! The journal does not interpret payloads. It never decides to remove a segment: its owner knows which ones
 //! are still needed, and calls [`Journal::remove_segments_before`]. Before that, the owner may move what it
@@ -53,6 +54,7 @@ use tokio::sync::oneshot;
 
 pub use batch::{Completion, NewFrame};
 pub use disk::{Disk, DiskFile, RealDisk};
+pub(crate) use error::REMEDY;
 pub use error::{AppendError, OpenError, VisitError};
 pub(crate) use format::FRAME_HEADER_BYTES;
 pub(crate) use format::segment_file;
@@ -61,7 +63,7 @@ pub(crate) use format::set_aside_file;
 pub use format::{FIRST_SEALED, FIRST_SEGMENT, FrameKind, NO_FILE, Position};
 pub use options::{BatchReport, OnBatch, OnPoison, Options};
 pub use queue::Space;
-pub use recovery::{Recovery, ScanFrom, TornTail};
+pub use recovery::{Gap, Inspection, Recovery, ScanFrom, TornTail};
 pub use scan::Frame;
 pub use segments::SegmentStats;
 
@@ -71,6 +73,7 @@ use format::FrameHeader;
 use gather::Gather;
 use preparer::Preparer;
 use queue::Request;
+use recovery::Recovered;
 use scan::{ScanError, Scanner};
 use sealed::{SEALED_FILE_BYTES, SealedFiles};
 use segments::Segments;
@@ -170,6 +173,14 @@ fn assemble(
 ) -> Result<JournalParts, OpenError> {
     options.validate()?;
     let recovered = recovery::recover(&options, &*disk, start, visit)?;
+    assemble_recovered(options, disk, recovered)
+}
+
+fn assemble_recovered(
+    options: Options,
+    disk: Arc<dyn Disk>,
+    recovered: Recovered,
+) -> Result<JournalParts, OpenError> {
     let segments = Segments::open(Arc::clone(&disk), recovered.segments, options.open_segments_max);
     let segments = Arc::new(segments.during(|| "listing the segments".to_owned())?);
     let shared = Arc::new(JournalState::new(options, &recovered.start));
@@ -209,7 +220,22 @@ impl Journal {
         start: ScanFrom,
         visit: &mut dyn FnMut(Frame) -> Result<(), VisitError>,
     ) -> Result<(Journal, Recovery), OpenError> {
-        let parts = assemble(options, disk, start, visit)?;
+        Self::run(assemble(options, disk, start, visit)?)
+    }
+
+    /// Opens a damaged journal to continue after what is intact. If [`Inspection::damaged`] has the last
+    /// segment, a new one begins. The damaged segments stay until their owner removes them.
+    pub fn resume(
+        options: Options,
+        disk: Arc<dyn Disk>,
+        inspection: Inspection,
+    ) -> Result<Journal, OpenError> {
+        options.validate()?;
+        let recovered = inspection.resume(&options, &*disk)?;
+        Ok(Self::run(assemble_recovered(options, disk, recovered)?)?.0)
+    }
+
+    fn run(parts: JournalParts) -> Result<(Journal, Recovery), OpenError> {
         let journal = Journal { inner: Arc::new(parts.inner) };
         let writer = parts.writer;
         let preparer = parts.preparer;
@@ -339,6 +365,12 @@ impl Journal {
     /// Where the last queued frame ends.
     pub fn end(&self) -> Position {
         self.inner.shared.end()
+    }
+
+    /// Where the next frame begins at the earliest. Unlike [`Journal::end`], this is past the last batch's
+    /// padding.
+    pub(crate) fn next_position(&self) -> Position {
+        self.inner.shared.next_position()
     }
 
     /// Waits until the frame at `position` is on disk. Does not hurry a lazy one.

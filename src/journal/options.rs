@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::error::OpenError;
-use super::format::{BATCH_HEADER_BYTES, BLOCK_BYTES};
+use super::format::{BATCH_HEADER_BYTES, BLOCK_BYTES, Position};
 
 /// How many bytes are read at a time while a segment is scanned.
 pub(super) const READ_AHEAD_BYTES: usize = 1 << 20;
@@ -38,6 +38,8 @@ pub type OnPoison = Arc<dyn Fn(&str) + Send + Sync>;
 pub struct Options {
     /// The node that this journal belongs to. A journal of another node is not opened.
     pub node_id: u128,
+    /// How far the journal is known to have been synced. If it ends before that, it is damaged.
+    pub synced_to: Position,
     /// Length of new segment files: a multiple of 4096, from 16 KiB to 1 GiB.
     pub segment_bytes: u32,
     /// Appends wait while more bytes than this are queued and not synced yet.
@@ -63,6 +65,7 @@ impl Options {
     pub fn new(node_id: u128) -> Self {
         Options {
             node_id,
+            synced_to: Position::ZERO,
             segment_bytes: 64 << 20,
             queue_bytes_max: 32 << 20,
             open_segments_max: 128,

@@ -186,6 +186,11 @@ impl Queue {
         fits
     }
 
+    /// Where the next frame begins, if it fits into the open batch.
+    pub(super) fn next_position(&self) -> Position {
+        self.open.end()
+    }
+
     /// How many bytes of frames fit into the files that exist.
     pub(super) fn prepared_bytes(&self) -> u64 {
         let ahead = u64::from(self.prepared.saturating_sub(self.open.base.segment));

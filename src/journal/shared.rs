@@ -184,6 +184,10 @@ impl JournalState {
         Position::unpack(self.end.load(Ordering::Acquire))
     }
 
+    pub(super) fn next_position(&self) -> Position {
+        self.queue.lock().next_position()
+    }
+
     /// Reads a range that is not in the files yet.
     pub(super) fn read_queued(&self, at: Position, len: u32) -> Option<Bytes> {
         let queue = self.queue.lock();

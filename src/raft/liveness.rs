@@ -16,11 +16,13 @@ pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// late on an overloaded machine, and elections would add to the load.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
-/// The groups that a node claims to lead, with their terms, and those with the [`HALTED`] bit.
+/// The groups that a node claims to lead, with their terms, and those with the [`HALTED`] or [`SILENT`] bit.
 pub(crate) type Claims = BTreeMap<u16, u64>;
 /// In the group number of a claim: the node's replica of this group is halted. Older versions ignore the
 /// claim, since no group has such a number.
 pub(crate) const HALTED: u16 = 1 << 15;
+/// Like [`HALTED`], for a replica that heals and takes no part in its group yet.
+pub(crate) const SILENT: u16 = 1 << 14;
 
 /// What this node knows about the other nodes.
 #[derive(Default)]
@@ -128,9 +130,26 @@ impl Liveness {
         self.peers.lock().get(&node).is_some_and(Peer::is_responsive)
     }
 
-    /// Whether a node responds, and its replica of the group is not halted.
+    /// Whether a node responds, and its replica of the group is neither halted nor silent.
     pub(crate) fn serves(&self, node: u128, group: u16) -> bool {
-        self.peers.lock().get(&node).is_some_and(|peer| peer.is_responsive() && !peer.is_halted(group))
+        let takes_part = |peer: &Peer| !peer.is_halted(group) && !peer.claims.contains_key(&(group | SILENT));
+        self.peers.lock().get(&node).is_some_and(|peer| peer.is_responsive() && takes_part(peer))
+    }
+
+    /// The node that claims to lead a group in the highest term.
+    pub(crate) fn claimant(&self, group: u16) -> Option<u128> {
+        let peers = self.peers.lock();
+        let claims = peers.iter().filter_map(|(node, peer)| Some((*peer.claims.get(&group)?, *node)));
+        claims.max().map(|(_, node)| node)
+    }
+
+    /// Makes a node count as alive for a whole test.
+    #[cfg(test)]
+    pub(crate) fn assume_alive(&self, node: u128) {
+        let later = Instant::now() + Duration::from_secs(3_600);
+        self.set_linked(node, true);
+        self.responded(node, later);
+        self.heard(node, 1, Condition::default(), Claims::new(), later);
     }
 
     /// Whether a linked node has reported that its replica of the group is halted.

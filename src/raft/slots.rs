@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 
 use super::group::Group;
-use super::log::log_store::LogStore;
+use super::log::log_store::{Healing, LogStore};
 use crate::store::GroupStore;
 
 /// The slots of a node, by group number.
@@ -41,6 +41,16 @@ impl Slots {
 
     pub(crate) fn running(&self) -> impl Iterator<Item = Arc<Group>> {
         self.0.iter().filter_map(Slot::group)
+    }
+
+    /// The slots that have not healed yet from a damaged journal.
+    pub(crate) fn healing(&self) -> impl Iterator<Item = &Slot> {
+        self.0.iter().filter(|slot| slot.log.healing() != Healing::Whole)
+    }
+
+    /// The groups in which this node takes no part until it has healed further.
+    pub(crate) fn silent(&self) -> impl Iterator<Item = u16> {
+        self.0.iter().filter(|slot| slot.log.is_silent()).map(|slot| slot.store.group())
     }
 
     /// The groups whose replica here failed to apply a committed entry.

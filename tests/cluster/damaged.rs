@@ -50,6 +50,16 @@ pub(crate) fn sealed_files(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
     files
 }
 
+/// The newest segment of a stopped node that is in use, and how many of its bytes are.
+pub(crate) fn newest_segment(cluster: &Cluster, node: usize) -> (PathBuf, usize) {
+    let files = files(cluster.members[node].node.data_dir()).into_iter();
+    let segments = files.filter(|file| file.extension().is_some_and(|extension| extension == "segment"));
+    let used = |file: PathBuf| {
+        Some((file.clone(), fs::read(file).unwrap().iter().rposition(|byte| *byte != 0)? + 1))
+    };
+    segments.filter_map(used).max().expect("it has written something")
+}
+
 /// Scrubs all nodes, and waits until they have repaired all that they found.
 pub(crate) async fn scrub_until_whole(cluster: &Cluster) {
     let has_begun = async || {

@@ -1,6 +1,6 @@
 //! The faults of a cluster under load, and how each is repaired.
 
-use crate::damaged::{Harm, scrub_until_whole, sealed_files};
+use crate::damaged::{Harm, newest_segment, scrub_until_whole, sealed_files};
 use crate::run::group_of;
 use fastpaca::peer::PROTOCOLS;
 use reqwest::Method;
@@ -63,6 +63,8 @@ pub(crate) enum Fault {
     DamageAllBut(usize),
     /// The next node's sealed files are damaged, and the third node loses its disk and is replaced.
     ReplaceWithDamageAllBut(usize),
+    /// SIGKILL, then a new start with this damage near the end of the journal.
+    KillAndDamage(Target, Harm),
     /// Each node in turn is stopped gracefully and started again.
     RollingRestart,
     /// The node is stopped gracefully and started again as the next version.
@@ -156,6 +158,13 @@ impl Nemesis {
                 self.cluster.set(replaced, "FASTPACA_REPLACE", "true");
                 replaced
             }
+            Fault::KillAndDamage(target, harm) => {
+                let node = self.on(target, Cluster::kill).await;
+                let (segment, used) = newest_segment(&self.cluster, node);
+                let at = used - 1 - self.rng.below(used.min(100_000));
+                harm.apply(&segment, at as u64).expect("nobody else changes it");
+                node
+            }
             Fault::RollingRestart => {
                 self.restart_each();
                 0
@@ -190,7 +199,7 @@ impl Nemesis {
                 self.cluster.wait_full(node, false).await;
             }
             Fault::HangDisk(_) => self.injected = None,
-            Fault::DamageAllBut(_) | Fault::ReplaceWithDamageAllBut(_) => {
+            Fault::DamageAllBut(_) | Fault::ReplaceWithDamageAllBut(_) | Fault::KillAndDamage(..) => {
                 self.cluster.spawn(node);
                 self.cluster.wait_ready();
                 scrub_until_whole(&self.cluster).await;

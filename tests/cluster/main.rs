@@ -23,6 +23,7 @@ mod history;
 mod hosts;
 mod leaders;
 mod links;
+mod matrix;
 mod replier;
 mod replies;
 mod restored;

@@ -5,6 +5,7 @@ use support::cycles;
 use support::faults::can_trace;
 
 use crate::ONE_AT_A_TIME;
+use crate::damaged::Harm;
 use crate::fault::{Fault, Target};
 use crate::run::{Plan, run, seed};
 
@@ -56,6 +57,16 @@ async fn kills_while_sealing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_on_all_nodes() {
     scenario("damage", Shape { seals: true, ..ON_LOOPBACK }, &[0, 1, 2].map(Fault::DamageAllBut)).await;
+}
+
+/// The node has lost entries that it had acknowledged, and perhaps votes.
+#[tokio::test(flavor = "multi_thread")]
+async fn restarts_with_a_damaged_journal() {
+    let faults = [
+        Fault::KillAndDamage(Target::Leader, Harm::Truncate),
+        Fault::KillAndDamage(Target::Follower, Harm::Flip),
+    ];
+    scenario("damaged-journal", ON_LOOPBACK, &faults).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -325,6 +325,11 @@ impl Cluster {
         self.dir().join(format!("{}-backup", self.members[index].name))
     }
 
+    /// What a node has logged since it was last started.
+    pub fn log(&self, index: usize) -> String {
+        self.running(index).log()
+    }
+
     /// Waits until a running node has logged a line that contains all of these words.
     pub async fn wait_logged(&self, index: usize, words: &[&str]) {
         let deadline = Instant::now() + START_MAX;

@@ -74,6 +74,7 @@ impl Leading {
         loop {
             let leads = self.node.group(META_GROUP).is_some_and(|group| group.is_leader());
             let moving = if leads {
+                document::give_up_lost(&self.node, &self.shards).await;
                 !self.is_done() && self.plan_once().await
             } else {
                 self.known.document().is_none()

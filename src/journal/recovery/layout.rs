@@ -40,7 +40,12 @@ impl Layout {
         let mut unused = Vec::new();
         for number in numbers {
             match read_header(options, disk, number)? {
-                Ok(header) => {
+                (Err(damage @ Damage::SegmentNumber { .. }), _) => return Err(corrupt(number, 0, &damage)),
+                (Ok(header), found) if found != u64::from(header.segment_bytes) => {
+                    let expected = header.segment_bytes;
+                    return Err(corrupt(number, 0, &Damage::FileLength { expected, found }));
+                }
+                (Ok(header), _) => {
                     // A segment with a valid header follows. So the earlier one was in use, and its header is
                     // damaged.
                     if let Some((bad, damage)) = unused.first() {
@@ -49,7 +54,7 @@ impl Layout {
                     check_successor(headers.last(), &header)?;
                     headers.push(header);
                 }
-                Err(damage) => unused.push((number, damage)),
+                (Err(damage), _) => unused.push((number, damage)),
             }
         }
         let mut layout =
@@ -60,16 +65,20 @@ impl Layout {
 
     /// Handles the files after the last valid header. Either they were prepared and never used, or their
     /// header is damaged. In the second case they contain batches, and opening fails. Complete files full of
-    /// zeros are kept if no segment is missing before them. Others are removed.
+    /// zeros are kept if no file before them is removed. Others are removed.
     fn keep_unused(
         &mut self,
         options: &Options,
         disk: &dyn Disk,
         unused: Vec<(u32, Damage)>,
     ) -> Result<(), OpenError> {
-        let mut removed = false;
-        for (number, damage) in unused {
-            if self.headers.is_empty() && number != FIRST_SEGMENT && self.prepared == 0 {
+        let mut removed = Vec::new();
+        for (expected, (number, damage)) in (self.prepared + 1..).zip(unused) {
+            // A segment is prepared only once the one before it is being filled.
+            if number != expected {
+                return Err(corrupt(expected, 0, &Damage::Missing));
+            }
+            if number <= options.synced_to.segment {
                 return Err(corrupt(number, 0, &damage));
             }
             let name = segment_file(number);
@@ -85,23 +94,16 @@ impl Layout {
             if whole && survey.used_to == 0 && number == self.prepared + 1 {
                 self.prepared = number;
             } else {
-                disk.remove(&name).during(|| format!("removing {name}"))?;
-                removed = true;
+                removed.push(number);
             }
         }
-        if removed {
-            disk.sync_dir().during(|| "syncing the journal's directory".to_owned())?;
-        }
-        Ok(())
+        remove_unused(disk, removed.into_iter())
     }
 
     /// Creates the first segment of an empty journal.
     pub(super) fn found(&mut self, options: &Options, disk: &dyn Disk) -> Result<(), OpenError> {
-        let name = segment_file(FIRST_SEGMENT);
-        if self.prepared < FIRST_SEGMENT {
-            create_segment(disk, FIRST_SEGMENT, options.segment_bytes)
-                .during(|| format!("creating {name}"))?;
-            self.prepared = FIRST_SEGMENT;
+        if options.synced_to > Position::ZERO {
+            return Err(corrupt(options.synced_to.segment, 0, &Damage::Missing));
         }
         let header = SegmentHeader {
             number: FIRST_SEGMENT,
@@ -112,12 +114,8 @@ impl Layout {
             previous_chain: 0,
             checkpoint: Position::ZERO,
         };
-        disk.open(&name)
-            .and_then(|file| {
-                file.write_at(&header.encode(), 0)?;
-                file.sync_data()
-            })
-            .during(|| format!("writing {name}"))?;
+        begin_segment(disk, &header, self.prepared >= FIRST_SEGMENT)?;
+        self.prepared = self.prepared.max(FIRST_SEGMENT);
         self.headers.push(header);
         Ok(())
     }
@@ -149,37 +147,66 @@ impl Layout {
     }
 }
 
-/// Reads the header of a segment file. The inner error means that the header is not valid.
-fn read_header(
+/// Removes segment files that were never used. The newest goes first, since a missing file before an existing
+/// one counts as damage.
+pub(super) fn remove_unused(
+    disk: &dyn Disk,
+    numbers: impl DoubleEndedIterator<Item = u32>,
+) -> Result<(), OpenError> {
+    for name in numbers.rev().map(segment_file) {
+        disk.remove(&name).and_then(|()| disk.sync_dir()).during(|| format!("removing {name}"))?;
+    }
+    Ok(())
+}
+
+/// Writes the header of a new segment, and first creates its file unless it `is_prepared`. Durable on return.
+pub(super) fn begin_segment(
+    disk: &dyn Disk,
+    header: &SegmentHeader,
+    is_prepared: bool,
+) -> Result<(), OpenError> {
+    let name = segment_file(header.number);
+    if !is_prepared {
+        create_segment(disk, header.number, header.segment_bytes).during(|| format!("creating {name}"))?;
+    }
+    let written = disk.open(&name).and_then(|file| {
+        file.write_at(&header.encode(), 0)?;
+        file.sync_data()
+    });
+    written.during(|| format!("writing {name}"))
+}
+
+/// Reads the header of a segment file, and the file's length. The inner error means that the header is not
+/// valid.
+pub(super) fn read_header(
     options: &Options,
     disk: &dyn Disk,
     number: u32,
-) -> Result<Result<SegmentHeader, Damage>, OpenError> {
+) -> Result<(Result<SegmentHeader, Damage>, u64), OpenError> {
     let name = segment_file(number);
     let file = disk.open(&name).during(|| format!("opening {name}"))?;
     let len = file.len().during(|| format!("measuring {name}"))?;
     let mut block = vec![0; len.min(u64::from(BLOCK_BYTES)) as usize];
     file.read_at(&mut block, 0).during(|| format!("reading {name}"))?;
     let header = match SegmentHeader::decode(&block) {
-        Ok(AnyHeader::Current(header)) => header,
         Ok(AnyHeader::Newer(found)) => {
             return Err(OpenError::NewerFormat { file: name, found, newest: FORMAT_VERSION });
         }
-        Err(damage) => return Ok(Err(damage)),
+        Ok(AnyHeader::Current(SegmentHeader { number: found, .. })) if found != number => {
+            Err(Damage::SegmentNumber { found })
+        }
+        Ok(AnyHeader::Current(SegmentHeader { node_id: found, .. })) if found != options.node_id => {
+            return Err(OpenError::ForeignNode { file: name, expected: options.node_id, found });
+        }
+        Ok(AnyHeader::Current(SegmentHeader { segment_bytes: expected, .. }))
+            if !expected.is_multiple_of(BLOCK_BYTES) =>
+        {
+            Err(Damage::FileLength { expected, found: len })
+        }
+        Ok(AnyHeader::Current(header)) => Ok(header),
+        Err(damage) => Err(damage),
     };
-    if header.number != number {
-        let found = header.number;
-        return Err(corrupt(number, 0, &Damage::SegmentNumber { found }));
-    }
-    if header.node_id != options.node_id {
-        return Err(OpenError::ForeignNode { file: name, expected: options.node_id, found: header.node_id });
-    }
-    let whole_blocks = header.segment_bytes.is_multiple_of(BLOCK_BYTES);
-    if u64::from(header.segment_bytes) != len || !whole_blocks {
-        let expected = header.segment_bytes;
-        return Err(corrupt(number, 0, &Damage::FileLength { expected, found: len }));
-    }
-    Ok(Ok(header))
+    Ok((header, len))
 }
 
 /// Checks that segments follow each other without a gap, and that each one says where the one before it

@@ -7,9 +7,13 @@
 //! is overwritten with zeros and synced. New batches replace it, with a new recovery epoch.
 //!
 //! Damage to the very last batch before a crash looks like a torn write, so that batch is cut off too. That
-//! is why an idle journal writes one more batch, which proves the one before it.
+//! is why an idle journal writes one more batch, which proves the one before it. So does
+//! [`Options::synced_to`].
+//!
+//! Opening fails at the first damage. An [`Inspection`] reads past it.
 
 mod checkpoint;
+mod inspection;
 mod layout;
 mod replay;
 mod tail;
@@ -18,13 +22,14 @@ use std::sync::Arc;
 
 use super::disk::{Disk, DiskFile};
 use super::error::{OpenError, VisitError};
-use super::format::{Damage, Position, segment_file};
+use super::format::{Damage, Position, SegmentHeader, segment_file};
 use super::options::Options;
-use super::queue::Start;
+use super::queue::{Checkpoint, Start};
 use super::scan::{Frame, ScanError};
 use super::segments::SegmentStats;
 
 use checkpoint::find_checkpoint;
+pub use inspection::{Gap, Inspection};
 use layout::Layout;
 use replay::Replay;
 use tail::Tail;
@@ -80,6 +85,34 @@ pub(super) struct Recovered {
     pub(super) chain: u32,
 }
 
+impl Recovered {
+    /// The journal that continues after `tail`, in the segment with this header.
+    fn after(
+        tail: Tail,
+        header: &SegmentHeader,
+        prepared: u32,
+        checkpoint: Option<Checkpoint>,
+        segments: Vec<SegmentStats>,
+    ) -> Self {
+        let Tail { file, end, next_base: base, link, torn, .. } = tail;
+        let epoch = link.epoch + 1;
+        Recovered {
+            recovery: Recovery {
+                epoch,
+                end,
+                checkpoint: checkpoint.map(|at| at.scan_from),
+                torn_tail: torn,
+                frames: 0,
+                payload_bytes: 0,
+            },
+            start: Start { base, limit: header.segment_bytes, end, epoch, prepared, checkpoint },
+            segments,
+            file,
+            chain: link.chain,
+        }
+    }
+}
+
 type Visit<'a> = &'a mut dyn FnMut(Frame) -> Result<(), VisitError>;
 
 pub(super) fn recover(
@@ -92,33 +125,17 @@ pub(super) fn recover(
     if layout.headers.is_empty() {
         layout.found(options, disk)?;
     }
-    let tail = Tail::find(disk, layout.last())?;
+    let tail = Tail::find(disk, layout.last(), options.synced_to)?;
     let checkpoint = find_checkpoint(disk, &layout, &tail)?;
     let mut replay = Replay { disk, layout: &layout, tail: &tail, visit, frames: 0, payload_bytes: 0 };
     replay.run(from, checkpoint.as_ref())?;
+    let Replay { frames, payload_bytes, .. } = replay;
 
-    let recovery = Recovery {
-        epoch: tail.link.epoch + 1,
-        end: tail.end,
-        checkpoint: checkpoint.as_ref().map(|c| c.at.scan_from),
-        frames: replay.frames,
-        payload_bytes: replay.payload_bytes,
-        torn_tail: tail.torn.clone(),
-    };
-    Ok(Recovered {
-        start: Start {
-            base: tail.next_base,
-            limit: layout.last().segment_bytes,
-            end: tail.end,
-            epoch: recovery.epoch,
-            prepared: layout.prepared,
-            checkpoint: checkpoint.map(|c| c.at),
-        },
-        segments: layout.stats(tail.next_base),
-        file: tail.file,
-        chain: tail.link.chain,
-        recovery,
-    })
+    let segments = layout.stats(tail.next_base);
+    let checkpoint = checkpoint.map(|found| found.at);
+    let mut recovered = Recovered::after(tail, layout.last(), layout.prepared, checkpoint, segments);
+    recovered.recovery = Recovery { frames, payload_bytes, ..recovered.recovery };
+    Ok(recovered)
 }
 
 pub(super) fn corrupt(segment: u32, offset: u32, damage: &Damage) -> OpenError {

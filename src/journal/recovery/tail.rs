@@ -25,7 +25,8 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    pub(super) fn find(disk: &dyn Disk, header: &SegmentHeader) -> Result<Tail, OpenError> {
+    /// Fails if the journal ends before `synced`.
+    pub(super) fn find(disk: &dyn Disk, header: &SegmentHeader, synced: Position) -> Result<Tail, OpenError> {
         let name = segment_file(header.number);
         let file = disk.open(&name).during(|| format!("opening {name}"))?;
         let mut scanner = Scanner::new(Arc::clone(&file), header.number, header.segment_bytes);
@@ -49,29 +50,19 @@ impl Tail {
                     }
                 }
                 Err(ScanError::Io(error)) => return Err(error).during(|| format!("reading {name}")),
+                Err(ScanError::Damaged { .. }) if tail.end < synced => break,
                 Err(ScanError::Damaged { offset, damage }) => {
                     tail.cut(&mut scanner, header, offset, &damage)?;
                     break;
                 }
             }
         }
-        tail.secure(unproven).during(|| format!("securing the end of {name}"))?;
+        if tail.end < synced {
+            return Err(corrupt(header.number, tail.next_base.offset, &Damage::LostEnd { synced }));
+        }
+        secure(&*tail.file, unproven, tail.next_base.offset)
+            .during(|| format!("securing the end of {name}"))?;
         Ok(tail)
-    }
-
-    /// Writes and syncs the last batch again, or the segment header if there is no batch. From now on the
-    /// journal relies on it, but no later batch proves that it is on disk. If its process was killed, it may
-    /// only be in the page cache. If its fsync failed, the kernel treats it as clean and would not write it
-    /// again.
-    fn secure(&self, from: u32) -> io::Result<()> {
-        let len = match from {
-            0 => BLOCK_BYTES,
-            _ => self.next_base.offset - from,
-        };
-        let mut bytes = vec![0; len as usize];
-        self.file.read_at(&mut bytes, u64::from(from))?;
-        self.file.write_at(&bytes, u64::from(from))?;
-        self.file.sync_data()
     }
 
     /// Overwrites everything after the last valid batch with zeros. Fails if some of it had been synced.
@@ -110,4 +101,14 @@ impl Tail {
         });
         Ok(())
     }
+}
+
+/// Writes and syncs the last batch again, or the segment header if there is no batch. From now on the journal
+/// relies on it, but no later batch proves that it is on disk. If its process was killed, it may only be in
+/// the page cache. If its fsync failed, the kernel treats it as clean and would not write it again.
+pub(super) fn secure(file: &dyn DiskFile, from: u32, to: u32) -> io::Result<()> {
+    let mut bytes = vec![0; (to - from) as usize];
+    file.read_at(&mut bytes, u64::from(from))?;
+    file.write_at(&bytes, u64::from(from))?;
+    file.sync_data()
 }

@@ -8,6 +8,7 @@ use tracing::warn;
 
 use super::Group;
 use crate::raft::log::group_log::GroupLog;
+use crate::raft::log::log_store::Healing;
 use crate::raft::types::LogId;
 
 impl Group {
@@ -32,9 +33,13 @@ impl Group {
         *missing_upto = (*missing_upto).max(Some(upto));
     }
 
-    /// The last entry that this replica had acknowledged and now lacks.
+    /// The last entry that this replica had acknowledged and now lacks. While it [heals](super::healing),
+    /// that may be any entry up to the barrier.
     pub(in crate::raft) fn missing_upto(&self) -> Option<LogId> {
         let mut missing_upto = self.missing_upto.lock();
+        if let Healing::CatchingUp { barrier, .. } = self.log.healing() {
+            *missing_upto = (*missing_upto).max(Some(barrier));
+        }
         if missing_upto.is_some() && self.log.with(GroupLog::last) >= *missing_upto {
             *missing_upto = None;
         }

@@ -7,11 +7,13 @@
 //! - [`missing`]: acknowledged entries that a replica has lost.
 //! - [`bodies`]: how damaged messages come from other replicas.
 //! - [`doubt`]: how a replica that has just started avoids harm if it lost data.
+//! - [`healing`]: how a replica takes part again after its node has found that it lost data.
 
 mod bodies;
 mod bootstrap;
 pub(super) mod candidates;
 mod doubt;
+pub(super) mod healing;
 mod leadership;
 mod members;
 mod missing;
@@ -168,7 +170,7 @@ impl Group {
             let known = |m: &RaftMetrics<TypeConfig>| m.membership_config.voter_ids().next().is_some();
             group.raft.wait(None).metrics(known, "membership").await?;
         }
-        if group.is_sole_voter() || group.calls_first_election() {
+        if !group.is_healing() && (group.is_sole_voter() || group.calls_first_election()) {
             // There is no other leader whose silence it would have to wait for.
             group.raft.trigger().elect(false).await?;
         }

@@ -16,7 +16,7 @@ use crate::clock::now_ms;
 use crate::journal::Journal;
 use crate::metrics::Metrics;
 use crate::peer::{Beats, Lane, Peers, Rejected, Remote, ResponseFuture, Service};
-use crate::raft::liveness::{Claims, Condition, ELECTION_TIMEOUT, HALTED, HEARTBEAT, Liveness};
+use crate::raft::liveness::{Claims, Condition, ELECTION_TIMEOUT, HALTED, HEARTBEAT, Liveness, SILENT};
 use crate::raft::slots::Slots;
 
 /// The number of the method that carries heartbeats.
@@ -206,14 +206,17 @@ impl Heartbeats {
     pub(in crate::raft) fn encode(&self) -> Bytes {
         let leaving = self.leaving.load(Ordering::Relaxed);
         let is_stuck = self.is_stuck();
-        let wants_none = leaving || is_stuck || !self.journal.has_space() || self.journal.hangs();
+        let is_healing = self.slots.healing().next().is_some();
+        let wants_none =
+            leaving || is_stuck || is_healing || !self.journal.has_space() || self.journal.hangs();
         let unready = !self.ready.load(Ordering::Relaxed);
         let flags = (u8::from(wants_none) * LEAVING) | (u8::from(unready) * UNREADY);
         let mut out = vec![VERSION, flags];
         let led = self.slots.running().filter(|group| !is_stuck && group.claims_lead());
         let led = led.map(|group| (group.number(), group.term()));
         let halted = self.slots.halted().map(|group| (group | HALTED, 0));
-        for (group, term) in [(CLOCK, now_ms())].into_iter().chain(led).chain(halted) {
+        let silent = self.slots.silent().map(|group| (group | SILENT, 0));
+        for (group, term) in [(CLOCK, now_ms())].into_iter().chain(led).chain(halted).chain(silent) {
             out.extend_from_slice(&group.to_le_bytes());
             out.extend_from_slice(&term.to_le_bytes());
         }

@@ -124,8 +124,18 @@ impl GroupLog {
     /// not durable in the index, and the frames being written. `None` if it needs nothing from the journal.
     pub(crate) fn first_retained(&self) -> Option<Position> {
         let entry = self.entries.front().map(|entry| entry.frame);
-        let others = [self.writing_from, self.import_from, self.installed_from];
-        entry.into_iter().chain(others.into_iter().flatten()).min()
+        entry.into_iter().chain(self.first_unsettled()).min()
+    }
+
+    /// Where the frames begin whose effect this state may not have yet.
+    pub(crate) fn first_unsettled(&self) -> Option<Position> {
+        [self.writing_from, self.import_from, self.installed_from].into_iter().flatten().min()
+    }
+
+    /// Gives up the entries up to the one that the index has applied, because the journal may have lost them.
+    pub(crate) fn begin_after(&mut self, applied: LogId) {
+        self.purge(applied);
+        self.committed = self.committed.max(Some(applied));
     }
 
     /// The last entry up to index `upto` whose frame lies before `cutoff`.

@@ -2,6 +2,7 @@
 //! shuts everything down in order.
 
 mod disk;
+mod healer;
 
 use std::mem;
 use std::path::PathBuf;
@@ -18,7 +19,7 @@ pub use self::disk::DiskStatus;
 use super::group::{self, Group, Members, NodeContext, NotStarted};
 use super::leaders::elections::Elections;
 use super::leaders::heartbeat::{self, Heartbeats};
-use super::log::log_store::LogStore;
+use super::log::log_store::{Healing, LogStore};
 #[cfg(test)]
 use super::reclaim::{ReclaimError, Reclaimed};
 use super::reclaim::{ReclaimSettings, Reclaimer, Scrubber};
@@ -132,7 +133,7 @@ impl Node {
             move || recovery::recover(&settings.recovery, &settings.journal, &disk, &metrics)
         };
         let recovered = tokio::task::spawn_blocking(recovering).await??;
-        let is_rebuilt = recovered.rebuilt.is_some();
+        let (is_rebuilt, was_damaged) = (recovered.rebuilt.is_some(), recovered.was_damaged);
         let metrics = recovered.shared.metrics.clone();
         let context = Arc::new(NodeContext {
             node_id: settings.node_id,
@@ -142,6 +143,14 @@ impl Node {
             failure,
         });
         let node = Self::new(&settings, recovered, context);
+        if recovery::is_healing(&node.index_dir) {
+            node.slots.iter().for_each(|slot| slot.log.set_healing(Healing::Silent));
+        }
+        if was_damaged {
+            // Before the logs grow: no later start may join their new entries to those that were given up.
+            node.checkpointer.demand();
+            node.checkpoint().await;
+        }
         node.run_held().await?;
         if is_rebuilt {
             node.shared.metrics.index_rebuilds.inc();
@@ -164,8 +173,8 @@ impl Node {
             journal.clone(),
             shared.clone(),
             slots.clone(),
-            settings.recovery.boot_id.clone(),
-            settings.journal.segment_bytes,
+            &settings.recovery,
+            &settings.journal,
         ));
         let reclaimer = Reclaimer::new(
             shared.clone(),
@@ -209,7 +218,7 @@ impl Node {
                 self.run(slot).await?;
             }
         }
-        for group in self.slots.running().filter(|group| group.is_sole_voter()) {
+        for group in self.slots.running().filter(|group| group.is_sole_voter() && !group.is_healing()) {
             if let Err(error) = group.led().await
                 && !group.store.is_halted()
             {
@@ -449,7 +458,12 @@ impl Node {
             let index = self.shared.index.clone();
             let dir = self.index_dir.clone();
             let end = self.journal.end();
-            let _ = tokio::task::spawn_blocking(move || clean_stop::note(&*index, &dir, end)).await;
+            let checkpointer = self.checkpointer.clone();
+            let noting = tokio::task::spawn_blocking(move || {
+                clean_stop::note(&*index, &dir, end);
+                checkpointer.write_manifest(true);
+            });
+            let _ = noting.await;
         }
     }
 
@@ -473,6 +487,10 @@ impl Node {
             stop.clone(),
         ));
         self.services.spawn(note_commits(slots.clone(), self.journal.clone(), beats, stop.clone()));
+        if self.healing().is_some() {
+            let healing = healer::heal(slots.clone(), self.context.clone(), self.index_dir.clone());
+            self.services.spawn(stop.clone().run_until_cancelled_owned(healing));
+        }
         self.services.spawn(self.reclaimer.clone().serve());
         self.services.spawn(self.reclaimer.clone().serve_wipes());
         self.services.spawn(self.reclaimer.clone().serve_repairs());

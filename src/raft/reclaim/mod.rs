@@ -22,8 +22,8 @@
 //! Reading and writing are throttled, and passes are rare while nothing is appended. If there is no room for
 //! a single round, the log, a metric and the node's health say how much is missing.
 //!
-//! Nothing is reclaimed while a group is halted: it has neither a local snapshot nor a checkpoint of its
-//! newest state.
+//! Nothing is reclaimed while the node heals, or while a group is halted: that has neither a local snapshot
+//! nor a checkpoint of its newest state.
 //!
 //! A [`wipe`] goes further, whatever that gains: to where nothing is left that may hold erased data. A
 //! [`repair`] goes to where no damaged file is left, and a [`scrub`] looks for such files.
@@ -119,6 +119,9 @@ pub(crate) enum ReclaimError {
     Installing(u16),
     #[error("group {0} is halted")]
     Halted(u16),
+    /// Until then, its files may have the last good copy of something.
+    #[error("this node has not healed from a damaged journal yet")]
+    Healing,
     /// Nothing was written for it.
     #[error("{missing_bytes} more bytes must be free on the disk")]
     NoRoom { missing_bytes: u64 },
@@ -229,7 +232,7 @@ impl Reclaimer {
                     }
                     0
                 }
-                Err(ReclaimError::Installing(_) | ReclaimError::Halted(_)) => {
+                Err(ReclaimError::Installing(_) | ReclaimError::Halted(_) | ReclaimError::Healing) => {
                     seen = Position::ZERO;
                     0
                 }
@@ -383,7 +386,15 @@ impl Reclaimer {
         Ok(reclaimed)
     }
 
-    fn check_none_halted(&self) -> Result<(), ReclaimError> {
+    fn is_healing(&self) -> bool {
+        self.slots.healing().next().is_some()
+    }
+
+    /// Fails unless every group can write a local snapshot of all that it should have.
+    fn check_groups(&self) -> Result<(), ReclaimError> {
+        if self.is_healing() {
+            return Err(ReclaimError::Healing);
+        }
         let halted = self.slots.iter().find(|slot| slot.store.is_broken());
         halted.map_or(Ok(()), |slot| Err(ReclaimError::Halted(slot.store.group())))
     }
@@ -399,7 +410,7 @@ impl Reclaimer {
 
     /// Like [`Self::look`], but only estimates if the index has more than about `sample_bytes`.
     async fn look_at_sample(self: &Arc<Self>, sample_bytes: u64) -> Result<plan::Journal, ReclaimError> {
-        self.check_none_halted()?;
+        self.check_groups()?;
         // Without a checkpoint, recovery needs all segments.
         let needed_from = self.journal.stats().checkpoint.map_or(0, |scan_from| scan_from.segment);
         // This must be read before the survey. Frames that are appended later then lie in segments that are

@@ -28,6 +28,8 @@ use crate::store::{Findings, GroupStore, StoreError};
 
 /// How long a repair waits for more damage to be found, so that one round covers all of it.
 const GATHER: Duration = Duration::from_millis(200);
+/// For at most this long after a start, a repair waits until the other replicas are in reach.
+const START_MAX: Duration = Duration::from_secs(10);
 /// The pause between two attempts doubles up to this many times: to about five minutes.
 const DOUBLINGS_MAX: u32 = 6;
 
@@ -37,9 +39,13 @@ impl Reclaimer {
         let damage = &self.shared.damage;
         let mut pause = Duration::MAX;
         let mut attempts = 0;
+        let started = Instant::now();
         while let Ok(asked) = self.unless_stopped(timeout(pause, damage.wanted())).await {
             attempts = if asked.is_ok() { 0 } else { DOUBLINGS_MAX.min(attempts + 1) };
             sleep(GATHER).await;
+            while self.is_healing() || (started.elapsed() < START_MAX && self.is_catching_up()) {
+                let Ok(()) = self.unless_stopped(sleep(GATHER)).await else { return };
+            }
             let begun = Instant::now();
             match self.repair().await {
                 Ok(()) => {}
@@ -128,7 +134,7 @@ impl Reclaimer {
                 store.all_ids(None).try_for_each(|id| assess(store, id?))?;
             }
         }
-        // A damaged segment leaves the journal in any case, since it would keep the node from starting.
+        // A damaged segment leaves the journal in any case, since no index could be rebuilt from it.
         let segments = self.journal.stats().oldest_segment..FIRST_SEALED;
         let with_lost: BTreeSet<u32> = findings.lost.values().flatten().copied().collect();
         let is_hopeless = |file: &u32| {

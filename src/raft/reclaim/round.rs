@@ -96,7 +96,7 @@ impl Reclaimer {
         }
         // The checkpoint leaves out a group that has failed since its local snapshot was written. The index
         // then still has the old locations.
-        self.check_none_halted()?;
+        self.check_groups()?;
         let earlier = self.shared.readers.so_far();
         while !earlier.are_gone() {
             self.unless_stopped(sleep(READERS_POLL)).await?;

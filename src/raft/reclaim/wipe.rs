@@ -96,6 +96,7 @@ impl Reclaimer {
                         ReclaimError::HeldUp(_)
                         | ReclaimError::Installing(_)
                         | ReclaimError::Halted(_)
+                        | ReclaimError::Healing
                         | ReclaimError::NoRoom { .. } => info!(event = "wipe_waits", %error),
                         _ => self.report(&error),
                     }
@@ -106,13 +107,13 @@ impl Reclaimer {
         }
     }
 
-    fn is_catching_up(&self) -> bool {
+    pub(super) fn is_catching_up(&self) -> bool {
         self.slots.running().any(|group| group.leader().is_none() || group.unapplied() > UNAPPLIED_MAX)
     }
 
     /// Begins a wipe, or continues one that has failed. If it fails again, it stays in `wipe`.
     pub(in crate::raft) async fn wipe(self: &Arc<Self>, wipe: &mut Option<Wipe>) -> Result<(), ReclaimError> {
-        self.check_none_halted()?;
+        self.check_groups()?;
         let started = Instant::now();
         self.shared.wipes.wait_for(None);
         let Wipe { floor, wiped, mut covered } = match wipe {
@@ -163,7 +164,7 @@ impl Reclaimer {
         let is_needed = || self.journal.stats().checkpoint.is_none_or(|scan_from| scan_from < floor);
         let mut purges = 0;
         while is_needed() {
-            self.check_none_halted()?;
+            self.check_groups()?;
             let obstacle = self.obstacle_before(floor);
             let is_held_up = obstacle.is_some();
             self.shared.wipes.wait_for(obstacle);

@@ -6,11 +6,13 @@
 //! 1. The journal is synced past everything that the records of a group refer to.
 //! 2. The records are written to the index and synced.
 //! 3. The checkpoint frame is written.
+//! 4. The [manifest](super::manifest) is replaced.
 //!
 //! A crash in between leaves an index that is ahead of the newest checkpoint frame, which does no harm.
 
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::RaftMetrics;
@@ -18,11 +20,15 @@ use tokio::sync::Mutex;
 use tokio::task::JoinError;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tracing::warn;
 
+use super::RecoverySettings;
+use super::manifest::Manifest;
 use crate::clock::now_ms;
-use crate::journal::{AppendError, Journal, Position, SegmentStats};
+use crate::journal::{AppendError, Journal, Options, Position, SegmentStats};
 use crate::peer::Beats;
 use crate::raft::log::codec::{Checkpoint, GroupCheckpoint};
+use crate::raft::log::group_log::GroupLog;
 use crate::raft::slots::{Slot, Slots};
 use crate::raft::types::{self, TypeConfig};
 use crate::store::{Failure, GroupStore, SharedStore, StoreError};
@@ -61,8 +67,12 @@ pub(crate) struct Checkpointer {
     journal: Journal,
     shared: Arc<SharedStore>,
     slots: Arc<Slots>,
+    node_id: u128,
     boot_id: String,
+    index_dir: PathBuf,
     segment_bytes: u32,
+    /// Whether the next checkpoint must write its frame, even if nothing has changed.
+    is_demanded: AtomicBool,
     turn: Mutex<()>,
     /// The value of [`Checkpointer::journal_bytes`] at the last checkpoint.
     covered_bytes: AtomicU64,
@@ -73,11 +83,21 @@ impl Checkpointer {
         journal: Journal,
         shared: Arc<SharedStore>,
         slots: Arc<Slots>,
-        boot_id: String,
-        segment_bytes: u32,
+        settings: &RecoverySettings,
+        options: &Options,
     ) -> Self {
-        let turn = Mutex::default();
-        Self { journal, shared, slots, boot_id, segment_bytes, turn, covered_bytes: AtomicU64::new(0) }
+        Self {
+            journal,
+            shared,
+            slots,
+            node_id: options.node_id,
+            boot_id: settings.boot_id.clone(),
+            index_dir: settings.index_dir.clone(),
+            segment_bytes: options.segment_bytes,
+            is_demanded: AtomicBool::new(false),
+            turn: Mutex::default(),
+            covered_bytes: AtomicU64::new(0),
+        }
     }
 
     /// Writes a checkpoint when the journal has grown by `bytes_due`, and after `interval` if anything was
@@ -149,11 +169,38 @@ impl Checkpointer {
         let is_written = tokio::task::spawn_blocking(move || this.write_index(has_imported)).await??;
         imported.iter().for_each(|slot| slot.log.import_durable());
         let (scan_from, checkpoint) = self.describe();
-        if is_written || self.lets_start_later(scan_from, cutoff) {
+        let is_demanded = self.is_demanded.swap(false, Ordering::Relaxed);
+        if is_written || is_demanded || self.lets_start_later(scan_from, cutoff) {
             self.journal.checkpoint(scan_from, &checkpoint.encode()).await?;
+            let this = self.clone();
+            tokio::task::spawn_blocking(move || this.write_manifest(false)).await?;
         }
         self.purge(cutoff).await;
         Ok(())
+    }
+
+    /// Makes the next checkpoint write its frame, even if nothing has changed.
+    pub(crate) fn demand(&self) {
+        self.is_demanded.store(true, Ordering::Relaxed);
+    }
+
+    /// Replaces the manifest. `is_final` if the journal is shut down. After a failure the last one stays,
+    /// which is still true. Blocks on the disk.
+    pub(crate) fn write_manifest(&self, is_final: bool) {
+        // In this order: the logs then have the effect of all frames before `covers`, and of none after
+        // `end`.
+        let next = self.journal.next_position();
+        let unsettled = self.slots.iter().filter_map(|slot| slot.log.with(GroupLog::first_unsettled));
+        let covers = unsettled.fold(next, Position::min);
+        let (scan_from, logs) = self.describe();
+        let end = self.journal.end();
+        let scan_from = scan_from.min(covers);
+        let manifest = Manifest { node_id: self.node_id, end, covers, scan_from, is_final, logs };
+        if let Err(error) =
+            self.journal.block_until_synced(end).and_then(|()| manifest.write(&self.index_dir))
+        {
+            warn!(event = "manifest_not_saved", %error);
+        }
     }
 
     /// Removes log entries that the index covers. The newest ones are kept, because other replicas may still

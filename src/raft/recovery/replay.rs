@@ -44,6 +44,9 @@ pub(super) enum ReplayError {
     /// The index must be emptied and rebuilt from the beginning of the journal.
     #[error("{0}")]
     Rebuild(String),
+    /// The journal has lost entries that it once had.
+    #[error("{0}")]
+    Lost(String),
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("journal frame of group {group}: {source}")]
@@ -67,6 +70,8 @@ pub(super) struct Replay {
     payloads: Payloads,
     boot_id: String,
     rebuilding: bool,
+    /// Frames before the first one are damaged. So the logs may lack entries that they once had.
+    is_after_damage: bool,
     /// The journal's oldest segment.
     oldest: u32,
     /// The groups in the order of their numbers.
@@ -89,6 +94,8 @@ struct GroupReplay {
     /// The last committed entry according to the checkpoint. The checkpoint is read before the frames that it
     /// covers, and these may contain entries that were replaced later. So this only counts at the end.
     claim: Option<LogId>,
+    /// The newest entry that the log is known to have had, from a checkpoint or a snapshot.
+    had: Option<LogId>,
     /// Says what the index lacks of the checkpoint or of the frames that were read. This is only right if a
     /// later frame says that the replica was removed.
     lack: Option<String>,
@@ -113,6 +120,7 @@ impl GroupReplay {
             import: None,
             local_snapshot: None,
             claim: None,
+            had: None,
             lack: None,
             was_saved,
             is_waiting,
@@ -161,6 +169,7 @@ impl GroupReplay {
     /// Installs a committed snapshot, unless the index already contains it.
     fn install(&mut self, at: Applied, membership: Bytes, payloads: &Payloads) -> Result<(), ReplayError> {
         let import = self.import.take();
+        self.had = self.had.max(Some(types::log_id(at)));
         let here = self.applied();
         if here < Some(at.index) && !self.store.is_halted() {
             let Some(UncommittedSnapshot { base, frames }) = import else { return Ok(()) };
@@ -222,13 +231,27 @@ impl GroupReplay {
         }
         let last = self.log.last().map(|id| id.index);
         if applied > last {
-            return Err(ReplayError::Rebuild(format!(
-                "group {group}: the index is ahead of the journal ({} after {})",
-                applied.unwrap_or(0),
-                last.unwrap_or(0)
-            )));
+            let (applied, last) = (applied.unwrap_or(0), last.unwrap_or(0));
+            let why =
+                format!("group {group}: the index has applied entry {applied}, and the log ends at {last}");
+            // The journal is synced before the index, so no crash leads here. But an old index may have the
+            // state of a replica that was removed since.
+            return Err(if self.log.replica == 0 {
+                ReplayError::Rebuild(why)
+            } else {
+                ReplayError::Lost(why)
+            });
         }
         Ok(())
+    }
+
+    /// Checks that the index and the frames after some damage have all entries that the log had.
+    fn check_nothing_lost(&self) -> Result<(), ReplayError> {
+        if self.log.is_whole() && self.log.last() >= self.had {
+            return Ok(());
+        }
+        let (group, next) = (self.store.group(), self.applied().map_or(0, |index| index + 1));
+        Err(ReplayError::Lost(format!("group {group}: entries from log index {next} on are missing")))
     }
 }
 
@@ -246,12 +269,35 @@ impl Replay {
             payloads,
             boot_id: settings.boot_id.clone(),
             rebuilding,
+            is_after_damage: false,
             oldest,
             groups: stores.into_iter().map(|store| GroupReplay::new(store, is_waiting)).collect(),
             checkpoint_boot: None,
             newest: Position::ZERO,
             bytes_since_flush: 0,
         }
+    }
+
+    /// Replays frames that follow damage. `logs` has the effect of all earlier frames, whose entries count
+    /// only as far as the index has applied them.
+    pub(super) fn after_damage(
+        settings: &RecoverySettings,
+        payloads: Payloads,
+        stores: Vec<Arc<GroupStore>>,
+        logs: Checkpoint,
+    ) -> Result<Self, ReplayError> {
+        let mut replay =
+            Self { is_after_damage: true, ..Self::new(settings, payloads, FIRST_SEGMENT, stores, false) };
+        for said in &logs.groups {
+            // Not what the index has by now, since that would hide an index that is ahead of the journal.
+            if let (Some(group), Some(applied)) =
+                (replay.groups.get_mut(usize::from(said.group)), said.applied)
+            {
+                group.log.begin_after(applied);
+            }
+        }
+        replay.checkpoint(logs)?;
+        Ok(replay)
     }
 
     pub(in crate::raft) fn frame(&mut self, frame: Frame) -> Result<(), ReplayError> {
@@ -407,6 +453,7 @@ impl Replay {
         }
         let group = &mut self.groups[at];
         group.claim = said.committed;
+        group.had = said.last;
         if let Some(purged) = said.purged {
             group.log.purge(purged);
         }
@@ -438,7 +485,9 @@ impl Replay {
         }
         for at in 0..self.groups.len() {
             let group = &self.groups[at];
-            if !group.log.is_whole() {
+            if self.is_after_damage {
+                group.check_nothing_lost()?;
+            } else if !group.log.is_whole() {
                 return Err(ReplayError::Rebuild(format!("group {at}: its log has a hole")));
             }
             let committed = group.log.committed.max(group.claim);

@@ -30,7 +30,7 @@ use super::commits::{Commit, Commits, Told};
 use super::log_ends::LogEnds;
 use super::losses::{Acknowledged, Rejections};
 use super::rpc::bodies::{self, BodiesRequest};
-use super::rpc::{self, Address, AppendResponse, Appended, method};
+use super::rpc::{self, Address, AppendResponse, Appended, Barrier, method};
 use super::send_snapshot;
 use super::snapshot_pace::SnapshotPace;
 use crate::metrics::{Metrics, Retried};
@@ -155,6 +155,13 @@ impl Network {
         let body = vec![rpc::encode_vote(to, &VoteRequest::new(vote, None))];
         let response = self.transport.call(node, Lane::Control, method::PRE_VOTE, body, END_LIMIT).await;
         rpc::decode_vote_response(&response.ok()?).ok()?.last_log_id
+    }
+
+    /// Asks the leader of a group to commit a barrier for the node `healing`. `None` if it does not.
+    pub(crate) async fn barrier(&self, leader: u128, group: u16, healing: u128) -> Option<Barrier> {
+        let body = vec![Barrier::encode_request(group, healing)];
+        let response = self.transport.call(leader, Lane::Log, method::BARRIER, body, WRITE_LIMIT).await;
+        Barrier::decode(&response.ok()?).ok()
     }
 
     /// Asks a replica on another node for its copies of some bodies.

@@ -23,7 +23,7 @@ use super::log::codec::{Reader, RecordError};
 use super::log::group_log::GroupLog;
 use super::replication::commits;
 use super::replication::rpc::bodies::BodiesRequest;
-use super::replication::rpc::{self, Address, AppendResponse, Appended, method};
+use super::replication::rpc::{self, Address, AppendResponse, Appended, Barrier, method};
 use super::slots::Slots;
 use super::types::{TypeConfig, Vote};
 use crate::peer::{Rejected, Remote, ResponseFuture, Service};
@@ -87,6 +87,8 @@ impl RaftService {
             method::COMMITS => Box::pin(async move { self.commits(&body) }),
             method::CONFIRM_ALL => Box::pin(async move { self.confirm_all(&body) }),
             method::SNAPSHOT_COMPRESSED => Box::pin(self.compressed_blocks(body)),
+            method::BODIES => Box::pin(self.bodies(body)),
+            method::BARRIER => Box::pin(self.barrier(body)),
             _ => Box::pin(self.serve(method, body)),
         }
     }
@@ -108,6 +110,19 @@ impl RaftService {
         let request =
             tokio::task::spawn_blocking(move || rpc::decompress(&body)).await.map_err(rejected)??;
         self.serve(method::SNAPSHOT_BLOCKS, request).await
+    }
+
+    /// Also a silent replica serves its bodies: they promise nothing, and may be the last good copies.
+    async fn bodies(&self, body: Bytes) -> Result<Bytes, Rejected> {
+        let (to, reader) = Address::split("raft request", &body)?;
+        let group = self.running(to).ok_or_else(|| not_here(to))?;
+        group.serve_bodies(BodiesRequest::decode(reader)?).await
+    }
+
+    async fn barrier(&self, body: Bytes) -> Result<Bytes, Rejected> {
+        let (group, node) = Barrier::decode_request(&body)?;
+        let group = self.hosted.group(group).ok_or_else(|| rejected("the group does not run here"))?;
+        Ok(group.commit_barrier(node).await?.encode())
     }
 
     async fn serve(&self, method: u16, body: Bytes) -> Result<Bytes, Rejected> {
@@ -140,7 +155,6 @@ impl RaftService {
                 self.imports.blocks(to, &group, rpc::decode_blocks(&body, reader)?).await
             }
             method::SNAPSHOT_END => self.imports.end(to, &group, rpc::decode_end(reader)?).await,
-            method::BODIES => group.serve_bodies(BodiesRequest::decode(reader)?).await,
             _ => Err(Rejected(format!("Raft has no method {method}"))),
         }
     }
@@ -148,12 +162,15 @@ impl RaftService {
     /// The address of a call, the replica that it is for, and the rest of the request.
     fn addressed<'a>(&self, body: &'a [u8]) -> Result<(Address, Arc<Group>, Reader<'a>), Rejected> {
         let (to, reader) = Address::split("raft request", body)?;
-        let not_here = || Rejected(format!("replica {} of group {} does not run here", to.replica, to.group));
-        Ok((to, self.hosted(to).ok_or_else(not_here)?, reader))
+        Ok((to, self.hosted(to).ok_or_else(|| not_here(to))?, reader))
     }
 
-    /// The replica with this address, if it runs here.
+    /// The replica with this address, if it runs here and is not [silent](super::group::healing).
     fn hosted(&self, to: Address) -> Option<Arc<Group>> {
+        self.running(to).filter(|group| !group.log.is_silent())
+    }
+
+    fn running(&self, to: Address) -> Option<Arc<Group>> {
         self.hosted.group(to.group).filter(|group| group.replica() == to.replica)
     }
 
@@ -201,6 +218,10 @@ impl RaftService {
             self.imports.prune(|to| self.hosted(to));
         }
     }
+}
+
+fn not_here(to: Address) -> Rejected {
+    Rejected(format!("replica {} of group {} does not run here", to.replica, to.group))
 }
 
 /// Whether a replica has voted for no later leader than this one. It writes its vote to disk before it grants

@@ -450,6 +450,11 @@ impl Cluster {
     /// Whether one node would vote for another. Leases do not matter, as if the leader itself had asked the
     /// candidate to take over.
     pub(crate) async fn votes_for(&self, voter: usize, candidate: usize) -> bool {
+        self.try_vote(voter, candidate).await.expect("it responds")
+    }
+
+    /// Like [`Self::votes_for`]. `None` if the voter rejects the call.
+    pub(crate) async fn try_vote(&self, voter: usize, candidate: usize) -> Option<bool> {
         let voter = voter as u64 + 1;
         let from = candidate as u64 + 1;
         let (vote, last) = self.node(candidate).group.log.with(|log| (log.vote.unwrap(), log.last()));
@@ -458,8 +463,8 @@ impl Cluster {
         request.leadership_transfer_from = self.node(voter as usize - 1).group.log.with(|log| log.vote);
         let body = rpc::encode_vote(Address { group: GROUP, replica: voter }, &request);
         let call = Call { from: from.into(), to: voter.into(), method: method::VOTE, body };
-        let response = self.net.call(call, PATIENCE).await.unwrap();
-        rpc::decode_vote_response(&response).unwrap().vote_granted
+        let response = self.net.call(call, PATIENCE).await.ok()?;
+        Some(rpc::decode_vote_response(&response).unwrap().vote_granted)
     }
 
     pub(crate) fn cut(&self, i: usize) {

@@ -35,6 +35,7 @@ pub(crate) fn recovery_settings(dir: &Path, groups: u16) -> RecoverySettings {
         lists: ListSettings { metadata_keys: vec!["user".into()], groups },
         groups,
         boot_id: "this boot".into(),
+        expects_peers: false,
     }
 }
 

@@ -33,14 +33,7 @@ pub(crate) async fn start_as(dir: &Path, failure: Failure, replica_of_1: u64) ->
     start_on(open_disk(dir), dir, journal_options(), failure, replica_of_1).await
 }
 
-/// As [`start_as`], with the journal on another disk.
-pub(crate) async fn start_on(
-    disk: Arc<dyn Disk>,
-    dir: &Path,
-    journal: Options,
-    failure: Failure,
-    replica_of_1: u64,
-) -> Node {
+pub(crate) fn node_settings(dir: &Path, journal: Options) -> NodeSettings {
     let interval = Duration::from_secs(3_600);
     let reclaim = ReclaimSettings {
         bytes_per_second: 1 << 30,
@@ -51,7 +44,7 @@ pub(crate) async fn start_on(
         scrub_interval: Duration::ZERO,
         group_of: |id| id.as_str().rsplit('-').next().unwrap().parse::<u16>().unwrap() % GROUPS,
     };
-    let settings = NodeSettings {
+    NodeSettings {
         node_id: 7,
         recovery: recovery_settings(dir, GROUPS),
         journal,
@@ -59,7 +52,18 @@ pub(crate) async fn start_on(
         checkpoint_interval: interval,
         snapshot_bytes_per_second: None,
         reclaim,
-    };
+    }
+}
+
+/// As [`start_as`], with the journal on another disk.
+pub(crate) async fn start_on(
+    disk: Arc<dyn Disk>,
+    dir: &Path,
+    journal: Options,
+    failure: Failure,
+    replica_of_1: u64,
+) -> Node {
+    let settings = node_settings(dir, journal);
     let node = Node::start(settings, disk, NoPeers, Metrics::new(), failure).await.unwrap();
     // Once the node has started, it must have applied everything that was acknowledged before.
     for group in node.hosted() {

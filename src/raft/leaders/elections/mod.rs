@@ -121,7 +121,8 @@ impl Elections {
         };
         // Learners and removed replicas call no elections, nor does a replica that lost entries it had
         // acknowledged, or whose turn in a new group has not come.
-        if !may_stand || group.missing_upto().is_some() || group.awaits_first_candidate() {
+        let has_lost = group.is_healing() || group.missing_upto().is_some();
+        if !may_stand || has_lost || group.awaits_first_candidate() {
             let is_lost = leadership.leader.is_none_or(|node| !self.liveness.is_responsive(node));
             self.suspicious[usize::from(number)].store(is_lost, Ordering::Relaxed);
             return if is_lost { Election::Near } else { Election::Far };

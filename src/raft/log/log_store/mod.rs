@@ -38,6 +38,18 @@ use crate::raft::types::{Entry, LogId, ReplicaId, TypeConfig, Vote};
 /// since one append must fit into a segment.
 const APPEND_BYTES_MAX: u64 = 4 << 20;
 
+/// How far a replica has healed since its node may have lost entries or votes. See `group/healing.rs`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Healing {
+    #[default]
+    Whole,
+    Silent,
+    CatchingUp {
+        replica: ReplicaId,
+        barrier: LogId,
+    },
+}
+
 /// The log of one group. openraft's core, its readers and the state machine each have a clone. All clones
 /// share one state.
 #[derive(Clone)]
@@ -46,11 +58,27 @@ pub(crate) struct LogStore {
     journal: Journal,
     pub(in crate::raft) state: Arc<Mutex<GroupLog>>,
     pub(in crate::raft) send_delays: Arc<SendDelays>,
+    /// Not in `state`, since it also holds for a replica that the log is assigned to later.
+    healing: Arc<Mutex<Healing>>,
 }
 
 impl LogStore {
     pub(crate) fn new(group: u16, journal: Journal, recovered: GroupLog) -> Self {
-        Self { group, journal, state: Arc::new(Mutex::new(recovered)), send_delays: Arc::default() }
+        let state = Arc::new(Mutex::new(recovered));
+        Self { group, journal, state, send_delays: Arc::default(), healing: Arc::default() }
+    }
+
+    pub(crate) fn healing(&self) -> Healing {
+        *self.healing.lock()
+    }
+
+    pub(crate) fn set_healing(&self, healing: Healing) {
+        *self.healing.lock() = healing;
+    }
+
+    /// Whether the replica must take no part in its group, because it may have forgotten a promise.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.healing() == Healing::Silent
     }
 
     /// Whether the disk has been busy with one write for so long that callers should not wait for it.

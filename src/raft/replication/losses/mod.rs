@@ -2,7 +2,8 @@
 //! when the last batch was torn, or when an older copy of the volume was restored.
 //!
 //! Raft assumes that this never happens: a leader relies on everything that a follower has acknowledged. So a
-//! loss must be noticed and repaired, by these rules:
+//! loss must be noticed and repaired. A node that finds the loss in its own files
+//! [heals](crate::raft::group::healing). These rules are for a loss that has left no trace there:
 //!
 //! - **The leader sends the entries again.** If a follower lacks an entry that it had acknowledged to this
 //!   leader, it has lost it. The leader searches again for where the logs agree, and continues from there or

@@ -21,7 +21,7 @@ use super::commits::Commit;
 use crate::conversation::ConversationId;
 use crate::raft::log::codec::{self, EntryKind, Reader, RecordError, VERSION};
 use crate::raft::snapshots::snapshot::SnapshotMeta;
-use crate::raft::types::{Entry, Proposal, ReplicaId, TypeConfig, Vote};
+use crate::raft::types::{Entry, LogId, Proposal, ReplicaId, TypeConfig, Vote};
 use crate::store::Resume;
 
 /// The numbers of the methods. They are sent between nodes.
@@ -40,6 +40,8 @@ pub(crate) mod method {
     pub(crate) const BODIES: u16 = 11;
     /// A compressed request of [`SNAPSHOT_BLOCKS`]. Since protocol 15.
     pub(crate) const SNAPSHOT_COMPRESSED: u16 = 12;
+    /// Since protocol 16.
+    pub(crate) const BARRIER: u16 = 13;
 }
 
 /// Commands up to this size are copied into the buffer of their header. A part of its own would cost more
@@ -515,6 +517,42 @@ fn count(reader: &mut Reader<'_>) -> Result<u32, RecordError> {
         return Err(reader.error("too many items"));
     }
     Ok(n)
+}
+
+/// An entry that a leader has committed for a node that heals.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Barrier {
+    pub(crate) entry: LogId,
+    /// The member of the group on that node, if it has one.
+    pub(crate) replica: Option<ReplicaId>,
+}
+
+impl Barrier {
+    /// The request names no replica, since the node may have forgotten the members. Any leader may respond.
+    pub(crate) fn encode_request(group: u16, node: u128) -> Bytes {
+        let mut out = Address { group, replica: 0 }.begin();
+        out.extend_from_slice(&node.to_le_bytes());
+        out.into()
+    }
+
+    /// The group and the node that asks.
+    pub(crate) fn decode_request(body: &[u8]) -> Result<(u16, u128), RecordError> {
+        let (to, mut reader) = Address::split("barrier request", body)?;
+        Ok((to.group, u128::from_le_bytes(reader.array()?)))
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = vec![VERSION];
+        codec::put_log_id(&mut out, &self.entry);
+        codec::put_option_u64(&mut out, self.replica);
+        out.into()
+    }
+
+    pub(crate) fn decode(body: &[u8]) -> Result<Self, RecordError> {
+        let mut reader = Reader::new("barrier", body);
+        reader.version()?;
+        Ok(Self { entry: reader.log_id()?, replica: reader.option_u64()? })
+    }
 }
 
 #[cfg(test)]

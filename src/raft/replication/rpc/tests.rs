@@ -187,3 +187,15 @@ fn golden_bytes() {
     let wanted = Wanted::Changes { session: 1, base: Some(2), resume: None };
     assert_eq!(hex(&wanted.encode()), "0101010000000000000001020000000000000000");
 }
+
+#[test]
+fn golden_bytes_of_a_barrier() {
+    let request = Barrier::encode_request(3, 9);
+    assert_eq!(request, [&[1, 3, 0][..], &[0; 8], &9_u128.to_le_bytes()].concat());
+    assert_eq!(Barrier::decode_request(&request), Ok((3, 9)));
+    let entry = crate::raft::types::log_id(crate::store::Applied { term: 4, leader: 5, index: 6 });
+    let barrier = Barrier { entry, replica: Some(7) };
+    let [term, leader, index, replica] = [4_u64, 5, 6, 7].map(u64::to_le_bytes);
+    assert_eq!(barrier.encode(), [&[1][..], &term, &leader, &index, &[1], &replica].concat());
+    assert_eq!(Barrier::decode(&barrier.encode()), Ok(barrier));
+}
