@@ -130,6 +130,39 @@ pub(super) struct LeftOut {
     pub(super) reason: String,
 }
 
+/// A page of what a reply was sent.
+#[derive(Debug, Deserialize)]
+pub(super) struct SentResponse<'a> {
+    pub(super) status: String,
+    pub(super) message: Option<String>,
+    pub(super) model: Option<String>,
+    pub(super) fallback: Option<String>,
+    pub(super) used_tokens: Option<u64>,
+    pub(super) budget_tokens: Option<u64>,
+    pub(super) ranges: Vec<SentRange>,
+    #[serde(borrow)]
+    pub(super) summaries: Vec<SentSummary<'a>>,
+    #[serde(borrow)]
+    pub(super) events: Vec<Message<'a>>,
+    pub(super) next_cursor: Option<u64>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct SentRange {
+    pub(super) from_seq: u64,
+    pub(super) to_seq: u64,
+    pub(super) state: String,
+    pub(super) reasons: Vec<String>,
+    #[serde(default)]
+    pub(super) approximate: bool,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct SentSummary<'a> {
+    #[serde(borrow)]
+    pub(super) messages: Vec<Message<'a>>,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,9 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::client::ClientError;
-use super::responses::{Conversation, Described, LeftOut, Message, TextPart, WindowResponse, parse};
+use super::responses::{
+    Conversation, Described, LeftOut, Message, SentRange, SentResponse, TextPart, WindowResponse, parse,
+};
 use crate::formats::date::date;
 use crate::formats::json::{get_field, string};
 
@@ -130,6 +132,31 @@ pub(super) fn window(window: &WindowResponse) -> String {
     out.push_str(&format!("version {}: {} tokens used{needs}{due}\n", window.version, window.used_tokens));
     for LeftOut { from_seq, to_seq, reason } in &window.left_out {
         out.push_str(&format!("left out: #{from_seq} to #{to_seq}, {reason}\n"));
+    }
+    out
+}
+
+/// Formats the messages that a reply was sent. The last page also says what became of the others.
+pub(super) fn sent(page: &SentResponse<'_>) -> String {
+    let summaries = page.summaries.iter().flat_map(|summary| &summary.messages);
+    let mut messages = Vec::from_iter(page.events.iter().chain(summaries));
+    messages.sort_by_key(|message| message.seq);
+    let mut out: String = messages.into_iter().map(message).collect();
+    if page.next_cursor.is_some() {
+        return out;
+    }
+    let facts = [
+        page.model.clone(),
+        page.used_tokens.zip(page.budget_tokens).map(|(used, budget)| format!("{used} of {budget} tokens")),
+        page.fallback.as_ref().map(|step| format!("fallback {step}")),
+        page.message.clone(),
+    ];
+    let facts = Vec::from_iter(facts.into_iter().flatten());
+    out.push_str(&format!("{}: {}\n", page.status, on_one_line(&facts.join(", "))));
+    for SentRange { from_seq, to_seq, state, reasons, approximate } in &page.ranges {
+        let some = if *approximate { " (some of them)" } else { "" };
+        let reasons: String = reasons.iter().flat_map(|reason| [", ", reason]).collect();
+        out.push_str(&format!("{}: #{from_seq} to #{to_seq}{reasons}{some}\n", state.replace('_', " ")));
     }
     out
 }

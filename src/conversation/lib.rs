@@ -119,6 +119,7 @@ pub use retention::overdue::{MAX_OVERDUE, OverdueConversation, OverdueConversati
 pub use retention::restored_erasures::{MAX_RESTORED_ERASURES, RestoredErasure, RestoredErasures};
 pub use retention::trims::{MAX_TRIMS, Trim, Trims};
 pub use retention::watermarks::{MAX_WATERMARKS, Watermark, Watermarks};
+pub use window::manifest::{CHECK_BITS, Fate, Manifest, ManifestBase, Reductions, Resolved, Stretch};
 pub use window::render::render_edited;
 pub use window::{
     CallPosition, ChangedBy, CompactionPlan, CompactionQuery, Cut, Edit, Harm, Learned, LeftOut,

@@ -35,6 +35,7 @@
 //! - [`search`] finds words in stored messages.
 //! - [`files`] finds the files in them, so that links can take their place.
 //! - [`receipt`] spells which request produced a reply, and [`overflow`] reads that one was too long.
+//! - [`manifest`] spells which messages that request had.
 //! - [`fallback`] makes plainer requests after a provider has rejected one.
 //! - [`converted`] hides the outputs of tools that the application keeps from its model.
 //! - [`edit`] says what a message keeps when it is edited in place.
@@ -58,6 +59,7 @@ pub mod intake;
 pub mod json;
 pub mod json_check;
 mod json_digest;
+pub mod manifest;
 pub mod original;
 pub mod overflow;
 mod providers;

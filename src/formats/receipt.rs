@@ -1,9 +1,9 @@
 //! The text of a receipt, which a client gets with a window and stores with the reply.
 //!
 //! It is the digest in hexadecimal and the sizes in decimal, separated by dots: `5c1e09aa.12.840`. A window
-//! for a whole request adds what it has reserved for the instructions and tools, and for the output. After a
-//! rejection, it ends with an [`Attempt`](crate::fallback::Attempt). Messages store this text, so its
-//! spelling must never change.
+//! for a whole request adds what it has reserved for the instructions and tools, and for the output. Its
+//! [manifest](crate::manifest) follows. After a rejection, it ends with an
+//! [`Attempt`](crate::fallback::Attempt). Messages store this text, so its spelling must never change.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -13,12 +13,13 @@ use fastpaca_conversation::{Receipt, inspect_part};
 use crate::fallback::SEPARATOR;
 use crate::fields::with_field;
 use crate::json::{get_field, string};
+use crate::manifest;
 use crate::stored::Stored;
 
 /// The field of a chunk with which a writer records the request of a streamed reply.
 const CHUNK_FIELD: &str = "fastpaca_receipt";
 /// No receipt is longer.
-const BYTES_MAX: usize = 96;
+const BYTES_MAX: usize = 106 + manifest::BYTES_MAX;
 
 /// All that a receipt says about a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,7 +38,7 @@ pub struct Reserved {
 impl RequestReceipt {
     pub fn parse(text: &str) -> Option<RequestReceipt> {
         let number = |text: &str| text.parse::<u64>().ok().filter(|number| *number < 1 << 56);
-        let text = text.split_once(SEPARATOR).map_or(text, |(text, _)| text);
+        let text = text.split_once([manifest::START, SEPARATOR]).map_or(text, |(text, _)| text);
         let fields: Vec<&str> = text.splitn(6, '.').collect();
         let ([prefix, messages, tokens], reserved) = fields.split_first_chunk()?;
         let prefix =

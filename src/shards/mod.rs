@@ -54,6 +54,7 @@ pub use self::readiness::Readiness;
 pub use self::reads::compared::{COMPARED_MAX, ComparedLog, ComparedQuery};
 pub use self::reads::edits::{Edits, SummaryMessage};
 pub use self::reads::search::{Hit, Resume, SearchPage, SearchQuery};
+pub use self::reads::sent::{SentPage, SentQuery, SentSummary};
 pub use self::reads::watcher::Watcher;
 pub use self::replies::{Assembler, Begun, ClosedReply, Finished, ReplyError, ReplyNews, ReplyReader};
 pub use self::routing::placement::{self, Placement};

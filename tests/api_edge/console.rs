@@ -131,7 +131,7 @@ async fn an_operator_sees_the_cluster_a_log_its_window_and_new_events() {
 }
 
 /// A PNG of one pixel.
-const PNG: &str =
+pub(crate) const PNG: &str =
     "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg==";
 
 #[tokio::test]
@@ -332,7 +332,7 @@ async fn an_operator_forks_a_conversation_from_a_message() {
     page.until("document.querySelectorAll('.message').length === 2").await;
 }
 
-async fn fits_a_phone(page: &mut Browser) {
+pub(crate) async fn fits_a_phone(page: &mut Browser) {
     page.resize(360, 740).await;
     // The page is not wider than the screen.
     page.until("document.documentElement.scrollWidth === 360").await;

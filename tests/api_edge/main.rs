@@ -38,6 +38,7 @@ mod replies;
 mod rewinds;
 mod search;
 mod secure;
+mod sent;
 mod shared_copies;
 mod streams;
 mod summaries;

@@ -77,6 +77,9 @@ fn a_conversation_from_the_command_line() {
     assert_eq!(before["messages"].as_array().unwrap().len(), 2);
     let tight = succeeds(&mut run(&["window", "chat-1", "--budget", "8", "--explain"]));
     assert!(tight.contains("needs compaction") && tight.contains("left out: #"), "{tight}");
+    assert!(
+        succeeds(&mut run(&["window", "chat-1", "--sent", "2"])).starts_with("unknown: This message has no")
+    );
 
     succeeds(&mut run(&["put", "other", "--json"]));
     let listed = succeeds(&mut run(&["list"]));

@@ -80,6 +80,12 @@ fn difference(old: &Value, new: &Value, at: &str) -> Option<String> {
             let mut both = old.iter().zip(new).enumerate();
             both.find_map(|(n, (old, new))| difference(old, new, &format!("{at}[{n}]")))
         }
+        // A receipt now goes on with a manifest. The rest of it must be the same.
+        (Value::String(old), Value::String(new)) if at.ends_with(".receipt") && !old.contains(':') => {
+            let (head, attempt) = new.split_at(new.find('~').unwrap_or(new.len()));
+            let new = [head.split(':').next().unwrap(), attempt].concat();
+            (*old != new).then(|| format!("{at}: {old} became {new}"))
+        }
         _ => (old != new).then(|| format!("{at}: {old} became {new}")),
     }
 }

@@ -86,6 +86,7 @@ class Conversation(Generic[Request]):
     recall = blocking(AsyncConversation.recall)
     messages = blocking(AsyncConversation.messages)
     events = iterating(AsyncConversation.events)
+    sent = blocking(AsyncConversation.sent)
     search = blocking(AsyncConversation.search)
     follow = iterating(AsyncConversation.follow)
     reply = returning(Reply, AsyncConversation.reply)

@@ -616,6 +616,16 @@ class AsyncConversation(Generic[Request]):
         self._client._cache.forget(self.id)
         return await self._event_request("DELETE", event)
 
+    async def sent(self, reply: int | str) -> Json:
+        """Which messages a reply's model was sent, and why not the others. Name the reply by its seq or its ID."""
+        sent = await self._event_request("GET", reply, "sent")
+        while (cursor := sent.pop("next_cursor")) is not None:
+            page = await self._http.json("GET", path(self.id, "events", sent["seq"], "sent"), cursor=cursor)
+            sent["events"] += page["events"]
+            sent["removed"] += page["removed"]
+            sent["next_cursor"] = page["next_cursor"]
+        return sent
+
     async def _event_request(self, method: str, event: int | str, *rest: str, body: Json | None = None) -> Json:
         """In a path, the server takes digits for a seq, so such an ID goes into the query."""
         if isinstance(event, str) and (event.isdigit() or event in ("by-id", ".", "..")):

@@ -11,6 +11,7 @@ import { Caller, Recovery, reportOverflow } from "./recovery.js";
 import { Reply, ReplyOptions, Source } from "./reply.js";
 import { readResponse } from "./responses.js";
 import { estimatorFor, splitRoom } from "./room.js";
+import { readSent, Sent } from "./sent.js";
 import { warnOfIgnored, withDefaults } from "./settings.js";
 import { Summarise, summariseByPlan } from "./summaries.js";
 import { ChatSynced, ChatSyncOptions, SyncBase } from "./sync.js";
@@ -401,6 +402,11 @@ export class Chat {
     this.room = room;
     if (this.summariser)
       await this.summarise().catch((error) => console.warn(`fastpaca: could not summarise ${this.id}:`, error));
+  }
+
+  /** Which messages a reply's model was sent, and why not the others. Name the reply by its seq or its ID. */
+  sent(reply: number | string): Promise<Sent> {
+    return readSent(this.client.http, this.id, reply);
   }
 
   /** What a page shows, again after each change. Ends when the conversation is deleted or erased. */

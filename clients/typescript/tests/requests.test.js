@@ -68,7 +68,7 @@ test("a reply gets a receipt only if its request is certain", async () => {
     await chat.append(user("Hello"));
     await Promise.all(instructions.map((each) => chat.request({ instructions: each })));
     await chat.window({ instructions: "A look" });
-    const expected = (await chat.window({ instructions: instructions[0] })).receipt;
+    const expected = (await chat.window({ format: chat.format, instructions: instructions[0] })).receipt;
     await chat.append(assistant("Yes"));
     const { receipt } = (await all(chat.events())).at(-1).metadata.window ?? {};
     return receipt === expected ? "right" : receipt;
@@ -163,7 +163,7 @@ for (const [when, reject] of Object.entries({
     assert.deepEqual([status, seqs, sizes.length], ["completed", [42], 2]);
     assert.equal(
       (await all(chat.events())).at(-1).metadata.window.receipt.split("~")[0],
-      (await chat.window({ at_version: (await chat.get()).version - 1 })).receipt,
+      (await chat.window({ format: chat.format, at_version: (await chat.get()).version - 1 })).receipt,
     );
   });
 }

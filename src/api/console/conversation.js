@@ -1,6 +1,7 @@
-// One conversation: its log, window, stream and settings under tabs.
+// One conversation: its log, calls, window, stream and settings under tabs.
 
 import { about, titleOf } from "./browser.js";
+import { callsView } from "./calls.js";
 import { conversationPath, getLocal } from "./client.js";
 import { h, problem } from "./dom.js";
 import { eraseForm } from "./erase.js";
@@ -11,12 +12,14 @@ import { windowView } from "./window.js";
 
 const TABS = [
   ["Log", log],
+  ["Sent", callsView],
   ["Window", windowView],
   ["Live", live],
   ["Settings", settings],
 ];
 
-export async function showConversation(root, signal, id, seq) {
+/** `tab` is the name of the first one to show, in lower case. */
+export async function showConversation(root, signal, id, seq, tab) {
   const heading = h("div", { class: "heading" }, h("h1", { dir: "auto" }, id));
   root.append(heading);
   let drawn = null;
@@ -30,7 +33,7 @@ export async function showConversation(root, signal, id, seq) {
   };
   try {
     await load();
-    root.append(tabs((panel, leaving, show) => show({ root: panel, id, seq, signal: leaving, load }), signal));
+    root.append(tabs((panel, leaving, show) => show({ root: panel, id, seq, signal: leaving, load }), signal, tab));
   } catch (error) {
     if (!signal.aborted) root.append(problem(error));
   }
@@ -72,7 +75,7 @@ function facts(conversation) {
  * Tabs that follow the ARIA practices: arrow keys move between them. Only one panel runs at a time, from when
  * it is shown until it is left.
  */
-function tabs(start, signal) {
+function tabs(start, signal, first) {
   const panel = h("div", { role: "tabpanel", id: "panel", class: "panel" });
   let leaving = new AbortController();
   signal.addEventListener("abort", () => leaving.abort());
@@ -106,7 +109,11 @@ function tabs(start, signal) {
     panel.replaceChildren(root);
     start(root, leaving.signal, show);
   }
-  choose(0, TABS[0][1]);
+  const at = Math.max(
+    0,
+    TABS.findIndex(([name]) => name.toLowerCase() === first),
+  );
+  choose(at, TABS[at][1]);
   return h(
     "section",
     { "aria-label": "Contents" },

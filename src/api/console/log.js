@@ -6,9 +6,10 @@ import { h, problem, repeat } from "./dom.js";
 import { redactEventForm } from "./erase.js";
 import { forkForm } from "./fork.js";
 import { range } from "./format.js";
-import { message } from "./message.js";
+import { message, roleClass } from "./message.js";
 import { openReplies } from "./replies.js";
 import { branchBar, versionsOf } from "./versions.js";
+import { sentLink } from "./window.js";
 
 const PAGE = 50;
 /** How many messages are shown before the one that is asked for. */
@@ -85,6 +86,7 @@ export function log({ root, id, seq: start, signal, load }) {
       event,
       () => [forkForm(id, event.seq), event.erased !== true && redactEventForm(id, event.seq)],
       versionsOf(event, view),
+      roleClass(event.role) === "assistant" && sentLink(id, event.seq, "What was sent"),
     );
   const pageOf = (params) =>
     getLocal(conversationPath(id, "/events"), signal, { limit: PAGE, versions: true, branch, ...params });

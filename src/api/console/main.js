@@ -18,7 +18,7 @@ function show(event) {
   // Requests of the previous view are no longer needed.
   leaving.abort();
   leaving = new AbortController();
-  const [view, id, seq] = route();
+  const [view, id, seq, tab] = route();
   for (const link of document.querySelectorAll("nav a")) {
     if (link.dataset.view === view) link.setAttribute("aria-current", "page");
     else link.removeAttribute("aria-current");
@@ -30,19 +30,19 @@ function show(event) {
   if (view === "cluster") showCluster(root, leaving.signal);
   else if (view === "erasures") showErasure(root, leaving.signal, id);
   else if (id === undefined) showBrowser(root, leaving.signal);
-  else showConversation(root, leaving.signal, id, seq);
+  else showConversation(root, leaving.signal, id, seq, tab);
   // After a link was followed, the keyboard focus moves to the new view.
   if (event?.type === "hashchange") main.focus({ preventScroll: true });
 }
 
-/** The name of the view, and the number of an erasure, or the id of a conversation and a seq in it. */
+/** The name of the view, and the number of an erasure, or the id of a conversation, a seq in it and a tab. */
 function route() {
-  const [, view, id, seq] = location.hash.split("/");
+  const [, view, id, seq, tab] = location.hash.split("/");
   if (view === "erasures" && /^\d+$/.test(id)) return [view, id];
   if (view === "cluster") return [view];
   if (view !== "conversations") return ["conversations"];
   try {
-    return id ? [view, decodeURIComponent(id), Number(seq)] : [view];
+    return id ? [view, decodeURIComponent(id), Number(seq), tab] : [view];
   } catch {
     return [view];
   }

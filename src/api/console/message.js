@@ -40,9 +40,9 @@ export function chips(entries) {
 
 /**
  * `actions` returns more elements for the message's details, which are built when they are first opened.
- * `footer` follows the content.
+ * `footer` follows the content, and `link` the role.
  */
-export function message(event, actions = () => [], footer = null) {
+export function message(event, actions = () => [], footer = null, link = null) {
   const isSummary = event.to_seq !== undefined;
   const blocks = blocksOf(event);
   // Anthropic, Gemini and Bedrock send tool results in the user's role.
@@ -83,6 +83,7 @@ export function message(event, actions = () => [], footer = null) {
       h("span", { class: "muted" }, `#${seq}`),
       h("b", { class: "role" }, isSummary ? "summary" : role),
       h("span", { class: "muted tokens" }, tokens),
+      link,
     ),
     h(
       "div",

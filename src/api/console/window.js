@@ -10,11 +10,13 @@ import { json } from "./parts.js";
 const ROWS_MAX = 200;
 const MESSAGES_MAX = 50;
 const REQUEST_LINES_MAX = 400;
+/** How many of the newest events are searched for a reply. */
+const REPLY_SEARCHED_MAX = 100;
 
 /** The formats for which requests can be made. */
 const FORMATS = ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"];
 
-const REASONS = {
+export const REASONS = {
   over_limit: "older than the newest messages that the policy keeps",
   over_max_tokens: "older than what fits into the policy's max_tokens",
   over_budget: "older than what fits into the budget",
@@ -26,15 +28,32 @@ const REASONS = {
   taken_back: "rewound; the log keeps it",
 };
 
-export function windowView({ root, id, signal, load }) {
-  const number = () =>
-    h("input", { type: "number", min: "0", step: "1", inputmode: "numeric", placeholder: "as it is" });
-  const budget = number();
+/** Cuts that a rejection has caused. */
+export const CUTS = {
+  overflow: "cut after an overflow: the provider found a request too long",
+  half: "cut by the fallback, which halved the window after a rejection",
+};
+
+/** Completes "The request was sent ...". */
+export const STEPS = {
+  strict: "with one system message and alternating roles",
+  clean: "without earlier reasoning and provider-specific fields",
+  files: "with placeholders for earlier pictures and files",
+  text: "with earlier tool calls as text, and placeholders for files",
+  half: "with half of the window",
+};
+
+export async function windowView({ root, id, signal, load }) {
+  const call = await newestCall(id, signal).catch((error) => void root.append(problem(error)));
+  const number = (value) =>
+    h("input", { type: "number", min: "0", step: "1", inputmode: "numeric", placeholder: "as it is", value });
+  const model = h("input", { placeholder: "none", value: call?.model });
+  const budget = number(call?.budget_tokens);
   const version = number();
   const format = h(
     "select",
     { onchange: () => draw() },
-    h("option", { value: "" }, "no model"),
+    h("option", { value: "" }, "no provider"),
     FORMATS.map((name) => h("option", { value: name }, name)),
   );
   const drawn = h("div");
@@ -42,6 +61,7 @@ export function windowView({ root, id, signal, load }) {
     h(
       "form",
       { class: "row", onsubmit: (event) => (event.preventDefault(), draw()) },
+      field("For the model", model),
       field("With a budget of", budget),
       field("As of version", version),
       field("As a request for", format),
@@ -50,19 +70,79 @@ export function windowView({ root, id, signal, load }) {
     drawn,
   );
   async function draw() {
+    const isAsCall = call && budget.value === String(call.budget_tokens) && model.value === (call.model ?? "");
     try {
-      const params = { explain: "true", budget_tokens: budget.value, at_version: version.value, format: format.value };
       const [conversation, found] = await Promise.all([
         load(),
-        getLocal(conversationPath(id, "/window"), signal, params),
+        getLocal(conversationPath(id, "/window"), signal, {
+          explain: "true",
+          model: model.value,
+          budget_tokens: budget.value,
+          reserved_tokens: call?.reserved_tokens ?? null,
+          at_version: version.value,
+          format: format.value,
+        }),
       ]);
       const inForce = budget.value === "" ? conversation.token_budget : Number(budget.value);
-      drawn.replaceChildren(format.value === "" ? diagram(found, inForce, conversation) : nextRequest(found, inForce));
+      // For a whole request, the threshold of compaction refers to its own budget.
+      const settings = Number.isInteger(call?.reserved_tokens)
+        ? { ...conversation, token_budget: inForce }
+        : conversation;
+      // The budget of that call is already the halved one.
+      if (isAsCall && call.ranges.some(({ reasons }) => reasons.includes("half"))) found.cut_by ??= "half";
+      drawn.replaceChildren(
+        basis(id, call, isAsCall, found),
+        format.value === "" ? diagram(found, inForce, settings) : nextRequest(found, inForce),
+      );
     } catch (error) {
-      if (!signal.aborted) drawn.replaceChildren(problem(error));
+      if (signal.aborted) return;
+      const isWaiting = ["nothing_to_answer", "awaiting_results"].includes(error.code);
+      const notice = h("p", { role: "status" }, `There is no request to make yet: ${error.message}.`);
+      drawn.replaceChildren(isWaiting ? h("div", {}, notice, call && sentLink(id, call.seq)) : problem(error));
     }
   }
   draw();
+}
+
+/** What the newest reply that has recorded its request was sent. */
+async function newestCall(id, signal) {
+  const query = { order: "desc", limit: REPLY_SEARCHED_MAX, include_taken_back: false, media: "link" };
+  const { events } = await getLocal(conversationPath(id, "/events"), signal, query);
+  const reply = events.find(({ metadata }) => String(metadata?.window?.receipt).includes(":"));
+  const call = reply && (await getLocal(conversationPath(id, `/events/${reply.seq}/sent`), signal, { limit: 0 }));
+  return call?.budget_tokens === null ? undefined : call;
+}
+
+export function sentLink(id, seq, text = `What reply #${seq} was sent`) {
+  return h("a", { class: "sent", href: `#/conversations/${encodeURIComponent(id)}/${seq}/sent` }, text);
+}
+
+/** Says what the window assumes, since only the application knows its next call. */
+function basis(id, call, isAsCall, found) {
+  const step = found.fallback ?? (isAsCall && call.fallback);
+  const sentences = [
+    isAsCall && `This uses the model and budget of the newest reply: ${call.model ?? "no named model"}, `,
+    isAsCall && `with ${plural(call.budget_tokens, "token")} for messages. `,
+    isAsCall &&
+      call.reserved_tokens !== null &&
+      `Instructions and tools took another ${count(call.reserved_tokens)}, and ${count(call.output_tokens)} were kept for the output. `,
+    !call && "No recent reply has recorded its model and budget. A real call may have less room than this. ",
+    found.binds_reasoning && "Reasoning that is bound to instructions or tools is shown as left out. ",
+  ];
+  return h(
+    "div",
+    { class: "basis" },
+    h("p", { class: "muted" }, sentences, call && sentLink(id, call.seq)),
+    step &&
+      h(
+        "p",
+        {},
+        h("span", { class: "chip", "data-level": "warn" }, `fallback: ${step}`),
+        found.fallback
+          ? ` After a rejection, this request is sent ${STEPS[step]}.`
+          : ` The newest reply's request was sent ${STEPS[step]}. That may still apply in its format, ${call.format}.`,
+      ),
+  );
 }
 
 /** The request as the model gets it, and what happened to messages on the way. */
@@ -105,7 +185,7 @@ function diagram(found, budget, conversation) {
     budgetBar(found, budget, conversation),
     logBar(rows),
     tableOfFates(rows),
-    messages(found.messages),
+    messages(found.messages, "of this window"),
   );
 }
 
@@ -179,10 +259,11 @@ function fates(found) {
       .join(", ");
   const leftOut = found.left_out
     .map(({ from_seq, to_seq, reason }) => {
-      const inPart = reason === "parts_skipped";
+      const inPart = reason === "parts_skipped" || reason === "results_cleared";
       const tokens = inPart ? tokensIn(from_seq, to_seq, false) : null;
       const fate = inPart ? "in part" : reason === "taken_back" ? "rewound" : "left out";
-      return { fate, from: from_seq, to: to_seq, tokens, why: REASONS[reason] ?? reason };
+      const why = (reason === "over_budget" && CUTS[found.cut_by]) || (REASONS[reason] ?? reason);
+      return { fate, from: from_seq, to: to_seq, tokens, why };
     })
     .sort((a, b) => a.from - b.from);
   const kept = found.segments.flatMap(({ type, from_seq, to_seq }) => {
@@ -212,7 +293,7 @@ function between(from, to, others) {
   return from <= to ? [...pieces, [from, to]] : pieces;
 }
 
-function logBar(rows) {
+export function logBar(rows) {
   const last = rows.reduce((most, row) => Math.max(most, row.to), 0);
   if (last === 0) return h("p", { class: "muted" }, "The log is empty.");
   const bar = h("div", {
@@ -244,12 +325,12 @@ function logBar(rows) {
   );
 }
 
-function tableOfFates(rows) {
-  const columns = ["Seq", "In the window", "Tokens", "Why"];
+export function tableOfFates(rows, hasTokens = true) {
+  const columns = ["Seq", "In the window", ...(hasTokens ? ["Tokens"] : []), "Why"];
   const cells = (row) => [
     range(row.from, row.to),
     h("span", { class: "fate", "data-fate": row.fate }, row.fate),
-    row.tokens === null ? "" : count(row.tokens),
+    ...(hasTokens ? [row.tokens === null ? "" : count(row.tokens)] : []),
     row.why,
   ];
   const more = rows.length - ROWS_MAX;
@@ -284,8 +365,9 @@ function tableOfFates(rows) {
   );
 }
 
-function messages(all) {
-  const shown = (some) => some.map((each) => message(each));
+/** `which` completes the heading, and `footer` makes what follows a message. */
+export function messages(all, which, footer = () => null) {
+  const shown = (some) => some.map((each) => message(each, undefined, footer(each)));
   const list = h("div", { class: "messages" }, shown(all.slice(-MESSAGES_MAX)));
   const hidden = all.length - MESSAGES_MAX;
   const before =
@@ -298,7 +380,7 @@ function messages(all) {
   return h(
     "details",
     { open: all.length <= MESSAGES_MAX },
-    h("summary", {}, `The ${plural(all.length, "message")} that the model gets`),
+    h("summary", {}, `The ${plural(all.length, "message")} ${which}`),
     before,
     list,
   );

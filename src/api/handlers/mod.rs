@@ -25,6 +25,7 @@ pub(super) mod recovery;
 pub(super) mod replace_message;
 pub(super) mod rewind;
 pub(crate) mod root;
+pub(super) mod sent;
 mod shared_copy;
 pub(super) mod store_summary;
 pub(super) mod switch;

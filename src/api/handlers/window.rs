@@ -146,6 +146,7 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
     operation
         .id()
         .query("budget_tokens", Kind::Number, "A larger or smaller budget than the conversation's.")
+        .query("reserved_tokens", Kind::Number, "The tokens of instructions and tools that are not posted.")
         .query("at_version", Kind::Number, "The window as it was at this version.")
         .if_version()
         .query("explain", Kind::Flag, "Adds what was left out, and why.")
@@ -215,7 +216,7 @@ impl FromQuery for WindowRequest {
             at_version: params.number("at_version", 0..=u64::MAX)?,
             explain: params.flag("explain", false)?,
             for_request: format.is_some(),
-            reserved_tokens: None,
+            reserved_tokens: params.number("reserved_tokens", 0..=u64::from(u32::MAX))?,
             // Speakers' names change the text of every message.
             preamble: params
                 .text("preamble_id")?

@@ -541,6 +541,8 @@ pub(crate) struct Window {
     input_tokens: Option<u64>,
     /// Identifies this request. Store it with the reply, as `metadata.window.receipt`.
     receipt: Option<String>,
+    /// `overflow` or `half`, if a rejection has caused the last cut.
+    cut_by: Option<String>,
     /// With `delta`: its value for the next read.
     next_delta: Option<String>,
     /// True if the named model rejects signed reasoning once anything before it has changed.

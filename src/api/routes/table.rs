@@ -13,7 +13,7 @@ use crate::api::access::Right::{
 use crate::api::handlers::{
     append, checkpoints, cluster, conversations, erasures, event_metadata, files, fingerprint, health,
     internal, listing, log_changes, log_pages, node_tasks, one_event, overflow, plan_summary, queue, recall,
-    recovery, replace_message, rewind, root, store_summary, switch, sync, transcript, window,
+    recovery, replace_message, rewind, root, sent, store_summary, switch, sync, transcript, window,
 };
 use crate::api::replies::{read, replay, write};
 use crate::api::{console, stream};
@@ -81,6 +81,9 @@ pub(super) fn api() -> Vec<Route> {
             .doc(event_metadata::patch_doc),
         route(GET, "/v1/conversations/{id}/events/{seq}/files/{file}", File, Work, files::read)
             .doc(files::read_doc),
+        route(GET, "/v1/conversations/{id}/events/{seq}/sent", Inspect, Work, sent::read)
+            .doc(sent::read_doc)
+            .without_aliases(),
         route(GET, "/v1/conversations/{id}/checkpoints", Read, Work, checkpoints::read)
             .doc(checkpoints::read_doc),
         route(POST, "/v1/conversations/{id}/checkpoints", Write, Work, checkpoints::write)

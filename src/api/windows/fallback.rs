@@ -89,6 +89,7 @@ pub(super) fn apply(window: &mut Window, fallback: &Fallback, converted: &Conver
         window.notes.push(WindowNote { seq: last.seq, text });
     }
     let plain = fallback.apply(&shown(window), converted);
+    super::manifest::note_rewrites(window, &plain);
     let mut stored = mem::take(&mut window.messages);
     let message = |Plain { at, body }| {
         // If a message becomes several, the first has its count.

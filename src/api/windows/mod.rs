@@ -48,6 +48,7 @@
 mod cache;
 mod delta;
 mod fallback;
+mod manifest;
 mod response;
 mod whole_request;
 
@@ -194,12 +195,16 @@ fn write(
         input_tokens: whole.input_tokens(&window, format),
     });
     fallback::apply(&mut window, fallback, &asked.converted);
+    let mut manifest = window.manifest.take();
+    let input_tokens = sizes.map_or(window.used_tokens, |sizes| sizes.input_tokens);
+    let text_of = |manifest| manifest::text(manifest, input_tokens, params, asked, fallback);
     let assemble = |request: Option<&Request<'_>>, (json, boundaries): (Vec<u8>, Vec<Boundary>), gaps| {
         let boundaries = if has_sections { &boundaries[..] } else { &[] };
         WindowResponse::assemble(&window, request, json, boundaries, gaps)
     };
     let Some(target) = params.target.map(|target| Target { model, roles, ..target }) else {
-        return Ok(assemble(None, wire::response::window(&window, sizes, fallback, explain), gaps));
+        let written = wire::response::window(&window, sizes, fallback, &text_of(manifest), explain);
+        return Ok(assemble(None, written, gaps));
     };
     if let Some(OverBudget { seq, token_count, budget_tokens }) = window.over_budget {
         return Err(ApiError::OverBudget { seq, token_count, budget_tokens });
@@ -221,7 +226,11 @@ fn write(
     };
     request.caching =
         Caching { is_policy: window.adds_breakpoints, posted: params.whole.map(|whole| whole.posted) };
-    let written = wire::response::request(&window, sizes, fallback, &mut request, &gaps, explain);
+    if let Some(manifest) = &mut manifest {
+        manifest::note_losses(manifest, &request, &gaps);
+    }
+    let manifest = text_of(manifest);
+    let written = wire::response::request(&window, sizes, fallback, &manifest, &mut request, &gaps, explain);
     Ok(assemble(Some(&request), written, gaps))
 }
 

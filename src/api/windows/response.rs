@@ -89,7 +89,9 @@ impl WindowResponse {
     /// Roughly the memory that the response takes.
     pub(super) fn heap_bytes(&self) -> usize {
         let lists = |section: &Arc<Section>| {
-            size_of_val(&*section.ids) + section.message_count * size_of::<(Range<usize>, u64)>()
+            size_of_val(&*section.ids)
+                + size_of_val(&*section.losses)
+                + section.message_count * size_of::<(Range<usize>, u64)>()
         };
         let lists: usize = self.sections.iter().map(lists).sum();
         self.len() + self.buffers.len() * (size_of::<Section>() + 2 * size_of::<Bytes>()) + lists

@@ -102,7 +102,7 @@ impl Json {
     }
 
     /// One message of a window.
-    fn message(&mut self, message: &WindowMessage) -> &mut Json {
+    pub(crate) fn message(&mut self, message: &WindowMessage) -> &mut Json {
         self.raw(r#"{"seq":"#).number(message.seq);
         if let Some(to_seq) = message.to_seq {
             self.raw(r#","to_seq":"#).number(to_seq);
@@ -161,7 +161,13 @@ impl Json {
     }
 
     /// Appends the fields that say how full a window is.
-    fn sizes(&mut self, window: &Window, of_request: Option<RequestSizes>, fallback: &Fallback) {
+    fn sizes(
+        &mut self,
+        window: &Window,
+        of_request: Option<RequestSizes>,
+        fallback: &Fallback,
+        manifest: &str,
+    ) {
         self.raw(r#","used_tokens":"#).number(window.used_tokens);
         if let Some(sizes) = of_request {
             self.raw(r#","budget_tokens":"#).number(sizes.budget_tokens);
@@ -172,6 +178,7 @@ impl Json {
             let reserved =
                 of_request.map(|of| Reserved { preamble: of.reserved_tokens, output: of.output_tokens });
             let mut receipt = RequestReceipt { window: of_window, reserved }.to_string();
+            receipt.push_str(manifest);
             receipt.extend(fallback.attempt().map(|attempt| attempt.to_string()));
             self.raw(r#","receipt":"#).string(&receipt);
         }
@@ -182,6 +189,11 @@ impl Json {
             self.raw(r#","truncation":{"sent_tokens":"#).number(truncation.sent_tokens);
             self.raw(r#","billed_tokens":"#).number(truncation.billed_tokens);
             self.raw(r#","context_tokens":"#).number(truncation.context_tokens).raw("}");
+        }
+        if fallback.is_halved() {
+            self.raw(r#","cut_by":"half""#);
+        } else if window.is_cut_by_overflow {
+            self.raw(r#","cut_by":"overflow""#);
         }
         if window.binds_reasoning {
             self.raw(r#","binds_reasoning":true"#);
@@ -407,6 +419,7 @@ pub(crate) fn window(
     window: &Window,
     sizes: Option<RequestSizes>,
     fallback: &Fallback,
+    manifest: &str,
     explain: bool,
 ) -> (Vec<u8>, Vec<Boundary>) {
     let bodies: usize = window.messages.iter().map(|message| message.body.len() + STAMPS_BYTES).sum();
@@ -417,7 +430,7 @@ pub(crate) fn window(
         boundaries.extend((before > 0).then(|| Boundary { before, offset: json.len() - ",".len() }));
         json.message(message);
     });
-    json.sizes(window, sizes, fallback);
+    json.sizes(window, sizes, fallback, manifest);
     json.raw(r#","segments":"#).list(&window.segments, |json, segment| {
         let (kind, from, to) = match segment {
             Segment::Summary { from_seq, to_seq } => ("summary", *from_seq, *to_seq),
@@ -447,6 +460,7 @@ pub(crate) fn request(
     window: &Window,
     sizes: Option<RequestSizes>,
     fallback: &Fallback,
+    manifest: &str,
     request: &mut Request<'_>,
     gaps: &[Gap],
     explain: bool,
@@ -454,7 +468,7 @@ pub(crate) fn request(
     let mut boundaries = Vec::new();
     let mut json = Json::with_capacity(request.bytes() + 256);
     json.raw(r#"{"version":"#).number(window.version);
-    json.sizes(window, sizes, fallback);
+    json.sizes(window, sizes, fallback, manifest);
     let cut = window.cut.unwrap_or(Cut { seq: 1, version: window.version, rebound: u64::MAX });
     json.raw(r#","cut_seq":"#)
         .number(cut.seq)

@@ -1,4 +1,4 @@
-//! `fastpaca window`: prints the messages that a model should see.
+//! `fastpaca window`: prints the messages that a model should see, or those that it was sent.
 
 use bytes::Bytes;
 use clap::Args;
@@ -7,6 +7,7 @@ use http::Method;
 
 use crate::cli::arguments::number;
 use crate::cli::client::{NodeArgs, path_of};
+use crate::cli::responses::{SentResponse, parse};
 use crate::cli::{Failed, show};
 use crate::config::Config;
 use crate::formats::Format;
@@ -32,6 +33,9 @@ pub(crate) struct WindowArgs {
     /// Put each message's `name` in front of its text if the format has no field for it.
     #[arg(long, requires = "format")]
     names: bool,
+    /// Print what the reply with this seq was sent instead.
+    #[arg(long, value_name = "SEQ", conflicts_with_all = ["budget", "at_version", "format"])]
+    sent: Option<u64>,
     /// Say what was left out, and why.
     #[arg(long)]
     explain: bool,
@@ -41,6 +45,9 @@ pub(crate) struct WindowArgs {
 }
 
 pub(crate) async fn run(args: &WindowArgs, config: &Config) -> Result<String, Failed> {
+    if let Some(seq) = args.sent {
+        return sent(args, seq, config).await;
+    }
     let mut path = format!("{}/window?explain={}", path_of(&args.id), args.explain);
     for (name, value) in [("budget_tokens", args.budget), ("at_version", args.at_version)] {
         path.extend(value.map(|value| format!("&{name}={value}")));
@@ -54,4 +61,19 @@ pub(crate) async fn run(args: &WindowArgs, config: &Config) -> Result<String, Fa
     Ok(show::response(&response, &path, args.json || args.format.is_some(), |response| {
         show::window(&response)
     })?)
+}
+
+/// With `--json`, each page is a line.
+async fn sent(args: &WindowArgs, seq: u64, config: &Config) -> Result<String, Failed> {
+    let client = args.node.client(config)?;
+    let mut out = String::new();
+    let mut next_cursor = Some(0);
+    while let Some(cursor) = next_cursor {
+        let path = format!("{}/events/{seq}/sent?cursor={cursor}", path_of(&args.id));
+        let response = client.patiently(Method::GET, &path, Bytes::new()).await?;
+        let page: SentResponse<'_> = parse(&response, &path)?;
+        next_cursor = page.next_cursor;
+        out.push_str(&if args.json { show::line(&response) } else { show::sent(&page) });
+    }
+    Ok(out)
 }

@@ -93,6 +93,7 @@ pub(super) struct AutoBounds {
 #[derive(Default)]
 pub(super) struct AutoCut {
     pub(super) cut: StableCut,
+    pub(super) is_by_overflow: bool,
     pub(super) cleared_before: u64,
     pub(super) learned: Learned,
     /// The rounds that were shortened to less than `round_room`: their first seq, and the room that they had
@@ -135,6 +136,8 @@ struct Window {
     surplus: u64,
     /// The step that caused the last cut.
     cut_by: Option<usize>,
+    /// Whether an overflow had raised the base then.
+    is_cut_by_overflow: bool,
     /// The steps with a surplus, oldest first.
     with_surplus: Vec<usize>,
     base: u64,
@@ -513,6 +516,7 @@ impl Replay<'_, '_> {
     /// Cuts the window that ends with the step at this position.
     fn cut_at(&mut self, newest: usize) -> Result<(), HistoryError> {
         self.window.cut_by = Some(newest);
+        self.window.is_cut_by_overflow = self.window.billed_base.is_some_and(|base| base < self.window.base);
         let required = self.steps[newest].tokens + self.user_tokens(newest);
         let left = self
             .room()
@@ -593,6 +597,7 @@ impl Replay<'_, '_> {
         });
         AutoCut {
             cut,
+            is_by_overflow: self.window.is_cut_by_overflow,
             cleared_before: cut_by.map_or(0, |_| seq_of(first_whole)),
             learned: Learned { surplus: billed_base + surplus, billed_seq: self.billed_inputs.matching_seq },
             in_budget: self.base_in_budget() + surplus,

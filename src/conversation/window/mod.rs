@@ -25,6 +25,7 @@ mod discounts;
 mod dropped_reasoning;
 mod edits;
 mod first_rules;
+pub(crate) mod manifest;
 mod oversized;
 mod pinned;
 mod planner;
@@ -121,6 +122,8 @@ pub struct WindowPlan {
     pub over_budget: Option<OverBudget>,
     /// Only for requests, and for windows with signed reasoning.
     pub cut: Option<Cut>,
+    /// Whether the limit of an overflow was in force at the last cut.
+    pub is_cut_by_overflow: bool,
     pub segments: Vec<Segment>,
     pub messages: Vec<PlannedMessage>,
     /// Sorted by position. Empty unless `explain` was asked for. Then every seq is in a summary segment, in

@@ -72,6 +72,7 @@ pub(super) struct Planned<'p> {
     pub(super) needs_compaction: bool,
     /// Only known for requests, and for windows with signed reasoning.
     dropped: Option<Dropped>,
+    is_cut_by_overflow: bool,
     learned: Learned,
     crowded: Option<Crowded>,
 }
@@ -187,7 +188,8 @@ impl<'p> Planner<'p> {
         let (mut plan, is_due, crowded) = if view.settings.policy.pairing() {
             let planned = self.plan()?;
             let is_due = tell_due && compaction::is_due(self, &planned)?;
-            let Planned { mut parts, needs_compaction, dropped, learned, crowded } = planned;
+            let Planned { mut parts, needs_compaction, dropped, is_cut_by_overflow, learned, crowded } =
+                planned;
             let digest = match dropped.as_ref().and_then(|dropped| dropped.digest) {
                 Some(digest) => digest,
                 None => parts.digest(self.preamble(), |_| ())?,
@@ -202,7 +204,11 @@ impl<'p> Planner<'p> {
             let plan = assemble(parts, query.explain)?;
             let seq = cut_seq(&plan.segments, view.last_seq);
             let cut = dropped.map(|Dropped { version, rebound, .. }| Cut { seq, version, rebound });
-            (WindowPlan { needs_compaction, cut, learned, receipt, ..plan }, is_due, crowded)
+            (
+                WindowPlan { needs_compaction, cut, is_cut_by_overflow, learned, receipt, ..plan },
+                is_due,
+                crowded,
+            )
         } else {
             let plan = first_rules::plan(view, &query, caps.messages_max)?;
             // Summaries are planned by turns, whatever the policy.
@@ -304,7 +310,10 @@ impl<'p> Planner<'p> {
             > caps.budget.min(view.settings.trigger_tokens(budget));
         let learned = Learned { billed_seq, ..auto.learned };
         let needs_compaction = parts.selection.forced || is_full;
-        Ok(Planned { needs_compaction, parts, dropped, learned, crowded: auto.crowded })
+        // Without a replay, an overflow lowers the budget itself.
+        let is_lowered = caps.budget < query.budget_tokens.unwrap_or(view.settings.token_budget);
+        let is_cut_by_overflow = auto.is_by_overflow || is_lowered && parts.selection.forced;
+        Ok(Planned { needs_compaction, parts, dropped, is_cut_by_overflow, learned, crowded: auto.crowded })
     }
 
     /// Tokens of the system message and the pinned messages.

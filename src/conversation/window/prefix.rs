@@ -41,12 +41,12 @@ impl Digest {
     /// Replies store digests, so this must never change. The words are checksums already, and a window has
     /// thousands of them, so one multiplication is enough.
     #[inline]
-    fn add(&mut self, word: u64) {
+    pub(super) fn add(&mut self, word: u64) {
         self.0 = (self.0.rotate_left(29) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(1);
     }
 
     #[inline]
-    fn add_body(&mut self, location: Location) {
+    pub(super) fn add_body(&mut self, location: Location) {
         self.add(u64::from(location.len) << 32 | u64::from(location.crc));
     }
 

@@ -21,6 +21,7 @@
 pub(super) mod arrange;
 pub(super) mod block;
 mod breakpoints;
+mod losses;
 pub(super) mod media;
 pub(super) mod note;
 pub(super) mod out;
@@ -37,6 +38,7 @@ use std::str::Utf8Error;
 use arrange::{Arranged, Arranger, Turn, TurnContent};
 use block::{Block, MessagePart, Served};
 pub use breakpoints::{CacheTtl, Caching, Posted};
+pub use losses::Loss;
 pub use note::{Change, Note};
 use out::Out;
 use read::{Message, Reader, Speaker};
@@ -124,6 +126,8 @@ impl From<Format> for Target {
 pub struct Request<'a> {
     /// Complete once the request is written.
     pub notes: Vec<Note<'a>>,
+    /// In order, without those of the gaps.
+    pub losses: Vec<Loss>,
     /// Set this before the request is written.
     pub caching: Caching,
     /// Once the request is written: the JSON of a breakpoint that the client may add to its instructions.
@@ -267,6 +271,7 @@ fn make<'a>(
     }
     let (notes, dependencies) = notes.finish();
     Ok(Request {
+        losses: losses::find(&notes, &messages, &arranged),
         notes,
         caching: Caching::default(),
         instructions_breakpoint: None,

@@ -14,9 +14,9 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Request;
 use super::arrange::Turn;
 use super::read::Speaker;
+use super::{Loss, Request};
 use crate::family::Model;
 
 /// A point between two messages at which the JSON of a response may be cut.
@@ -47,6 +47,7 @@ pub struct Section {
     // `Request::check_section` sets the remaining fields. A window without a format does not use them.
     /// How many notes the request had about the messages.
     pub note_count: usize,
+    pub losses: Box<[Loss]>,
     /// Digests of the call ids and item ids in the JSON, sorted.
     pub ids: Box<[u64]>,
     /// Whether the section lay before [`Dependencies::item_ids_end`].
@@ -163,8 +164,9 @@ impl Request<'_> {
             within(&dependencies.ids, &seqs, |(seq, _)| *seq).iter().map(|(_, id)| *id).collect();
         ids.sort_unstable();
         let note_count = within(&self.notes, &seqs, |note| note.seq).len();
+        let losses = within(&self.losses, &seqs, |(seq, _)| *seq).into();
         let model = self.target.model;
-        Some(Section { note_count, ids, keeps_item_ids, has_signed_reasoning, model, ..section })
+        Some(Section { note_count, losses, ids, keeps_item_ids, has_signed_reasoning, model, ..section })
     }
 
     /// Whether this request would write the messages of the gap exactly as its section has them.

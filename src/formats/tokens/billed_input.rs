@@ -57,7 +57,7 @@ impl BilledInput {
 }
 
 /// The usage object of a message.
-pub(super) fn usage<'a>(
+pub(crate) fn usage<'a>(
     metadata: &'a str,
     mut extra_fields: impl Iterator<Item = Field<'a>>,
 ) -> Option<&'a str> {

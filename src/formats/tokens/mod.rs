@@ -35,6 +35,7 @@ use tiktoken_rs::tokenizer::Tokenizer;
 use tiktoken_rs::{CoreBPE, bpe_for_tokenizer};
 
 pub use billed_input::BilledInput;
+pub(crate) use billed_input::usage;
 use framing::Family;
 pub(crate) use media::type_of_content;
 use models::Model;

@@ -12,6 +12,7 @@ use crate::conversation::{
 };
 use crate::formats::event_id::id_digest;
 use crate::formats::json::fields_of;
+use crate::formats::manifest::without_manifest;
 use crate::formats::redacted::placeholder_for_lost;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::{BodyReader, next_batch};
@@ -44,9 +45,10 @@ pub(super) async fn events(
 }
 
 /// Gives a planned event its body. A shared version has no patched key: the new value is private, and the one
-/// that it has replaced or removed must not return.
+/// that it has replaced or removed must not return. Nor does it tell what a reply was sent.
 pub(super) fn fill(event: &mut StoredEvent, body: Bytes, selection: Option<Selection>) {
     let is_shared = matches!(selection, Some(Selection::SharedVersion(_)));
+    let body = if is_shared { without_manifest(&body).map_or(body, Bytes::from) } else { body };
     event.body = match event.patch.take_if(|_| is_shared) {
         Some(patch) => without_keys(&String::from_utf8_lossy(&body), &String::from_utf8_lossy(&patch)).into(),
         None => body,
@@ -159,7 +161,7 @@ pub(super) fn plan(
     Ok(Some((page, metas.iter().map(|meta| meta.location).collect())))
 }
 
-fn without_body(c: &Conversation, relations: &Relations, meta: &EventRef) -> StoredEvent {
+pub(super) fn without_body(c: &Conversation, relations: &Relations, meta: &EventRef) -> StoredEvent {
     let EventRef { seq, token_count, inserted_at_ms, .. } = *meta;
     let patch = c.patches().get(relations.original(seq)).cloned();
     StoredEvent { seq, token_count, inserted_at_ms, patch, ..StoredEvent::default() }

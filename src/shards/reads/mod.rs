@@ -16,6 +16,7 @@ pub(super) mod reduced;
 mod scan;
 pub(super) mod search;
 mod sections;
+pub(super) mod sent;
 mod serve;
 pub(super) mod turns;
 pub(super) mod watcher;

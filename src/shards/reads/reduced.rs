@@ -78,6 +78,8 @@ pub(super) struct SizeLimits {
 pub(super) struct Reduced {
     bodies: HashMap<BodyKey, Bytes>,
     pub(super) notes: Vec<WindowNote>,
+    /// The seqs of the log's messages that have lost their media, in order.
+    pub(super) without_media: Vec<u64>,
     /// What last displaced media.
     pub(super) displaced_by: ChangedBy,
     names_recall: bool,
@@ -144,6 +146,7 @@ impl Reduced {
                 bytes -= self.bytes(message);
                 self.keep(plan, message, body).await?;
                 bytes += self.bytes(message);
+                self.without_media.extend(message.to_seq.is_none().then_some(message.seq));
                 self.displaced_by = ChangedBy::Message(newest.seq);
                 let what = if files == 1 { "a file is".to_owned() } else { format!("{files} files are") };
                 let text =

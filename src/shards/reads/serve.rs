@@ -8,8 +8,9 @@ use super::compared::compared;
 use super::edits::edits;
 use super::events::{changes, events, find};
 use super::fork::{bodies_from_source, fork};
+use super::sent::sent;
 use super::window::{usage, window};
-use crate::conversation::{ConversationId, Due};
+use crate::conversation::{ConversationId, Due, PROTOCOL_16};
 use crate::shards::bodies::BodyReader;
 use crate::shards::history::{backup, inventory, page};
 use crate::shards::routing::copy_wait::CopyWait;
@@ -50,7 +51,9 @@ impl Shards {
             ReadRequest::Window(ref read) => {
                 let placeholders = &self.0.placeholders;
                 let bytes_max = self.window_bytes_max();
-                window(bodies().within(memory), placeholders, &self.0.counts, read, bytes_max)
+                // Older nodes would take a receipt with a manifest for that of a changed request.
+                let with_manifest = self.requires_protocol(PROTOCOL_16);
+                window(bodies().within(memory), placeholders, &self.0.counts, read, bytes_max, with_manifest)
                     .await?
                     .map(ReadResponse::Window)
             }
@@ -103,6 +106,9 @@ impl Shards {
             }
             ReadRequest::Replies(ref query) => {
                 replies::serve_replies(bodies().within(memory), query).await?.map(ReadResponse::Replies)
+            }
+            ReadRequest::Sent(ref query) => {
+                sent(bodies().within(memory), query).await?.map(ReadResponse::Sent)
             }
             ReadRequest::Queue => {
                 replies::serve_queue(bodies().within(memory)).await?.map(ReadResponse::Queue)

@@ -7,9 +7,9 @@ use super::recount::{CountCache, Counting, look_recounted};
 use super::reduced::{PlaceholderCache, Reduced, SizeLimits};
 use super::sections::{fingerprint, leave_gaps};
 use crate::conversation::{
-    self, ChangedBy, Conversation, ConversationId, Edit, History, Learned, PlanError, PlannedMessage,
-    ReasoningRule, Shortened, Stall, SummaryStatus, Truncation, WindowPlan, WindowQuery, newest_replies,
-    plan_served_window, plan_usage,
+    self, ChangedBy, Conversation, ConversationId, Edit, Fate, History, Learned, Manifest, ManifestBase,
+    PlanError, PlannedMessage, ReasoningRule, Reductions, Shortened, Stall, SummaryStatus, Truncation,
+    WindowPlan, WindowQuery, newest_replies, plan_served_window, plan_usage,
 };
 use crate::formats::family::{Model, Roles, is_from_signing_provider, named_by};
 use crate::formats::recall::marker;
@@ -44,13 +44,18 @@ pub(super) async fn window(
     counts: &Arc<CountCache>,
     WindowRead { query, sections, model, is_alias, old_reasoning }: &WindowRead,
     bytes_max: u64,
+    with_manifest: bool,
 ) -> Result<Option<Window>, ReadError> {
     let (reply_model, reasoning) =
         if *is_alias { Box::pin(resolve_alias(&bodies, query)).await? } else { (None, query.reasoning) };
     let counting = Counting::new(model.as_deref(), *old_reasoning, reply_model.as_deref());
-    let query = &WindowQuery { reasoning, ..*query };
+    let names_a_call = model.is_some() || query.reserved_tokens.is_some();
+    let mut base =
+        if with_manifest { manifest_base(&bodies, query.at_version, names_a_call).await? } else { None };
+    let is_explained = query.explain;
+    let query = &WindowQuery { reasoning, explain: is_explained || base.is_some(), ..*query };
     let first = planned(&bodies, counts, counting, query, bytes_max, ChangedBy::Nothing).await?;
-    let Some((mut plan, summaries)) = first else { return Ok(None) };
+    let Some((mut plan, mut summaries)) = first else { return Ok(None) };
     // Reserve a fixed share for segments, notes and `left_out`, so that the messages do not depend on
     // `explain`.
     let with_media = bytes_max - bytes_max / 32;
@@ -72,6 +77,19 @@ pub(super) async fn window(
         };
         plan = again.0;
     }
+    if base.as_ref().is_some_and(|base| base.version != plan.version) {
+        base = manifest_base(&bodies, Some(plan.version), true).await?;
+    }
+    let manifest = base.filter(|_| plan.receipt.is_some()).map(|base| {
+        let mut manifest = Manifest::of(&plan, &base, query.budget_tokens);
+        let replaced = Fate::Sent(Reductions::FILES_REPLACED);
+        manifest.amend(reduced.without_media.iter().map(|seq| (*seq, *seq, replaced)));
+        manifest
+    });
+    if !is_explained {
+        plan.left_out.clear();
+        summaries.left_out.clear();
+    }
     let forecast = query.reserved_tokens.map(|_| forecast(&plan));
     let is_recounted = |section: &SectionKey| forecast.is_some_and(|of| section.last_seq >= of.recount_from);
     let sections = &sections[..sections.partition_point(|section| !is_recounted(section))];
@@ -83,6 +101,7 @@ pub(super) async fn window(
     Ok(Some(Window {
         forecast,
         truncation,
+        manifest,
         reply_model,
         has_closed_calls,
         ..fetch(bodies, plan, summaries, reduced, sections, query, bytes_max).await?
@@ -128,6 +147,17 @@ async fn truncation(bodies: &BodyReader<'_>, stall: &Stall) -> Result<Option<Tru
         .zip(added)
         .map(|(body, message)| text_tokens(&String::from_utf8_lossy(body)).min(message.token_count.into()));
     Ok(stall.confirmed(tokens.sum()))
+}
+
+async fn manifest_base(
+    bodies: &BodyReader<'_>,
+    at_version: Option<u64>,
+    names_a_call: bool,
+) -> Result<Option<ManifestBase>, ReadError> {
+    let read = move |c: &Conversation, id: &_, history: &dyn History, at: &Option<u64>| {
+        ManifestBase::at(c, id, history, *at, names_a_call)
+    };
+    Ok(look(bodies.store, bodies.id, &at_version, read).await?.transpose()?.flatten())
 }
 
 async fn has_closed_calls(bodies: &BodyReader<'_>, version: u64) -> Result<bool, ReadError> {
@@ -246,6 +276,8 @@ async fn fetch(
         forecast: None,
         truncation: None,
         receipt: plan.receipt,
+        manifest: None,
+        is_cut_by_overflow: plan.is_cut_by_overflow,
         binds_reasoning: query.reasoning == Some(ReasoningRule::Bound),
         reply_model: None,
         roles: Roles::Any,

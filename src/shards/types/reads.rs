@@ -8,8 +8,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::conversation::{
-    CompactionQuery, Cut, Learned, LeftOut, OverBudget, Receipt, Rewrite, Segment, Status, Truncation,
-    WindowQuery,
+    CompactionQuery, Cut, Learned, LeftOut, Manifest, OverBudget, Receipt, Rewrite, Segment, Status,
+    Truncation, WindowQuery,
 };
 use crate::formats::converted::ConvertedTools;
 use crate::formats::family::{Model, OldReasoning, Roles};
@@ -110,6 +110,11 @@ pub struct Window {
     pub forecast: Option<Forecast>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receipt: Option<Receipt>,
+    /// What the receipt is to say about each event, as far as planning decides that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manifest: Option<Manifest>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_cut_by_overflow: bool,
     /// Whether the named model rejects reasoning whose prefix has changed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub binds_reasoning: bool,

@@ -17,7 +17,7 @@ use crate::conversation::{
     CheckpointsPage, CheckpointsQuery, ConversationId, Description, Fingerprint, Fork, Harm, IdDigest,
     QueuePage, RepliesPage, SummaryDraft,
 };
-use crate::shards::{ComparedLog, ComparedQuery, Edits};
+use crate::shards::{ComparedLog, ComparedQuery, Edits, SentPage, SentQuery};
 
 /// A read of one conversation. Its response is the variant of [`ReadResponse`] at the same position.
 #[derive(Debug, Serialize, Deserialize)]
@@ -80,6 +80,7 @@ pub(in crate::shards) enum ReadRequest {
     Inventory {
         after: Option<String>,
     },
+    Sent(SentQuery),
 }
 
 impl ReadRequest {
@@ -119,6 +120,7 @@ pub(in crate::shards) enum ReadResponse {
     Compared(ComparedLog),
     Fingerprint(Fingerprint),
     Inventory(InventoryPage),
+    Sent(SentPage),
 }
 
 /// Defines a module for `#[serde(with)]` that sends a value in its own binary encoding.

@@ -39,6 +39,7 @@ const ROWS: &[(&str, &[&str])] = &[
     ("POST /v1/conversations/{id}/events", &[WRITERS]),
     ("GET /v1/conversations/{id}/events/{seq}", &[READERS, TOKENS, "share"]),
     ("GET /v1/conversations/{id}/events/{seq}/files/{file}", &[READERS, TOKENS, "share"]),
+    ("GET /v1/conversations/{id}/events/{seq}/sent", &[READERS, "all"]),
     ("PATCH /v1/conversations/{id}/events/{seq}/metadata", &[WRITERS]),
     ("PUT /v1/conversations/{id}/events/{seq}", &[WRITERS]),
     ("DELETE /v1/conversations/{id}/events/{seq}", &[WRITERS]),

@@ -181,3 +181,20 @@ async fn a_share_token_needs_its_audience_a_version_and_one_conversation() {
         client(token("reader", claims)).get("a/events").await.fails(401, "unauthorized");
     }
 }
+
+#[tokio::test]
+async fn a_guest_does_not_learn_what_a_reply_was_sent() {
+    let owner = client(ROOT);
+    let id = fresh("shared");
+    owner.post(&id, json!({"create": {}, "event": {"role": "user", "content": "Hi"}})).await.expect(201);
+    let receipt = owner.get(&format!("{id}/window?model=hidden-model")).await.json["receipt"].take();
+    let reply =
+        json!({"role": "assistant", "content": "Hello", "metadata": {"window": {"receipt": receipt}}});
+    owner.post(&id, json!({"event": reply})).await.expect(201);
+    let guest = guest(&id, 2);
+    for read in ["events", "events/2", "tail", "events?q=hello"] {
+        let path = format!("{id}/{read}");
+        assert!(owner.get(&path).await.text.contains("hidden-model"), "{read}");
+        assert!(!guest.get(&path).await.expect(200).text.contains("hidden-model"), "{read}");
+    }
+}

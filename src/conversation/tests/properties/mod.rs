@@ -1,6 +1,7 @@
 //! Applies random histories to a real conversation and to the simple model. Both must agree on every outcome,
 //! and on everything that is read: see `reads`.
 
+mod manifests;
 mod reads;
 
 use std::collections::BTreeMap;
