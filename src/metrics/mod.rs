@@ -176,8 +176,8 @@ metrics! {
     archive_read_failures_total: Counter() = "fastpaca_archive_read_failures_total",
     /// Heartbeats sent to other nodes; one covers all groups.
     heartbeats_total: Counter() = "fastpaca_heartbeats_total",
-    /// 1 while this node's clock differs by 5 seconds or more from the majority's. It then expires no
-    /// conversations.
+    /// 1 while this node's clock differs by 5 seconds or more from the majority's. It then uses the
+    /// majority's time.
     clock_wrong: Gauge() = "fastpaca_clock_wrong",
     /// Conversations that expired, of the groups that this node leads.
     expired_conversations_total: Counter() = "fastpaca_expired_conversations_total",

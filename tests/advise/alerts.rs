@@ -95,6 +95,7 @@ const CASES: &[(&str, &str, &[&str])] = &[
     ("fastpaca_lost_conversations", "0x30 1x30", &["LostMessagesCritical"]),
     ("fastpaca_erasure_late_seconds", "0x30 60x30", &["ErasureLate"]),
     ("fastpaca_groups_halted", "0x30 1x30", &["GroupsHaltedCritical"]),
+    ("fastpaca_clock_wrong", "0x30 1x30", &["ClockWrong"]),
     ("fastpaca_group_leaders", "60x60", &["GroupsWithoutLeaderCritical"]),
     ("fastpaca_peer_links_up", "1x60", &["Links"]),
 ];

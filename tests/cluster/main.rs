@@ -9,11 +9,11 @@
 
 mod bootstrap;
 mod checker;
+mod clocks;
 mod copies;
 mod damaged;
 mod disaster;
 mod erased;
-mod expiry;
 mod fault;
 mod follower;
 mod forks;

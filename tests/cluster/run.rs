@@ -2,6 +2,7 @@
 //! saw.
 
 use crate::checker::{self, Final};
+use crate::clocks;
 use crate::fault::{Fault, Nemesis};
 use crate::follower::{Followed, follow};
 use crate::history::{History, Operation, Outcome, Request, Shown, Time, write_down};
@@ -72,12 +73,18 @@ pub(crate) async fn run(seed: u64, plan: Plan) {
         Nemesis { cluster, group: group_of(&load.run.ids[0]), rng: rng.split(u64::MAX), injected: None };
 
     let graceful = plan.faults.iter().all(|fault| matches!(fault, Fault::RollingRestart));
+    let outvotes_clocks = plan.shape.clocks && plan.shape.size >= 3;
     let share = plan.operations / (plan.faults.len() + 1);
     load.ended_more(share, PROGRESS_MAX, true).await;
     for fault in plan.faults {
         let began = Instant::now();
         let node = nemesis.apply(fault).await;
         let broken = load.run.history.now();
+        let mut expiring = Vec::new();
+        if outvotes_clocks && matches!(fault, Fault::ClockJump(..)) {
+            let id = format!("expiring-{}", support::word());
+            expiring.push(clocks::create(&nemesis.cluster.client(node), &id, 1_800).await);
+        }
         load.ended_more(share / 2, BROKEN_MAX, false).await;
         if nemesis.leaves_majority(fault) {
             load.served_since(broken, fault).await;
@@ -88,6 +95,14 @@ pub(crate) async fn run(seed: u64, plan: Plan) {
         load.run.may_rest.store(false, Ordering::Relaxed);
         eprintln!("  {fault:?} at node {}: ready again after {:?}", node + 1, began.elapsed());
         load.ended_more(share, PROGRESS_MAX, true).await;
+        for path in expiring {
+            client.get_served(&path).await.expect(200);
+        }
+    }
+    if outvotes_clocks {
+        for id in &load.run.ids {
+            load.check_dates(&client, id).await;
+        }
     }
     if plan.shape.seals {
         let has_sealed = async || client.metric("fastpaca_sealed_disk_bytes").await > 0.0;
@@ -202,6 +217,16 @@ impl Load {
                 path.display(),
                 findings[..findings.len().min(20)].join("\n")
             );
+        }
+    }
+
+    /// Checks that a conversation is dated within the run. A date in the future would outlast later writes.
+    async fn check_dates(&self, client: &Client, id: &str) {
+        let newest = client.get_served(&format!("/v1/conversations/{id}")).await;
+        let run_seconds = Duration::from_nanos(self.run.history.now()).as_secs() as i64;
+        for date in ["created_at", "updated_at"].iter().filter(|_| newest.status == 200) {
+            let age = clocks::age_seconds(&newest.json[date]);
+            assert!((-5..run_seconds + 60).contains(&age), "{id} has a wrong date: {}", newest.text);
         }
     }
 

@@ -119,6 +119,13 @@ async fn an_open_reply_prevents_neither_expiry_nor_erasure() {
     client.readiness_becomes(200, "degraded").await;
     client.request(Method::DELETE, "/v1/conversations/erased?erase=true", None).await.unwrap().expect(202);
     client.ask_until(Method::GET, "/v1/conversations/brief", None, |response| response.status == 404).await;
+    // An expiry can be brought forward, but not renewed, and it creates no conversation.
+    for (id, seconds, status) in [("kept", 1_800, 200), ("kept", 1_800, 503), ("new", 1, 503)] {
+        client
+            .put(&format!("/v1/conversations/{id}"), &json!({"expires_in_seconds": seconds}))
+            .await
+            .expect(status);
+    }
 
     // A conversation that has time left keeps the text of its reply.
     fs::remove_file(&filler).unwrap();

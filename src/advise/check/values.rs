@@ -51,6 +51,7 @@ fn value(node: &NodeSamples, signal: Signal) -> Option<Result<f64, Unseen>> {
         Signal::LostMessages => after.get("fastpaca_lost_conversations"),
         Signal::ErasureLate => after.get("fastpaca_erasure_late_seconds"),
         Signal::GroupsHalted => after.get("fastpaca_groups_halted"),
+        Signal::ClockWrong => after.get("fastpaca_clock_wrong"),
         Signal::Errors => errors(node),
         Signal::Overload => overload(node),
         Signal::DiskDays

@@ -35,6 +35,7 @@ pub enum Signal {
     LostMessages,
     ErasureLate,
     GroupsHalted,
+    ClockWrong,
     LeaderImbalance,
     GroupsWithoutLeader,
     LinksMissing,

@@ -342,6 +342,18 @@ pub static THRESHOLDS: &[Threshold] = &[
         ..DEFAULTS
     },
     Threshold {
+        signal: Signal::ClockWrong,
+        id: "clock_wrong",
+        title: "1 while the node's clock is 5 seconds or more from those of most nodes",
+        unit: Unit::Count,
+        expr: Some("fastpaca_clock_wrong"),
+        soon: Some(0.0),
+        minutes: 2,
+        action: "synchronise the machine's clock with NTP: until then the node uses the time of the others",
+        source: "with a second wrong clock or a lost node, the clocks may have no majority",
+        ..DEFAULTS
+    },
+    Threshold {
         signal: Signal::GroupsWithoutLeader,
         id: "groups_without_leader",
         title: "Raft groups without a leader",

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::clocks::Clocks;
-use crate::clock::now_ms;
+use super::clocks::{Clocks, Comparison, Reading};
+use crate::clock;
 use crate::journal::Journal;
 use crate::metrics::Metrics;
 use crate::peer::{Beats, Lane, Peers, Rejected, Remote, ResponseFuture, Service};
@@ -35,6 +35,8 @@ const LEAVING: u8 = 1;
 /// Flag: load balancers keep clients away from the sender, whether its disk has space or not. Nodes of
 /// version 0.1.0 never set it, and ignore it.
 const UNREADY: u8 = 2;
+/// Flag: the sender's clock is [confirmed](super::clocks). Nodes of release 0.4.0 never set it, and ignore it.
+const CLOCK_CONFIRMED: u8 = 128;
 const HEADER_BYTES: usize = 2;
 const CLAIM_BYTES: usize = 10;
 /// No group has this number. As its term, a heartbeat has the time at the sender in ms since 1970. Versions
@@ -47,7 +49,9 @@ pub(crate) struct Heartbeats {
     liveness: Arc<Liveness>,
     journal: Journal,
     metrics: Metrics,
-    clocks: Clocks,
+    clocks: Mutex<Clocks>,
+    /// Whether the clock of another node is known.
+    has_compared: AtomicBool,
     leaving: AtomicBool,
     /// Whether load balancers would send clients here if the disk had space.
     ready: AtomicBool,
@@ -64,9 +68,10 @@ impl Heartbeats {
     ) -> Self {
         let leaving = AtomicBool::new(false);
         let ready = AtomicBool::new(false);
-        let clocks = Clocks::default();
+        let clocks = Mutex::new(Clocks::new(Instant::now()));
         let ran = Mutex::new(Instant::now());
-        Self { slots, liveness, journal, metrics, clocks, leaving, ready, ran }
+        let has_compared = AtomicBool::new(false);
+        Self { slots, liveness, journal, metrics, clocks, has_compared, leaving, ready, ran }
     }
 
     /// From the next heartbeat on, other nodes know whether load balancers send clients to this node, or
@@ -75,9 +80,23 @@ impl Heartbeats {
         self.ready.store(ready, Ordering::Relaxed);
     }
 
-    /// Whether the clock here is far from those of most nodes.
-    pub(crate) fn has_wrong_clock(&self) -> bool {
-        self.clocks.contradict(now_ms(), Instant::now())
+    /// Whether the clocks of most nodes agree on the time.
+    pub(crate) fn is_time_agreed(&self) -> bool {
+        self.compare_clocks().is_agreed
+    }
+
+    /// Whether the time is compared with that of another node.
+    pub(crate) fn has_compared_clocks(&self) -> bool {
+        self.has_compared.load(Ordering::Acquire)
+    }
+
+    /// Also makes this process follow the cluster's time.
+    fn compare_clocks(&self) -> Comparison {
+        let mut clocks = self.clocks.lock();
+        let comparison = clocks.compare(clock::machine_ms(), Instant::now());
+        clock::follow(comparison.cluster_ms);
+        self.has_compared.store(comparison.cluster_ms.is_some(), Ordering::Release);
+        comparison
     }
 
     /// From the next heartbeat on, other nodes know that this node is about to stop.
@@ -122,6 +141,7 @@ impl Heartbeats {
             }
             // A node that has just come into reach is told immediately which groups this node leads.
             for (node, _) in up.difference(&linked) {
+                self.clocks.lock().linked(*node, Instant::now());
                 self.liveness.set_linked(*node, true);
                 self.send(&peers, *node, self.encode(), &stop);
             }
@@ -150,7 +170,11 @@ impl Heartbeats {
         tokio::spawn(async move {
             let sent = Instant::now();
             let response = peers.call(node, Lane::Control, METHOD, &[body], ELECTION_TIMEOUT).await;
-            if response.is_ok() && this.liveness.responded(node, sent) {
+            if response.is_err() {
+                return;
+            }
+            this.clocks.lock().responded(node, sent);
+            if this.liveness.responded(node, sent) {
                 stop.run_until_cancelled(this.contact(node)).await;
             }
         });
@@ -195,7 +219,7 @@ impl Heartbeats {
     }
 
     fn log_change_of_clock(&self, wrong: &mut bool) {
-        match (std::mem::replace(wrong, self.has_wrong_clock()), *wrong) {
+        match (std::mem::replace(wrong, self.compare_clocks().is_wrong), *wrong) {
             (false, true) => warn!(event = "clock_wrong", "the clock differs from those of most nodes"),
             (true, false) => info!(event = "clock_right", "the clock agrees with those of most nodes again"),
             _ => {}
@@ -211,12 +235,13 @@ impl Heartbeats {
             leaving || is_stuck || is_healing || !self.journal.has_space() || self.journal.hangs();
         let unready = !self.ready.load(Ordering::Relaxed);
         let flags = (u8::from(wants_none) * LEAVING) | (u8::from(unready) * UNREADY);
-        let mut out = vec![VERSION, flags];
+        let own = self.compare_clocks().own;
+        let mut out = vec![VERSION, flags | (u8::from(own.is_confirmed) * CLOCK_CONFIRMED)];
         let led = self.slots.running().filter(|group| !is_stuck && group.claims_lead());
         let led = led.map(|group| (group.number(), group.term()));
         let halted = self.slots.halted().map(|group| (group | HALTED, 0));
         let silent = self.slots.silent().map(|group| (group | SILENT, 0));
-        for (group, term) in [(CLOCK, now_ms())].into_iter().chain(led).chain(halted).chain(silent) {
+        for (group, term) in [(CLOCK, own.time_ms)].into_iter().chain(led).chain(halted).chain(silent) {
             out.extend_from_slice(&group.to_le_bytes());
             out.extend_from_slice(&term.to_le_bytes());
         }
@@ -230,7 +255,9 @@ impl Service for Heartbeats {
             Some((condition, mut claims)) => {
                 let now = Instant::now();
                 if let Some(time_ms) = claims.remove(&CLOCK) {
-                    self.clocks.heard(from.node_id, time_ms, now);
+                    let is_confirmed = body[1] & CLOCK_CONFIRMED != 0;
+                    self.clocks.lock().heard(from.node_id, Reading { is_confirmed, time_ms }, now);
+                    self.compare_clocks();
                 }
                 self.liveness.heard(from.node_id, from.incarnation, condition, claims, now);
                 Ok(Bytes::new())

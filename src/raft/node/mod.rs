@@ -394,9 +394,14 @@ impl Node {
         self.heartbeats.show_ready(ready);
     }
 
-    /// Whether this node's clock is far from those of most nodes.
-    pub fn has_wrong_clock(&self) -> bool {
-        self.heartbeats.has_wrong_clock()
+    /// Whether this node has compared its clock with another one, or is the group's only voter.
+    pub fn knows_time_for(&self, group: u16) -> bool {
+        self.heartbeats.has_compared_clocks() || self.group(group).is_none_or(|group| group.is_sole_voter())
+    }
+
+    /// Whether the clocks of most nodes agree on the time.
+    pub fn is_time_agreed(&self) -> bool {
+        self.heartbeats.is_time_agreed()
     }
 
     /// Whether the disk has been busy with one write for so long that other nodes should lead.

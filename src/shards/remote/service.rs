@@ -21,6 +21,7 @@ use crate::shards::routing::attempt::{Deadline, Missed};
 use crate::shards::routing::freshness::await_version;
 use crate::shards::routing::links::{INDEX_CALL_MAX, ReadIndex, WAIT_MAX, WriteOutcome};
 use crate::shards::routing::placement::{GROUPS, META_GROUP, group_of};
+use crate::shards::routing::stamp::Stamp;
 use crate::shards::types::lists::{ListOrder, ListShare};
 use crate::shards::types::reads::MIN_VERSION_WAIT;
 use crate::shards::types::request::ReadRequest;
@@ -119,7 +120,12 @@ impl Shards {
         command: Bytes,
     ) -> Result<WriteOutcome, String> {
         let entry = self.admit(&command).map_err(|error| error.to_string())?;
+        let stamp = Stamp::of(&entry);
         check(group, entry)?;
+        // Its node may have waited for the cluster's protocol, and then for a leader.
+        if let Err(why) = stamp.check(2 * self.0.request_timeout) {
+            return Ok(WriteOutcome::NotApplied(why));
+        }
         let deadline = Deadline::after(self.0.request_timeout);
         let _permit = match self.0.served.acquire_write(command.len(), self.0.request_timeout).await {
             Ok(permit) => permit,

@@ -35,8 +35,10 @@ pub(in crate::shards) trait Local: Send + Sync + 'static {
     fn missing_to_reclaim(&self) -> u64;
     /// Whether a write to the disk has been stuck for so long that other nodes should lead.
     fn disk_hangs(&self) -> bool;
-    /// Whether this node's clock is far from those of most nodes.
-    fn has_wrong_clock(&self) -> bool;
+    /// Whether this node has compared its clock with another one, or is the group's only voter.
+    fn knows_time_for(&self, group: u16) -> bool;
+    /// Whether the clocks of most nodes agree on the time. Only then may anything end because of its date.
+    fn is_time_agreed(&self) -> bool;
     /// This node's replica of a group, if it has one and it is running.
     fn replica(&self, group: u16) -> Option<Arc<dyn LocalReplica>>;
     fn hosted(&self) -> Vec<Arc<dyn LocalReplica>>;

@@ -13,4 +13,5 @@ mod node;
 pub mod placement;
 pub(super) mod route;
 pub(super) mod search;
+pub(super) mod stamp;
 mod write;

@@ -58,8 +58,12 @@ impl Local for Node {
         Node::disk_hangs(self)
     }
 
-    fn has_wrong_clock(&self) -> bool {
-        Node::has_wrong_clock(self)
+    fn knows_time_for(&self, group: u16) -> bool {
+        Node::knows_time_for(self, group)
+    }
+
+    fn is_time_agreed(&self) -> bool {
+        Node::is_time_agreed(self)
     }
 
     fn replica(&self, group: u16) -> Option<Arc<dyn LocalReplica>> {

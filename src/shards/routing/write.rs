@@ -1,6 +1,7 @@
 //! Sends writes to the group's leader, wherever it is. Retries them only if they certainly had no effect.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::timeout_at;
@@ -12,7 +13,10 @@ use super::local::LocalReplica;
 use super::placement::META_GROUP;
 use super::route::Route;
 use super::search::Search;
-use crate::conversation::{ChunkWrite, Command, GroupCommand, Outcome};
+use super::stamp::Stamp;
+use crate::conversation::{
+    Action, ChunkWrite, Command, FrameLocation, GroupCommand, NewExpiry, Outcome, Put,
+};
 use crate::peer::CallError;
 use crate::raft::WriteFailure;
 use crate::shards::{Unavailable, UnknownOutcome, WriteError};
@@ -28,6 +32,7 @@ impl Attached {
         &self,
         group: u16,
         command: Bytes,
+        stamp: Stamp,
         deadline: &Deadline,
     ) -> Result<Outcome, WriteError> {
         // Check before sending: otherwise a command that is too large would be sent to the leader again and
@@ -35,7 +40,11 @@ impl Attached {
         self.check_size(&command)?;
         let mut search = Search::new(self, group);
         loop {
+            let knows_time = self.local.knows_time_for(group);
+            stamp.check(Duration::ZERO)?;
             let (outcome, asked) = match search.leader() {
+                // A leader that has just restarted leads again before it has heard the others.
+                Route::Here if !knows_time => (WriteOutcome::NotApplied(Unavailable::NoMajority), None),
                 Route::Here => (self.write_here(group, command.clone(), deadline).await, None),
                 Route::To(node) => (self.write_at(node, group, &command, deadline).await, Some(node)),
                 Route::Nowhere => (WriteOutcome::NotApplied(self.why_no_leader(group)), None),
@@ -68,7 +77,7 @@ impl Attached {
         if !self.leads(&replica) {
             return self.not_leading(&replica, replica.leader());
         }
-        if !self.local.has_space() && !self.may_use_reserve(group, &command) {
+        if !self.local.has_space() && !self.may_use_reserve(&*replica, &command) {
             return WriteOutcome::Full;
         }
         if let Err(why) = self.check_size(&command) {
@@ -95,11 +104,12 @@ impl Attached {
         }
     }
 
-    /// Whether a command is accepted on a full disk. Erasures are, because they free space. So are changes of
-    /// the cluster state: an erasure may first have to raise the required protocol, or wait for a lost node
-    /// to be removed.
-    fn may_use_reserve(&self, group: u16, command: &Bytes) -> bool {
-        self.local.can_spare_reserve() && (group == META_GROUP || GroupCommand::erases(command))
+    /// Whether a command is accepted on a full disk. Erasures and earlier expiries are, because they free
+    /// space. So are changes of the cluster state: an erasure may first have to raise the required protocol,
+    /// or wait for a lost node to be removed.
+    fn may_use_reserve(&self, replica: &dyn LocalReplica, command: &Bytes) -> bool {
+        let frees_space = || GroupCommand::erases(command) || hastens_expiry(replica, command);
+        self.local.can_spare_reserve() && (replica.group() == META_GROUP || frees_space())
     }
 
     /// Rejects a command that is too large for the log. A node that does not accept it would be sent the
@@ -165,4 +175,18 @@ impl Attached {
     fn leader_elsewhere(&self, replica: &Arc<dyn LocalReplica>) -> Option<u128> {
         replica.leader().filter(|leader| *leader != self.local.node_id())
     }
+}
+
+/// Whether a command only makes an existing conversation expire earlier. Applications that renew an expiry
+/// with each turn must not use up the reserve.
+fn hastens_expiry(replica: &dyn LocalReplica, command: &Bytes) -> bool {
+    let decoded = Command::decode(command.clone(), FrameLocation::default());
+    let Ok((Command { id, now_ms, action: Action::Put(put), .. }, _)) = decoded else { return false };
+    let due_ms = match put.expiry.filter(|_| put == Put { expiry: put.expiry, ..Put::default() }) {
+        Some(NewExpiry::At { due_ms }) => due_ms,
+        Some(NewExpiry::After { after_ms }) => now_ms.saturating_add(after_ms),
+        Some(NewExpiry::Never) | None => return false,
+    };
+    let is_earlier = replica.store().read(&id, |c, _| c.expiry().is_none_or(|expiry| due_ms < expiry.due_ms));
+    matches!(is_earlier, Ok(Some(true)))
 }

@@ -31,13 +31,13 @@ async fn a_conversation_ends_in_time_after_a_long_rest() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_with_a_wrong_clock_ends_nothing() {
+async fn a_leader_ends_nothing_while_the_clocks_have_no_majority() {
     let cluster = Cluster::of_three();
     // They are in different groups.
     let waits = id("a");
     let ends = id("chat-1");
     cluster.group(&ends).is_led_by(2);
-    cluster.local(1).has_wrong_clock.store(true, Ordering::Relaxed);
+    cluster.local(1).is_time_agreed.store(false, Ordering::Relaxed);
     let exists = |node: u128, id: &ConversationId| {
         cluster.replica(node, id).store().read(id, |_, _| ()).unwrap().is_some()
     };
@@ -48,7 +48,7 @@ async fn a_leader_with_a_wrong_clock_ends_nothing() {
     until(|| cluster.metrics(2).expired_conversations_total.get() == 1).await;
     assert!(!exists(2, &ends) && exists(1, &waits));
 
-    cluster.local(1).has_wrong_clock.store(false, Ordering::Relaxed);
+    cluster.local(1).is_time_agreed.store(true, Ordering::Relaxed);
     until(|| cluster.metrics(1).expired_conversations_total.get() == 1).await;
     assert!(!exists(1, &waits));
     // The end of what is gone is not proposed.

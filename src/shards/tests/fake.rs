@@ -214,7 +214,7 @@ pub(super) struct FakeLocal {
     pub full: RwLock<bool>,
     pub others_take_appends: AtomicBool,
     pub missing_to_reclaim: AtomicU64,
-    pub has_wrong_clock: AtomicBool,
+    pub is_time_agreed: AtomicBool,
     /// What this node last reported to the others.
     pub shown_ready: AtomicBool,
     pub replicas: RwLock<BTreeMap<u16, Arc<FakeReplica>>>,
@@ -267,8 +267,12 @@ impl Local for FakeLocal {
         false
     }
 
-    fn has_wrong_clock(&self) -> bool {
-        self.has_wrong_clock.load(Ordering::Relaxed)
+    fn knows_time_for(&self, _: u16) -> bool {
+        true
+    }
+
+    fn is_time_agreed(&self) -> bool {
+        self.is_time_agreed.load(Ordering::Relaxed)
     }
 
     fn replica(&self, group: u16) -> Option<Arc<dyn LocalReplica>> {
@@ -409,7 +413,7 @@ impl Cluster {
             full: RwLock::new(false),
             others_take_appends: AtomicBool::new(true),
             missing_to_reclaim: AtomicU64::new(0),
-            has_wrong_clock: AtomicBool::new(false),
+            is_time_agreed: AtomicBool::new(true),
             shown_ready: AtomicBool::new(false),
             replicas: RwLock::default(),
             halted: RwLock::default(),

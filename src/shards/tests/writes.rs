@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::fake::{CallFault, Cluster, FRESH, WriteFault, id, put, say};
 use crate::clock::now_ms;
 use crate::conversation::{Action, Command, FrameLocation, Outcome, Put};
-use crate::shards::WriteError;
+use crate::shards::{Unavailable, WriteError};
 use crate::shards::remote::codec::forward_write;
 use crate::shards::remote::transport::Method;
 use crate::shards::routing::links::WriteOutcome;
@@ -272,4 +272,19 @@ async fn invalid_commands_stay_out_of_the_log() {
     assert_eq!(cluster.group(&id).commands(), 0);
     assert!(Command::decode(command.clone(), FrameLocation::default()).is_ok());
     assert!(serve(group, &command).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn commands_with_a_wrong_time_stay_out_of_the_log() {
+    let cluster = Cluster::of_three();
+    let id = id("chat");
+    for time_ms in [now_ms() - 3_600_000, now_ms() + 3_600_000] {
+        let command = Command::new(id.clone(), time_ms, put()).encode();
+        let proposed = cluster.node(1).replicate(group_of(&id), command.clone()).await;
+        assert!(matches!(proposed, Err(WriteError::NotApplied(Unavailable::WrongClock))), "{proposed:?}");
+        let body = forward_write(group_of(&id), &command).concat();
+        let response = cluster.node(1).serve(Method::ForwardWrite as u16, body.into()).await.unwrap();
+        assert!(matches!(WriteOutcome::decode(response), Ok(WriteOutcome::NotApplied(_))));
+    }
+    assert_eq!(cluster.group(&id).commands(), 0);
 }

@@ -64,6 +64,10 @@ pub enum Unavailable {
     Failed,
     #[error("the node is stopping")]
     Stopping,
+    #[error(
+        "the clock of the node that got the request differs from the others (see clock_wrong in docs/operations.md)"
+    )]
+    WrongClock,
 
     // The group, as this node knows it.
     #[error("its group has no leader")]

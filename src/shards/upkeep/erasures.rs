@@ -103,6 +103,10 @@ impl Shards {
         metrics.erasure_oldest_seconds.set(age as i64);
         let promised = self.0.erasing.within().as_secs();
         metrics.erasure_late_seconds.set(age.saturating_sub(promised) as i64);
+        // The time in the entry decides which erasures are forgotten.
+        if !attached.local.is_time_agreed() {
+            return;
+        }
         let members = if oldest.is_some() { self.0.erasing.members().await.ok() } else { None };
         for (open, replica) in led {
             let done = match (open, &members) {

@@ -3,8 +3,7 @@
 //! The leader of their group proposes that. Each replica then judges by the conversation's record and by the
 //! time in the entry, so a conversation that was written to in the last moment stays.
 //!
-//! A leader whose clock is far from those of most nodes proposes nothing: it might end conversations too
-//! early.
+//! While no majority of the clocks agrees, a leader proposes nothing: it might end conversations too early.
 //!
 //! The store knows when the next conversation of each group ends. The node waits for the first of these
 //! times, or until the store tells of an earlier one.
@@ -89,7 +88,7 @@ impl Shards {
     /// Ends up to [`MAX_OVERDUE`] conversations of each group.
     async fn end_overdue(&self) -> Result<(), ReadError> {
         let Ok(attached) = self.attached() else { return Ok(()) };
-        if self.rejects_writes() || attached.local.has_wrong_clock() {
+        if self.rejects_writes() || !attached.local.is_time_agreed() {
             return Ok(());
         }
         let here = attached.local.node_id();

@@ -111,8 +111,8 @@ impl Shards {
     /// The replies that need something, in the groups that are led here and can commit.
     async fn due_replies(&self) -> Result<Vec<Due>, ReadError> {
         let Ok(attached) = self.attached() else { return Ok(Vec::new()) };
-        // With a wrong clock, only what needs no date is done.
-        let now_ms = if attached.local.has_wrong_clock() { 0 } else { now_ms() };
+        // Without an agreed time, only what needs no date is done.
+        let now_ms = if attached.local.is_time_agreed() { now_ms() } else { 0 };
         let mut replicas = attached.local.hosted();
         replicas.retain(|replica| {
             replica.store().may_have_due_replies(now_ms) && attached.leads(replica) && replica.has_majority()
@@ -147,7 +147,7 @@ impl Shards {
 
     async fn expire_if_overdue(&self, group: u16, id: ConversationId) -> Result<(), ReplyError> {
         let attached = self.attached().map_err(ReadError::from)?;
-        let replica = attached.local.replica(group).filter(|_| !attached.local.has_wrong_clock());
+        let replica = attached.local.replica(group).filter(|_| attached.local.is_time_agreed());
         let (Some(replica), read_id) = (replica, id.clone()) else { return Ok(()) };
         let read = move || replica.store().read(&read_id, |c, _| Some((c.expiry()?.due_ms, c.version())));
         let expiry = run_blocking(read).await?.flatten();

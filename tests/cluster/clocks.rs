@@ -1,0 +1,63 @@
+//! Dates and expiry follow the clocks of most nodes, not that of a single one.
+
+use std::time::SystemTime;
+
+use crate::ONE_AT_A_TIME;
+use crate::fault::led_by;
+use reqwest::Method;
+use serde_json::{Value, json};
+use support::client::Client;
+use support::cluster::{Cluster, Shape};
+use support::until;
+
+/// How many seconds lie between a date in a response and now.
+pub(crate) fn age_seconds(date: &Value) -> i64 {
+    let date: jiff::Timestamp = date.as_str().expect("a date is text").parse().expect("a date is RFC 3339");
+    jiff::Timestamp::try_from(SystemTime::now()).expect("now is a date").duration_since(date).as_secs()
+}
+
+/// Creates a conversation that expires, and checks its date.
+pub(crate) async fn create(client: &Client, id: &str, expires_in_seconds: u64) -> String {
+    let path = format!("/v1/conversations/{id}");
+    let body = json!({"expires_in_seconds": expires_in_seconds});
+    let created = client.ask_until(Method::PUT, &path, Some(&body), |response| response.status != 503).await;
+    assert!(age_seconds(&created.json["created_at"]).abs() < 120, "{}", created.text);
+    path
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_wrong_clock_changes_no_date_and_no_expiry() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let Some(mut cluster) = Cluster::start(Shape { clocks: true, ..Shape::of(3) }) else { return };
+    let clock = cluster.members[0].clock.clone().expect("the shape has clocks");
+    let mut lasting = Vec::new();
+    for seconds in [-7_200, 7_200] {
+        let wrong = cluster.client(0);
+        clock.shift(seconds);
+        // The first write comes before the next heartbeat.
+        lasting.push(create(&wrong, &format!("first{seconds}"), 600).await);
+        until("the alert", async || wrong.metric("fastpaca_clock_wrong").await == 1.0).await;
+        for leader in [0, 1] {
+            let id = led_by(&cluster, leader, &format!("lasting{seconds}")).await;
+            lasting.push(create(&wrong, &id, 600).await);
+        }
+        let brief = create(&wrong, &led_by(&cluster, 0, "brief").await, 1).await;
+        until("the expiry", async || wrong.get(&brief).await.status == 404).await;
+    }
+
+    // With one node left to compare with, that one's clock wins, since it was right before.
+    cluster.kill(2);
+    cluster.kill(0);
+    cluster.spawn(0);
+    cluster.wait_listening(0);
+    for node in [0, 1] {
+        lasting.push(create(&cluster.client(node), &format!("restarted-{node}"), 600).await);
+    }
+    clock.shift(0);
+    let right = cluster.client(0);
+    let brief = create(&right, "last", 1).await;
+    until("the expiry", async || right.get(&brief).await.status == 404).await;
+    for path in lasting {
+        right.get_served(&path).await.expect(200);
+    }
+}
