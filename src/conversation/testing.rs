@@ -192,7 +192,7 @@ impl Harness {
         for run in effects.full_events.iter().chain(&effects.replaced_events) {
             self.store.events.insert((id.clone(), run.first_seq()), run.encode());
         }
-        for run in &effects.full_changes {
+        for run in effects.full_changes.iter().chain(&effects.replaced_changes) {
             self.store.changes.insert((id.clone(), run.number()), run.encode());
         }
         for (number, key, record) in effects.idempotency_put {

@@ -95,24 +95,72 @@ async fn lost_messages_come_from_a_backup_or_are_given_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_given_up_of_a_conversation_with_a_lost_summary() {
+async fn a_lost_summary_is_given_up_and_a_lost_checkpoint_is_not() {
+    let dirs = [test_dir(), test_dir()];
+    let node = sealing(small_node(&dirs[0]));
+    let mut server = node.start().unwrap();
+    let client = Client::of(&server);
+    for id in ["chat", "graph"] {
+        client.create(id).await;
+        client.append(id, "Hello.").await.expect(201);
+    }
+    let summary = json!({"from_seq": 1, "to_seq": 1, "summary": "A greeting."});
+    client.post("/v1/conversations/chat/compact", &summary).await.expect(200);
+    let checkpoints = "/v1/conversations/graph/checkpoints";
+    let cursor = client.get(checkpoints).await.expect(200).json["cursor"].clone();
+    let entry = json!({"key": "0000000000000001", "data": "c3RhdGU="});
+    assert!(client.post(checkpoints, &json!({"cursor": cursor, "add": [entry]})).await.is_success());
+    client.wipe_until_sealed().await;
+    server.stop();
+    sealed_files(node.data_dir()).iter().for_each(|file| fs::remove_file(file).unwrap());
+
+    let mut server = node.start().unwrap();
+    let client = Client::of(&server);
+    client.get("/v1/conversations/graph/events").await.expect(500);
+    assert!(fails(&mut asking(&server, &["repair", "--give-up", "graph"]), 3).contains("a graph checkpoint"));
+    assert_eq!(client.get("/v1/conversations/graph").await.expect(200).json["version"], 1);
+    client.request(Method::DELETE, "/v1/conversations/graph?erase=true", None).await.unwrap().expect(202);
+    client.get("/v1/conversations/chat/window").await.expect(500);
+    let given_up = succeeds(&mut asking(&server, &["repair", "--give-up", "chat"]));
+    assert_eq!(given_up, "chat: redacted event 1\nchat: messages of summaries replaced: 1\n");
+    let expected = client.everything("chat").await;
+    until("the files are gone", async || client.metric("fastpaca_damaged_files").await == 0.0).await;
+    client.wipe().await;
+
+    let backup = dirs[1].path().join("backup");
+    succeeds(asking(&server, &["backup"]).arg(&backup));
+    let restored = small_node(&dirs[1]).start().unwrap();
+    succeeds(asking(&restored, &["restore", "--from-backup"]).arg(&backup));
+    server.stop();
+    fs::write(node.data_dir().join("index.rebuild"), "a test").unwrap();
+    for server in [restored, node.start().unwrap()] {
+        assert_eq!(Client::of(&server).everything("chat").await, expected);
+    }
+}
+
+/// A slow pace stands for a large index, which the node reads after its start to learn what is lost.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_right_after_a_start_finds_the_lost_messages() {
     let dir = test_dir();
     let node = sealing(small_node(&dir));
     let mut server = node.start().unwrap();
     let client = Client::of(&server);
     client.create("chat").await;
-    client.append("chat", "Hello.").await.expect(201);
-    let summary = json!({"from_seq": 1, "to_seq": 1, "summary": "A greeting."});
-    client.post("/v1/conversations/chat/compact", &summary).await.expect(200);
+    for _ in 0..4 {
+        client.append("chat", &"word ".repeat(30_000)).await.expect(201);
+    }
+    let backup = dir.path().join("backup");
+    succeeds(asking(&server, &["backup"]).arg(&backup));
     client.wipe_until_sealed().await;
-    server.stop();
     sealed_files(node.data_dir()).iter().for_each(|file| fs::remove_file(file).unwrap());
+    server.stop();
+    let mut server = node.start().unwrap();
+    assert_eq!(asking(&server, &["scrub"]).output().unwrap().status.code(), Some(3));
+    server.stop();
 
-    let server = node.start().unwrap();
-    let client = Client::of(&server);
-    client.get("/v1/conversations/chat/events").await.expect(500);
-    assert!(fails(&mut asking(&server, &["repair", "--give-up", "chat"]), 3).contains("a summary"));
-    assert_eq!(client.get("/v1/conversations/chat").await.expect(200).json["version"], 2);
+    let server = node.with_env("FASTPACA_RECLAIM_BYTES_PER_SECOND", "256KiB").start().unwrap();
+    let said = succeeds(asking(&server, &["repair", "--from-backup"]).arg(&backup));
+    assert!(said.starts_with("messages taken from the backup: 4\n"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -61,6 +61,7 @@ async fn damaged_conversations_are_named_and_all_others_are_saved() {
     let file = |name: &str| dirs[0].path().join(name);
     succeeds(asking(&server, &["export", "--all", "-o"]).arg(file("export")));
     let complete = fs::read(file("export")).unwrap();
+    succeeds(asking(&server, &["backup"]).arg(file("nightly")));
     // After a restart, no message is cached.
     server.stop();
     let server = node.start().unwrap();
@@ -91,4 +92,10 @@ async fn damaged_conversations_are_named_and_all_others_are_saved() {
     succeeds(asking(&server, &["export", "a", "z", "-o"]).arg(file("export")));
     assert_eq!(fs::read_to_string(file("export")).unwrap(), export);
     assert!(!file("export.partial").exists());
+
+    // A rescue takes the damaged messages from the earlier backup, and keeps the later writes.
+    Client::of(&server).append("late", "later").await.expect(201);
+    let mut rescue = asking(&server, &["backup", "--json", "--local", "--fill-from"]);
+    let summary = json_of(&succeeds(rescue.args([file("nightly"), file("rescue")])));
+    assert!(summary["conversations"] == 4 && summary["versions"] == 1_012, "{summary}");
 }

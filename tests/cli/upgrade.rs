@@ -40,6 +40,19 @@ async fn an_upgrade_that_is_held_does_not_become_final() {
     assert!(fails(&mut asking(&server, &["cluster", "hold-upgrade"]), 1).contains("final already"));
 }
 
+#[test]
+fn an_upgrade_can_be_finished_as_soon_as_the_node_is_ready() {
+    let dir = test_dir();
+    let node = small_node(&dir);
+    let previous = PROTOCOLS.1 - 1;
+    node.clone()
+        .with_env("TEST_FASTPACA_PROTOCOLS", format!("{previous}-{previous}"))
+        .start()
+        .unwrap()
+        .stop();
+    succeeds(&mut asking(&node.start().unwrap(), &["cluster", "finish-upgrade"]));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgrade_that_cannot_be_finished_stays_held() {
     let dirs = [test_dir(), test_dir()];

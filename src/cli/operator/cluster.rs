@@ -98,7 +98,14 @@ async fn hold_upgrade(client: &Client) -> Result<(), Failed> {
 
 /// If this fails, an upgrade that was held stays held.
 async fn finish_upgrade(client: &Client) -> Result<(), Failed> {
-    let status: Value = client.read(PATH).await?;
+    let mut status: Value = client.read(PATH).await?;
+    // A node that was just upgraded is ready a moment before the cluster state has its new version.
+    for _ in 0..SEEN_ATTEMPTS {
+        if !names(&status["upgrade"]["waits_for"]).is_empty() {
+            tokio::time::sleep(ATTEMPTS_APART).await;
+            status = client.read(PATH).await?;
+        }
+    }
     let upgrade = &status["upgrade"];
     if !names(&upgrade["waits_for"]).is_empty() {
         return Err(upgrade_state(upgrade).into());

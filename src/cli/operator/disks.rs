@@ -46,7 +46,7 @@ pub(crate) struct RepairArgs {
     /// Take the lost messages from these backups, full or incremental. Nothing else changes.
     #[arg(long, value_name = "PATH", num_args = 1..)]
     from_backup: Vec<PathBuf>,
-    /// Redact the lost messages of these conversations. This cannot be undone.
+    /// Replace the lost messages and summaries of these conversations by placeholders. This cannot be undone.
     #[arg(long, value_name = "ID", num_args = 1..)]
     give_up: Vec<String>,
 }
@@ -94,6 +94,8 @@ async fn list_lost(client: &Client) -> Result<Reports, Failed> {
 ///
 /// The files are not read as a chain: one that was made after the damage lacks just these conversations.
 async fn offer(client: &Client, paths: &[PathBuf]) -> Result<(), Failed> {
+    // After a start, a node knows what it has lost only once its first repair is over.
+    until_idle(client, "looking for lost messages").await?;
     let reports = list_lost(client).await?;
     let files: Vec<Link> = paths.iter().map(|path| Link::open(path)).collect::<Result<_, _>>()?;
     let mut taken = 0;
@@ -111,13 +113,18 @@ async fn offer(client: &Client, paths: &[PathBuf]) -> Result<(), Failed> {
                     waiting_bytes = 0;
                 }
                 waiting_bytes += piece.command.len();
-                let reports = delegate(client, Method::POST, "/internal/repair", piece.command).await?;
-                taken += reports.values().map(|report| report.repaired).max().unwrap_or(0);
+                taken += offer_piece(client, piece.command).await?;
             }
         }
         bar.finish_and_clear();
     }
     Ok(show::put(format!("messages taken from the backup: {taken}\n").as_bytes())?)
+}
+
+/// Offers the nodes the messages in a command of a backup. Returns how many they lacked.
+pub(super) async fn offer_piece(client: &Client, command: Bytes) -> Result<u64, Failed> {
+    let reports = delegate(client, Method::POST, "/internal/repair", command).await?;
+    Ok(reports.values().map(|report| report.repaired).max().unwrap_or(0))
 }
 
 /// Continues after a conversation that fails. The last failure is the command's.
@@ -137,7 +144,7 @@ async fn give_up(client: &Client, id: &str) -> Result<(), Failed> {
     let path = format!("/internal/give-up?id={}", encoded(id));
     let reports = delegate(client, Method::POST, &path, Bytes::new()).await?;
     let id = on_one_line(id);
-    let Some(done) = reports.values().find(|report| !report.redacted.is_empty() || report.others > 0) else {
+    let Some(done) = reports.values().find(|report| report.has_judged_lost()) else {
         let errors = errors(&reports);
         let why =
             if errors.is_empty() { "no message is known to be lost".to_owned() } else { errors.join("; ") };
@@ -146,8 +153,11 @@ async fn give_up(client: &Client, id: &str) -> Result<(), Failed> {
     for seq in &done.redacted {
         show::put(format!("{id}: redacted event {seq}\n").as_bytes())?;
     }
+    if done.summaries > 0 {
+        show::put(format!("{id}: messages of summaries replaced: {}\n", done.summaries).as_bytes())?;
+    }
     if done.others > 0 {
-        let what = "a summary, a reply, a queued message or a checkpoint";
+        let what = "a reply, a queued message or a graph checkpoint";
         let why = format!(
             "{id}: nothing was given up: {what} is lost, which only erasing the conversation removes"
         );

@@ -55,7 +55,7 @@ impl Tasks {
         let mut reports = BTreeMap::new();
         for member in members {
             let (name, report) = member.await;
-            let is_done = !report.redacted.is_empty() || report.others > 0;
+            let is_done = report.has_judged_lost();
             reports.insert(name, report);
             if is_done {
                 break;
@@ -115,26 +115,45 @@ impl Tasks {
         Ok(taken.await?.unwrap_or(0) as u64)
     }
 
-    /// Redacts the events whose bodies no replica has. Every replica must have said so. Redacts nothing if
-    /// other bodies would stay lost.
+    /// Replaces the events and summaries whose bodies no replica has. Every replica must have said so.
+    /// Changes nothing if other bodies would stay lost.
     async fn give_up(&self, id: &ConversationId) -> Result<TaskReport, String> {
         let found = self.on_replica(id, |store, id| {
             // First, so that a later generation of the ID is not redacted.
             let version = store.read(id, |c, _| c.version())?;
             let assessment = store.assess_now(id)?;
-            Ok((version, store.events_with(id, &assessment.lost)?, assessment))
+            let summaries = store.read(id, |c, history| c.summary_messages(id, history))?.transpose()?;
+            Ok((version, store.events_with(id, &assessment.lost)?, summaries.unwrap_or_default(), assessment))
         });
         let mut report = TaskReport::default();
-        let Some((at_version @ Some(_), events, assessment)) = found.await? else { return Ok(report) };
+        let Some((at_version @ Some(_), events, summaries, assessment)) = found.await? else {
+            return Ok(report);
+        };
         if assessment.is_uncertain && !assessment.lost.is_empty() {
             return Err(UNCERTAIN.to_owned());
         }
         let content = |at: &Location| (at.len, at.crc);
         let lost: HashSet<_> = assessment.lost.iter().map(content).collect();
-        let of_events = events.iter().map(|(_, meta)| content(&meta.location)).collect();
-        report.others = lost.difference(&of_events).count() as u64;
+        let summaries = summaries.into_iter().filter(|meta| assessment.lost.contains(&meta.location));
+        let summaries: BTreeMap<_, _> = summaries.map(|meta| (content(&meta.location), meta)).collect();
+        let of_events = events.iter().map(|(_, meta)| content(&meta.location));
+        report.others = lost.difference(&of_events.chain(summaries.keys().copied()).collect()).count() as u64;
         if report.others > 0 {
             return Ok(report);
+        }
+        // First, since nothing may change if an older node keeps this command from being proposed.
+        for (lost, meta) in summaries {
+            let placeholder = placeholder_for_lost(&meta).ok_or("the summary has no placeholder")?;
+            match self
+                .parts
+                .shards
+                .propose(id, Action::GiveUpSummary { lost, placeholder })
+                .await
+                .map_err(text)?
+            {
+                Outcome::Compacted { .. } => report.summaries += 1,
+                other => return Err(format!("the summary was not replaced: {other:?}")),
+            }
         }
         for (seq, meta) in events {
             let placeholder = placeholder_for_lost(&meta).ok_or("the event has no placeholder")?;

@@ -49,6 +49,7 @@ pub struct Effects {
     /// Runs that replace those that the store has under their numbers.
     pub replaced_events: Vec<EventRun>,
     pub full_changes: Vec<ChangeRun>,
+    pub replaced_changes: Vec<ChangeRun>,
     /// Keys to remember, with their numbers.
     pub idempotency_put: Vec<(u64, [u8; 16], IdempotencyRecord)>,
     /// Keys to forget.
@@ -75,6 +76,7 @@ impl Effects {
             full_events: Vec::new(),
             replaced_events: Vec::new(),
             full_changes: Vec::new(),
+            replaced_changes: Vec::new(),
             idempotency_put: Vec::new(),
             idempotency_remove: Vec::new(),
             event_ids: Vec::new(),
@@ -185,6 +187,9 @@ impl Applying<'_> {
                     return Err(Rejection::BeingCopied.into());
                 }
                 change.redact(*seq, &instances, placeholder)
+            }
+            Action::GiveUpSummary { lost, placeholder } => {
+                self.change_existing(conversation)?.give_up_summary(*lost, placeholder)
             }
             Action::Rewind { to_seq, idempotency, counted } => {
                 if conversation.is_none() {

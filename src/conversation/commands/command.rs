@@ -139,6 +139,12 @@ pub enum Action {
         /// The version at which the event was read. Rejected if the id has begun a new generation since.
         at_version: Option<u64>,
     },
+    /// Replaces a summary's message that no replica can read with a placeholder.
+    GiveUpSummary {
+        /// The length and the checksum of its body.
+        lost: (u32, u32),
+        placeholder: NewMessage,
+    },
     /// Rewinds every event after `to_seq`. A negative one counts from the newest event of the transcript: -1
     /// rewinds one event.
     Rewind {

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::command::{Action, OLDEST_PROTOCOL};
+use super::command::{Action, OLDEST_PROTOCOL, PROTOCOL_16};
 use super::replies::{EndReply, ReplyStep};
 use crate::fork::FillPart;
 use crate::messages::hints::Receipt;
@@ -79,6 +79,8 @@ impl Action {
             Action::Erase | Action::Expire | Action::Redact { .. } | Action::Unpin(_) => {
                 Contents { erases: true, ..none }
             }
+            // Erasures may wait for the file of the lost message.
+            Action::GiveUpSummary { .. } => Contents { erases: true, ..none },
             Action::Rewind { to_seq, idempotency, .. } => Contents {
                 has_key: idempotency.is_some(),
                 checks_guard: true,
@@ -142,7 +144,9 @@ impl Action {
                 checkpoints.for_each(|entry| visit(&entry.data));
             }
             Action::WriteCheckpoints(change) => change.add.iter().for_each(|entry| visit(&entry.data)),
-            Action::Redact { placeholder, .. } => visit(&placeholder.body),
+            Action::Redact { placeholder, .. } | Action::GiveUpSummary { placeholder, .. } => {
+                visit(&placeholder.body)
+            }
             Action::Fork(fork) => fork.bodies.iter().for_each(visit),
             Action::Fill(fill) => match &fill.part {
                 FillPart::Bodies { bodies, .. } => bodies.iter().for_each(visit),
@@ -203,6 +207,7 @@ impl Action {
             | Action::Erase
             | Action::Expire
             | Action::Redact { .. }
+            | Action::GiveUpSummary { .. }
             | Action::Rewind { .. }
             | Action::Pin { .. }
             | Action::Unpin(_)
@@ -232,6 +237,7 @@ impl Action {
     /// The oldest version of the peer protocol whose nodes read it and apply it alike.
     pub(crate) fn required_protocol(&self) -> u16 {
         match self {
+            Action::GiveUpSummary { .. } => PROTOCOL_16,
             // The last release knows these. A new action, or a new field of one of them, gets an arm of its
             // own above.
             Action::Put(_)

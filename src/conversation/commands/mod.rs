@@ -13,6 +13,7 @@ mod erase;
 mod fork;
 pub(crate) mod group_command;
 pub(crate) mod guard;
+mod lost_summary;
 pub(crate) mod outcome;
 mod overflow;
 pub(crate) mod patch_event;

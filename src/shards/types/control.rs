@@ -54,8 +54,17 @@ pub struct TaskReport {
     pub repaired: u64,
     /// The seqs that it has redacted.
     pub redacted: Vec<u64>,
-    /// How many lost bodies it could not give up, because they are not events.
+    /// How many messages of summaries it has replaced.
+    pub summaries: u64,
+    /// How many lost bodies it could not give up, because they are neither events nor summaries.
     pub others: u64,
+}
+
+impl TaskReport {
+    /// Whether it has given up a conversation's lost messages, or has found that it cannot.
+    pub fn has_judged_lost(&self) -> bool {
+        !self.redacted.is_empty() || self.summaries > 0 || self.others > 0
+    }
 }
 
 /// Why the cluster was not changed, or why that is unknown.

@@ -164,6 +164,7 @@ impl GroupStore {
             self.shared.runs.forget_outlines(id, run.first_seq());
             unsaved.replace(&self.shared.runs, id, run);
         }
+        effects.replaced_changes.drain(..).for_each(|run| unsaved.replace(&self.shared.runs, id, run));
         Ok(Some(unsaved.absorb(id, effects)))
     }
 

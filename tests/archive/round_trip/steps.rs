@@ -99,6 +99,8 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
         Action::PatchEvent(_) => Some(Step::PatchEvent),
         Action::Overflow { .. } => Some(Step::Overflow),
         Action::Restore(_) => None,
+        // Only damage leads to it: see `tests/cli/disks.rs`.
+        Action::GiveUpSummary { .. } => None,
     },
     GroupCommand::Chunks(_) => Some(Step::Reply),
     GroupCommand::Overdue(_) => Some(Step::Expire),

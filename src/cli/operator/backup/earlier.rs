@@ -1,4 +1,5 @@
 //! `fastpaca backup --local --fill-from`: takes groups from an earlier backup, if it is their best source.
+//! It also supplies the messages that a surviving replica has lost.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -53,15 +54,21 @@ impl Earlier {
         missing
     }
 
-    /// The next excerpt, unless it belongs to `before` or a later id.
+    /// The next excerpt of its groups, unless it belongs to `before` or a later id.
     pub(super) fn next_before(&mut self, before: Option<&str>) -> Result<Option<Excerpt>, String> {
-        while self.waiting.is_none()
-            && let Some(excerpt) = self.chain.next()?
-        {
+        while let Some(excerpt) = self.next_if(|id| before.is_none_or(|before| id < before))? {
             if self.has(&excerpt.id) {
-                self.waiting = Some(excerpt);
+                return Ok(Some(excerpt));
             }
         }
-        Ok(self.waiting.take_if(|next| before.is_none_or(|id| next.id.as_str() < id)))
+        Ok(None)
+    }
+
+    /// The next excerpt of any group, if its id is `wanted`.
+    pub(super) fn next_if(&mut self, wanted: impl Fn(&str) -> bool) -> Result<Option<Excerpt>, String> {
+        if self.waiting.is_none() {
+            self.waiting = self.chain.next()?;
+        }
+        Ok(self.waiting.take_if(|next| wanted(&next.id)))
     }
 }

@@ -20,6 +20,7 @@ use super::walk::Walk;
 use crate::cli::client::{Client, ClientError, encoded};
 use crate::cli::listing::{Amount, Listing};
 use crate::cli::missing::Missing;
+use crate::cli::operator::disks::offer_piece;
 use crate::cli::quorum::STATUS_PATH;
 use crate::cli::rescue::Rescue;
 use crate::cli::{Failed, progress, show};
@@ -172,7 +173,7 @@ impl<'a> Backup<'a> {
         while let Some((id, beginning)) = beginnings.try_next().await? {
             self.note_lost_groups()?;
             self.fill(Some(&id))?;
-            match beginning {
+            match self.mended(&id, Cursor::default(), beginning).await? {
                 Fetched::Excerpt(beginning) => {
                     self.keep(&beginning)?;
                     self.fetch_rest(&id, beginning.next).await?;
@@ -192,7 +193,8 @@ impl<'a> Backup<'a> {
             // If it was erased meanwhile, a new conversation may have begun under the same id.
             let goes_on = |excerpt: &Excerpt| excerpt.commands.iter().all(|command| command.after.is_some());
             let broken_off = Excerpt { id: id.to_owned(), commands: Vec::new(), next: None };
-            let excerpt = match excerpt(self.rescue, id, from).await? {
+            let fetched = excerpt(self.rescue, id, from).await?;
+            let excerpt = match self.mended(id, from, fetched).await? {
                 Fetched::Excerpt(excerpt) if goes_on(&excerpt) => excerpt,
                 Fetched::Excerpt(_) | Fetched::Erased => broken_off,
                 Fetched::Unreadable(why) => {
@@ -204,6 +206,25 @@ impl<'a> Backup<'a> {
             next = excerpt.next;
         }
         Ok(())
+    }
+
+    /// If an excerpt was unreadable, offers the nodes the earlier backup's messages, and fetches it again.
+    async fn mended(&mut self, id: &str, from: Cursor, fetched: Fetched) -> Result<Fetched, String> {
+        let (Fetched::Unreadable(why), Some(earlier)) = (&fetched, &mut self.earlier) else {
+            return Ok(fetched);
+        };
+        let mut taken = 0;
+        while let Some(excerpt) = earlier.next_if(|next| next == id)? {
+            for piece in excerpt.commands {
+                match offer_piece(self.rescue.client, piece.command).await {
+                    Ok(more) => taken += more,
+                    Err(failed) => {
+                        return Ok(Fetched::Unreadable(format!("{why} (no repair: {})", failed.why)));
+                    }
+                }
+            }
+        }
+        Ok(if taken > 0 { excerpt(self.rescue, id, from).await? } else { fetched })
     }
 
     /// Copies the conversations of the earlier backup that sort before this id, or all that remain.

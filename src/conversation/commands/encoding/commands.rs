@@ -89,6 +89,7 @@ const RESTORE_QUEUED: u8 = 74;
 const WRITE_CHECKPOINTS: u8 = 80;
 /// The ordinal and the fields of a restored piece, and then its checkpoints.
 const RESTORE_WITH_CHECKPOINTS: u8 = 81;
+const GIVE_UP_SUMMARY: u8 = 104;
 
 impl Action {
     fn ordinal(&self) -> u8 {
@@ -133,6 +134,7 @@ impl Action {
             Action::Relate(_) => RELATE,
             Action::PatchEvent(_) => PATCH_EVENT,
             Action::TakeQueued(_) => TAKE_QUEUED,
+            Action::GiveUpSummary { .. } => GIVE_UP_SUMMARY,
             Action::Withdraw { .. } => WITHDRAW,
             Action::Overflow { .. } => OVERFLOW,
         }
@@ -210,6 +212,11 @@ impl Action {
                 out.varint(*from_seq);
                 out.varint(*to_seq);
             }
+            Action::GiveUpSummary { lost: (len, crc), placeholder } => {
+                out.varint((*len).into());
+                out.varint((*crc).into());
+                write_messages(out, std::slice::from_ref(placeholder));
+            }
             Action::Relate(relation) => relation.write_to(out),
             Action::PatchEvent(change) => change.write_to(out),
             Action::TakeQueued(take) => take.write_to(out),
@@ -275,6 +282,10 @@ impl Action {
             REDACT | REDACT_AS_READ => Action::Redact {
                 at_version: (ordinal == REDACT_AS_READ).then(|| input.varint()).transpose()?,
                 seq: input.varint()?,
+                placeholder: read_one_message(input, base, locations)?,
+            },
+            GIVE_UP_SUMMARY => Action::GiveUpSummary {
+                lost: (input.varint_u32()?, input.varint_u32()?),
                 placeholder: read_one_message(input, base, locations)?,
             },
             REWIND | REWIND_ONCE => Action::Rewind {

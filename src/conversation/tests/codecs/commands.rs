@@ -240,6 +240,7 @@ fn commands_of_queues() -> Vec<(&'static str, Command)> {
     vec![
         ("write_that_queues", command(crate::tests::queue::queueing(3))),
         ("take_queued", command(Action::TakeQueued(take))),
+        ("give_up_summary", command(Action::GiveUpSummary { lost: (300, u32::MAX), placeholder: text(0) })),
         ("withdraw", command(Action::Withdraw { number: 300 })),
         ("restore_queue_changes", command(Action::Restore(Restore { versions, ..restored() }))),
     ]
