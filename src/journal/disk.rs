@@ -15,7 +15,9 @@ use rustix::io::Errno;
 use super::error::{IoContext, OpenError};
 use crate::{files, platform};
 
-const LOCK_FILE: &str = "LOCK";
+pub(super) const LOCK_FILE: &str = "LOCK";
+/// A read that bypasses the page cache needs an offset, a length and a buffer that are multiples of this.
+const ALIGNMENT: usize = 4096;
 
 /// A flat directory of files.
 pub trait Disk: Send + Sync {
@@ -23,6 +25,11 @@ pub trait Disk: Send + Sync {
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
     /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
+    /// Opens an existing file for reads that bypass the page cache, as far as the system allows. The cache
+    /// keeps its pages, which may be the last good copy.
+    fn open_uncached(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        self.open(name)
+    }
     /// Gives a file another name.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file. Handles that are already open stay readable.
@@ -125,12 +132,18 @@ impl Disk for RealDisk {
             .read(true)
             .write(true)
             .open(self.path.join(name))?;
-        Ok(Arc::new(RealFile(file)))
+        Ok(Arc::new(RealFile::cached(file)))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let file = OpenOptions::new().read(true).write(true).open(self.path.join(name))?;
-        Ok(Arc::new(RealFile(file)))
+        Ok(Arc::new(RealFile::cached(file)))
+    }
+
+    fn open_uncached(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        let file = File::open(self.path.join(name))?;
+        let is_uncached = platform::bypass_cache(&file, true).is_ok();
+        Ok(Arc::new(RealFile { file, is_uncached }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -142,14 +155,7 @@ impl Disk for RealDisk {
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let mut names = Vec::new();
-        for entry in fs::read_dir(&self.path)? {
-            // The journal's own file names are all valid UTF-8.
-            if let Ok(name) = entry?.file_name().into_string() {
-                names.push(name);
-            }
-        }
-        Ok(names)
+        file_names(&self.path)
     }
 
     fn sync_dir(&self) -> io::Result<()> {
@@ -162,28 +168,77 @@ impl Disk for RealDisk {
     }
 }
 
-struct RealFile(File);
+pub(super) fn file_names(dir: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        // The journal's own file names are all valid UTF-8.
+        if let Ok(name) = entry?.file_name().into_string() {
+            names.push(name);
+        }
+    }
+    Ok(names)
+}
+
+pub(super) struct RealFile {
+    file: File,
+    is_uncached: bool,
+}
+
+impl RealFile {
+    pub(super) fn cached(file: File) -> Self {
+        Self { file, is_uncached: false }
+    }
+
+    fn read_aligned(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let skipped = (offset % ALIGNMENT as u64) as usize;
+        let needed = skipped + buffer.len();
+        let len = needed.next_multiple_of(ALIGNMENT);
+        let mut memory = vec![0; len + ALIGNMENT];
+        let start = memory.as_ptr().align_offset(ALIGNMENT);
+        let aligned = &mut memory[start..start + len];
+        let mut read = 0;
+        while read < needed {
+            match self.file.read_at(&mut aligned[read..], offset - skipped as u64 + read as u64) {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(more) => read += more,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        buffer.copy_from_slice(&aligned[skipped..needed]);
+        Ok(())
+    }
+}
 
 impl DiskFile for RealFile {
     fn allocate(&self, len: u64) -> io::Result<()> {
         // On a file system that cannot do this, writing the zeros reserves the space.
-        platform::allocate(&self.0, len)
+        platform::allocate(&self.file, len)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset)
+        self.file.write_all_at(bytes, offset)
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.0.read_exact_at(buffer, offset)
+        if self.is_uncached {
+            match self.read_aligned(buffer, offset) {
+                // The device needs a larger alignment. That must not pass for damage.
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                    platform::bypass_cache(&self.file, false)?;
+                }
+                read => return read,
+            }
+        }
+        self.file.read_exact_at(buffer, offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 }
 
@@ -215,6 +270,10 @@ mod tests {
         let mut buffer = [0; 5];
         disk.open("b").unwrap().read_at(&mut buffer, 100).unwrap();
         assert_eq!(&buffer, b"hello");
+        let uncached = disk.open_uncached("b").unwrap();
+        uncached.read_at(&mut buffer, 101).unwrap();
+        assert_eq!(&buffer, b"ello\0");
+        assert!(uncached.read_at(&mut buffer, 8190).is_err());
         assert!(disk.open("a").is_err());
         assert!(disk.free_bytes().unwrap() > 0);
         disk.remove("b").unwrap();

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use super::{Cpu, Memory, Usage};
@@ -41,6 +42,11 @@ pub(crate) fn set_unacknowledged_max(socket: impl AsFd, limit: Duration) -> io::
 /// From now on, no program that this process executes gains privileges, even if it is set-user-ID.
 pub(crate) fn forbid_new_privileges() -> io::Result<()> {
     Ok(rustix::thread::set_no_new_privs(true)?)
+}
+
+/// Turns on or off that reads of a file bypass the page cache. Such reads must be aligned to the disk's blocks.
+pub(crate) fn bypass_cache(file: impl AsFd, is_on: bool) -> io::Result<()> {
+    Ok(fcntl_setfl(file, if is_on { OFlags::DIRECT } else { OFlags::empty() })?)
 }
 
 /// A limit of a process's open files besides its hard limit.

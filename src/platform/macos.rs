@@ -37,6 +37,11 @@ pub(crate) fn forbid_new_privileges() -> io::Result<()> {
     Ok(())
 }
 
+/// `F_NOCACHE` would still serve the pages that are cached.
+pub(crate) fn bypass_cache(_: impl AsFd, _: bool) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// The hard limit is usually infinite, which setrlimit(2) may reject as a soft limit. The kernel enforces
 /// this one.
 pub(super) fn open_files_max() -> Option<u64> {

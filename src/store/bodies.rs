@@ -31,7 +31,9 @@ pub(super) struct Bodies {
 #[derive(Clone, Copy)]
 pub(super) enum Blocks {
     Cached,
-    /// The cache would hide damage from a scrub.
+    /// From the file, as a repair reads it: the page cache may have a good copy.
+    FromFile,
+    /// From the disk itself, since any cache would hide damage from a scrub.
     FromDisk,
 }
 
@@ -129,10 +131,13 @@ impl Bodies {
         let locate = |at: &Location| block_of(Position { segment: at.segment, offset: at.offset });
         let (block, _) = locate(&locations[0]);
         // The error is `None` for a damaged block, which is not cached.
-        let read = || journal.sealed().read_block(block).map_err(Some)?.map(Arc::<[Bytes]>::from).ok_or(None);
+        let shared =
+            |read: io::Result<Option<Vec<Bytes>>>| read.map_err(Some)?.map(Arc::<[Bytes]>::from).ok_or(None);
+        let read = || shared(journal.sealed().read_block(block));
         let bodies: Result<_, Option<io::Error>> = match blocks {
             Blocks::Cached => self.blocks.get_or_insert_with(&block, read),
-            Blocks::FromDisk => read(),
+            Blocks::FromFile => read(),
+            Blocks::FromDisk => shared(journal.sealed().read_block_uncached(block)),
         };
         let bodies = match bodies {
             Err(Some(error)) => return Err(error.into()),

@@ -13,6 +13,7 @@ mod kill;
 mod kill_points;
 mod power_loss;
 mod reclaim;
+mod scrub;
 mod shutdown;
 mod soak;
 mod stream_restart;

@@ -126,18 +126,32 @@ pub fn can_change_boot() -> bool {
     can
 }
 
-/// A file system in memory with a fixed size. Dropping the value unmounts it.
+/// A file system with a fixed size. Dropping the value unmounts it.
 #[derive(Debug)]
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Returns `None` and prints a line if mounting is not allowed.
+    /// One in memory. Returns `None` and prints a line if mounting is not allowed.
     pub fn mount(at: &Path, bytes: u64) -> Option<SmallDisk> {
+        Self::mounted(
+            Command::new("mount").args(["-t", "tmpfs", "-o", &format!("size={bytes}"), "tmpfs"]),
+            at,
+        )
+    }
+
+    /// One in a new file, so that a test can change the disk below the page cache.
+    pub fn of_image(image: &Path, at: &Path, bytes: u64) -> Option<SmallDisk> {
+        std::fs::File::create(image).and_then(|file| file.set_len(bytes)).expect("an image can be made");
+        if !Command::new("mkfs.ext4").arg("-q").arg(image).status().is_ok_and(|status| status.success()) {
+            skip("Install e2fsprogs.");
+            return None;
+        }
+        Self::mounted(Command::new("mount").args(["-o", "loop"]).arg(image), at)
+    }
+
+    fn mounted(mount: &mut Command, at: &Path) -> Option<SmallDisk> {
         std::fs::create_dir_all(at).expect("a mount point can be made");
-        let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &format!("size={bytes}"), "tmpfs"])
-            .arg(at)
-            .status();
+        let mounted = mount.arg(at).status();
         if mounted.is_ok_and(|status| status.success()) {
             return Some(SmallDisk(at.into()));
         }

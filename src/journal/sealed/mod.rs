@@ -22,7 +22,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 pub use self::format::{Draft, SEALED_FILE_BYTES, block_of, text_bytes};
-use super::disk::{Disk, unless_damaged, was_found};
+use super::disk::{Disk, DiskFile, unless_damaged, was_found};
 use super::format::{
     BLOCK_BYTES, FIRST_SEALED, MARKER_SEGMENT, NO_FILE, Position, decode_marker, marker, parse_sealed_file,
     segment_file, unfinished_file,
@@ -153,11 +153,17 @@ impl SealedFiles {
 
     /// The bodies of a block. `None` if the block is damaged or unreadable, or if its file is missing.
     pub fn read_block(&self, at: Position) -> io::Result<Option<Vec<Bytes>>> {
-        Ok(unless_damaged(self.try_read_block(at))?.flatten())
+        let file = self.disk.open(&segment_file(at.segment));
+        Ok(unless_damaged(file.and_then(|file| Self::block_in(&*file, at)))?.flatten())
     }
 
-    fn try_read_block(&self, at: Position) -> io::Result<Option<Vec<Bytes>>> {
-        let file = self.disk.open(&segment_file(at.segment))?;
+    /// Like [`Self::read_block`], but bypasses the page cache.
+    pub fn read_block_uncached(&self, at: Position) -> io::Result<Option<Vec<Bytes>>> {
+        let file = self.disk.open_uncached(&segment_file(at.segment));
+        Ok(unless_damaged(file.and_then(|file| Self::block_in(&*file, at)))?.flatten())
+    }
+
+    fn block_in(file: &dyn DiskFile, at: Position) -> io::Result<Option<Vec<Bytes>>> {
         let offset = u64::from(at.offset);
         let rest = file.len()?.saturating_sub(offset);
         let mut block = vec![0; rest.min(FIRST_READ_BYTES) as usize];

@@ -2,7 +2,8 @@
 //!
 //! A scrub has one step for each group. A step verifies the group's bodies against their records, wherever
 //! they lie, and its share of the segments frame by frame. It only notes damage; [`super::repair`] does the
-//! rest.
+//! rest. Segments and sealed blocks are read past the page cache, so the repair may still find a good copy
+//! there.
 //!
 //! In the background, the steps are spread evenly over the interval, and `scrubbed.json` lets them continue
 //! after a restart. A scrub that an operator has asked for takes them without a pause. Either reads no faster

@@ -123,9 +123,9 @@ impl GroupStore {
         is_damaged
     }
 
-    /// Reads from this node's disk alone, and notes damage.
-    fn read_own(&self, locations: &[Location]) -> Result<Vec<Option<Bytes>>, StoreError> {
-        let bodies = self.shared.bodies.read_uncached(locations, Blocks::FromDisk)?;
+    /// Reads from this node's files alone, and notes damage.
+    fn read_own(&self, locations: &[Location], blocks: Blocks) -> Result<Vec<Option<Bytes>>, StoreError> {
+        let bodies = self.shared.bodies.read_uncached(locations, blocks)?;
         self.note_damage(locations, &bodies);
         Ok(bodies)
     }
@@ -142,7 +142,7 @@ impl GroupStore {
         self.for_each_document(id, &mut |mut locations| {
             locations.retain(|at| copies.contains_key(&(at.len, at.crc)));
             for portion in by_block(&locations, PORTION_BYTES) {
-                for (at, body) in portion.iter().zip(self.read_own(portion)?) {
+                for (at, body) in portion.iter().zip(self.read_own(portion, Blocks::FromFile)?) {
                     let key = (at.len, at.crc);
                     match (&copies[&key], body.or_else(|| self.spare_copy(id, at))) {
                         (OwnCopy::Whole(first), Some(body)) if *first != body => ambiguous.push(key),
@@ -163,7 +163,7 @@ impl GroupStore {
             self.for_each_document(&id?, &mut |locations| {
                 pace(RECORD_BYTES)?;
                 by_block(&locations, PORTION_BYTES).try_for_each(|portion| {
-                    self.read_own(portion)?;
+                    self.read_own(portion, Blocks::FromDisk)?;
                     pace(portion.iter().map(|at| at.len as usize).sum())
                 })
             })?;
@@ -183,7 +183,7 @@ impl GroupStore {
             pace(RECORD_BYTES)?;
             locations.retain(|at| files.contains(&at.segment));
             for portion in by_block(&locations, PORTION_BYTES) {
-                let here = portion.iter().zip(self.read_own(portion)?);
+                let here = portion.iter().zip(self.read_own(portion, Blocks::FromFile)?);
                 let damaged: Vec<Location> =
                     here.filter_map(|(at, body)| body.is_none().then_some(*at)).collect();
                 let found = self.salvage(id, &damaged, vec![None; damaged.len()]);
