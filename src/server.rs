@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
@@ -23,11 +24,13 @@ use crate::archive::{Archive, ArchiveSettings, ClusterView};
 use crate::cluster::{self, Cluster, ClusterSettings, DurableFile};
 use crate::config::Config;
 use crate::files;
-use crate::journal::{self, OnBatch, Options, RealDisk};
+use crate::journal::{self, OnBatch, OpenError, Options, RealDisk};
 use crate::metrics::Metrics;
 use crate::peer::{self, PeerSettings, Peers};
 use crate::platform;
-use crate::raft::{Node, NodeSettings, ReclaimSettings, RecoverySettings, request_rebuild};
+use crate::raft::{
+    Node, NodeSettings, NodeStartError, ReclaimSettings, RecoveryError, RecoverySettings, request_rebuild,
+};
 use crate::shards::placement::{GROUPS, META_GROUP, group_of};
 use crate::shards::{Placement, Shards};
 use crate::store::{CacheSizes, Failure, ListSettings};
@@ -75,9 +78,9 @@ pub enum StartError {
     )]
     ReplaceWithoutSeeds,
     #[error(transparent)]
-    Journal(#[from] crate::journal::OpenError),
+    Journal(#[from] OpenError),
     #[error(transparent)]
-    Node(#[from] crate::raft::NodeStartError),
+    Node(#[from] NodeStartError),
     #[error(transparent)]
     Keys(#[from] crate::config::ConfigError),
     #[error("TLS: {0}")]
@@ -90,6 +93,22 @@ pub enum StartError {
     Archive(#[from] crate::archive::InvalidUrl),
     #[error("token estimator: {0}")]
     Estimator(String),
+}
+
+impl StartError {
+    /// Whether damaged files can cause it.
+    fn may_be_damage(&self) -> bool {
+        match self {
+            Self::DataDir { source, .. } => {
+                source.kind() == io::ErrorKind::InvalidData || Errno::from_io_error(source) == Some(Errno::IO)
+            }
+            Self::Node(NodeStartError::Recovery(RecoveryError::Journal(OpenError::NewerFormat {
+                ..
+            }))) => false,
+            Self::JournalGone { .. } | Self::Node(_) | Self::ClusterState(_) => true,
+            _ => false,
+        }
+    }
 }
 
 /// Runs a server until a signal or a failure ends it. The exit code is 0 after an orderly shutdown.
@@ -112,8 +131,14 @@ pub fn run(mut config: Config, stop_on_stdin_close: bool) -> ExitCode {
             drop(closed);
         });
     }
+    let salvage = format!(
+        ". If files are damaged, `fastpaca salvage {} FILE` writes a backup of all that is intact \
+         (see start_failed in docs/operations.md)",
+        config.data_dir.display()
+    );
     let code = runtime.block_on(serve(config, stdin_closed)).unwrap_or_else(|error| {
-        error!(event = "start_failed", %error);
+        let remedy = if error.may_be_damage() { salvage.as_str() } else { "" };
+        error!(event = "start_failed", error = %format!("{error}{remedy}"));
         ExitCode::FAILURE
     });
     // What still runs is a recovery whose result is not needed, or work that a second signal interrupted.

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::postgres::Postgres;
-use super::service::ClusterView;
+use super::service::{ClusterView, InvalidUrl};
 use crate::conversation::ConversationId;
 use crate::metrics::Metrics;
 use crate::shards::ColdStore;
@@ -28,6 +28,21 @@ pub(super) struct ColdRows {
     pub(super) metrics: Metrics,
     /// Time and cause of the last failed read.
     pub(super) failed: Mutex<Option<(Instant, String)>>,
+}
+
+/// Reads the trimmed messages of a cluster that does not run.
+pub fn cold_store(url: &str, cluster: Option<u128>) -> Result<Arc<dyn ColdStore>, InvalidUrl> {
+    let postgres = Postgres::new(url, 1).map_err(|error| InvalidUrl(error.to_string()))?;
+    let cluster = Arc::new(StoppedCluster(cluster));
+    Ok(Arc::new(ColdRows { postgres, cluster, metrics: Metrics::new(), failed: Mutex::default() }))
+}
+
+struct StoppedCluster(Option<u128>);
+
+impl ClusterView for StoppedCluster {
+    fn id(&self) -> Option<u128> {
+        self.0
+    }
 }
 
 impl ColdRows {

@@ -47,6 +47,7 @@ mod verify;
 mod write;
 
 use self::backoff::Backoff;
+pub use self::cold::cold_store;
 pub use self::copies::retire;
 pub use self::migrations::SchemaError;
 use self::postgres::WriteError;

@@ -48,7 +48,7 @@ pub trait ClusterView: Send + Sync + 'static {
 /// FASTPACA_POSTGRES_URL cannot be parsed. The text does not contain the URL.
 #[derive(Debug, thiserror::Error)]
 #[error("FASTPACA_POSTGRES_URL: {0}")]
-pub struct InvalidUrl(String);
+pub struct InvalidUrl(pub(super) String);
 
 /// The running tasks of the archive.
 pub struct Archive {

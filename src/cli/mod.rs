@@ -129,6 +129,8 @@ enum Command {
     Scrub(disks::ScrubArgs),
     /// Bring back messages that no replica has from a backup, or give them up.
     Repair(disks::RepairArgs),
+    /// Write a backup of all that is intact in a data directory that cannot start, and list what is lost.
+    Salvage(backup::salvage::SalvageArgs),
     /// Show a cluster, and change its members.
     Cluster(cluster::ClusterArgs),
     /// Size, scale and watch a system: what a workload needs, and whether a running one is fine.
@@ -193,6 +195,7 @@ fn ask_with(command: Command, settings: &LoadedConfig) -> ExitCode {
         Command::Restore(args) => ask(backup::restore(&args, config)),
         Command::Scrub(args) => ask(disks::scrub(&args, config)),
         Command::Repair(args) => ask(disks::repair(&args, config)),
+        Command::Salvage(args) => ask(backup::salvage::run(&args, config)),
         Command::Cluster(args) => ask(cluster::run(&args, config)),
         Command::Serve { .. } | Command::Advise(_) | Command::Completions(_) | Command::Man(_) => {
             unreachable!("they were run without settings, or look at them in their own way")

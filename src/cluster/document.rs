@@ -16,7 +16,7 @@ use crate::conversation::{
 use crate::formats::redacted::placeholder_for_lost;
 use crate::raft::{Group, Node};
 use crate::shards::{Shards, WriteError};
-use crate::store::StoreError;
+use crate::store::{GroupStore, StoreError};
 
 /// The conversation that holds the state. Clients cannot access the meta group.
 const CONVERSATION: &str = "cluster";
@@ -161,6 +161,15 @@ pub(super) async fn save(
         Outcome::Appended { version, .. } => Ok(version),
         _ => Err(SaveError::Conflict),
     }
+}
+
+/// The ID of the cluster, from the first state in a store of the meta group. Blocks.
+pub fn id_in(store: &GroupStore) -> Option<u128> {
+    let first = EventRange { from_seq: 1, to_seq: 1, newest_first: false, limit: 1, limit_bytes: u64::MAX };
+    let reading = store.reading();
+    let events = store.read(&id(), |c, history| plan_events(c, &id(), history, &first)).ok()??.ok()?;
+    let body = store.bodies(&reading, &id(), &[events.first()?.location]).ok()?.pop()?;
+    Some(decode_body(std::str::from_utf8(&body).ok()?).ok()?.cluster.0)
 }
 
 fn encode_body(state: &ClusterState) -> String {

@@ -47,6 +47,7 @@ mod tests;
 mod upgrade;
 mod wiped;
 
+pub use self::document::id_in;
 pub(crate) use self::keeper::STATE_HALTED;
 pub use self::lifecycle::Cluster;
 pub use self::own::file::DurableFile;

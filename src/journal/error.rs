@@ -35,7 +35,7 @@ pub type VisitError = Box<dyn std::error::Error + Send + Sync>;
 pub(crate) const REMEDY: &str = "Nothing was changed. \
     Move the data directory aside and keep it, since it may have the last copy of a message. \
     In a cluster, run `fastpaca scrub` on another node, then start this one with FASTPACA_REPLACE=true. \
-    A single node is restored with `fastpaca restore` (see node_down in docs/operations.md)";
+    A single node starts with a new directory, and is filled with `fastpaca restore`";
 
 /// Why a journal could not be opened.
 #[derive(Debug, thiserror::Error)]

@@ -31,6 +31,7 @@ mod options;
 mod preparer;
 mod queue;
 mod recovery;
+mod salvage;
 mod scan;
 pub mod sealed;
 mod segments;
@@ -64,6 +65,7 @@ pub use format::{FIRST_SEALED, FIRST_SEGMENT, FrameKind, NO_FILE, Position};
 pub use options::{BatchReport, OnBatch, OnPoison, Options};
 pub use queue::Space;
 pub use recovery::{Gap, Inspection, Recovery, ScanFrom, TornTail};
+pub use salvage::Remains;
 pub use scan::Frame;
 pub use segments::SegmentStats;
 
@@ -431,8 +433,9 @@ impl Journal {
         Ok(payload)
     }
 
-    /// Reads a segment as far as it is synced, and returns the offset of its first damage. `go_on` gets the
-    /// number of bytes that were read each time, and ends the scan by returning false. Blocks on the disk.
+    /// Reads a segment from the disk itself, as far as it is synced, and returns the offset of its first
+    /// damage. `go_on` gets the number of bytes that were read each time, and ends the scan by returning
+    /// false.
     pub fn find_damage(&self, segment: u32, go_on: &mut dyn FnMut(usize) -> bool) -> io::Result<Option<u32>> {
         let stats = || self.segments().into_iter().find(|stats| stats.segment == segment);
         let synced = self.synced();
@@ -442,7 +445,7 @@ impl Journal {
         };
         let end = Position::new(segment, used_bytes).min(synced).offset;
         // By its name, since an open file stays readable after it was deleted.
-        let file = self.inner.disk.open(&segment_file(segment)).map_err(ScanError::from);
+        let file = self.inner.disk.open_uncached(&segment_file(segment)).map_err(ScanError::from);
         let offset = match file.and_then(|file| Scanner::new(file, segment, file_bytes).verify(end, go_on)) {
             Ok(()) => return Ok(None),
             Err(ScanError::Damaged { offset, .. }) => offset,

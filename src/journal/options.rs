@@ -14,7 +14,7 @@ pub(super) const ZERO_CHUNK_BYTES: usize = 1 << 20;
 pub(super) const BUFFER_KEEP_BYTES_MAX: usize = 8 << 20;
 
 const SEGMENT_BYTES_MIN: u32 = 4 * BLOCK_BYTES;
-const SEGMENT_BYTES_MAX: u32 = 1 << 30;
+pub(super) const SEGMENT_BYTES_MAX: u32 = 1 << 30;
 
 /// A batch that was written and synced, for metrics.
 #[derive(Clone, Copy, Debug)]

@@ -6,7 +6,7 @@
 //! The modules from top to bottom. Each may use only those below it:
 //!
 //! - `node` starts and stops the groups of this node. `service` serves other nodes. `reclaim` frees disk
-//!   space, and repairs damaged files.
+//!   space, and repairs damaged files. `salvage` reads a directory that cannot start.
 //! - `leaders` decides when to elect. `recovery` restores the groups from the journal and writes checkpoints.
 //! - `group` is one running replica, in one of the node's `slots`. `liveness` knows which other nodes are
 //!   alive.
@@ -27,6 +27,7 @@ mod reclaim;
 mod recovery;
 mod replication;
 mod runtime;
+mod salvage;
 mod service;
 mod slots;
 mod snapshots;
@@ -42,4 +43,5 @@ pub use self::reclaim::ReclaimSettings;
 pub(crate) use self::recovery::request_rebuild;
 pub use self::recovery::{RecoveryError, RecoverySettings};
 pub use self::replication::network::{NoPeers, RaftTransport};
+pub use self::salvage::{Loss, Salvage, SalvageError, SalvagedGroup, salvage};
 pub use self::service::RaftService;

@@ -48,6 +48,7 @@ pub use self::history::archive::{ErasuresHere, Lagging, LaggingPage, SettledEras
 pub use self::history::digests::ReplicaDigest;
 pub use self::history::page::{HistoryLimits, HistoryPage};
 pub use self::history::restore_pieces::{Piece, Pieces, digest_of_digests, new_message};
+pub use self::history::salvaged::SalvagedHistory;
 pub use self::history::version::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 pub use self::protocol::RequireProtocol;
 pub use self::readiness::Readiness;

@@ -13,6 +13,7 @@ mod reply;
 mod rescue;
 mod run;
 mod run_as;
+mod salvage;
 mod terminal;
 mod upgrade;
 mod volumes;

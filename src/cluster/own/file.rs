@@ -67,6 +67,11 @@ impl DurableFile {
         Ok((DurableFile { path, incarnation: saved.incarnation, saved: Mutex::new(saved) }, membership))
     }
 
+    /// The cluster that the file in a data directory names, if it can be read. Changes nothing.
+    pub fn cluster_in(data_dir: &Path) -> Option<u128> {
+        Some(decode(&fs::read(data_dir.join(FILE)).ok()?).ok()?.membership.cluster()?.0)
+    }
+
     /// The number of this start of the node.
     pub fn incarnation(&self) -> u64 {
         self.incarnation

@@ -32,10 +32,14 @@ pub(in crate::raft) struct Manifest {
 impl Manifest {
     /// `None` if there is none, or if it is damaged or of another node.
     pub(in crate::raft) fn read(index_dir: &Path, node_id: u128) -> Option<Self> {
+        Self::of_any_node(index_dir).filter(|manifest| manifest.node_id == node_id)
+    }
+
+    pub(in crate::raft) fn of_any_node(index_dir: &Path) -> Option<Self> {
         let path = path(index_dir);
         let decode = |bytes: Vec<u8>| Self::decode(&bytes).map_err(io::Error::other);
         match std::fs::read(&path).and_then(decode) {
-            Ok(manifest) => (manifest.node_id == node_id).then_some(manifest),
+            Ok(manifest) => Some(manifest),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
                 warn!(event = "manifest_unreadable", file = %path.display(), %error);

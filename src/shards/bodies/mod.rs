@@ -6,6 +6,7 @@ pub(super) mod memory;
 pub(super) mod source;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
@@ -45,6 +46,8 @@ pub(in crate::shards) struct BodyReader<'a> {
     sources: &'a dyn Sources,
     /// Where memory for the bodies is reserved. `None` if none has to be.
     memory: Option<&'a ResponseMemory>,
+    /// See [`Self::skipping_lost`].
+    lost: Option<&'a AtomicU64>,
 }
 
 impl<'a> BodyReader<'a> {
@@ -54,12 +57,17 @@ impl<'a> BodyReader<'a> {
         archive: &'a Archive,
         sources: &'a dyn Sources,
     ) -> Self {
-        Self { store, id, reading: store.reading(), archive, sources, memory: None }
+        Self { store, id, reading: store.reading(), archive, sources, memory: None, lost: None }
     }
 
     /// Reserves memory before bodies are read from the disk.
     pub(in crate::shards) fn within(self, memory: &'a ResponseMemory) -> Self {
         Self { memory: Some(memory), ..self }
+    }
+
+    /// Makes [`Self::try_read`] return `None` for damaged bodies too, and count them in `lost`.
+    pub(in crate::shards) fn skipping_lost(self, lost: &'a AtomicU64) -> Self {
+        Self { lost: Some(lost), ..self }
     }
 
     /// Returns the bodies of messages, given their seqs and locations. Those that are not in the journal come
@@ -100,10 +108,23 @@ impl<'a> BodyReader<'a> {
         } else {
             self.archive.try_read(self.id, &elsewhere).await?
         };
-        let in_journal = in_journal.into_iter().map(|(_, at)| at).collect();
-        let local = self.read_journal(ResponsePermit::default(), in_journal).await?;
+        let in_journal: Vec<_> = in_journal.into_iter().map(|(_, at)| at).collect();
+        let local = match self.lost {
+            None => self
+                .read_journal(ResponsePermit::default(), in_journal)
+                .await?
+                .into_iter()
+                .map(Some)
+                .collect(),
+            // No server does this, so it may block.
+            Some(lost) => {
+                let found = self.store.scanned_bodies(&self.reading, self.id, &in_journal)?.bodies;
+                lost.fetch_add(found.iter().filter(|body| body.is_none()).count() as u64, Ordering::Relaxed);
+                found
+            }
+        };
         let mut others = others.into_iter();
-        let mut local = local.into_iter().map(Some);
+        let mut local = local.into_iter();
         let next = |(_, at): &(u64, Location)| if at.is_local() { local.next() } else { others.next() };
         Ok(wanted.iter().map_while(next).collect())
     }

@@ -70,7 +70,8 @@ async fn with_data(
 ) -> Result<RestoredCheckpoints, ReadError> {
     // These are never trimmed, so they need no seq.
     let wanted: Vec<_> = page.entries.iter().filter_map(|entry| Some((0, entry.data?))).collect();
-    let data = bodies.try_read(&wanted).await?.into_iter().flatten();
+    let data: Option<Vec<_>> = bodies.try_read(&wanted).await?.into_iter().collect();
+    let data = data.ok_or_else(|| ReadError::Lost("a graph checkpoint is damaged".to_owned()))?;
     let entries = page.entries.iter().zip(data).map(|(entry, data)| entry.with_data(data)).collect();
     Ok(RestoredCheckpoints { is_reset: page.is_reset, entries })
 }

@@ -6,4 +6,5 @@ pub(super) mod digests;
 pub(super) mod inventory;
 pub(super) mod page;
 pub(super) mod restore_pieces;
+pub(super) mod salvaged;
 pub(super) mod version;

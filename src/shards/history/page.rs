@@ -11,7 +11,7 @@ use crate::conversation::{
     MessageMeta, Patches, Queued, Summary, ToolLinks, Version, VersionKind, version_after_event,
     versions_from,
 };
-use crate::formats::redacted::is_redacted;
+use crate::formats::redacted::{is_redacted, placeholder_for_lost};
 use crate::shards::bodies::BodyReader;
 use crate::shards::{DigestPage, ReadError};
 
@@ -236,6 +236,15 @@ fn messages(versions: &[Version]) -> Vec<(u64, Location)> {
     messages
 }
 
+/// The placeholder of a message whose body is lost, with the token counts of the message.
+fn replacing_lost(meta: &MessageMeta) -> StoredMessage {
+    let body = placeholder_for_lost(meta).map_or(NOT_THERE, |placeholder| placeholder.body);
+    let message = StoredMessage::new(meta, body);
+    // Without counts of its parts, it would be restored as a text.
+    let part_tokens = message.part_tokens.or_else(|| Some(vec![(meta.token_count, 0)]));
+    StoredMessage { part_tokens, ..message }
+}
+
 /// Takes the bodies of the version's messages from `bodies`.
 fn stored(
     version: Version,
@@ -243,9 +252,9 @@ fn stored(
     originals: &BTreeMap<u64, u64>,
     bodies: &mut impl Iterator<Item = Option<Bytes>>,
 ) -> StoredVersion {
-    let mut message = |meta: &MessageMeta| {
-        let body = bodies.next().expect("one body was read for each message");
-        StoredMessage::new(meta, body.unwrap_or(NOT_THERE))
+    let mut message = |meta: &MessageMeta| match bodies.next().expect("one body was read for each message") {
+        None if meta.location.is_local() => replacing_lost(meta),
+        body => StoredMessage::new(meta, body.unwrap_or(NOT_THERE)),
     };
     let kind = match version.kind {
         VersionKind::Event { seq, meta } => {

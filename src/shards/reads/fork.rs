@@ -45,7 +45,7 @@ pub(super) async fn fork(
 
 /// Returns the bodies of events, for a fork that lacks them. There are none if this replica does not have all
 /// of these events yet.
-pub(super) async fn bodies_from_source(
+pub(in crate::shards) async fn bodies_from_source(
     bodies: BodyReader<'_>,
     seqs: &[u64],
 ) -> Result<Option<Vec<Bytes>>, ReadError> {

@@ -7,7 +7,7 @@ pub(super) mod edits;
 mod erasure;
 mod erasures;
 mod events;
-mod fork;
+pub(super) mod fork;
 mod list;
 mod newest;
 pub(super) mod read;

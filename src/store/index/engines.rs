@@ -81,6 +81,13 @@ impl SledIndex {
         if paths.moved.exists() { paths.swap() } else { Ok(()) }
     }
 
+    /// The directories that may have an index of `dir`, the one in use first.
+    pub(crate) fn directories(dir: &Path) -> [PathBuf; 3] {
+        let paths = IndexPaths::of(dir);
+        let (current, other) = paths.in_use();
+        [current, other, &paths.distrusted].map(Path::to_owned)
+    }
+
     fn engine(&self) -> Arc<SledEngine> {
         self.engine.read().clone()
     }

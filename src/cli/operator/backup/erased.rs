@@ -14,7 +14,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
-use std::path::Path;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -30,7 +31,7 @@ use crate::cli::missing::Missing;
 use crate::cli::rescue::Rescue;
 use crate::cli::show::on_one_line;
 use crate::cli::{remark, responses};
-use crate::conversation::{ConversationId, IdDigest, RestoredErasure};
+use crate::conversation::{ConversationId, ErasureRecord, IdDigest, RestoredErasure};
 use crate::shards::placement::{GROUPS, group_of};
 use crate::text;
 
@@ -56,6 +57,19 @@ pub(in crate::cli) struct Erasure {
 }
 
 impl Erasure {
+    /// `None` for a record that only says that a redacted message was sent again.
+    pub(super) fn of(group: u16, record: &ErasureRecord) -> Option<Erasure> {
+        let erased_at =
+            Timestamp::from_millisecond(record.erasure.at_ms.cast_signed()).unwrap_or(Timestamp::MAX);
+        (!record.is_repeated_event()).then(|| Erasure {
+            digest: format!("{:032x}", u128::from_be_bytes(record.id)),
+            seq: (record.seq > 0).then_some(record.seq),
+            below_version: record.erasure.next_version,
+            erased_at: erased_at.to_string(),
+            group: Some(group),
+        })
+    }
+
     pub(super) fn is_redaction(&self) -> bool {
         self.seq.is_some()
     }
@@ -70,12 +84,17 @@ impl Erasure {
     pub(super) fn repeat_if_overtaken(&mut self, walk: &Walk, begun_at: Timestamp) -> Result<(), String> {
         let RestoredErasure { id, at_ms, .. } = self.restored()?;
         let is_recent = self.is_redaction() && at_ms + CLOCKS_DIFFER_MS >= milliseconds(begun_at);
-        if let Some(read) =
-            walk.versions_of_long(&id).filter(|read| is_recent && read.contains(&self.below_version))
-        {
-            self.below_version = read.end() + 1;
+        if let Some(read) = walk.versions_of_long(&id).filter(|_| is_recent) {
+            self.repeat_within(read);
         }
         Ok(())
+    }
+
+    /// Makes a restore repeat this redaction if it made one of these saved versions.
+    pub(super) fn repeat_within(&mut self, saved: &RangeInclusive<u64>) {
+        if saved.contains(&self.below_version) {
+            self.below_version = saved.end() + 1;
+        }
     }
 
     pub(super) fn restored(&self) -> Result<RestoredErasure, String> {
@@ -206,6 +225,12 @@ pub(in crate::cli) fn file_of(
 ) -> String {
     let end = End { erasures: erasures.len(), missing, forgotten_until };
     format!("{}{}\n", lines(erasures), serde_json::to_string(&end).expect("plain values become JSON"))
+}
+
+/// The erasures in such files.
+pub(super) fn in_files(files: &[PathBuf]) -> Result<Vec<Erasure>, String> {
+    let in_file = |file: &PathBuf| read(file).map_err(|error| format!("{}: {error}", file.display()));
+    Ok(files.iter().map(in_file).collect::<Result<Vec<_>, _>>()?.concat())
 }
 
 /// Reads such a file.

@@ -6,6 +6,7 @@
 //! and `inherited` passes that knowledge on to the restored cluster.
 //! An incremental backup compares an `inventory` with the previous one, and is read as part of a `chain`.
 //! `local` writes a backup of a cluster that has lost its quorum, with the help of an `earlier` one.
+//! `salvage` writes one from the files of a node that cannot start.
 
 mod chain;
 mod earlier;
@@ -15,6 +16,7 @@ pub(crate) mod inherited;
 mod inventory;
 mod local;
 mod restore;
+pub(crate) mod salvage;
 mod survey;
 mod take;
 mod walk;
@@ -141,6 +143,7 @@ fn verify(paths: &[PathBuf], json: bool) -> Result<(), Failed> {
         return Err(format!("{}: {count} of its conversations cannot be restored", path.display()).into());
     }
     let header = chain.header();
+    header.doubts.iter().for_each(|doubt| remark(&format!("warning: {doubt}")));
     let text = if json {
         let more =
             json!({"cluster_id": header.cluster_id, "begun_at": header.begun_at, "local": header.local});

@@ -24,8 +24,8 @@ use crate::cli::missing::Missing;
 use crate::cli::operator::digests;
 use crate::cli::operator::restoring;
 use crate::cli::operator::restoring::{Expiries, Omitted};
-use crate::cli::progress;
 use crate::cli::responses::Described;
+use crate::cli::{progress, remark};
 use crate::conversation::{ConversationId, Replay};
 use crate::shards::placement::group_of;
 use crate::shards::{DigestPage, Excerpt, RestoringCommand, digest_of_digests};
@@ -86,6 +86,7 @@ pub(super) async fn run(
 ) -> Result<String, String> {
     let chain = Chain::open(paths)?;
     let last = chain.path().to_owned();
+    chain.header().doubts.iter().for_each(|doubt| remark(&format!("warning: {doubt}")));
     let erased_there = Erased::of_cluster(&client).await?;
     erased.extend(erased_there.clone());
     erased.extend(Reader::open(&last)?.erased());

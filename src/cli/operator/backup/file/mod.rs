@@ -78,6 +78,9 @@ pub(super) struct Header {
     /// What a backup made with `--local` may lack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) local: Option<Gaps>,
+    /// What a salvaged backup may lack, as sentences.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) doubts: Vec<String>,
     /// Number of entries in the inventory, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) inventory: Option<usize>,
@@ -104,6 +107,7 @@ impl Header {
             begun_at: jiff::Timestamp::now().strftime("%FT%TZ").to_string(),
             written_by: format!("fastpaca {}", version::text()),
             local: None,
+            doubts: Vec::new(),
             inventory: None,
             previous: None,
         }
@@ -369,7 +373,7 @@ impl Reader {
         let Some(count) = self.header.inventory else {
             let why = match self.header.local {
                 Some(_) => "it was taken with --local",
-                None => "an older version wrote it, or ran on a node of the cluster",
+                None => "an older version wrote it or ran on a node of the cluster, or it was salvaged",
             };
             return Err(format!("{}: no backup can follow it, because {why}", self.path.display()));
         };
