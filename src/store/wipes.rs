@@ -58,6 +58,24 @@ struct Saved {
     wiped: BTreeMap<u16, u64>,
     /// Replicas that were removed and whose data may still be here: since when it has to go, by group.
     removed: BTreeMap<u16, u64>,
+    /// Of the other fields, since a wrong digit could end an erasure early. Older versions write none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    crc: Option<u32>,
+}
+
+impl Saved {
+    fn checksum(&self) -> io::Result<u32> {
+        Ok(crc32c::crc32c(&serde_json::to_vec(&(&self.wiped, &self.removed))?))
+    }
+
+    fn decode(bytes: &[u8]) -> io::Result<Self> {
+        let saved: Self = serde_json::from_slice(bytes)?;
+        let checksum = saved.checksum()?;
+        if saved.crc.is_some_and(|crc| crc != checksum) {
+            return Err(io::Error::other("its checksum does not match"));
+        }
+        Ok(saved)
+    }
 }
 
 /// Erasures of one group.
@@ -121,7 +139,7 @@ impl Wipes {
     /// read.
     pub(crate) fn attach(&self, file: &Path) -> bool {
         let _ = self.file.set(file.to_owned());
-        let read = std::fs::read(file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+        let read = std::fs::read(file).and_then(|bytes| Saved::decode(&bytes));
         match read {
             Ok(saved) => {
                 self.state.lock().saved = saved;
@@ -217,7 +235,7 @@ impl Wipes {
     pub(crate) fn report(&self, hosted: impl Iterator<Item = u16>, within: Duration) -> WipeReport {
         let due_at = self.due_at(within);
         let state = self.state.lock();
-        let Saved { wiped, removed } = &state.saved;
+        let Saved { wiped, removed, .. } = &state.saved;
         WipeReport {
             wiped: hosted.map(|group| (group, wiped.get(&group).copied().unwrap_or(0))).collect(),
             removed: removed.keys().copied().collect(),
@@ -272,6 +290,7 @@ impl Wipes {
         let _one_at_a_time = self.saving.lock();
         let mut saved = self.state.lock().saved.clone();
         change(&mut saved);
+        saved.crc = Some(saved.checksum()?);
         if let Some(file) = self.file.get() {
             files::replace(file, &serde_json::to_vec(&saved)?)?;
         }
@@ -402,16 +421,20 @@ mod tests {
         drop(wipes);
         assert_eq!(open().1.oldest(), None);
 
-        std::fs::write(&file, b"{").unwrap();
-        assert!(!open().0, "damage is like a missing file");
+        let wrong_digit = std::fs::read_to_string(&file).unwrap().replace(r#""2":9"#, r#""2":8"#);
+        for damaged in [wrong_digit.as_str(), "{"] {
+            std::fs::write(&file, damaged).unwrap();
+            assert!(!open().0, "damage is like a missing file");
+        }
     }
 
     #[test]
     fn golden_bytes() {
-        let saved = Saved { wiped: [(1, 5)].into(), removed: [(256, 7)].into() };
+        let saved = Saved { wiped: [(1, 5)].into(), removed: [(256, 7)].into(), crc: None };
         let text = r#"{"wiped":{"1":5},"removed":{"256":7}}"#;
         assert_eq!(serde_json::to_string(&saved).unwrap(), text);
-        assert_eq!(serde_json::from_str::<Saved>(text).unwrap(), saved);
+        assert_eq!(Saved::decode(text.as_bytes()).unwrap(), saved);
+        assert_eq!(saved.checksum().unwrap(), crc32c::crc32c(br#"[{"1":5},{"256":7}]"#));
         assert_eq!(serde_json::from_str::<Saved>(r#"{"later":1}"#).unwrap(), Saved::default());
     }
 }
