@@ -11,7 +11,8 @@ use reqwest::Method;
 use support::client::{Client, text_of};
 use support::cluster::{Cluster, Shape};
 use support::files::{copy_dir, files, unpacked};
-use support::{cycles, until, word};
+use support::process::{program, server};
+use support::{cycles, small_node, test_dir, until, word};
 
 use crate::ONE_AT_A_TIME;
 use crate::damaged::scrub_until_whole;
@@ -202,6 +203,24 @@ impl Victim {
         fs::write(file, bytes).unwrap();
     }
 
+    /// Salvages the directory of a single node that was rejected, and restores that elsewhere.
+    async fn check_salvage(&self, kind: Kind) {
+        let dir = test_dir();
+        let backup = dir.path().join("salvaged");
+        let salvage = program(&server()).arg("salvage").arg(self.data()).arg(&backup).output().unwrap();
+        assert!(matches!(salvage.status.code(), Some(0 | 3)), "{salvage:?}");
+        let restored = small_node(&dir).start().unwrap();
+        let mut restore = program(&server());
+        restore.args(["restore", "--url", &restored.url(""), "--from-backup"]).arg(&backup);
+        let restore = restore.output().unwrap();
+        assert!(restore.status.success(), "{restore:?}");
+        let client = Client::of(&restored);
+        let newest = (kind != Kind::NewestSegment).then_some(&self.newest);
+        for chat in self.sealed.iter().chain([&self.older]).chain(newest) {
+            assert!(chat.is_readable(&client).await);
+        }
+    }
+
     /// Starts the node, checks its responses, and says what has become of it.
     async fn outcome(&mut self) -> &'static str {
         let (node, client) = (self.node, self.cluster.client(self.node));
@@ -269,6 +288,10 @@ async fn a_single_node_starts_or_says_what_it_has_lost() {
         victim.harm(kind, harm);
         let outcome = victim.outcome().await;
         eprintln!("one node, {kind:?}, {harm:?}: {outcome}");
+        if outcome == "rejected" {
+            victim.cluster.kill(victim.node);
+            victim.check_salvage(kind).await;
+        }
         match kind {
             Kind::File("node-id" | "cluster.json") => assert_ne!(outcome, "loses a message"),
             Kind::File(_) | Kind::Index => assert_eq!(outcome, "whole"),
@@ -276,6 +299,21 @@ async fn a_single_node_starts_or_says_what_it_has_lost() {
             Kind::OlderSegment | Kind::Sealed if harm == Harm::OlderCopy => assert_eq!(outcome, "whole"),
             Kind::NewestSegment | Kind::OlderSegment | Kind::Sealed => assert_eq!(outcome, "loses a message"),
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_that_was_killed_is_rejected_if_the_index_lacks_what_was_hit() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let mut victim = Victim::start(1).await;
+    victim.fill_and_stop(true).await;
+    // An older copy that has all of the last index checkpoint looks like a crash.
+    for harm in [Harm::Flip, Harm::ZeroPage, Harm::Truncate, Harm::Delete] {
+        victim.put_back("stopped");
+        victim.harm(Kind::NewestSegment, harm);
+        assert_eq!(victim.outcome().await, "rejected", "{harm:?}");
+        victim.cluster.kill(victim.node);
+        victim.check_salvage(Kind::NewestSegment).await;
     }
 }
 
