@@ -140,6 +140,27 @@ async fn a_result_is_shortened_or_removed_with_its_call() {
 }
 
 #[tokio::test]
+async fn a_writer_edits_its_turn_while_its_reply_stays_open_and_holds_the_queue() {
+    let client = Client::shared(CONVERSATIONS);
+    let user = |text| json!({"role": "user", "content": text});
+    let id = chat(&client, "openai-chat", json!([user("Card 4111"), user("Pay.")])).await;
+    let reply = format!("{id}/replies/r");
+    let begun = client.put(&reply, json!({"format": "text"})).await.json;
+    let writer = begun["writer"].as_str().unwrap();
+    let chunks = format!("{reply}/chunks?writer={writer}&from=0");
+    client.send(Method::POST, &chunks, json!({"chunks": ["Paid."]})).await.expect(200);
+    let queued = json!({"event": user("Thanks."), "if_replying": "queue"});
+    client.post(&id, queued).await.expect(202);
+
+    let masked = json!({"event": user("Card ****"), "if_replying": "proceed"});
+    edit(&client, &id, "1", masked).await.expect(200);
+    assert_eq!(texts(&page(&client, &id).await), ["Card ****", "Pay."]);
+    let ended = client.send(Method::POST, &format!("{reply}/end?writer={writer}"), json!({})).await.json;
+    assert_eq!((&ended["status"], &ended["queue"]), (&json!("completed"), &json!("due")));
+    assert_eq!(texts(&page(&client, &id).await), ["Card ****", "Pay.", "Paid.", "Thanks."]);
+}
+
+#[tokio::test]
 async fn an_edit_waits_for_open_replies_and_for_a_choice_between_them() {
     let client = Client::shared(CONVERSATIONS);
     let id = chat(&client, "openai-chat", json!([{"role": "user", "content": "Rom?"}])).await;
@@ -154,12 +175,13 @@ async fn an_edit_waits_for_open_replies_and_for_a_choice_between_them() {
         |text, if_replying| json!({"event": {"role": "user", "content": text}, "if_replying": if_replying});
     begin("Yes").await;
     edit(&client, &id, "1", to("Rome?", "reject")).await.fails(409, "replying");
-    edit(&client, &id, "1", to("Rome?", "proceed")).await.fails(400, "invalid_request");
+    edit(&client, &id, "1", to("Rome?", "queue")).await.fails(400, "invalid_request");
     edit(&client, &id, "1", to("Rome?", "stop")).await.expect(200);
     assert_eq!(texts(&page(&client, &id).await), ["Rome?", "Yes"]);
 
     begin("A").await;
     begin("B").await;
+    edit(&client, &id, "3", to("Roma?", "proceed")).await.fails(409, "replying");
     for name in ["A", "B"] {
         client.send(Method::POST, &format!("{id}/replies/{name}/stop"), json!({})).await.expect(200);
     }

@@ -17,7 +17,7 @@ use crate::api::returned::{self, Purpose};
 use crate::api::scope::Scope;
 use crate::api::wire::request::{Edit, Message};
 use crate::api::wire::response;
-use crate::conversation::{Action, EditEvent, FromBodies, IfReplying, Outcome, Written};
+use crate::conversation::{Action, EditEvent, FromBodies, Outcome, Written};
 use crate::formats::edit::{completed, lost};
 use crate::formats::stored::Stored;
 use crate::shards::{ReadOptions, StoredEvent};
@@ -62,9 +62,6 @@ pub(crate) async fn edit(
     };
     let (mut edit, if_version, if_replying) = scope.app.body_parser.parse(&body, read).await?;
     let conditions = conditions.with_if_replying(if_replying)?;
-    if !matches!(conditions.if_replying(), IfReplying::Reject | IfReplying::Stop) {
-        return Err(ApiError::InvalidRequest("if_replying of an edit must be reject or stop".into()));
-    }
     scope.app.uploads.admit(std::slice::from_ref(&edit.message)).await?;
     edit.from_bodies = scope.app.shards.trimmed_after(&id, edit.seq).await?;
     match conditions.propose(&scope, &id, if_version, Action::Edit(Box::new(edit))).await? {

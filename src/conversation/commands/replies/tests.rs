@@ -321,6 +321,21 @@ fn only_turns_wait_for_a_reply() {
 }
 
 #[test]
+fn an_edit_passes_one_reply_unless_that_continues_a_message_and_needs_protocol_16() {
+    let masked = NewMessage { body: Bytes::from_static(b"masked"), ..text(1) };
+    let edit = || Action::Edit(Box::new(crate::testing::edit_of(1, masked.clone())));
+    for (continues, is_rejected) in [(None, false), (Some(2), true)] {
+        let mut rig = Rig::new();
+        rig.real.apply(append(vec![text(1), text(2)]));
+        rig.begin(BeginReply { continues, ..beginning("r") }).unwrap();
+        assert!(rig.is_rejected_as_replying(guard(IfReplying::Reject), edit()));
+        assert_eq!(rig.is_rejected_as_replying(guard(IfReplying::Proceed), edit()), is_rejected);
+        let encoded = rig.real.command(guard(IfReplying::Proceed), edit()).encode();
+        assert_eq!(GroupCommand::decode(encoded, FrameLocation::default()).unwrap().required_protocol(), 16);
+    }
+}
+
+#[test]
 fn under_protocol_7_a_taken_id_is_dropped_and_a_continued_event_is_replaced() {
     let mut rig = Rig::under(Rules::Protocol7);
     rig.real.apply(writing(events(Some((7, 1)))));

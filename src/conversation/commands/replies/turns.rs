@@ -18,7 +18,7 @@ pub enum IfReplying {
     #[default]
     Reject = 0,
     Stop = 1,
-    /// Counts as `Reject` for rewinds.
+    /// Counts as `Reject` for rewinds. An edit passes one reply, whose writer corrects its own turn.
     Proceed = 2,
     /// As `Proceed`, for a reply that becomes a version of the others. Proposers choose it for
     /// every reply that proceeds.
@@ -39,6 +39,11 @@ impl ChangeTo<'_> {
         let open = || self.conversation.replies.unfinished();
         // The events of a reply end its turn, whatever they are.
         if open().next().is_none() || matches!(command.action, Action::ChangeReply(_)) {
+            return Ok(());
+        }
+        // The edit gives later messages new seqs. A reply that continues one of them would lose it, and
+        // replies side by side would lose their common parent.
+        if command.edits_during_reply() && open().count() == 1 && open().all(|it| it.continues.is_none()) {
             return Ok(());
         }
         let replies = open().map(|reply| reply.info.id.clone()).collect();
@@ -108,6 +113,11 @@ impl Command {
     /// Whether the open replies are to be stopped if the command is rejected because of them.
     pub fn stops_replies(&self) -> bool {
         self.action.contents().closes || self.guard.if_replying == IfReplying::Stop
+    }
+
+    /// Whether it is an edit that leaves an open reply open. Nodes before protocol 16 never propose one.
+    pub(crate) fn edits_during_reply(&self) -> bool {
+        matches!(self.action, Action::Edit(_)) && self.guard.if_replying.proceeds()
     }
 
     /// Prepares a command under [`Rules::Protocol7`] for another attempt. Its conditions held when it was
