@@ -62,7 +62,7 @@ type NotList<T> = T extends readonly unknown[] ? never : unknown;
 
 export interface StopOptions {
   /** If no reply is open, waits this long for one to begin. A browser's stop can overtake its own request. */
-  wait_seconds?: number;
+  wait_seconds?: number | undefined;
 }
 
 /**
@@ -71,11 +71,11 @@ export interface StopOptions {
  */
 export interface ChatOptions extends Settings, Room, Pick<RequestOptions, "cache_ttl"> {
   /** The format of the messages that you append, and of the requests that you get. */
-  format?: Format;
+  format?: Format | undefined;
   /** Called in the background whenever a window says that a summary is due. */
-  summarise?: Summarise;
+  summarise?: Summarise | undefined;
   /** With `false`, a rejected model call is retried only if its request was too long. */
-  fallback?: boolean;
+  fallback?: boolean | undefined;
 }
 
 export class Chat {

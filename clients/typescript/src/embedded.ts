@@ -18,9 +18,9 @@ const KEY_NAME = "embedded";
 
 export interface EmbeddedOptions {
   /** The program. By default, the one that was installed with this package, or else `fastpaca` from `PATH`. */
-  binary?: string;
+  binary?: string | undefined;
   /** Settings of the server, by their names in a configuration file, such as `cors_origins`. */
-  settings?: Record<string, string | number | boolean>;
+  settings?: Record<string, string | number | boolean> | undefined;
 }
 
 const opened = new Map<string, Promise<Fastpaca>>();

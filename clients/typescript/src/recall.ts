@@ -20,9 +20,9 @@ const parameters = () => ({
 
 export interface RecallOptions {
   /** The most that one result may have: 2,000 by default. */
-  max_tokens?: number;
+  max_tokens?: number | undefined;
   /** The tools whose stored outputs the model may not read, because `toModelOutput` converts them. */
-  converted?: readonly string[];
+  converted?: readonly string[] | undefined;
 }
 
 /** Runs a call. `input` is what the model wrote, as an object or as JSON. A mistake in it gets a helpful text. */

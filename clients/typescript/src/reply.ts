@@ -26,25 +26,25 @@ export type Source<T> = Stream<T> | ((signal: AbortSignal) => Stream<T> | Promis
 
 export interface ReplyOptions {
   /** Random by default. */
-  id?: string;
+  id?: string | undefined;
   /** The conversation's format by default, or else `text`. */
-  format?: ReplyFormat;
+  format?: ReplyFormat | undefined;
   /** For the event that the reply becomes. */
-  metadata?: Metadata;
-  if_replying?: IfReplying;
-  if_version?: number;
-  idle_seconds?: number;
+  metadata?: Metadata | undefined;
+  if_replying?: IfReplying | undefined;
+  if_version?: number | undefined;
+  idle_seconds?: number | undefined;
   /** Writes chunks at most this often, for hosts that limit outgoing requests. At most half of `idle_seconds`. */
-  batch_ms?: number;
-  estimator?: string;
+  batch_ms?: number | undefined;
+  estimator?: string | undefined;
   /** Adds to the chunks of an open reply with this ID, and fences its writer. */
-  take_over?: boolean;
+  take_over?: boolean | undefined;
   /** The same for a new model call, whose output replaces what was unfinished. */
-  restart?: boolean;
+  restart?: boolean | undefined;
   /** The seq of an AI SDK message that the reply continues. */
-  continues?: number;
+  continues?: number | undefined;
   /** @internal Chooses the chunks that do not wait for their batch. By default, only the first. */
-  isUrgent?: (chunk: any) => boolean;
+  isUrgent?: ((chunk: any) => boolean) | undefined;
 }
 
 /** @internal The requests that the reply's conversation has made. */

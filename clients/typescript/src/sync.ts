@@ -18,7 +18,7 @@ export interface Base {
 
 export interface ChatSyncOptions extends SyncOptions {
   /** That of the last result, if you keep the list between requests. By default, the handle's own. */
-  base?: Base;
+  base?: Base | undefined;
 }
 
 export interface ChatSynced extends Synced {

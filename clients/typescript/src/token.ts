@@ -4,19 +4,19 @@ import { base64 } from "./json.js";
 
 export interface TokenOptions {
   /** `text` by default. */
-  see?: "text" | "messages" | "all";
+  see?: "text" | "messages" | "all" | undefined;
   /** The keys of the conversation's metadata that the browser may read. With `text`, also the patched keys of messages. */
-  metadata?: string[];
+  metadata?: string[] | undefined;
   /** Whether the browser may stop replies. */
-  stop?: boolean;
+  stop?: boolean | undefined;
   /** The token's lifetime: 600 by default, at most 3,600. */
-  seconds?: number;
+  seconds?: number | undefined;
   /** How long a stream may stay open, if that is longer than `seconds`. */
-  follow_seconds?: number;
+  follow_seconds?: number | undefined;
   /** Makes a share token, which can only read and search the events of the transcript at this version. */
-  at_version?: number;
+  at_version?: number | undefined;
   /** That of `at_version`. Without it, a restore or an import can make the token show other messages. */
-  fingerprint?: string;
+  fingerprint?: string | undefined;
 }
 
 export type Scope = { conversation: string } | { prefix: string };

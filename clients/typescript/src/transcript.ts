@@ -28,11 +28,11 @@ export interface Transcript {
 
 export interface WatchOptions extends ShowOptions, Pick<FollowOptions, "onConnection"> {
   /** Begins with at most this many of the newest events. By default, all. */
-  last?: number;
+  last?: number | undefined;
   /** If the conversation does not exist, yields an empty transcript and waits for it, instead of throwing `not_found`. */
-  wait?: boolean;
+  wait?: boolean | undefined;
   /** Ends the iteration. */
-  signal?: AbortSignal;
+  signal?: AbortSignal | undefined;
 }
 
 /** How often `wait` looks for the conversation, and a failed read is repeated. */

@@ -62,11 +62,11 @@ export interface Hit {
 
 export interface SearchOptions {
   /** Terms that must all occur. Double quotes make a phrase. */
-  q?: string;
+  q?: string | undefined;
   /** `all` adds tool calls and results, reasoning, system messages and the names of files. */
-  q_in?: "text" | "all";
+  q_in?: "text" | "all" | undefined;
   /** `all` searches every branch, not only the transcript. */
-  q_versions?: "current" | "all";
+  q_versions?: "current" | "all" | undefined;
 }
 
 /** A message of a window. A summary, or the marker of a gap, has the last seq that it stands for. */
@@ -146,27 +146,27 @@ export interface Policy {
 }
 
 export interface Settings {
-  token_budget?: number;
-  trigger_ratio?: number;
-  policy?: "auto" | "last_n" | "skip_parts" | "strip_tool_results" | "manual" | "budget" | Policy;
-  metadata?: Metadata;
-  expires_in_seconds?: number | null;
-  expires_at?: string | null;
+  token_budget?: number | undefined;
+  trigger_ratio?: number | undefined;
+  policy?: "auto" | "last_n" | "skip_parts" | "strip_tool_results" | "manual" | "budget" | Policy | undefined;
+  metadata?: Metadata | undefined;
+  expires_in_seconds?: number | null | undefined;
+  expires_at?: string | null | undefined;
 }
 
 /** The claims of a share token. */
 export interface SharedOptions {
   at_version: number;
   fingerprint: string;
-  see?: "text" | "messages" | "all";
+  see?: "text" | "messages" | "all" | undefined;
 }
 
 export interface PutOptions extends Settings {
-  fork_of?: { id: string } & ({ at_seq: number } | SharedOptions);
-  if_version?: number;
+  fork_of?: ({ id: string } & ({ at_seq: number } | SharedOptions)) | undefined;
+  if_version?: number | undefined;
   /** The dates of an imported conversation. */
-  created_at?: string;
-  updated_at?: string;
+  created_at?: string | undefined;
+  updated_at?: string | undefined;
 }
 
 export interface Conversation extends Settings {
@@ -193,21 +193,21 @@ export interface ListedConversation extends Conversation {
 export type MetadataFilter = Record<string, string | number | boolean | (string | number | boolean)[]>;
 
 export interface ListOptions extends SearchOptions {
-  order?: "id" | "updated" | "created";
-  prefix?: string;
-  status?: string;
-  queue?: QueueState;
-  metadata?: MetadataFilter;
+  order?: "id" | "updated" | "created" | undefined;
+  prefix?: string | undefined;
+  status?: string | undefined;
+  queue?: QueueState | undefined;
+  metadata?: MetadataFilter | undefined;
   /** As `metadata`. In Python, only this name matches the elements of a list. */
-  metadata_contains?: MetadataFilter;
+  metadata_contains?: MetadataFilter | undefined;
   /** Leaves out the conversations that match any of these values. */
-  not_metadata?: MetadataFilter;
+  not_metadata?: MetadataFilter | undefined;
   /** The most conversations to return. By default, all. */
-  limit?: number;
+  limit?: number | undefined;
   /** As `limit`. In Python, only this name limits the total. */
-  max_results?: number;
+  max_results?: number | undefined;
   /** The `next_cursor` of a page. */
-  cursor?: string;
+  cursor?: string | undefined;
 }
 
 export interface ConversationPage {
@@ -225,74 +225,74 @@ export interface EventPage<Event = LogEvent> extends Pick<ConversationPage, "tri
 }
 
 export interface ReadOptions {
-  consistency?: "linearizable" | "local";
-  min_version?: number;
+  consistency?: "linearizable" | "local" | undefined;
+  min_version?: number | undefined;
 }
 
 /** A model's context, and what shares it with the messages. The window takes what is left. */
 export interface Room {
   /** The model's context size. By default, the conversation's budget. */
-  context_tokens?: number;
+  context_tokens?: number | undefined;
   /** What to leave for the output. By default a quarter of the context, at most 4,096. */
-  output_tokens?: number;
+  output_tokens?: number | undefined;
   /** Selects the estimator, and the rules for reasoning and cache breakpoints. */
-  model?: string;
+  model?: string | undefined;
   /** Selects those rules for an alias: a family such as `claude` or `gemma`, or the name of the model behind it. */
-  family?: string;
-  instructions?: Instructions;
+  family?: string | undefined;
+  instructions?: Instructions | undefined;
   /** As your provider's SDK takes them, with JSON schemas. They are only counted, as are the following fields. */
-  tools?: object;
-  tool_choice?: string | object;
-  output_schema?: object;
+  tools?: object | undefined;
+  tool_choice?: string | object | undefined;
+  output_schema?: object | undefined;
 }
 
 export interface WindowOptions extends ReadOptions, Room {
-  budget_tokens?: number;
-  at_version?: number;
-  if_version?: number;
-  explain?: boolean;
+  budget_tokens?: number | undefined;
+  at_version?: number | undefined;
+  if_version?: number | undefined;
+  explain?: boolean | undefined;
   /** Placeholders name the recall tool. They also do if `tools` has it. */
-  recall?: boolean;
+  recall?: boolean | undefined;
   /** Tools whose stored outputs the model may not read, with commas. The AI SDK adapter passes them itself. */
-  converted?: string;
+  converted?: string | undefined;
   /** Stands in the receipt for instructions and tools that are not posted. With it, a `model` alone posts nothing. */
-  preamble_id?: string;
+  preamble_id?: string | undefined;
   /** After a rejection: the token for the next attempt. `complete` and `reply` pass it themselves. */
   retry?: string;
 }
 
 export interface RequestOptions extends WindowOptions {
-  format?: Format;
-  strict?: boolean;
-  names?: boolean;
+  format?: Format | undefined;
+  strict?: boolean | undefined;
+  names?: boolean | undefined;
   /** The lifetime of Claude's cache. It also turns breakpoints on under any policy. */
-  cache_ttl?: "5m" | "1h";
+  cache_ttl?: "5m" | "1h" | undefined;
 }
 
 /** How a chat page reads messages. */
 export interface ShowOptions {
   /** Adds `versions` to the events that have alternatives. */
-  versions?: boolean;
+  versions?: boolean | undefined;
   /** Reads the branch through this seq. Its events that are not in the transcript have `taken_back`. */
-  branch?: number;
+  branch?: number | undefined;
   /** `link` replaces files by URLs that need no header, and expire. */
-  media?: "inline" | "link";
+  media?: "inline" | "link" | undefined;
 }
 
 export interface EventsOptions extends ReadOptions, ShowOptions, SearchOptions {
-  order?: "asc" | "desc";
+  order?: "asc" | "desc" | undefined;
   /** The most events to return. By default, all. */
-  limit?: number;
+  limit?: number | undefined;
   /** Begins after this seq. */
-  cursor?: number;
+  cursor?: number | undefined;
   /** Begins after the message with this ID. */
-  after?: string;
+  after?: string | undefined;
   /** Only the message with this ID. */
-  id?: string;
-  include_taken_back?: boolean;
+  id?: string | undefined;
+  include_taken_back?: boolean | undefined;
   /** With `cursor`: waits this many seconds for an event. */
-  wait?: number;
-  format?: Format;
+  wait?: number | undefined;
+  format?: Format | undefined;
 }
 
 /** An event that was read with `format`. */
@@ -309,26 +309,26 @@ export interface FormattedEvent<Message = any> extends Omit<
 
 export interface AppendOptions {
   /** Random by default. Store your own with a job that can run again after a crash. */
-  idempotency_key?: string;
-  format?: Format;
-  create?: Settings;
+  idempotency_key?: string | undefined;
+  format?: Format | undefined;
+  create?: Settings | undefined;
   /** Merged into the conversation's metadata. */
-  metadata?: Metadata;
+  metadata?: Metadata | undefined;
   /** Rewinds the events after this seq in the same step. */
-  rewind_to?: number;
+  rewind_to?: number | undefined;
   /** Rewinds a message with the same ID and other content, and everything after it. */
-  replace?: boolean;
-  if_version?: number;
-  if_replying?: IfReplying;
-  estimator?: string;
-  keep_ids?: boolean;
-  close?: boolean;
+  replace?: boolean | undefined;
+  if_version?: number | undefined;
+  if_replying?: IfReplying | undefined;
+  estimator?: string | undefined;
+  keep_ids?: boolean | undefined;
+  close?: boolean | undefined;
   /** Keeps the messages in the window until they are rewound or redacted. */
-  pin?: boolean;
+  pin?: boolean | undefined;
   /** The provider's usage for the model call that wrote the messages. The policy `auto` corrects its estimates with it. */
-  usage?: object | null;
+  usage?: object | null | undefined;
   /** That of the window for that call. A `Chat` passes the one of its last `request`. */
-  receipt?: string;
+  receipt?: string | undefined;
 }
 
 export interface SyncOptions extends Pick<
@@ -336,19 +336,19 @@ export interface SyncOptions extends Pick<
   "idempotency_key" | "format" | "create" | "metadata" | "if_version" | "if_replying" | "estimator"
 > {
   /** Allows an edit or a regenerate. Otherwise, a list that differs from the log is rejected with `moved_on`. */
-  rewind?: boolean;
+  rewind?: boolean | undefined;
   /** For a list that rewrites old messages: whitespace, the query of a file's URL and tool results may differ. */
-  loose?: boolean;
+  loose?: boolean | undefined;
   /** The version at which the list was last in step. */
-  base_version?: number;
+  base_version?: number | undefined;
   /** The `fingerprint` that came with `base_version`. It tells whether a restore has lost that history. */
-  base_fingerprint?: string;
+  base_fingerprint?: string | undefined;
   /** Adds `fingerprint` to the result. */
-  fingerprint?: boolean;
+  fingerprint?: boolean | undefined;
   /** The length that the list had at `base_version`. */
-  base_count?: number;
+  base_count?: number | undefined;
   /** The list has only the messages that are new since `base_version`. */
-  partial?: boolean;
+  partial?: boolean | undefined;
 }
 
 export interface Synced {
@@ -399,10 +399,10 @@ export type QueuedMessage = Pick<LogEvent, "role" | "parts" | "metadata" | "toke
 
 export interface RewindOptions {
   /** That of the events in the result. By default, they have their stored form. */
-  format?: Format;
-  idempotency_key?: string;
-  if_version?: number;
-  if_replying?: "reject" | "stop";
+  format?: Format | undefined;
+  idempotency_key?: string | undefined;
+  if_version?: number | undefined;
+  if_replying?: "reject" | "stop" | undefined;
 }
 
 export interface Rewound {
@@ -421,8 +421,8 @@ export interface Switched {
 }
 
 export interface EditOptions extends RewindOptions {
-  format?: Format;
-  estimator?: string;
+  format?: Format | undefined;
+  estimator?: string | undefined;
 }
 
 /** `seq` is that of the new message. `changed` is `false` if it had this content already. */
@@ -467,13 +467,13 @@ export interface Outcome {
 
 export interface FollowOptions extends Pick<ShowOptions, "media"> {
   /** Adds the frames `replies`, `chunks` and `reply_ended`. */
-  replies?: boolean;
+  replies?: boolean | undefined;
   /** An edit, a switch or a sync that appends copies sends one `rewrite` frame, without the messages. */
-  rewrites?: boolean;
+  rewrites?: boolean | undefined;
   /** Gets `false` after each attempt to connect that has failed, and `true` after one that has succeeded. */
-  onConnection?: (isConnected: boolean) => void;
+  onConnection?: ((isConnected: boolean) => void) | undefined;
   /** Ends the iteration. */
-  signal?: AbortSignal;
+  signal?: AbortSignal | undefined;
 }
 
 export interface SeqRange {

@@ -44,9 +44,9 @@ export interface History<Message> {
 
 export interface HistoryOptions extends ShowOptions {
   /** Reads at most this many of the newest events. By default, all. */
-  limit?: number;
+  limit?: number | undefined;
   /** The `cursor` of an earlier result, to read the messages before it. */
-  cursor?: number;
+  cursor?: number | undefined;
 }
 
 /** The messages of a page, as they were when it showed them. */

@@ -24,45 +24,45 @@ const ATTEMPTS_MAX = 8;
 /** The settings also apply to a conversation that exists. Of `metadata`, that gets the keys that it lacks. */
 export interface TurnOptions<T extends Tools | undefined = undefined> extends Omit<ChatOptions, "format" | keyof Room> {
   /** The model's context size. Each step is fitted to it, and a new conversation gets it as its budget, with the policy `auto`. */
-  context_tokens?: number;
+  context_tokens?: number | undefined;
   /** What to leave of the context for the output. By default, the call's `maxOutputTokens`. */
-  output_tokens?: number;
+  output_tokens?: number | undefined;
   /** The call's model. If `turn` knows all of the call, the window is not read again when that begins. */
-  model?: string | { modelId: string };
+  model?: string | { modelId: string } | undefined;
   /** The model's family, if its name does not tell. */
-  family?: Room["family"];
+  family?: Room["family"] | undefined;
   /** The `ToolLoopAgent` that gets the request. It supplies the defaults of `model`, `tools`, `activeTools` and `prepareStep`. */
   agent?: {
     settings: {
       instructions?: unknown;
       model?: string | { modelId: string };
-      tools?: Tools;
-      activeTools?: readonly string[];
+      tools?: Tools | undefined;
+      activeTools?: readonly string[] | undefined;
       prepareStep?: Callbacks["prepareStep"];
     };
   };
   /** Your own `prepareStep`. Give it here, because with `context_tokens` the request has one too. */
-  prepareStep?: Callbacks["prepareStep"];
+  prepareStep?: Callbacks["prepareStep"] | undefined;
   /** Your own `onStart`. Give it here, because with `context_tokens` the request has one too. */
-  onStart?: Callbacks["onStart"];
+  onStart?: Callbacks["onStart"] | undefined;
   /** The system prompt. Give it either here, or to `streamText` or the agent. */
-  instructions?: Instructions;
+  instructions?: Instructions | undefined;
   /** All tools of the call. Their `toModelOutput` is applied, and they wait until their call is stored. */
-  tools?: T;
+  tools?: T | undefined;
   /** Passed on in `request`. Early releases of AI SDK 6 do not report the call's own. */
-  activeTools?: readonly string[];
+  activeTools?: readonly string[] | undefined;
   /** What a new turn does to a reply that is still being written. The default is `stop`. */
-  if_replying?: "reject" | "stop";
+  if_replying?: "reject" | "stop" | undefined;
   /** Rewinds the stored messages that a page with a new user message lacks. Let the page send `seen` too. */
-  rewind?: boolean;
+  rewind?: boolean | undefined;
   /** What the model gets for a data part of a user message. It is applied once, when the message is stored. */
-  convertDataPart?: ConvertDataPart;
+  convertDataPart?: ConvertDataPart | undefined;
   /** Names the reply. By default, the `start` chunk does if the stream begins with one that has an ID. */
-  generateMessageId?: () => string;
+  generateMessageId?: (() => string) | undefined;
   /** How long the reply waits for this process, if it goes silent. */
-  idle_seconds?: number;
+  idle_seconds?: number | undefined;
   /** Writes text at most this often: every 200 ms by default. Raise it for a host that limits outgoing requests. */
-  batch_ms?: number;
+  batch_ms?: number | undefined;
 }
 
 export interface Turn<T extends Tools | undefined = undefined> {
