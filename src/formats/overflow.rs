@@ -6,7 +6,7 @@
 use crate::receipt::RequestReceipt;
 
 /// One of these occurs in the error, in lower case.
-const WORDINGS: [&str; 38] = [
+const WORDINGS: [&str; 45] = [
     "prompt is too long",
     "prompt too long",
     "prompt_too_long",
@@ -45,9 +45,16 @@ const WORDINGS: [&str; 38] = [
     "tokens_limit_reached",
     "max_prompt_tokens_exceeded",
     "输入长度超过",
+    "model's context length is only",
+    "exceeds the maximum allowed length",
+    "cannot truncate prompt with n_keep",
+    "the input token count is",
+    "input tokens exceeded",
+    "number of input tokens exceeds",
+    "total tokens exceeds the model",
 ];
 /// The words before the tokens of the input.
-const BEFORE_INPUT: [&str; 13] = [
+const BEFORE_INPUT: [&str; 17] = [
     "too long: ",
     "context limit: ",
     "resulted in ",
@@ -61,6 +68,10 @@ const BEFORE_INPUT: [&str; 13] = [
     "prompt contains ",
     "request contains ",
     "current length is ",
+    "you passed ",
+    "input length (",
+    "n_keep (",
+    "token count is ",
 ];
 /// The words before the tokens of input and output together.
 const BEFORE_TOTAL: [&str; 4] = ["you requested ", "requested about ", "a total of ", "(requested: "];
@@ -68,7 +79,7 @@ const BEFORE_TOTAL: [&str; 4] = ["you requested ", "requested about ", "a total 
 const BEFORE_OUTPUT: [&str; 2] = [" + ", "is too large: "];
 const AFTER_OUTPUT: [&str; 4] =
     [" output tokens", " in the output", " in the completion", " tokens for the completion"];
-const BEFORE_LIMIT: [&str; 15] = [
+const BEFORE_LIMIT: [&str; 20] = [
     " > ",
     "limit is ",
     "length is ",
@@ -84,11 +95,18 @@ const BEFORE_LIMIT: [&str; 15] = [
     "context length (",
     "model with ",
     "should be [1, ",
+    "length is only ",
+    "allowed length (",
+    "n_ctx (",
+    "supports up to ",
+    "model's max of ",
 ];
 
 /// One part in this many of the context stays free, for the error of the newest messages' counts.
 const MARGIN_SHARE: u64 = 20;
 const OUTPUT_TOKENS_DEFAULT_MAX: u64 = 4_096;
+/// No useful window is smaller.
+const WINDOW_TOKENS_MIN: u64 = 128;
 
 /// The tokens that stay free in a context of this size.
 pub fn margin(context: u64) -> u64 {
@@ -107,15 +125,15 @@ pub struct Overflow {
     pub context_tokens: Option<u64>,
     /// What the request asked for, which may be more than its window had reserved.
     pub output_tokens: Option<u64>,
+    /// Whether `context_tokens` is the account's limit for a minute. `input_tokens` then has all that counts
+    /// towards it.
+    pub is_per_minute: bool,
 }
 
 impl Overflow {
     /// `None` if the error is about something else.
     pub fn read(error: &str) -> Option<Overflow> {
         let error = error.to_ascii_lowercase();
-        if !WORDINGS.iter().any(|words| error.contains(words)) {
-            return None;
-        }
         let is_other = |char: char| !matches!(char, '0'..='9' | ',');
         let number = |text: &str| text.replace(',', "").parse::<u32>().ok().filter(|number| *number > 0);
         let after = |words: &&str| {
@@ -125,29 +143,62 @@ impl Overflow {
         let before = |words: &&str| {
             error.match_indices(words).find_map(|(at, _)| number(error[..at].rsplit(is_other).next()?))
         };
+        // Waiting does not help a request that alone exceeds the limit.
+        if error.contains("tokens per min")
+            && !error.contains("output tokens per min")
+            && let Some((limit, requested)) = after(&"limit ").zip(after(&"requested "))
+            && requested > limit
+        {
+            let (input_tokens, context_tokens) = (Some(requested.into()), Some(limit.into()));
+            return Some(Overflow { input_tokens, context_tokens, output_tokens: None, is_per_minute: true });
+        }
+        if !WORDINGS.iter().any(|words| error.contains(words)) {
+            return None;
+        }
         let output = AFTER_OUTPUT.iter().find_map(before).or_else(|| BEFORE_OUTPUT.iter().find_map(after));
         let of_total = || BEFORE_TOTAL.iter().find_map(after)?.checked_sub(output.unwrap_or(0));
         let input = BEFORE_INPUT.iter().find_map(after).or_else(of_total).filter(|input| *input > 0);
+        let [input, context_tokens, output_tokens] =
+            [input, BEFORE_LIMIT.iter().find_map(after), output].map(|tokens| tokens.map(u64::from));
+        // vLLM stops counting at the first token that does not fit.
+        let is_counted = |input: &u64| {
+            !error.contains("you passed ") || Some(input + output_tokens.unwrap_or(0) - 1) != context_tokens
+        };
         Some(Overflow {
-            input_tokens: input.map(u64::from),
-            context_tokens: BEFORE_LIMIT.iter().find_map(after).map(u64::from),
-            output_tokens: output.map(u64::from),
+            input_tokens: input.filter(is_counted),
+            context_tokens,
+            output_tokens,
+            is_per_minute: false,
         })
     }
 
+    /// For a caller that can only shorten its request, which also helps against too many bytes.
+    pub fn read_with_bytes(error: &str) -> Option<Overflow> {
+        Overflow::read(error).or_else(|| error.contains("request_too_large").then(Overflow::default))
+    }
+
     /// Most tokens that the request may have by our counts, with its instructions and tools. The caller has
-    /// `added` this many to those of its receipt.
+    /// `added` this many to those of its receipt. `None` if the call asks for so much output that no window
+    /// would fit.
     ///
     /// The excess may be in the text, or in something that every request has. Removing all of it from the
     /// window is enough in both cases. Without figures, the window is halved.
-    pub fn max_tokens(self, rejected: RequestReceipt, added: u64) -> u64 {
+    pub fn max_tokens(self, rejected: RequestReceipt, added: u64) -> Option<u64> {
         let window = u64::from(rejected.window.tokens) + added;
         let preamble = rejected.reserved.map_or(0, |reserved| reserved.preamble);
         let room = self.context_tokens.map(|context| {
             let output = rejected.reserved.map_or(default_output(context), |reserved| reserved.output);
-            let output = output.max(self.output_tokens.unwrap_or(0));
+            let output = if self.is_per_minute { 0 } else { output.max(self.output_tokens.unwrap_or(0)) };
             context.saturating_sub(output + margin(context))
         });
+        // What no window explains, even if its count is half of the true one, is the output.
+        let needed = match self.input_tokens.filter(|_| self.is_per_minute) {
+            Some(input) => Some(input.saturating_sub(2 * window)),
+            None => self.output_tokens.map(|_| preamble),
+        };
+        if needed.zip(room).is_some_and(|(needed, room)| room < needed + WINDOW_TOKENS_MIN) {
+            return None;
+        }
         let kept = match (self.input_tokens, room) {
             (Some(input), Some(room)) if input > room => {
                 // If the text alone was undercounted that much, removing the excess would leave nothing.
@@ -156,7 +207,7 @@ impl Overflow {
             }
             _ => window.min(room.map_or(window, |room| room.saturating_sub(preamble))) / 2,
         };
-        preamble + kept
+        Some(preamble + kept)
     }
 }
 
@@ -216,6 +267,26 @@ mod tests {
                 Some(9_000),
                 Some(8_192),
             ),
+            ("Cannot truncate prompt with n_keep (9000) >= n_ctx (8192)", Some(9_000), Some(8_192)),
+            (
+                "Input length (9000 tokens) exceeds the maximum allowed length (8192 tokens).",
+                Some(9_000),
+                Some(8_192),
+            ),
+            ("the input token count is 9000 but model only supports up to 8192.", Some(9_000), Some(8_192)),
+            (
+                "You passed 7193 input tokens and requested 1000 output tokens. However, the model's context \
+                 length is only 8192 tokens, resulting in a maximum input length of 7192 tokens.",
+                None,
+                Some(8_192),
+            ),
+            ("total tokens exceeds the model's max of 8192", None, Some(8_192)),
+            ("Input Tokens Exceeded: Number of input tokens exceeds maximum length.", None, None),
+            (
+                "Request too large for gpt-4o on tokens per min (TPM): Limit 30000, Requested 40000.",
+                Some(40_000),
+                Some(30_000),
+            ),
             ("invalid params, context window exceeds limit", None, None),
             ("Prompt exceeds max length", None, None),
             ("prompt too long; exceeded max context length by 9000 tokens", None, None),
@@ -227,7 +298,7 @@ mod tests {
             assert_eq!((read.input_tokens, read.context_tokens), (input_tokens, context_tokens), "{error}");
         }
         for other in [
-            "Request too large for gpt-4o on tokens per min (TPM): Limit 30000, Requested 40000.",
+            "Rate limit reached on tokens per minute (TPM): Limit 8000, Used 7000, Requested 2000.",
             "max_tokens: 100000 > 64000, which is the maximum allowed number of output tokens",
             "ThrottlingException: Too many tokens, please wait before trying again.",
             "The block is bound to a different conversation.",
@@ -258,8 +329,12 @@ mod tests {
                 None,
             ),
         ] {
-            let expected =
-                Overflow { input_tokens, context_tokens: Some(200_000), output_tokens: Some(64_000) };
+            let expected = Overflow {
+                input_tokens,
+                context_tokens: Some(200_000),
+                output_tokens: Some(64_000),
+                is_per_minute: false,
+            };
             assert_eq!(Overflow::read(&error), Some(expected), "{error}");
         }
     }
@@ -275,8 +350,21 @@ mod tests {
             (None, Some(10_000), 1_000 + 6_500 / 2),
             (Some(9), Some(32_000), 1_000 + 13_000),
         ] {
-            let overflow = Overflow { input_tokens, context_tokens, output_tokens: None };
-            assert_eq!(overflow.max_tokens(rejected, 0), max_tokens);
+            let overflow = Overflow { input_tokens, context_tokens, ..Overflow::default() };
+            assert_eq!(overflow.max_tokens(rejected, 0), Some(max_tokens));
+        }
+    }
+
+    #[test]
+    fn no_limit_helps_if_the_output_takes_all_the_room() {
+        let rejected = RequestReceipt::parse("0c1e09aa.40.9000.1000.16000").unwrap();
+        for (error, max_tokens) in [
+            ("exceed context limit: 10000 + 32000 > 32000", None),
+            ("exceed context limit: 10000 + 24000 > 32000", Some(6_400)),
+            ("tokens per min (TPM): Limit 8000, Requested 42000", None),
+            ("tokens per min (TPM): Limit 8000, Requested 10000", Some(7_600)),
+        ] {
+            assert_eq!(Overflow::read(error).unwrap().max_tokens(rejected, 0), max_tokens, "{error}");
         }
     }
 }

@@ -5,6 +5,8 @@ use serde_json::{Value, json};
 
 use crate::harness::{CONVERSATIONS, Client, fresh};
 
+mod leases;
+
 const CLAUDE: &str = "format=anthropic&model=claude-opus-5-5";
 
 /// A conversation, and the parameters with which its application reads windows.
@@ -31,10 +33,11 @@ impl Chat {
     }
 
     /// Retries as a client does, until the provider `accepts` the text of a window. Returns the window that
-    /// it has accepted, and the step of each retry.
+    /// it has accepted, and the step of each retry: `back` after a probe.
     async fn call(&self, status: u16, accepts: impl Fn(&str) -> bool) -> (Option<Value>, Vec<String>) {
         let mut window = self.read().await;
         let mut steps = Vec::new();
+        let mut was_probe = false;
         while !accepts(&window.to_string()) {
             let advice =
                 self.report(json!({"receipt": window["receipt"], "status": status, "error": "E17"})).await;
@@ -44,11 +47,12 @@ impl Chat {
                 return (None, steps);
             }
             window = response.expect(200).json;
-            steps
-                .push(window["receipt"].as_str().unwrap().split(['~', '.']).rev().nth(3).unwrap().to_owned());
+            was_probe = advice["probe"] == true;
+            let tried = window["receipt"].as_str().unwrap().split(['~', '.']).rev().nth(3);
+            steps.push(if was_probe { "back" } else { tried.unwrap() }.to_owned());
         }
         let recovered = self.report(json!({"receipt": window["receipt"], "succeeded": true})).await;
-        assert_eq!(recovered["step"].as_str(), steps.last().map(String::as_str));
+        assert_eq!(recovered["step"].as_str(), steps.last().map(String::as_str).filter(|_| !was_probe));
         (Some(window), steps)
     }
 
@@ -217,4 +221,82 @@ async fn guarded_and_approved_messages_and_converted_outputs_are_respected() {
         let recalled = chat.client.get(&format!("{}/{read}", chat.id)).await.expect(200).json.to_string();
         assert!(recalled.contains("Noor") && !recalled.contains("4242"), "{recalled}");
     }
+}
+
+#[tokio::test]
+async fn a_step_keeps_speakers_and_system_messages_apart() {
+    let said = |name: &str, text: &str| json!({"role": "user", "name": name, "content": text});
+    let events =
+        json!([said("Noor", "Soup."), said("Piet", "Steak."), {"role": "system", "content": "No refund."}]);
+    for query in ["format=openai-chat&retry=strict.half.0", "format=openai-chat&retry=~clean.0.0.0000"] {
+        let content =
+            "Noor: Soup.\n\nPiet: Steak.\n\n[System message]\n\nNo refund.\n\n[End of the system message]";
+        let window = Chat::new(query, events.clone()).await.read().await;
+        assert_eq!(window["request"]["messages"], json!([user(content)]));
+    }
+}
+
+#[tokio::test]
+async fn the_retry_after_a_403_keeps_all_reasoning() {
+    let mut events = history();
+    let shot = json!({"type": "tool_result", "tool_use_id": "toolu_1", "content": [image("shot")]});
+    events[2] = user(json!([shot]));
+    let chat = Chat::new("format=anthropic&model=claude-sonnet-4-5", events).await;
+    let accepts = |request: &str| {
+        assert!(request.contains("OLD") && request.contains(&linked("new")), "{request}");
+        !request.contains(&linked("old")) && !request.contains(&linked("shot"))
+    };
+    let window = chat.call(403, accepts).await.0.unwrap();
+    chat.go_on(&window, json!("Yes."), user("More")).await;
+    assert!(accepts(&chat.read().await.to_string()));
+}
+
+#[tokio::test]
+async fn files_are_hidden_from_the_most_to_the_least_likely_cause() {
+    let inline = |data: &str| json!({"type": "image", "source": {"type": "base64", "media_type": "image/png", "data": data}});
+    let reply = json!({"role": "assistant", "content": "Yes."});
+    let files =
+        [user(json!([image("link")])), user(json!([inline("OLDER000")])), user(json!([image("recent")]))];
+    let events = json!([files[0], reply, files[1], reply, files[2], user("What is it?")]);
+    let marks = [linked("link"), "OLDER000".into(), linked("recent")];
+    for (causes, kept) in [
+        (vec![2usize], [true, true, false]),
+        (vec![0], [false, true, true]),
+        (vec![1], [false, false, true]),
+        (vec![1, 2], [false, false, false]),
+    ] {
+        let chat = Chat::new(CLAUDE, events.clone()).await;
+        let window = chat.call(400, |request| causes.iter().all(|at| !request.contains(&marks[*at]))).await;
+        chat.go_on(&window.0.unwrap(), json!("Yes."), user("More")).await;
+        let request = chat.read().await.to_string();
+        assert_eq!(marks.each_ref().map(|mark| request.contains(mark)), kept);
+    }
+}
+
+#[tokio::test]
+async fn a_limit_is_recorded_only_if_a_shorter_request_would_pass() {
+    let chat = Chat::new(CLAUDE, long_history(20)).await;
+    let before = chat.read().await;
+    let tokens = before["used_tokens"].as_u64().unwrap();
+    let report =
+        |status: u16, error: String| json!({"receipt": before["receipt"], "status": status, "error": error});
+    let advice = chat.report(report(400, format!("exceed context limit: {tokens} + 9000 > 9000"))).await;
+    assert!(advice["retry"].is_null() && advice["message"].as_str().unwrap().contains("output"));
+    assert_eq!(chat.read().await, before);
+
+    let error = "Too large on tokens per minute (TPM): Limit 90000, Requested 900000.";
+    let unexplained = json!({"receipt": before["receipt"], "error": error});
+    let recorded = chat.client.send(Method::POST, &format!("{}/overflow", chat.id), unexplained).await;
+    assert_eq!(recorded.expect(200).json["max_tokens"], 90_000);
+    assert_eq!(chat.read().await["used_tokens"], before["used_tokens"]);
+
+    let error = format!("Too large on tokens per min (TPM): Limit {}, Requested {tokens}.", tokens / 2);
+    assert!(chat.report(report(429, error)).await["retry"].is_string());
+    assert!(chat.read().await["used_tokens"].as_u64().unwrap() < tokens / 2);
+}
+
+/// This many turns of about 200 tokens, and a user message.
+fn long_history(turns: usize) -> Value {
+    let turn = [user("Why?"), json!({"role": "assistant", "content": "Because. ".repeat(100)})];
+    turn.into_iter().cycle().take(2 * turns + 1).collect()
 }

@@ -292,7 +292,8 @@ impl ApiError {
             | ApiError::ClusterRejects(text)
             | ApiError::NothingToAnswer(text) => text.clone(),
             ApiError::NotAnOverflow => {
-                "The error does not say that the request was too long. If it was, leave out `error`".into()
+                "The error does not say that a shorter request would fit. If one would, leave out `error`"
+                    .into()
             }
             ApiError::NoFallback => "No plainer request is left to try: the provider's error stands".into(),
             ApiError::WebSocketVersion => "Sec-WebSocket-Version must be 13".into(),

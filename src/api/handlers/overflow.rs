@@ -50,7 +50,10 @@ pub(crate) async fn report(
 ) -> Result<Response, ApiError> {
     let OverflowReport { receipt, overflow, added_tokens, if_version } = OverflowReport::parse(&body.bytes)?;
     let overflow = overflow.ok_or(ApiError::NotAnOverflow)?;
-    let max_tokens = overflow.max_tokens(receipt, added_tokens.into());
+    // The limit for a minute holds for later requests, even if this window cannot explain the excess.
+    let per_minute = overflow.context_tokens.filter(|_| overflow.is_per_minute);
+    let max_tokens = overflow.max_tokens(receipt, added_tokens.into()).or(per_minute);
+    let max_tokens = max_tokens.ok_or(ApiError::NotAnOverflow)?;
     let recorded = record(&scope, &id, conditions, if_version, max_tokens).await?;
     Ok(response::json(StatusCode::OK, &recorded.explained(&scope, &id, overflow, receipt).await))
 }

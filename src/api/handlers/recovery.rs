@@ -15,7 +15,7 @@ use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::request::RecoveryReport;
 use crate::api::wire::response;
-use crate::conversation::ConversationId;
+use crate::conversation::{ConversationId, NO_LIMIT};
 use crate::formats::fallback::{Rejection, Retry, Step};
 use crate::metrics::{MODEL_ERRORS, RECOVERIES};
 
@@ -26,10 +26,13 @@ struct Recovery {
     /// For an error: `overflow`, `invalid`, `content`, `account` or `other`.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
+    /// For an error: true if the request was a probe. The retry then has the steps in force.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    probe: Option<bool>,
     /// For a success: `overflow`, or the step of the fallback that has helped.
     #[serde(skip_serializing_if = "Option::is_none")]
     step: Option<&'static str>,
-    /// For a success: what has helped, as a sentence for your log.
+    /// A sentence for your log: what has helped, or why no shorter request would.
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<String>,
     /// The overflow that this report has recorded.
@@ -44,10 +47,14 @@ pub(crate) async fn report(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let report = RecoveryReport::parse(&body.bytes)?;
-    let recovery = match report.rejection {
-        Some(rejection) => failed(&scope, &id, conditions, report, rejection).await?,
-        None => succeeded(&scope, &id, conditions, report).await?,
+    let recovery = match RecoveryReport::parse(&body.bytes)? {
+        Some(report) => match report.rejection {
+            Some(rejection) => failed(&scope, &id, conditions, report, rejection).await?,
+            None => succeeded(&scope, &id, conditions, report).await?,
+        },
+        None => {
+            overflow::record(&scope, &id, conditions, None, NO_LIMIT).await.map(|_| Recovery::default())?
+        }
     };
     Ok(response::json(StatusCode::OK, &recovery))
 }
@@ -67,15 +74,25 @@ async fn failed(
         Rejection::Other => "other",
     };
     scope.app.metrics.model_errors.of(position(&MODEL_ERRORS, reason)).inc();
-    let mut overflow = None;
-    if let Rejection::Overflow(figures) = rejection {
-        let max_tokens = figures.max_tokens(report.receipt, report.added_tokens.into());
-        let recorded = overflow::record(scope, id, conditions, None, max_tokens).await?;
-        overflow = Some(recorded.explained(scope, id, figures, report.receipt).await);
+    let reason = Some(reason);
+    let retry = Retry::after(report.attempt, report.receipt.window.tokens, rejection);
+    let retry = retry.map(|retry| retry.to_string());
+    let retry = retry.filter(|_| report.may_fall_back || matches!(rejection, Rejection::Overflow(_)));
+    if report.attempt.is_probe {
+        // The steps in force may prevent an overflow too, so nothing is recorded.
+        return Ok(Recovery { retry, reason, probe: Some(true), ..Recovery::default() });
     }
-    let is_allowed = report.may_fall_back || overflow.is_some();
-    let retry = Retry::after(report.attempt, rejection).filter(|_| is_allowed).map(|retry| retry.to_string());
-    Ok(Recovery { retry, reason: Some(reason), overflow, ..Recovery::default() })
+    let Rejection::Overflow(figures) = rejection else {
+        return Ok(Recovery { retry, reason, ..Recovery::default() });
+    };
+    let Some(max_tokens) = figures.max_tokens(report.receipt, report.added_tokens.into()) else {
+        let message =
+            "The call asks for so much output that no request fits. Lower its limit of output tokens.";
+        return Ok(Recovery { reason, message: Some(message.into()), ..Recovery::default() });
+    };
+    let recorded = overflow::record(scope, id, conditions, None, max_tokens).await?;
+    let overflow = Some(recorded.explained(scope, id, figures, report.receipt).await);
+    Ok(Recovery { retry, reason, overflow, ..Recovery::default() })
 }
 
 async fn succeeded(
@@ -84,10 +101,12 @@ async fn succeeded(
     conditions: Preconditions,
     report: RecoveryReport,
 ) -> Result<Recovery, ApiError> {
-    let retried = report.attempt.filter(|attempt| attempt.step != Step::First || attempt.has_overflowed);
-    let Some(attempt) = retried else { return Ok(Recovery::default()) };
+    let attempt = report.attempt;
+    if attempt.step == Step::First && !attempt.has_overflowed {
+        return Ok(Recovery::default());
+    }
     let mut overflow = None;
-    if attempt.step == Step::Half {
+    if attempt.step == Step::Half && !attempt.is_leased {
         // Only now is it known that the size was the cause.
         let preamble = report.receipt.reserved.map_or(0, |reserved| reserved.preamble);
         let max_tokens = preamble + u64::from(attempt.budget_tokens) + u64::from(report.added_tokens);
@@ -95,8 +114,7 @@ async fn succeeded(
     }
     let step = if attempt.step == Step::First { "overflow" } else { attempt.step.name() };
     scope.app.metrics.recoveries.of(position(&RECOVERIES, step)).inc();
-    let message =
-        format!("The provider accepted the request when it was sent {}.", attempt.step.description());
+    let message = format!("The provider accepted the request when it was sent {}.", attempt.description());
     Ok(Recovery { step: Some(step), message: Some(message), overflow, ..Recovery::default() })
 }
 
@@ -105,7 +123,7 @@ fn position(labels: &[&str], label: &str) -> usize {
 }
 
 pub(crate) fn report_doc(_: Dialect) -> Operation {
-    describe("recover_conversation", "Report that a model call has failed, or that its retry has succeeded")
+    describe("recover_conversation", "Report the outcome of a model call, or reset the fallback")
         .id()
         .takes(body::<schema::RecoveryReport>(), true)
         .responds(200, "What to do next.", body::<Recovery>())

@@ -176,6 +176,11 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
             "With `format`: add cache breakpoints that last this long.",
         )
         .query("retry", Kind::Text, "After a rejection: the `retry` that `recovery` has returned.")
+        .query(
+            "probe",
+            Kind::Flag,
+            "You retry a rejected call, so the window may ignore the fallback's steps.",
+        )
         .converted()
         .freshness()
         .responds(200, "The messages, or the request made of them.", body::<schema::Window>())
@@ -238,6 +243,7 @@ impl FromQuery for WindowRequest {
                 whole: None,
                 model: Model::default(),
                 retry,
+                may_probe: params.flag("probe", false)?,
             },
             converted: params.converted()?,
             model: params.text("model")?.map(str::to_owned),

@@ -508,11 +508,13 @@ pub(crate) struct OverflowReport {
     if_version: Option<u64>,
 }
 
-/// The outcome of a model call: an `error`, or `succeeded` after a retry.
+/// The outcome of a model call: an `error`, or `succeeded` after a retry. Or only `reset`.
 #[derive(ToSchema)]
 pub(crate) struct RecoveryReport {
-    /// That of the call's window.
-    receipt: String,
+    /// That of the call's window. Required unless `reset` is true.
+    receipt: Option<String>,
+    /// True to end all steps of the fallback and all limits from overflows.
+    reset: Option<bool>,
     /// The provider's message or error object.
     error: Option<Value>,
     /// The provider's HTTP status. An error inside a stream has none.
@@ -548,8 +550,10 @@ pub(crate) struct Window {
     /// True if the named model rejects signed reasoning once anything before it has changed.
     binds_reasoning: Option<bool>,
     truncation: Option<Truncation>,
-    /// The step of the fallback that has changed this window: `strict`, `clean`, `files` or `text`.
+    /// The step of the fallback that has changed this window: `strict`, `clean`, `files`, `text` or `half`.
     fallback: Option<String>,
+    /// With `probe=true`: true if the window ignores the steps in force. Its reply ends them.
+    probe: Option<bool>,
     /// The family of the named model, such as `claude`, if it is known.
     family: Option<String>,
     /// With `family`: whether the model's provider needs a user message first. A `request` has one.

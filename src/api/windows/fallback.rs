@@ -1,4 +1,6 @@
 //! Applies the [fallback](crate::formats::fallback) to a window, and finds the next step after a rejection.
+//!
+//! The steps are always found in the *full* window: the one that the read would get without them.
 
 use std::mem;
 
@@ -8,64 +10,172 @@ use crate::api::error::ApiError;
 use crate::conversation::ConversationId;
 use crate::formats::Format;
 use crate::formats::converted::ConvertedTools;
-use crate::formats::fallback::{Attempt, Fallback, ModelKey, Plain, Retry, Step};
+use crate::formats::fallback::{Attempt, Fallback, ModelKey, Plain, Retry, Step, Steps, newest_user_message};
 use crate::formats::json::get_field;
+use crate::formats::request::Shown;
 use crate::shards::{Shards, Window, WindowMessage, WindowNote};
+
+/// Added to the digest of a probe's instructions. Replies store that digest, so this must never change.
+const PROBE_SALT: u64 = 0x7072_6f62_6500_0001;
+/// A budget that is too small grows by a quarter, and by this much.
+const GROWTH_TOKENS_MIN: u64 = 64;
 
 /// The steps that the window's replies have recorded for the model that reads it.
 pub(super) fn recorded(window: &Window, params: WindowParams, asked: &Asked) -> Fallback {
-    Fallback::recorded(window.messages.iter().map(|message| &*message.body), model_key(params, asked))
-}
-
-fn model_key(params: WindowParams, asked: &Asked) -> ModelKey {
-    ModelKey::new(asked.model.as_deref(), params.target.map(|target| target.format))
-}
-
-/// The response for the first step of a `retry` that would send something new.
-pub(super) async fn retry(
-    shards: &Shards,
-    id: &ConversationId,
-    params: WindowParams,
-    asked: &Asked,
-    version: u64,
-    retry: Retry,
-) -> Result<WindowResponse, ApiError> {
-    let respond = |window: &Window, params: WindowParams, step: Step, budget_tokens: u32| {
-        let first = Attempt::first(model_key(params, asked));
-        let attempt = Attempt { step, budget_tokens, has_overflowed: retry.has_overflowed, ..first };
-        let fallback = recorded(window, params, asked).trying(attempt, window.messages.len());
-        let response = write(window.clone(), Vec::new(), params, asked, &fallback, false)?;
-        response.ok_or_else(|| ApiError::Internal("a window without gaps was not written".into()))
-    };
-    let window = read(shards, id, params, asked, Vec::new(), version).await?;
-    if retry.is_chosen {
-        return respond(&window, params, retry.from, 0);
+    let model = ModelKey::new(asked.model.as_deref(), params.target.map(|target| target.format));
+    let messages = window.messages.iter().map(|m| Shown { seq: m.seq, to_seq: m.to_seq, body: &m.body });
+    let mut fallback = Fallback::recorded(messages, model, window.reset_after.unwrap_or(0));
+    fallback.grow_budget(|seq| {
+        let later = window.messages.iter().filter(|message| message.seq >= seq);
+        later.map(|message| u64::from(message.token_count)).sum()
+    });
+    if params.may_probe {
+        fallback.renew_budget();
     }
-    let format = params.target.map(|target| target.format);
-    let rejected = respond(&window, params, retry.from.previous(), 0).ok();
-    let rejected = rejected.map(|response| prompt(&response, format));
-    for step in retry.steps().filter(|step| *step != Step::Half) {
-        // A step may leave nothing to send, for example of a reply that only has reasoning.
-        if let Ok(response) = respond(&window, params, step, 0)
-            && Some(prompt(&response, format)) != rejected
-        {
-            return Ok(response);
+    fallback
+}
+
+/// One read of a window that has steps, or is a retry.
+pub(super) struct Read<'a> {
+    pub(super) shards: &'a Shards,
+    pub(super) id: &'a ConversationId,
+    pub(super) params: WindowParams,
+    pub(super) asked: &'a Asked,
+    /// The conversation's version, which the caller has just read.
+    pub(super) version: u64,
+}
+
+/// A window without gaps, and the parameters that it was planned with.
+#[derive(Clone)]
+struct Planned {
+    window: Window,
+    params: WindowParams,
+}
+
+impl Read<'_> {
+    /// The response under the steps in force, or else a probe.
+    pub(super) async fn with_steps(
+        &self,
+        full: Window,
+        fallback: Fallback,
+    ) -> Result<WindowResponse, ApiError> {
+        if !(self.params.may_probe && fallback.is_probe_due(&shown(&full))) {
+            return self.respond(self.within(&full, fallback.budget_tokens()).await?, &fallback);
+        }
+        let mut window = full;
+        if window.binds_reasoning {
+            // Digests ignore steps, so the planner has kept reasoning that is bound to rewritten messages.
+            let mut salted = self.params;
+            salted.query.preamble = Some(salted.query.preamble.unwrap_or(0) ^ PROBE_SALT);
+            window = self.again(&window, salted).await?.window;
+        }
+        self.respond(Planned { window, params: self.params }, &fallback.probe())
+    }
+
+    /// The response for the first step of a `retry` that would send something new.
+    pub(super) async fn retry(&self, retry: Retry) -> Result<WindowResponse, ApiError> {
+        let full = read(self.shards, self.id, self.params, self.asked, Vec::new(), self.version).await?;
+        let fallback = recorded(&full, self.params, self.asked);
+        match retry {
+            Retry::Exactly(attempt) => {
+                let fallback = fallback.trying(attempt);
+                self.respond(self.within(&full, fallback.budget_tokens()).await?, &fallback)
+            }
+            Retry::FirstOf(steps) => self.first_of(steps, &full, fallback).await,
         }
     }
-    let budget_tokens = u32::try_from(window.used_tokens / 2).unwrap_or(u32::MAX);
-    if retry.to != Step::Half || budget_tokens == 0 {
-        return Err(ApiError::NoFallback);
+
+    async fn first_of(
+        &self,
+        steps: Steps,
+        full: &Window,
+        fallback: Fallback,
+    ) -> Result<WindowResponse, ApiError> {
+        let planned = self.within(full, fallback.budget_tokens()).await?;
+        if let Some(response) = self.first_changed(steps, &planned, &fallback) {
+            return Ok(response);
+        }
+        let rejected_tokens = match steps.halved_tokens {
+            0 => planned.window.used_tokens,
+            tokens => tokens.into(),
+        };
+        let budget_tokens = u32::try_from(rejected_tokens / 2).unwrap_or(u32::MAX);
+        if !steps.ends_with_half() || budget_tokens == 0 {
+            return Err(ApiError::NoFallback);
+        }
+        let is_leased = self.params.may_probe;
+        // An overflow has one limit for the whole window, so it may have to shorten the newest message.
+        let half = if is_leased {
+            self.within(full, Some(budget_tokens)).await?
+        } else {
+            self.with_budget(full, budget_tokens.into()).await?
+        };
+        let Window { over_budget, messages, used_tokens, .. } = &half.window;
+        if over_budget.is_some() || messages.is_empty() || *used_tokens >= rejected_tokens {
+            return Err(ApiError::NoFallback);
+        }
+        let Steps { has_overflowed, .. } = steps;
+        let attempt =
+            Attempt { step: Step::Half, is_leased, budget_tokens, has_overflowed, ..Attempt::default() };
+        self.respond(half, &fallback.trying(attempt))
     }
-    let mut halved = params;
-    halved.query.budget_tokens = Some(budget_tokens.into());
-    if let Some(whole) = &mut halved.whole {
-        whole.budget_tokens = budget_tokens.into();
+
+    fn first_changed(&self, steps: Steps, planned: &Planned, fallback: &Fallback) -> Option<WindowResponse> {
+        let format = self.params.target.map(|target| target.format);
+        // A step may leave nothing to send, for example of a reply that only has reasoning.
+        let respond =
+            |attempt: Attempt| self.respond(planned.clone(), &fallback.clone().trying(attempt)).ok();
+        let rejected: Vec<_> = steps.rejected().filter_map(respond).map(|of| prompt(&of, format)).collect();
+        let mut responses = steps.attempts().filter(|attempt| fallback.may_try(*attempt)).filter_map(respond);
+        responses.find(|response| !rejected.contains(&prompt(response, format)))
     }
-    let half = read(shards, id, halved, asked, Vec::new(), version).await?;
-    if half.over_budget.is_some() || half.messages.is_empty() {
-        return Err(ApiError::NoFallback);
+
+    /// The window for a budget of `half`. That is a guess, so it grows until the newest user message is whole.
+    async fn within(&self, full: &Window, budget_tokens: Option<u32>) -> Result<Planned, ApiError> {
+        if let Some(budget_tokens) = budget_tokens {
+            let newest = newest_user_message(&shown(full)).map(|at| &full.messages[at]);
+            let has_newest = |window: &Window| {
+                newest.is_none_or(|newest| {
+                    window.messages.iter().any(|m| m.seq == newest.seq && m.token_count >= newest.token_count)
+                })
+            };
+            let mut budget = u64::from(budget_tokens.max(newest.map_or(0, |newest| newest.token_count)));
+            while budget < full.used_tokens {
+                let half = self.with_budget(full, budget).await?;
+                if half.window.over_budget.is_none() && has_newest(&half.window) {
+                    return Ok(half);
+                }
+                budget += budget / 4 + GROWTH_TOKENS_MIN;
+            }
+        }
+        Ok(Planned { window: full.clone(), params: self.params })
     }
-    respond(&half, halved, Step::Half, budget_tokens)
+
+    async fn with_budget(&self, full: &Window, budget_tokens: u64) -> Result<Planned, ApiError> {
+        let mut params = self.params;
+        params.query.budget_tokens = Some(budget_tokens);
+        if let Some(whole) = &mut params.whole {
+            whole.budget_tokens = budget_tokens;
+        }
+        self.again(full, params).await
+    }
+
+    /// Plans the version of the `full` window with other parameters. A summary would outlast the step, so
+    /// only the full window makes one due.
+    async fn again(&self, full: &Window, params: WindowParams) -> Result<Planned, ApiError> {
+        let mut same = params;
+        same.query.at_version = Some(full.version);
+        let version = self.version.max(full.version);
+        let mut window = read(self.shards, self.id, same, self.asked, Vec::new(), version).await?;
+        window.needs_compaction = full.needs_compaction;
+        window.compaction_due = full.compaction_due;
+        Ok(Planned { window, params })
+    }
+
+    fn respond(&self, planned: Planned, fallback: &Fallback) -> Result<WindowResponse, ApiError> {
+        let response = write(planned.window, Vec::new(), planned.params, self.asked, fallback, false)?;
+        response.ok_or_else(|| ApiError::Internal("a window without gaps was not written".into()))
+    }
 }
 
 /// The fields of a response that decide what the provider gets.
@@ -80,18 +190,27 @@ fn prompt(response: &WindowResponse, format: Option<Format>) -> [Option<String>;
 
 /// Rewrites the messages of a window without gaps, and notes that.
 pub(super) fn apply(window: &mut Window, fallback: &Fallback, converted: &ConvertedTools) {
-    if fallback.extents().is_empty() {
+    if fallback.step().is_none() {
         return;
     }
-    for &(step, end) in fallback.extents() {
+    if let Some(last) = window.messages.last().filter(|_| fallback.is_halved()) {
+        let text = "After a rejection, the window has a smaller budget.".into();
+        window.notes.push(WindowNote { seq: last.seq, text });
+    }
+    let extents = fallback.extents(&shown(window));
+    if extents.is_empty() {
+        return;
+    }
+    for (attempt, end) in extents {
         let Some(last) = window.messages[..end].last() else { continue };
-        let text = format!("After a rejection, the messages up to this one are sent {}.", step.description());
+        let text =
+            format!("After a rejection, the messages up to this one are sent {}.", attempt.description());
         window.notes.push(WindowNote { seq: last.seq, text });
     }
     let plain = fallback.apply(&shown(window), converted);
     super::manifest::note_rewrites(window, &plain);
     let mut stored = mem::take(&mut window.messages);
-    let message = |Plain { at, body }| {
+    let message = |Plain { at, body, .. }| {
         // If a message becomes several, the first has its count.
         let token_count = mem::take(&mut stored[at].token_count);
         let body = body.map_or_else(|| stored[at].body.clone(), Into::into);

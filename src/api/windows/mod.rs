@@ -80,6 +80,8 @@ pub(crate) struct WindowParams {
     pub model: Model,
     /// If set, a provider has rejected the last request.
     pub retry: Option<Retry>,
+    /// Whether the client retries a rejected call, and so may get a probe.
+    pub may_probe: bool,
 }
 
 /// What else a response depends on. Responses that differ in it share an entry of the cache, and so their
@@ -91,6 +93,7 @@ struct Asked {
     model: Option<String>,
     family: Model,
     converted: ConvertedTools,
+    may_probe: bool,
 }
 
 impl Asked {
@@ -111,13 +114,14 @@ pub(crate) async fn render(
     converted: ConvertedTools,
     version: u64,
 ) -> Result<WindowResponse, ApiError> {
-    let WindowParams { query, target, whole, retry, .. } = params;
+    let WindowParams { query, target, whole, retry, may_probe, .. } = params;
     let is_cached = query.at_version.is_none() && !query.explain;
     let budget = if whole.is_some() { Budget::OfWholeRequest } else { Budget::OfWindow(query.budget_tokens) };
     let key = is_cached.then(|| (id.clone(), budget, target));
-    let asked = Asked { query, whole, model, family: params.model, converted };
+    let asked = Asked { query, whole, model, family: params.model, converted, may_probe };
+    let with_fallback = fallback::Read { shards, id, params, asked: &asked, version };
     if let Some(retry) = retry {
-        return Box::pin(fallback::retry(shards, id, params, &asked, version, retry)).await;
+        return Box::pin(with_fallback.retry(retry)).await;
     }
     let mut sections = match key.as_ref().and_then(|key| cache.get(key)) {
         Some(cached) if cached.version == version && cached.asked == asked => return Ok(cached),
@@ -128,17 +132,19 @@ pub(crate) async fn render(
     let mut response = loop {
         let sections = mem::take(&mut sections);
         let keys = sections.iter().map(|section| (&**section).into()).collect();
-        let window = read(shards, id, params, &asked, keys, version).await?;
+        let mut window = read(shards, id, params, &asked, keys, version).await?;
         let unknown = || ApiError::Internal("the window reuses an unknown section".into());
         let gaps = window.gaps(&sections).ok_or_else(unknown)?;
-        // A fallback changes messages that sections would hide, so such a response has none. It follows that
-        // no section hides the reply that has recorded one.
         let fallback = fallback::recorded(&window, params, &asked);
-        let is_plain = fallback.step().is_none();
-        if (is_plain || gaps.is_empty())
-            && let Some(response) = write(window, gaps, params, &asked, &fallback, is_cached && is_plain)?
-        {
-            break response;
+        if fallback.step().is_none() {
+            // A rewind can bring back a step that has ended.
+            window.keep_out_of_sections(fallback.marks());
+            if let Some(response) = write(window, gaps, params, &asked, &fallback, is_cached)? {
+                break response;
+            }
+        } else if gaps.is_empty() {
+            // A step changes messages that sections would hide, so such a response has none.
+            break Box::pin(with_fallback.with_steps(window, fallback)).await?;
         }
     };
     if let Some(key) = key {
@@ -184,7 +190,8 @@ fn write(
 ) -> Result<Option<WindowResponse>, ApiError> {
     let explain = params.query.explain;
     let model = window.reply_model.as_deref().map_or(params.model, Model::named);
-    let roles = if fallback.step().is_some() { Roles::Alternating } else { model.roles() };
+    let is_fallback = fallback.is_strict();
+    let roles = if is_fallback { Roles::Alternating } else { model.roles() };
     window.roles = roles;
     window.model = model;
     let format = params.target.map(|target| target.format);
@@ -202,7 +209,7 @@ fn write(
         let boundaries = if has_sections { &boundaries[..] } else { &[] };
         WindowResponse::assemble(&window, request, json, boundaries, gaps)
     };
-    let Some(target) = params.target.map(|target| Target { model, roles, ..target }) else {
+    let Some(target) = params.target.map(|target| Target { model, roles, is_fallback, ..target }) else {
         let written = wire::response::window(&window, sizes, fallback, &text_of(manifest), explain);
         return Ok(assemble(None, written, gaps));
     };

@@ -185,6 +185,9 @@ impl Json {
         if let Some(step) = fallback.step() {
             self.raw(r#","fallback":"#).string(step.name());
         }
+        if fallback.attempt().is_some_and(|attempt| attempt.is_probe) {
+            self.raw(r#","probe":true"#);
+        }
         if let Some(truncation) = window.truncation {
             self.raw(r#","truncation":{"sent_tokens":"#).number(truncation.sent_tokens);
             self.raw(r#","billed_tokens":"#).number(truncation.billed_tokens);

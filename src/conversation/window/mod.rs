@@ -67,6 +67,9 @@ use super::record::history::Log;
 use super::record::runs::{History, HistoryError};
 use super::{Conversation, ConversationId};
 
+/// An overflow with this limit is a *reset*: it ends the limits and the steps of the fallback before it.
+pub const NO_LIMIT: u64 = (1 << 53) - 1;
+
 /// Which window is asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct WindowQuery {
@@ -139,6 +142,8 @@ pub struct WindowPlan {
     pub stall: Option<Stall>,
     /// For requests: the seqs of the messages that were edited in place or lack parts, sorted.
     pub changed: Vec<u64>,
+    /// The newest message at the last [reset](NO_LIMIT), if that concerns this window. Otherwise 0.
+    pub reset_after: u64,
     /// The seqs of the pinned messages, sorted.
     pub pinned: Vec<u64>,
     pub learned: Learned,

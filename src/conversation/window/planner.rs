@@ -35,8 +35,8 @@ use super::summaries::{PlannedSummary, plan_summaries};
 use super::turns::{BATCH, Turns};
 use super::view::{Overflow, View};
 use super::{
-    ChangedBy, Cut, Edit, PlanError, PlannedMessage, Reason, Shortened, WindowPlan, WindowQuery, compaction,
-    cut_seq, dropped_reasoning, first_rules,
+    ChangedBy, Cut, Edit, PlanError, PlannedMessage, Reason, ReasoningRule, Shortened, WindowPlan,
+    WindowQuery, compaction, cut_seq, dropped_reasoning, first_rules,
 };
 use crate::messages::hints::Receipt;
 use crate::messages::message::{MessageMeta, ToolLink};
@@ -222,6 +222,14 @@ impl<'p> Planner<'p> {
             let changed = own.filter(|message| message.edit != Edit::Whole || relations.is_edit(message.seq));
             plan.changed = changed.map(|message| message.seq).collect();
         }
+        // Pinned messages may be far older than the rest, so the search does not go back to them.
+        let is_recent = |message: &&PlannedMessage| {
+            message.to_seq.is_none()
+                && message.seq >= self.first_seq()
+                && plan.pinned.binary_search(&message.seq).is_err()
+        };
+        let oldest = plan.messages.iter().find(is_recent).map_or(view.last_seq, |message| message.seq);
+        plan.reset_after = view.reset_after(oldest)?;
         // Until here, versions were those of the record.
         let conversation = view.log.conversation;
         plan.version = conversation.outer(plan.version);
@@ -431,9 +439,14 @@ impl<'p> Planner<'p> {
             let is_cut = of_selection != ChangedBy::Nothing || !parts.markers.is_empty();
             // Instructions have a breakpoint now, so the packages do not join them with the summaries.
             let has_other_system = self.query.preamble.is_some() && !parts.summaries.is_empty();
+            // A reset ends the steps of the fallback, which have changed what earlier reasoning is bound to.
+            let reset_after = match (self.query.reasoning, turns.lines.last()) {
+                (Some(ReasoningRule::Bound), Some(oldest)) => view.reset_after(oldest.seq)?,
+                _ => 0,
+            };
             let changes = Changes {
                 relations: view.log.relations()?,
-                of_bodies: self.changed_by,
+                of_bodies: self.changed_by.max(ChangedBy::Message(reset_after)),
                 of_selection,
                 after_seq: changed.last_seq,
                 since_receipts: is_replayed && (is_cut || has_other_system) || parts.names_recall,

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::PlanError;
+use super::{NO_LIMIT, PlanError};
 use crate::messages::message::{MessageMeta, RoleKind};
 use crate::policy::Settings;
 use crate::record::history::Log;
@@ -130,6 +130,20 @@ impl<'a> View<'a> {
     /// The newest overflow that was reported since the message at `since_seq`. A report follows its message
     /// to that message's newest copy.
     pub(super) fn overflow(&self, since_seq: u64) -> Result<Option<Overflow>, HistoryError> {
+        Ok(self.newest_report(since_seq, |_| true)?.filter(|report| report.max_tokens != NO_LIMIT))
+    }
+
+    /// The newest message at the last [reset](NO_LIMIT) since the message at `since_seq`, or 0.
+    pub(super) fn reset_after(&self, since_seq: u64) -> Result<u64, HistoryError> {
+        let reset = self.newest_report(since_seq, |max_tokens| max_tokens == NO_LIMIT)?;
+        Ok(reset.map_or(0, |reset| reset.after_seq))
+    }
+
+    fn newest_report(
+        &self,
+        since_seq: u64,
+        is_wanted: fn(u64) -> bool,
+    ) -> Result<Option<Overflow>, HistoryError> {
         let mut oldest_seq = since_seq;
         for change in self.log.changes(..=self.version)?.rev() {
             let (after_seq, change) = change?;
@@ -138,7 +152,7 @@ impl<'a> View<'a> {
                 ChangeKind::Related(related) if related.repeats() => {
                     oldest_seq = oldest_seq.min(related.of_seq)
                 }
-                ChangeKind::Overflow { max_tokens } => {
+                ChangeKind::Overflow { max_tokens } if is_wanted(max_tokens) => {
                     let after_seq = self.log.relations()?.newest_form(after_seq, self.last_seq);
                     return Ok((after_seq >= since_seq).then_some(Overflow { after_seq, max_tokens }));
                 }
@@ -156,10 +170,12 @@ impl<'a> View<'a> {
             if after_seq >= before_seq {
                 break;
             } else if let ChangeKind::Overflow { max_tokens } = change.kind {
-                limits.push(max_tokens);
+                if max_tokens == NO_LIMIT { limits.clear() } else { limits.push(max_tokens) }
             }
         }
-        Ok(limits.into_iter().min())
+        let lowest = limits.into_iter().min();
+        // Few conversations have such a limit, so only they pay for the search of a reset.
+        Ok(if lowest.is_some() && self.reset_after(before_seq)? > 0 { None } else { lowest })
     }
 
     /// The first seq after the rewound and removed events with which the log begins.

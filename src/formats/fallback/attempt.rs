@@ -1,20 +1,19 @@
-//! The steps of the fallback, and the two texts that carry its state through a client: the token for the next
-//! read, and the end of a receipt.
+//! The steps of the fallback, and the end of a receipt, which records them.
 
 use std::fmt;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::Rejection;
 use crate::Format;
 
 /// Separates a receipt from its [`Attempt`].
 pub(crate) const SEPARATOR: char = '~';
 
 /// The requests that are tried, in order. Up to `Text`, each includes the changes of those before it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Step {
     /// The request as it was planned.
+    #[default]
     First,
     /// That request again, since some rejections are transient.
     Same,
@@ -22,7 +21,7 @@ pub enum Step {
     Strict,
     /// Only texts, files, tool calls and their results.
     Clean,
-    /// Placeholders for files, except those of the newest user message.
+    /// Placeholders for some [`Files`].
     Files,
     /// Tool rounds as records on the user's side.
     Text,
@@ -60,11 +59,11 @@ impl Step {
         }
     }
 
-    pub fn previous(self) -> Step {
+    pub(super) fn previous(self) -> Step {
         Step::ALL[(self as usize).saturating_sub(1)]
     }
 
-    pub fn next(self) -> Option<Step> {
+    pub(super) fn next(self) -> Option<Step> {
         Step::ALL.get(self as usize + 1).copied()
     }
 
@@ -72,13 +71,34 @@ impl Step {
         matches!(self, Step::Clean | Step::Files | Step::Text)
     }
 
-    fn parse(name: &str) -> Option<Step> {
+    pub(super) fn parse(name: &str) -> Option<Step> {
         Step::ALL.into_iter().find(|step| step.name() == name)
     }
 }
 
+/// Which files a step hides, in the order in which they are tried. The newest user message keeps its files.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Files {
+    /// Those since the last reply. The provider has accepted all others before.
+    Recent,
+    /// Those of earlier messages with a link or a file ID, which may have expired.
+    Linked,
+    /// All up to the last reply.
+    Earlier,
+    #[default]
+    All,
+}
+
+impl Files {
+    pub(super) const ALL: [Files; 4] = [Files::Recent, Files::Linked, Files::Earlier, Files::All];
+
+    pub(super) fn next(self) -> Option<Files> {
+        Files::ALL.get(self as usize + 1).copied()
+    }
+}
+
 /// A digest of the model's name and the format in which it gets requests.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ModelKey(u16);
 
 impl ModelKey {
@@ -95,23 +115,41 @@ impl fmt::Display for ModelKey {
 }
 
 /// How a request was made. It is spelled `~STEP.FLAGS.BUDGET.MODEL` at the end of a receipt, such as
-/// `~clean.0.0.9f3a`. Messages store this text, so its spelling must never change.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// `~clean.0.0.9f3a`. Messages store this text, so its spelling must never change. Release 0.4.0 ignores
+/// unknown flags, but not an unknown step or field.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Attempt {
     pub step: Step,
     /// Whether an earlier attempt of the same model call was too long.
     pub has_overflowed: bool,
-    /// Whether [`Step::Strict`] has ever helped. A chat template rejects the layout of every request, so each
+    /// Whether [`Step::Strict`] is in force. A chat template rejects the layout of every request, so each
     /// reply passes this on to the next.
     pub keeps_roles: bool,
-    /// The budget of [`Step::Half`], and otherwise 0.
+    /// Whether the request ignores the steps in force. A reply to it ends them.
+    pub is_probe: bool,
+    /// Whether `budget_tokens` limits later windows too. Each reply passes this on to the next. Without it,
+    /// [`Step::Half`] is recorded as an overflow.
+    pub is_leased: bool,
+    pub files: Files,
+    /// Whether [`Step::Files`] changes nothing but the files.
+    pub keeps_reasoning: bool,
+    /// The budget that [`Step::Half`] has set, and otherwise 0.
     pub budget_tokens: u32,
     pub model: ModelKey,
 }
 
+const HAS_OVERFLOWED: u8 = 1;
+const KEEPS_ROLES: u8 = 2;
+const IS_PROBE: u8 = 4;
+const IS_LEASED: u8 = 8;
+const FILES: [(Files, u8); 4] =
+    [(Files::All, 0), (Files::Recent, 16), (Files::Linked, 32), (Files::Earlier, 48)];
+const FILES_MASK: u8 = 48;
+const KEEPS_REASONING: u8 = 64;
+
 impl Attempt {
     pub fn first(model: ModelKey) -> Attempt {
-        Attempt { step: Step::First, has_overflowed: false, keeps_roles: false, budget_tokens: 0, model }
+        Attempt { model, ..Attempt::default() }
     }
 
     /// `None` for the receipt of an ordinary request.
@@ -121,76 +159,41 @@ impl Attempt {
         let flags: u8 = flags.parse().ok()?;
         Some(Attempt {
             step: Step::parse(step)?,
-            has_overflowed: flags & 1 != 0,
-            keeps_roles: flags & 2 != 0,
+            has_overflowed: flags & HAS_OVERFLOWED != 0,
+            keeps_roles: flags & KEEPS_ROLES != 0,
+            is_probe: flags & IS_PROBE != 0,
+            is_leased: flags & IS_LEASED != 0,
+            files: FILES.into_iter().find(|(_, bits)| *bits == flags & FILES_MASK)?.0,
+            keeps_reasoning: flags & KEEPS_REASONING != 0,
             budget_tokens: budget_tokens.parse().ok()?,
             model: ModelKey(u16::from_str_radix(model, 16).ok()?),
         })
+    }
+
+    /// Completes "The request was sent ...".
+    pub fn description(self) -> String {
+        let files = match self.files {
+            _ if self.step != Step::Files => return self.step.description().into(),
+            Files::Recent => "the files since the last reply",
+            Files::Linked => "earlier linked files",
+            Files::Earlier | Files::All => "earlier files",
+        };
+        let more = if self.keeps_reasoning { "" } else { ", reasoning and provider-specific fields" };
+        format!("without {files}{more}")
     }
 }
 
 impl fmt::Display for Attempt {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let flags = u8::from(self.has_overflowed) | u8::from(self.keeps_roles) << 1;
+        let flags = [
+            (self.has_overflowed, HAS_OVERFLOWED),
+            (self.keeps_roles, KEEPS_ROLES),
+            (self.is_probe, IS_PROBE),
+            (self.is_leased, IS_LEASED),
+            (self.keeps_reasoning, KEEPS_REASONING),
+        ];
+        let flags = flags.into_iter().chain(FILES.map(|(files, bits)| (files == self.files, bits)));
+        let flags: u8 = flags.filter_map(|(is_set, bits)| is_set.then_some(bits)).sum();
         write!(out, "{SEPARATOR}{}.{flags}.{}.{}", self.step.name(), self.budget_tokens, self.model)
-    }
-}
-
-/// What to try next: the first of these steps that changes the request. Clients treat its text as opaque.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Retry {
-    pub from: Step,
-    pub to: Step,
-    /// Whether `from` applies even if it changes nothing.
-    pub is_chosen: bool,
-    pub has_overflowed: bool,
-}
-
-impl Retry {
-    /// `None` if nothing is left to try. A call starts again at most once, after an overflow, so every
-    /// sequence of attempts ends.
-    pub fn after(attempt: Option<Attempt>, rejection: Rejection) -> Option<Retry> {
-        let tried = attempt.map_or(Step::First, |attempt| attempt.step);
-        let has_overflowed = attempt.is_some_and(|attempt| attempt.has_overflowed);
-        let (from, to) = match rejection {
-            Rejection::Overflow(_) => return (!has_overflowed).then_some(Retry::only(Step::First, true)),
-            Rejection::Invalid => (Step::Same, Step::Half),
-            Rejection::TooLarge => (Step::Clean, Step::Half),
-            Rejection::Forbidden => (Step::Files, Step::Files),
-            Rejection::Content | Rejection::Account | Rejection::Other => return None,
-        };
-        let from = from.max(tried.next()?);
-        (from <= to).then_some(Retry { from, to, is_chosen: from == Step::Same, has_overflowed })
-    }
-
-    fn only(step: Step, has_overflowed: bool) -> Retry {
-        Retry { from: step, to: step, is_chosen: true, has_overflowed }
-    }
-
-    pub fn steps(self) -> impl Iterator<Item = Step> {
-        Step::ALL.into_iter().filter(move |step| (self.from..=self.to).contains(step))
-    }
-
-    /// The receipt of a retry is a token too, for that very step. A client that stores a run only when it
-    /// ends reads its later windows with that.
-    pub fn parse(token: &str) -> Option<Retry> {
-        if let Some(attempt) = Attempt::in_receipt(token) {
-            return Some(Retry::only(attempt.step, attempt.has_overflowed));
-        }
-        let fields: Vec<&str> = token.splitn(4, '.').collect();
-        let [from, to, overflows @ ("0" | "1")] = fields[..] else { return None };
-        let from = Step::parse(from)?;
-        Some(Retry {
-            from,
-            to: Step::parse(to)?,
-            is_chosen: from <= Step::Same,
-            has_overflowed: overflows == "1",
-        })
-    }
-}
-
-impl fmt::Display for Retry {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}.{}.{}", self.from.name(), self.to.name(), u8::from(self.has_overflowed))
     }
 }

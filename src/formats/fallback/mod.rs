@@ -6,67 +6,155 @@
 //!    So it works for every format, and for adapters, which read windows without one.
 //! 3. The window's receipt ends with an [`Attempt`], and the client stores it with the reply. Later windows
 //!    for the same model find it there, and apply the step to the messages before that reply.
+//! 4. At growing intervals, a client that can retry gets the original request instead: a *probe*. The receipt
+//!    of an accepted probe ends all steps.
 //!
 //! The server keeps nothing else, and planning knows nothing of fallbacks.
 
 mod attempt;
+mod files;
+mod lease;
 mod plain;
+mod refusal;
 mod rejection;
+mod retry;
 
 use memchr::memmem::Finder;
 
 pub(crate) use self::attempt::SEPARATOR;
-pub use self::attempt::{Attempt, ModelKey, Retry, Step};
-pub use self::plain::{Plain, Rewrite, rewrite};
+pub use self::attempt::{Attempt, Files, ModelKey, Step};
+use self::lease::Lease;
+use self::plain::Rewrite;
+pub use self::plain::{Plain, newest_user_message};
 pub use self::rejection::Rejection;
+pub use self::retry::{Retry, Steps};
 use crate::converted::ConvertedTools;
 use crate::receipt;
 use crate::request::Shown;
 use crate::stored::Stored;
 
+/// Most steps with [`Files::Recent`] in a window. If new files are rejected time and again, their number is
+/// the cause, and the old ones must go.
+const RECENT_FILES_STEPS_MAX: usize = 2;
+/// A budget of [`Step::Half`] grows only while it is smaller than this.
+const GROWING_BUDGET_MAX: u32 = 8_192;
+
 /// The steps that apply to one window.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Fallback {
-    /// Each applies to the messages before its position.
-    steps: Vec<(Step, usize)>,
+    /// The attempts that rewrite messages, each with the seq before which it does so.
+    rewrites: Vec<(Attempt, u64)>,
+    /// The budget that [`Step::Half`] has set.
+    budget_tokens: Option<u32>,
+    /// The replies that have recorded such a budget.
+    halved_at: Vec<u64>,
+    lease: Option<Lease>,
+    /// The positions of the messages whose receipts begin, pass on or end a step.
+    marks: Vec<usize>,
     attempt: Attempt,
 }
 
 impl Fallback {
-    /// The steps that the replies among these messages have recorded for this model.
-    pub fn recorded<'a>(bodies: impl Iterator<Item = &'a [u8]>, model: ModelKey) -> Fallback {
-        let mut fallback = Fallback { steps: Vec::new(), attempt: Attempt::first(model) };
+    pub fn none(model: ModelKey) -> Fallback {
+        Fallback { attempt: Attempt::first(model), ..Fallback::default() }
+    }
+
+    /// The steps that the replies among these messages have recorded for this model, after the message at
+    /// `reset_after`.
+    pub fn recorded<'a>(
+        messages: impl Iterator<Item = Shown<'a>>,
+        model: ModelKey,
+        reset_after: u64,
+    ) -> Fallback {
+        let mut fallback = Fallback::none(model);
+        let mut marks = Vec::new();
         // Every window is searched, and few have such a receipt.
         let ending = format!(".{model}\"");
         let finder = Finder::new(&ending);
         let mut previous = None;
-        for (at, body) in bodies.enumerate() {
+        for (at, Shown { seq, body, .. }) in messages.enumerate() {
             let text = finder.find(body).and_then(|_| receipt_of(body));
-            // All items of one response have its receipt, and the step ends before the first.
-            let attempt = text.as_deref().filter(|_| text != previous).and_then(Attempt::in_receipt);
-            if let Some(attempt) = attempt.filter(|attempt| attempt.model == model) {
-                fallback.attempt.keeps_roles |= attempt.keeps_roles;
-                fallback.add(attempt.step, at);
+            if let Some(attempt) =
+                text.as_deref().and_then(Attempt::in_receipt).filter(|of| of.model == model)
+            {
+                marks.extend((attempt.is_probe || lease_of(attempt, seq).is_some()).then_some(at));
+                // All items of one response have its receipt, and the step ends before the first.
+                if text != previous && seq > reset_after {
+                    fallback.record(attempt, seq);
+                }
             }
             previous = text;
         }
-        fallback
+        Fallback { marks, ..fallback }
     }
 
-    /// Adds the step that is being tried, for all of the window's `messages`.
-    pub fn trying(mut self, attempt: Attempt, messages: usize) -> Fallback {
-        let keeps_roles = self.attempt.keeps_roles || attempt.step == Step::Strict;
-        self.attempt = Attempt { keeps_roles, ..attempt };
-        self.add(attempt.step, messages);
-        self
-    }
-
-    fn add(&mut self, step: Step, end: usize) {
-        if step.rewrites() {
-            // It covers all that the same step has covered before.
-            self.steps.retain(|(earlier, _)| *earlier != step);
-            self.steps.push((step, end));
+    fn record(&mut self, attempt: Attempt, seq: u64) {
+        if attempt.is_probe {
+            *self = Fallback::none(attempt.model);
+            return;
         }
+        self.lease = self.lease.or(lease_of(attempt, seq));
+        self.attempt.keeps_roles |= attempt.keeps_roles;
+        if attempt.is_leased {
+            self.budget_tokens = Some(attempt.budget_tokens);
+            self.halved_at.extend((attempt.step == Step::Half).then_some(seq));
+        }
+        self.add(attempt, seq);
+    }
+
+    fn add(&mut self, attempt: Attempt, before_seq: u64) {
+        if attempt.step.rewrites() {
+            // Most steps cover all that the same step has covered before.
+            let kind = |of: Attempt| (of.step, of.files, of.keeps_reasoning);
+            self.rewrites
+                .retain(|(earlier, _)| kind(*earlier) != kind(attempt) || attempt.files == Files::Recent);
+            self.rewrites.push((attempt, before_seq));
+        }
+    }
+
+    /// Lets a small budget double with the conversation. `half` may have helped by cutting one old message,
+    /// which stays out as long as the budget is below `tokens_since` the step. If the provider rejects such a
+    /// window too, the size is the cause, and the second budget stays as it is.
+    pub fn grow_budget(&mut self, tokens_since: impl FnOnce(u64) -> u64) {
+        let (Some(budget), &[seq]) = (&mut self.budget_tokens, &self.halved_at[..]) else { return };
+        let most = tokens_since(seq);
+        while (1..GROWING_BUDGET_MAX).contains(budget) && 2 * u64::from(*budget) <= most {
+            *budget *= 2;
+        }
+    }
+
+    /// Passes the budget on with the receipt. That is only for a client that probes, and so can end it.
+    pub fn renew_budget(&mut self) {
+        self.attempt.is_leased = self.budget_tokens.is_some();
+        self.attempt.budget_tokens = self.budget_tokens.unwrap_or(0);
+    }
+
+    /// Whether a client that can retry gets the original request for the window with these messages.
+    pub fn is_probe_due(&self, messages: &[Shown<'_>]) -> bool {
+        self.lease.is_some_and(|lease| lease.is_probe_due(messages))
+    }
+
+    /// For the original request.
+    pub fn probe(&self) -> Fallback {
+        let attempt = Attempt { is_probe: true, ..Attempt::first(self.attempt.model) };
+        Fallback { attempt, ..Fallback::default() }
+    }
+
+    pub fn may_try(&self, attempt: Attempt) -> bool {
+        let hides_recent = self.rewrites.iter().filter(|(earlier, _)| earlier.files == Files::Recent);
+        attempt.files != Files::Recent || hides_recent.count() < RECENT_FILES_STEPS_MAX
+    }
+
+    /// Adds the step that is being tried, for all messages of the window.
+    pub fn trying(mut self, attempt: Attempt) -> Fallback {
+        let Attempt { keeps_roles, model, .. } = self.attempt;
+        let keeps_roles = keeps_roles || attempt.step == Step::Strict;
+        let is_halved = attempt.step == Step::Half && attempt.budget_tokens > 0;
+        let Attempt { is_leased, budget_tokens, .. } = if is_halved { attempt } else { self.attempt };
+        self.attempt = Attempt { keeps_roles, is_probe: false, is_leased, budget_tokens, model, ..attempt };
+        self.budget_tokens = if is_halved { Some(budget_tokens) } else { self.budget_tokens };
+        self.add(attempt, u64::MAX);
+        self
     }
 
     /// What the window's receipt ends with. `None` for an ordinary request.
@@ -74,30 +162,61 @@ impl Fallback {
         Some(self.attempt).filter(|attempt| *attempt != Attempt::first(attempt.model))
     }
 
-    /// The plainest step that changes this window. With any step, user and assistant must alternate.
+    /// The plainest step that changes this window's messages, or else [`Step::Half`] if it is in force.
     pub fn step(&self) -> Option<Step> {
-        self.steps.iter().map(|(step, _)| *step).max().or(self.attempt.keeps_roles.then_some(Step::Strict))
+        let rewriting = self.rewrites.iter().map(|(attempt, _)| attempt.step).max();
+        rewriting
+            .or(self.attempt.keeps_roles.then_some(Step::Strict))
+            .or(self.is_halved().then_some(Step::Half))
     }
 
-    /// Each step that rewrites messages, and the position before which it does so.
-    pub fn extents(&self) -> &[(Step, usize)] {
-        &self.steps
+    pub fn is_halved(&self) -> bool {
+        self.budget_tokens.is_some()
+    }
+
+    pub fn budget_tokens(&self) -> Option<u32> {
+        self.budget_tokens
+    }
+
+    /// Whether the request must suit a strict chat template.
+    pub fn is_strict(&self) -> bool {
+        self.attempt.keeps_roles || self.rewrites.iter().any(|(attempt, _)| !attempt.keeps_reasoning)
+    }
+
+    /// The positions of the messages that later windows must read again to find their steps.
+    pub fn marks(&self) -> &[usize] {
+        &self.marks
+    }
+
+    /// Each attempt that rewrites some of these messages, and the position before which it does so.
+    pub fn extents(&self, messages: &[Shown<'_>]) -> Vec<(Attempt, usize)> {
+        let end = |seq: u64| messages.iter().position(|shown| shown.to_seq.is_none() && shown.seq >= seq);
+        self.rewrites.iter().map(|(attempt, seq)| (*attempt, end(*seq).unwrap_or(messages.len()))).collect()
     }
 
     /// The window's messages after the steps.
     pub fn apply(&self, messages: &[Shown<'_>], converted: &ConvertedTools) -> Vec<Plain> {
-        let mut rewrites: Vec<Option<Rewrite>> = vec![None; messages.len()];
-        for &(step, end) in &self.steps {
+        let mut rewrites = vec![Rewrite::default(); messages.len()];
+        for (attempt, end) in self.extents(messages) {
             let end = plain::before_approved_calls(&messages[..end]);
-            let question = plain::newest_user_message(&messages[..end]);
-            for (at, rewrite) in rewrites[..end].iter_mut().enumerate() {
-                let rewrite = rewrite.get_or_insert_default();
-                rewrite.files_as_text |= step >= Step::Files && Some(at) != question;
-                rewrite.rounds_as_text |= step == Step::Text;
+            for rewrite in &mut rewrites[..end] {
+                rewrite.is_cleaned |= !attempt.keeps_reasoning;
+                rewrite.rounds_as_text |= attempt.step == Step::Text;
+            }
+            if attempt.step >= Step::Files {
+                files::positions(attempt.files, &messages[..end])
+                    .for_each(|at| rewrites[at].files_as_text = true);
             }
         }
-        rewrite(messages, |at| rewrites[at], converted)
+        plain::rewrite(messages, &rewrites, converted)
     }
+}
+
+/// `None` if the reply with this attempt leaves no step in force.
+fn lease_of(attempt: Attempt, seq: u64) -> Option<Lease> {
+    let is_recorded = attempt.step > Step::Same && (attempt.step != Step::Half || attempt.is_leased);
+    (is_recorded || attempt.keeps_roles || attempt.is_leased)
+        .then_some(Lease { seq, is_inherited: !is_recorded })
 }
 
 fn receipt_of(body: &[u8]) -> Option<String> {

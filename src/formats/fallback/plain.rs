@@ -7,10 +7,11 @@
 use std::borrow::Cow;
 use std::mem;
 
+use super::files::has_binary_file;
 use crate::Format;
 use crate::converted::ConvertedTools;
 use crate::fields::{content, is_object, json_as_text, literal};
-use crate::reduce::without_binary_media;
+use crate::reduce::{without_binary_media, without_files};
 use crate::request::Shown;
 use crate::request::block::{Block, Call, Input, MessagePart, Output, ToolResult};
 use crate::request::media::{Body, Kind, Media};
@@ -26,11 +27,13 @@ const WAITING_MAX: usize = 1_024;
 /// Some providers reject an empty result.
 const NO_OUTPUT: &str = "(no output)";
 
-/// What becomes of a message, beyond the loss of all that is particular to its provider.
+/// What becomes of a message.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Rewrite {
-    pub files_as_text: bool,
-    pub rounds_as_text: bool,
+pub(super) struct Rewrite {
+    /// Whether it loses all that is particular to its provider.
+    pub(super) is_cleaned: bool,
+    pub(super) files_as_text: bool,
+    pub(super) rounds_as_text: bool,
 }
 
 /// One message after a rewrite. A message of the window may become several, or none.
@@ -40,46 +43,79 @@ pub struct Plain {
     pub at: usize,
     /// `None` if that message stays as it is.
     pub body: Option<String>,
+    /// Whether a placeholder has replaced one of that message's files.
+    pub lacks_files: bool,
 }
 
-/// Rewrites the messages for whose position `rewrite_of` says how. System messages are instructions, and
-/// summaries and markers are plain already, so these always stay.
-pub fn rewrite(
+/// Applies to each message the rewrite at its position. System messages are instructions, and summaries and
+/// markers are plain already, so these always stay.
+pub(super) fn rewrite(
     messages: &[Shown<'_>],
-    rewrite_of: impl Fn(usize) -> Option<Rewrite>,
+    rewrites: &[Rewrite],
     converted: &ConvertedTools,
 ) -> Vec<Plain> {
+    let may_change = |shown: &Shown<'_>| shown.to_seq.is_none() && !has_any(shown.body, GUARDED);
+    let loses_files = |(shown, rewrite): (&Shown<'_>, &Rewrite)| {
+        rewrite.files_as_text && may_change(shown) && has_binary_file(shown)
+    };
+    let loses_files: Vec<bool> = messages.iter().zip(rewrites).map(loses_files).collect();
     let prepare = |(at, shown): (usize, &Shown<'_>)| {
-        let rewrite = rewrite_of(at).filter(|_| shown.to_seq.is_none() && !has_any(shown.body, GUARDED))?;
-        let body = String::from_utf8(converted.hide_outputs(shown.body).into_owned()).ok()?;
+        let is_rewritten = rewrites[at].is_cleaned || loses_files[at] && is_outside_rounds(shown);
+        let body = (is_rewritten && may_change(shown)).then(|| converted.hide_outputs(shown.body))?;
+        let body = String::from_utf8(body.into_owned()).ok()?;
         // This also finds files in the JSON of a tool result.
-        let reduced = if rewrite.files_as_text { without_binary_media(&body) } else { None };
-        Some((rewrite, reduced.map_or(body, |(reduced, _)| reduced)))
+        let reduced = if rewrites[at].files_as_text { without_binary_media(&body) } else { None };
+        Some(reduced.map_or(body, |(reduced, _)| reduced))
     };
     let prepared: Vec<_> = messages.iter().enumerate().map(prepare).collect();
     let mut reader = reader();
     let mut writer = Writer::default();
     let mut plain = Vec::with_capacity(messages.len());
     for (at, (shown, prepared)) in messages.iter().zip(&prepared).enumerate() {
-        let bodies = prepared.as_ref().and_then(|(rewrite, body)| {
-            let (speaker, parts) = read(&mut reader, Shown { body: body.as_bytes(), ..*shown })?;
-            (speaker != Speaker::System).then(|| writer.message(body, speaker, &parts, *rewrite))
-        });
+        let bodies = match prepared {
+            Some(body) => read(&mut reader, Shown { body: body.as_bytes(), ..*shown })
+                .filter(|(speaker, _)| *speaker != Speaker::System)
+                .map(|(speaker, parts)| writer.message(body, speaker, &parts, rewrites[at])),
+            // It keeps its reasoning and the IDs of its calls.
+            None if loses_files[at] => {
+                str::from_utf8(shown.body).ok().and_then(without_files).map(|it| vec![it])
+            }
+            None => None,
+        };
+        let changed = |body| Plain { at, body: Some(body), lacks_files: loses_files[at] };
         match bodies {
-            Some(bodies) => plain.extend(bodies.into_iter().map(|body| Plain { at, body: Some(body) })),
-            None => plain.push(Plain { at, body: None }),
+            Some(bodies) => plain.extend(bodies.into_iter().map(changed)),
+            None => plain.push(Plain { at, body: None, lacks_files: false }),
         }
     }
     plain
 }
 
 /// The position of the newest message that the user has written.
-pub(super) fn newest_user_message(messages: &[Shown<'_>]) -> Option<usize> {
+pub fn newest_user_message(messages: &[Shown<'_>]) -> Option<usize> {
+    messages.iter().rposition(is_written_by_user)
+}
+
+pub(super) fn is_written_by_user(shown: &Shown<'_>) -> bool {
     let is_written = |part: &MessagePart<'_>| matches!(part.block, Block::Text(_) | Block::Media(_));
-    messages.iter().rposition(|shown| {
-        let message = read(&mut reader(), *shown).filter(|_| shown.to_seq.is_none());
-        message.is_some_and(|(speaker, parts)| speaker == Speaker::User && parts.iter().any(is_written))
+    parts_of(shown).is_some_and(|(speaker, parts)| speaker == Speaker::User && parts.iter().any(is_written))
+}
+
+pub(super) fn is_reply(shown: &Shown<'_>) -> bool {
+    parts_of(shown).is_some_and(|(speaker, _)| speaker == Speaker::Assistant)
+}
+
+/// Whether a message can be rewritten without those around it.
+fn is_outside_rounds(shown: &Shown<'_>) -> bool {
+    let is_result = |part: &MessagePart<'_>| matches!(part.block, Block::ToolResult(_));
+    parts_of(shown).is_some_and(|(speaker, parts)| {
+        matches!(speaker, Speaker::User | Speaker::System) && !parts.iter().any(is_result)
     })
+}
+
+/// `None` for a summary or a marker.
+pub(super) fn parts_of<'a>(shown: &Shown<'a>) -> Option<(Speaker, Vec<MessagePart<'a>>)> {
+    read(&mut reader(), *shown).filter(|_| shown.to_seq.is_none())
 }
 
 /// How many of these messages may be rewritten. If they end with the user's decision on a call, the AI SDK

@@ -4,25 +4,11 @@
 //! rejected calls, and never a chat. An error may quote the request, so they must be specific. They come
 //! from the providers' documentation and public reports.
 
+use super::refusal::{self, mentions};
 use crate::overflow::Overflow;
 
-/// A content filter has refused the request. Sending it in another form would be an attempt to evade that.
-const CONTENT: [&str; 12] = [
-    "content_filter",
-    "content filter",
-    "content management policy",
-    "content_policy",
-    "contentpolicyviolation",
-    "responsibleaipolicyviolation",
-    "usage policy",
-    "flagged_input",
-    "data_inspection_failed",
-    "datainspectionfailed",
-    "content exists risk",
-    "considered high risk",
-];
 /// Errors of keys, billing and limits that some providers send with the status of an invalid request.
-const ACCOUNT: [&str; 19] = [
+const ACCOUNT: [&str; 29] = [
     "api key not valid",
     "api_key_invalid",
     "invalid api key",
@@ -42,13 +28,23 @@ const ACCOUNT: [&str; 19] = [
     "tokens per min",
     "throttling",
     "model_not_found",
+    "authentication_error",
+    "billing_error",
+    "billing_not_active",
+    "credit_balance_exhausted",
+    "data_residency_mismatch",
+    "session_budget_exceeded",
+    "usage_limit_exceeded",
+    "organization_usage_limit_exceeded",
+    "organization_spend_limit_exceeded",
+    "project_spend_limit_exceeded",
 ];
 /// Local model servers respond with 500 if the model's chat template rejects the messages.
 const TEMPLATE: [&str; 7] =
     ["template", "jinja", "while executing", "roles must", "system message", "tool call", "no user query"];
 /// An error inside a stream has no status, but says that it is of this kind. So does the error of an AI SDK
 /// provider that cannot convert a part, such as a type of file.
-const INVALID: [&str; 7] = [
+const INVALID: [&str; 17] = [
     "invalid_request",
     "invalid_argument",
     "invalid_prompt",
@@ -56,6 +52,16 @@ const INVALID: [&str; 7] = [
     "badrequest",
     "ai_unsupportedfunctionalityerror",
     "ai_invalidprompterror",
+    "invalid_image",
+    "invalid_base64_image",
+    "image_too_large",
+    "image_too_small",
+    "image_parse_error",
+    "image_file_too_large",
+    "image_file_not_found",
+    "unsupported_image_media_type",
+    "empty_image_file",
+    "failed_to_download_image",
 ];
 
 /// Why a provider has failed a model call.
@@ -69,6 +75,7 @@ pub enum Rejection {
     TooLarge,
     /// The request may refer to a file that the caller cannot access.
     Forbidden,
+    /// A content filter, a safety system or a guardrail has refused the request.
     Content,
     Account,
     /// Anything else, such as an outage.
@@ -79,20 +86,29 @@ impl Rejection {
     /// `status` is absent or 200 for an error inside a stream.
     pub fn classify(status: Option<u16>, error: &str) -> Rejection {
         let lower = error.to_ascii_lowercase();
-        let has = |wordings: &[&str]| wordings.iter().any(|words| lower.contains(words));
         let status = status.filter(|status| *status != 200);
-        if let (None | Some(400 | 413 | 422 | 500), Some(overflow)) = (status, Overflow::read(error)) {
+        let overflow = match status {
+            _ if refusal::has_code(&lower) => return Rejection::Content,
+            None | Some(400 | 413 | 422 | 500) => Overflow::read(error),
+            Some(429) => Overflow::read(error).filter(|overflow| overflow.is_per_minute),
+            _ => None,
+        };
+        if let Some(overflow) = overflow {
             return Rejection::Overflow(overflow);
         }
+        // An application's own error has neither a status nor an object of a provider, and may have any words.
+        let is_providers = status.is_some() || lower.contains('{') || lower.contains("jinja");
         match status {
-            _ if has(&CONTENT) => Rejection::Content,
-            _ if has(&ACCOUNT) => Rejection::Account,
+            _ if refusal::has_phrase(&lower) => Rejection::Content,
+            _ if mentions(&lower, &ACCOUNT) => Rejection::Account,
             Some(401 | 402 | 429) => Rejection::Account,
             Some(400 | 404 | 422) => Rejection::Invalid,
             Some(403) => Rejection::Forbidden,
             Some(413) => Rejection::TooLarge,
-            None | Some(500) if has(&TEMPLATE) => Rejection::Invalid,
-            None if has(&INVALID) => Rejection::Invalid,
+            None | Some(500) if is_providers && TEMPLATE.iter().any(|words| lower.contains(words)) => {
+                Rejection::Invalid
+            }
+            None if INVALID.iter().any(|words| lower.contains(words)) => Rejection::Invalid,
             _ => Rejection::Other,
         }
     }

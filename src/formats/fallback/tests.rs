@@ -1,3 +1,5 @@
+use std::collections::HashMap;
+
 use super::*;
 use crate::Format;
 
@@ -27,32 +29,116 @@ fn only_errors_that_the_history_may_cause_are_retried() {
         (Some(429), "Please reduce the length of the messages", Rejection::Account),
         (Some(500), "Internal server error", Rejection::Other),
         (None, "overloaded_error", Rejection::Other),
+        (None, "Error: Expected a tool call", Rejection::Other),
+        (None, r#"{"message":"Failed to parse tool call arguments"}"#, Rejection::Invalid),
     ] {
         assert_eq!(Rejection::classify(status, error), expected, "{error}");
     }
 }
 
 #[test]
-fn every_sequence_of_attempts_ends() {
-    let overflow = Rejection::classify(Some(400), "prompt is too long");
-    let rejections = [overflow, Rejection::Invalid, Rejection::TooLarge, Rejection::Forbidden];
-    let first = Attempt::first(ModelKey::new(None, None));
-    let progress = |attempt: Attempt| (attempt.has_overflowed, attempt.step);
-    for (step, has_overflowed) in Step::ALL.into_iter().flat_map(|step| [(step, false), (step, true)]) {
-        let failed = Attempt { step, has_overflowed, ..first };
-        for retry in rejections.into_iter().filter_map(|rejection| Retry::after(Some(failed), rejection)) {
-            assert_eq!(Retry::parse(&retry.to_string()), Some(retry));
-            let next = Attempt { step: retry.from, has_overflowed: retry.has_overflowed, ..first };
-            assert!(progress(next) > progress(failed), "{failed} and {next}");
+fn a_refusal_is_recognised_by_its_code_in_any_quoting_and_with_any_status() {
+    for error in [
+        r#"{"type":"invalid_request_error","code":"chem_policy","message":"Blocked."}"#,
+        r#"{"error":{"message":"It's {not} allowed: prompt is too long","type":"safety_violation"}}"#,
+        r#"{"error":{"details":{},"innererror":{"code":"ModerationFailed"}}}"#,
+        r#"Error code: 400 - {'error': {'message': "Don't.", 'param': None, 'code': 'moderation_blocked'}}"#,
+        r#""Blocked. {'message': 'Blocked.', 'code': 'new_policy'}""#,
+        r#"{"message":"Upstream: {\n  \"error\": {\n    \"code\": \"guardrail_blocked\"\n  }\n}"}"#,
+        r#"{"error":{"code":"new_policy","message":"A truncated te"#,
+        r#"{"error":"policy_violation"}"#,
+        r#""new_policy""#,
+        "litellm.GuardrailRaisedException: No.",
+        "{'code': 'The caller does not have permission', 'error': 'Content violates usage guidelines.'}",
+        r#"{"error":{"message":{"error":"Violated guardrail policy"},"type":"None","code":"400"}}"#,
+    ] {
+        for status in [None, Some(400), Some(403), Some(429), Some(500)] {
+            assert_eq!(Rejection::classify(status, error), Rejection::Content, "{error}");
         }
     }
 }
 
 #[test]
+fn a_quoted_request_is_no_refusal() {
+    for message in [
+        "No output found for the call of get_refund_policy",
+        "get_content_policy: get_rate_limit has no result",
+        r#"Invalid call: {\"name\":\"get_refund_policy\",\"arguments\":{\"type\":\"safety_policy\"}}"#,
+        "Unexpected input {'type': 'refund_policy', 'code': 'policy-7'} in 'messages'",
+        "Unknown parameter: 'safety_identifier'",
+    ] {
+        let error = format!(r#"{{"error":{{"message":"{message}","type":"invalid_request_error"}}}}"#);
+        assert_eq!(Rejection::classify(Some(400), &error), Rejection::Invalid, "{error}");
+    }
+}
+
+/// Most attempts that can follow this one, whatever each rejection is.
+fn longest_series(tried: Attempt, tokens: u32, known: &mut HashMap<(String, u32), usize>) -> usize {
+    if let Some(length) = known.insert((tried.to_string(), tokens), usize::MAX) {
+        assert_ne!(length, usize::MAX, "{tried} can follow itself");
+        known.insert((tried.to_string(), tokens), length);
+        return length;
+    }
+    let overflow = Rejection::classify(Some(400), "prompt is too long");
+    let rejections = [overflow, Rejection::Invalid, Rejection::TooLarge, Rejection::Forbidden];
+    let mut length = 0;
+    for retry in rejections.into_iter().filter_map(|rejection| Retry::after(tried, tokens, rejection)) {
+        assert_eq!(Retry::parse(&retry.to_string()), Some(retry));
+        let next: Vec<_> = match retry {
+            Retry::Exactly(attempt) => vec![(attempt, tokens)],
+            Retry::FirstOf(steps) => {
+                let half = Attempt {
+                    step: Step::Half,
+                    is_leased: true,
+                    has_overflowed: steps.has_overflowed,
+                    ..Attempt::default()
+                };
+                let half = steps.ends_with_half().then_some((half, tokens / 2));
+                steps.attempts().map(|attempt| (attempt, tokens)).chain(half).collect()
+            }
+        };
+        length = next
+            .into_iter()
+            .map(|(next, tokens)| 1 + longest_series(next, tokens, known))
+            .fold(length, usize::max);
+    }
+    known.insert((tried.to_string(), tokens), length);
+    length
+}
+
+#[test]
+fn every_sequence_of_attempts_ends() {
+    let probe = Attempt { is_probe: true, ..Attempt::default() };
+    assert!(longest_series(probe, 16_000, &mut HashMap::new()) <= 32);
+}
+
+#[test]
 fn attempts_keep_their_spelling() {
-    let model = ModelKey::new(Some("gpt-5.5"), Some(Format::OpenaiResponses));
-    let attempt =
-        Attempt { step: Step::Half, has_overflowed: true, keeps_roles: true, budget_tokens: 900, model };
-    assert_eq!(attempt.to_string(), "~half.3.900.f2f3");
-    assert_eq!(Attempt::in_receipt(&format!("changed{attempt}")), Some(attempt));
+    let first = Attempt::first(ModelKey::new(Some("gpt-5.5"), Some(Format::OpenaiResponses)));
+    let half = Attempt { step: Step::Half, budget_tokens: 900, ..first };
+    let files = Attempt { step: Step::Files, ..first };
+    for (attempt, text) in [
+        (Attempt { has_overflowed: true, keeps_roles: true, ..half }, "~half.3.900.f2f3"),
+        (Attempt { is_leased: true, ..half }, "~half.8.900.f2f3"),
+        (Attempt { is_probe: true, ..first }, "~first.4.0.f2f3"),
+        (files, "~files.0.0.f2f3"),
+        (Attempt { files: Files::Recent, ..files }, "~files.16.0.f2f3"),
+        (Attempt { files: Files::Linked, ..files }, "~files.32.0.f2f3"),
+        (Attempt { files: Files::Earlier, keeps_reasoning: true, ..files }, "~files.112.0.f2f3"),
+    ] {
+        assert_eq!(attempt.to_string(), text);
+        assert_eq!(Attempt::in_receipt(&format!("changed{attempt}")), Some(attempt));
+    }
+}
+
+#[test]
+fn only_a_leased_half_is_a_budget() {
+    let budget = |suffix: &str| {
+        let body = format!(
+            r#""role":"assistant","parts":[],"metadata":{{"window":{{"receipt":"changed{suffix}"}}}}"#
+        );
+        let messages = [Shown { seq: 2, to_seq: None, body: body.as_bytes() }];
+        Fallback::recorded(messages.into_iter(), ModelKey::default(), 0).budget_tokens()
+    };
+    assert_eq!([budget("~half.0.900.0000"), budget("~half.8.900.0000")], [None, Some(900)]);
 }

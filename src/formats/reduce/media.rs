@@ -30,18 +30,25 @@ const NAME_BYTES_MAX: usize = 256;
 
 /// A stored message without its inline media, and the number of files that it had. `None` if it has none.
 pub fn without_media(body: &str) -> Option<(String, usize)> {
-    without_media_except(body, |_| false)
+    without_media_except(body, Links::Stay, |_| false)
 }
 
 /// Like [`without_media`], but attached text files stay.
 pub(crate) fn without_binary_media(body: &str) -> Option<(String, usize)> {
-    without_media_except(body, |part| {
-        noun(&kind_of(part)).is_some() && files(part).any(|file| file.is_text())
-    })
+    without_media_except(body, Links::Stay, is_text_file)
 }
 
-fn without_media_except(body: &str, stays: impl Fn(&str) -> bool) -> Option<(String, usize)> {
-    let mut finder = Finder { patch: Patch::new(body), links: false };
+/// Like [`without_binary_media`], but also without links and IDs of files.
+pub(crate) fn without_files(body: &str) -> Option<String> {
+    without_media_except(body, Links::All, is_text_file).map(|(body, _)| body)
+}
+
+fn is_text_file(part: &str) -> bool {
+    noun(&kind_of(part)).is_some() && files(part).any(|file| file.is_text())
+}
+
+fn without_media_except(body: &str, links: Links, stays: fn(&str) -> bool) -> Option<(String, usize)> {
+    let mut finder = Finder { patch: Patch::new(body), links };
     for field in fields_of(body) {
         if field.name == "parts" {
             let approved = calls_with_approval(field.value);
@@ -69,15 +76,23 @@ fn may_run(part: &str, approved: &[&str]) -> bool {
 
 /// A part without its media, whether inline or linked: both take tokens.
 pub(super) fn part_without_media(part: &str) -> String {
-    let mut finder = Finder { patch: Patch::new(part), links: true };
+    let mut finder = Finder { patch: Patch::new(part), links: Links::WithTokens };
     finder.item(part, 0);
     finder.patch.apply()
 }
 
 struct Finder<'a> {
     patch: Patch<'a>,
-    /// Whether media that is referenced by a link or an ID is replaced too.
-    links: bool,
+    links: Links,
+}
+
+/// Which of the media that is referenced by a link or an ID is replaced too.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Links {
+    Stay,
+    /// Images, and parts that are files.
+    WithTokens,
+    All,
 }
 
 impl<'a> Finder<'a> {
@@ -91,7 +106,11 @@ impl<'a> Finder<'a> {
         self.value("", item, depth);
         let named = kind_of(item);
         let Some(noun) = noun(&named) else { return };
-        let is_linked = self.links && (noun == "image" || depth == 0);
+        let is_linked = match self.links {
+            Links::Stay => false,
+            Links::WithTokens => noun == "image" || depth == 0,
+            Links::All => true,
+        };
         // Gemini allows no text among the files of a function response.
         let stays_a_file = kind.is_empty() && is_spelling(&named, "inlineData");
         if stays_a_file || self.patch.edits.len() == before && !is_linked {
@@ -115,7 +134,10 @@ impl<'a> Finder<'a> {
         if value.len() >= IMAGE_SIGNATURE_BYTES_MIN && is_spelling(name, "thoughtSignature") {
             return self.patch.replace(value, NO_SIGNATURE.to_owned());
         }
-        if value.len() < BASE64_BYTES_MIN && !self.links || depth > DEPTH_MAX || is_encrypted(name) {
+        if value.len() < BASE64_BYTES_MIN && self.links == Links::Stay
+            || depth > DEPTH_MAX
+            || is_encrypted(name)
+        {
             return;
         }
         match value.as_bytes().first() {

@@ -14,8 +14,8 @@ mod results;
 use std::ops::Range;
 
 pub(super) use self::media::BLANK_IMAGE;
-pub(crate) use self::media::without_binary_media;
 pub use self::media::without_media;
+pub(crate) use self::media::{without_binary_media, without_files};
 pub(crate) use self::reasoning::{is_reasoning, is_silent};
 pub use self::reasoning::{without_reasoning, without_think_block};
 pub use self::results::with_shortened;

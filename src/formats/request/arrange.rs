@@ -60,6 +60,20 @@ pub(crate) enum TurnContent<'a> {
     Results(Vec<CallOutcome<'a>>),
 }
 
+impl TurnContent<'_> {
+    /// Tells the model that these are not the user's words. The Python package writes the same labels.
+    fn label_as_system(&mut self) {
+        let mut pieces = match self {
+            TurnContent::Text(text) => vec![MessagePart::made(Block::Text(String::from_utf8_lossy(text)))],
+            TurnContent::Pieces(pieces) => mem::take(pieces),
+            TurnContent::Results(_) => return,
+        };
+        pieces.insert(0, MessagePart::text("[System message]"));
+        pieces.push(MessagePart::text("[End of the system message]"));
+        *self = TurnContent::Pieces(pieces);
+    }
+}
+
 impl<'a> Turn<'a> {
     pub(crate) fn new(at: usize, speaker: Speaker, follows: bool, content: TurnContent<'a>) -> Turn<'a> {
         Turn { at, speaker, follows, seam: Seam::Usual, content }
@@ -354,7 +368,7 @@ impl<'a> Arranger<'a> {
         &mut self,
         at: usize,
         message: &Message<'a>,
-        content: TurnContent<'a>,
+        mut content: TurnContent<'a>,
         notes: &mut Notes<'a>,
     ) {
         let format = self.target.format;
@@ -386,6 +400,10 @@ impl<'a> Arranger<'a> {
         };
         if is_system && !keeps_role {
             notes.add(message.seq, Change::SystemAsUser);
+            let had_role = matches!(format, Format::OpenaiChat | Format::OpenaiResponses) && !message.summary;
+            if had_role && self.target.is_fallback {
+                content.label_as_system();
+            }
         }
         self.end_output(at);
         if let Some(round) = &mut self.round {

@@ -97,6 +97,8 @@ pub struct Target {
     pub cache_ttl: Option<CacheTtl>,
     /// An order of roles to obey even if the model is not known to need it.
     pub roles: Roles,
+    /// Whether those `roles` come from a step of the fallback. What they cost is then put into the text.
+    pub is_fallback: bool,
     /// Whether the call is known to define no tools.
     pub has_no_tools: bool,
 }
@@ -116,6 +118,7 @@ impl From<Format> for Target {
             names: false,
             cache_ttl: None,
             roles: Roles::Any,
+            is_fallback: false,
             has_no_tools: false,
         }
     }

@@ -86,6 +86,15 @@ impl Window {
         self.reused.iter().map(gap).collect()
     }
 
+    /// Makes later reads get the messages at these positions again.
+    pub fn keep_out_of_sections(&mut self, positions: &[usize]) {
+        for at in positions {
+            if let Some(fingerprint) = self.fingerprints.get_mut(*at) {
+                *fingerprint = None;
+            }
+        }
+    }
+
     /// The section of the messages at these positions, still without its JSON. `None` if there are no such
     /// messages, or a later read could not recognise them.
     pub fn section(&self, positions: Range<usize>) -> Option<Section> {

@@ -284,6 +284,7 @@ async fn fetch(
         model: Model::default(),
         changed: plan.changed,
         has_closed_calls: false,
+        reset_after: Some(plan.reset_after).filter(|seq| *seq > 0),
         segments: plan.segments,
         messages,
         left_out: plan.left_out,

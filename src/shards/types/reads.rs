@@ -136,6 +136,9 @@ pub struct Window {
     /// Whether its last calls without a result must not run. Only for windows that are rendered as requests.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_closed_calls: bool,
+    /// Replies up to this seq leave no step of the fallback in force.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reset_after: Option<u64>,
     pub segments: Vec<Segment>,
     pub messages: Vec<WindowMessage>,
     /// Only if the query asked for an explanation.

@@ -90,7 +90,9 @@ impl OverflowReport {
             if_version: Option<&'a RawValue>,
         }
         let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE)?;
-        let read = fields.error.map_or(Some(Overflow::default()), |error| Overflow::read(&error_text(error)));
+        let read = fields
+            .error
+            .map_or(Some(Overflow::default()), |error| Overflow::read_with_bytes(&error_text(error)));
         let given = |raw, name| optional(raw, name, "a whole number of at least 1", positive);
         let input = given(fields.input_tokens, "input_tokens")?;
         let context = given(fields.context_tokens, "context_tokens")?;
@@ -111,8 +113,7 @@ impl OverflowReport {
 #[derive(Clone, Copy)]
 pub(crate) struct RecoveryReport {
     pub receipt: RequestReceipt,
-    /// `None` for an ordinary request.
-    pub attempt: Option<Attempt>,
+    pub attempt: Attempt,
     /// `None` if the call has succeeded.
     pub rejection: Option<Rejection>,
     pub may_fall_back: bool,
@@ -120,7 +121,8 @@ pub(crate) struct RecoveryReport {
 }
 
 impl RecoveryReport {
-    pub(crate) fn parse(bytes: &[u8]) -> Result<RecoveryReport, ApiError> {
+    /// `None` for a reset.
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Option<RecoveryReport>, ApiError> {
         #[derive(Deserialize)]
         struct Fields<'a> {
             #[serde(borrow)]
@@ -128,6 +130,7 @@ impl RecoveryReport {
             error: Option<&'a RawValue>,
             status: Option<&'a RawValue>,
             succeeded: Option<&'a RawValue>,
+            reset: Option<&'a RawValue>,
             fallback: Option<&'a RawValue>,
             added_tokens: Option<&'a RawValue>,
         }
@@ -136,18 +139,24 @@ impl RecoveryReport {
             u16::try_from(whole_number(raw)?).ok().filter(|status| (100..600).contains(status))
         })?;
         let has_failed = fields.error.is_some() || status.is_some();
-        if has_failed == flag(fields.succeeded, "succeeded")? {
-            let message = "Give either the provider's `error` and `status`, or `\"succeeded\": true`";
-            return Err(ApiError::InvalidRequest(message.into()));
+        match (has_failed, flag(fields.succeeded, "succeeded")?, flag(fields.reset, "reset")?) {
+            (false, false, true) => return Ok(None),
+            (true, false, false) | (false, true, false) => {}
+            _ => {
+                let message = "Give either the provider's `error` and `status`, or `\"succeeded\": true`, or \
+                               `\"reset\": true`";
+                return Err(ApiError::InvalidRequest(message.into()));
+            }
         }
+        let attempt = fields.receipt.and_then(string).and_then(|text| Attempt::in_receipt(&text));
         let error = fields.error.map(error_text).unwrap_or_default();
-        Ok(RecoveryReport {
+        Ok(Some(RecoveryReport {
             receipt: receipt(fields.receipt)?,
-            attempt: fields.receipt.and_then(string).and_then(|text| Attempt::in_receipt(&text)),
+            attempt: attempt.unwrap_or_default(),
             rejection: has_failed.then(|| Rejection::classify(status, &error)),
             may_fall_back: fields.fallback.is_none() || flag(fields.fallback, "fallback")?,
             added_tokens: added_tokens(fields.added_tokens)?,
-        })
+        }))
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use super::super::Target;
 use super::super::block::{Block, MessagePart};
 use super::super::note::Change;
 use super::tools::RESULT_FIELDS;
@@ -67,6 +68,8 @@ impl<'a> Reader<'a> {
                 source.is_directive |= format == Format::Anthropic;
                 return true;
             }
+            // No step rewrites a system message.
+            None if self.target.is_fallback && speaker == Speaker::System => Change::ForeignField,
             None if source.sent_format == Some(format) => return true,
             None if source.sent_format.is_none() => Change::UnnamedField,
             _ => Change::ForeignField,
@@ -82,8 +85,10 @@ impl<'a> Reader<'a> {
     fn name(&mut self, json: &'a str, speaker: Speaker, own_content: &mut Content<'a>) -> Option<String> {
         let seq = self.source.seq;
         let name = content(json).filter(|name| !name.is_empty())?;
-        // A strict request joins the messages of several speakers.
-        if self.target.format == Format::OpenaiChat && (!self.target.strict || speaker == Speaker::Tool) {
+        let Target { format, strict, names, is_fallback, .. } = self.target;
+        let has_field = format == Format::OpenaiChat && (!strict || speaker == Speaker::Tool);
+        // A strict request and a fallback join the messages of several speakers.
+        if has_field && (!is_fallback || speaker == Speaker::Tool) {
             let is_rejected = |char: char| char.is_whitespace() || "<|\\/>".contains(char);
             let accepted = name.replace(is_rejected, "_");
             if accepted != name {
@@ -93,7 +98,7 @@ impl<'a> Reader<'a> {
         }
         match speaker {
             Speaker::Tool => {}
-            _ if self.target.names => put_name_first(inner(json), own_content),
+            _ if names || has_field => put_name_first(inner(json), own_content),
             _ => self.notes.add(seq, Change::SpeakerName),
         }
         None

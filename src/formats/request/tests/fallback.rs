@@ -13,7 +13,7 @@ use crate::providers::rules::count;
 fn after(step: Step, bodies: &[String]) -> Vec<String> {
     let model = ModelKey::new(None, None);
     let attempt = Attempt { step, ..Attempt::first(model) };
-    let fallback = Fallback::recorded(std::iter::empty(), model).trying(attempt, bodies.len());
+    let fallback = Fallback::none(model).trying(attempt);
     let plain = fallback.apply(&shown(bodies), &ConvertedTools::default());
     plain.into_iter().map(|plain| plain.body.unwrap_or_else(|| bodies[plain.at].clone())).collect()
 }

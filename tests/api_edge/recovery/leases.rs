@@ -1,0 +1,166 @@
+//! How steps of the fallback end: by a probe, or by a reset.
+
+use std::cell::Cell;
+
+use serde_json::{Value, json};
+
+use super::{CLAUDE, Chat, history, linked, long_history, text, thinking, user};
+
+const PROBING: &str = "format=anthropic&model=claude-opus-5-5&probe=true";
+
+impl Chat {
+    /// Takes turns, none of which may fail. Returns each one's accepted window and number of rejections.
+    async fn turns(&self, count: usize, status: u16, accepts: impl Fn(&str) -> bool) -> Vec<(Value, usize)> {
+        let mut turns = Vec::new();
+        for turn in 0..count {
+            let (window, steps) = self.call(status, &accepts).await;
+            let window = window.unwrap_or_else(|| panic!("turn {turn} has failed after {steps:?}"));
+            let reply = json!([thinking(&format!("NEW{turn}")), text(&"Yes. ".repeat(50))]);
+            self.go_on(&window, reply, user("More")).await;
+            turns.push((window, steps.len()));
+        }
+        turns
+    }
+
+    async fn reset(&self) {
+        assert_eq!(self.report(json!({"reset": true})).await, json!({"retry": null}));
+    }
+}
+
+fn lacks_old_image(request: &str) -> bool {
+    !request.contains(&linked("old"))
+}
+
+fn tokens(window: &Value) -> u64 {
+    window["used_tokens"].as_u64().unwrap()
+}
+
+fn has_at_most(limit: u64) -> impl Fn(&str) -> bool {
+    move |window| tokens(&serde_json::from_str(window).unwrap()) <= limit
+}
+
+fn rejections(turns: &[(Value, usize)]) -> usize {
+    turns.iter().map(|(_, rejections)| rejections).sum()
+}
+
+#[tokio::test]
+async fn probes_come_at_doubling_intervals_until_one_is_accepted() {
+    let chat = Chat::new(PROBING, history()).await;
+    let turns = chat.turns(16, 400, lacks_old_image).await;
+    let rejected: Vec<_> = turns.iter().map(|(_, rejections)| *rejections).collect();
+    assert_eq!(rejected, [3, 1, 1, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0]);
+    assert!(turns.iter().all(|(window, _)| window["fallback"] == "files"));
+
+    let other = Chat { query: CLAUDE, client: chat.client.clone(), id: chat.id.clone() };
+    assert_eq!(other.read().await["fallback"], "files", "a read that cannot retry gets no probe");
+    let refusal =
+        json!({"receipt": chat.read().await["receipt"], "status": 400, "error": {"code": "new_policy"}});
+    assert!(chat.report(refusal).await["retry"].is_null());
+
+    let turns = chat.turns(3, 400, |_| true).await;
+    assert_eq!(turns[0].0["probe"], true);
+    // This model would reject the reasoning that it has written under the step.
+    assert!(!turns[0].0.to_string().contains("NEW"));
+    assert!(
+        turns.iter().all(|(window, _)| window["fallback"].is_null() && !lacks_old_image(&window.to_string()))
+    );
+    assert_eq!(other.read().await["fallback"], Value::Null);
+}
+
+#[tokio::test]
+async fn only_the_first_call_of_a_turn_is_a_probe() {
+    let chat = Chat::new(PROBING, history()).await;
+    let window = chat.call(400, lacks_old_image).await.0.unwrap();
+    let call = json!([{"type": "tool_use", "id": "toolu_2", "name": "read", "input": {}}]);
+    let result = user(json!([{"type": "tool_result", "tool_use_id": "toolu_2", "content": "Read."}]));
+    chat.go_on(&window, call, result).await;
+    assert_eq!(chat.read().await["fallback"], "files");
+}
+
+#[tokio::test]
+async fn a_rewind_of_an_accepted_probe_brings_the_step_back() {
+    let chat = Chat::new("format=openai-chat&probe=true", history()).await;
+    chat.turns(1, 400, lacks_old_image).await;
+    chat.turns(40, 400, |_| true).await;
+    chat.client
+        .send(reqwest::Method::POST, &format!("{}/rewind", chat.id), json!({"to_seq": 7}))
+        .await
+        .expect(200);
+    assert_eq!(chat.read().await["probe"], true);
+}
+
+#[tokio::test]
+async fn a_step_that_replies_pass_on_is_probed_after_its_reply_has_left() {
+    let events = json!([user("Hi"), {"role": "system", "content": "Be brief."}, user("Hello?")]);
+    let chat = Chat::new("format=openai-chat&budget_tokens=600&probe=true", events).await;
+    let turns = chat.turns(20, 400, |window| window.contains(r#""fallback":"strict""#)).await;
+    assert!(rejections(&turns) <= 6);
+    let turns = chat.turns(50, 400, |_| true).await;
+    assert!(turns[0].0["fallback"] == "strict" && turns[49].0["fallback"].is_null());
+}
+
+#[tokio::test]
+async fn half_repeats_far_below_the_window_and_records_no_overflow() {
+    let chat = Chat::new(PROBING, long_history(100)).await;
+    let full = chat.read().await;
+    let turns = chat.turns(100, 400, has_at_most(4_000)).await;
+    assert!(rejections(&turns) <= 15, "{}", rejections(&turns));
+    assert!(
+        turns.iter().all(|(window, _)| window["fallback"] == "half" && window["compaction_due"] == false)
+    );
+    let other = Chat { query: "format=anthropic", ..chat };
+    assert!(tokens(&other.read().await) > tokens(&full));
+}
+
+#[tokio::test]
+async fn half_keeps_the_newest_user_message_whole() {
+    let chat = Chat::new(PROBING, long_history(10)).await;
+    let window = chat.call(413, has_at_most(1_500)).await.0.unwrap();
+    let pasted = "Clause. ".repeat(900);
+    chat.go_on(&window, json!("Yes."), user(pasted.clone())).await;
+    let (window, steps) = chat.call(413, |window| !window.contains(r#""probe":true"#)).await;
+    assert!(steps == ["back"] && window.unwrap().to_string().contains(&pasted));
+}
+
+#[tokio::test]
+async fn a_small_budget_grows_if_one_old_message_was_the_cause() {
+    let mut events = long_history(6);
+    events[2] = user("<media>");
+    let chat = Chat::new(PROBING, events).await;
+    let turns = chat.turns(60, 400, |request| !request.contains("<media>")).await;
+    assert!(rejections(&turns) <= 10 && tokens(&turns[59].0) > 3 * tokens(&turns[0].0));
+}
+
+#[tokio::test]
+async fn transient_errors_degrade_few_turns() {
+    for (percent, degraded_max) in [(5, 3), (25, 15)] {
+        let chat = Chat::new(PROBING, history()).await;
+        let state = Cell::new(1u64);
+        let accepts = |_: &str| {
+            state.set(
+                state.get().wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407),
+            );
+            (state.get() >> 33) % 100 >= percent
+        };
+        let turns = chat.turns(100, 400, accepts).await;
+        let degraded = turns.iter().filter(|(window, _)| window["fallback"].is_string()).count();
+        assert!(degraded <= degraded_max, "{degraded} turns at {percent}%");
+    }
+}
+
+#[tokio::test]
+async fn a_reset_ends_steps_and_limits() {
+    let chat = Chat::new(CLAUDE, history()).await;
+    chat.turns(3, 400, lacks_old_image).await;
+    chat.reset().await;
+    let window = chat.read().await.to_string();
+    assert!(!lacks_old_image(&window) && !window.contains("NEW") && !window.contains("fallback"), "{window}");
+    assert_eq!(rejections(&chat.turns(3, 400, lacks_old_image).await), 3, "a later step lasts");
+
+    let chat = Chat::new(CLAUDE, long_history(20)).await;
+    let full = chat.read().await;
+    chat.report(json!({"receipt": full["receipt"], "error": "prompt is too long"})).await;
+    assert!(tokens(&chat.turns(2, 400, |_| true).await[1].0) < tokens(&full) / 2);
+    chat.reset().await;
+    assert!(tokens(&chat.read().await) > tokens(&full));
+}
