@@ -9,7 +9,7 @@ import pytest
 from applications import APPLICATIONS, picture
 from chats import Chat
 from fastpaca import Fastpaca
-from prompts import Bill, Prompt, Rejected
+from prompts import Bill, Prompt, Rejected, without_reasoning
 from protocols import Json
 from record import KEY, command
 
@@ -150,6 +150,12 @@ def recoveries(fp, step):
     return int(metrics.split(f'fastpaca_recoveries_total{{step="{step}"}} ')[1].split()[0])
 
 
+def turn_after_a_probe(chat, rounds=0):
+    """An accepted probe's reply loses its bound reasoning, so the cache ends before that reply."""
+    chat.accepted_setup = None
+    return chat.ask_plainly(rounds)
+
+
 def are_accepted(calls):
     return [isinstance(call.outcome, Bill) for call in calls]
 
@@ -167,10 +173,28 @@ def test_a_chat_recovers_once_and_goes_on_as_before(chat, name, tmp_path):
     assert not chat.error and are_accepted(calls)[-2:] == [True, True], [str(call.outcome) for call in calls]
     assert recoveries(chat.fp, rule.step) == before + 1, [str(call.outcome) for call in calls]
 
-    first, second = chat.ask_plainly(rounds=1, streams=not streams)
+    *probes, first, second = chat.ask_plainly(rounds=1, streams=not streams)
+    # A probe has no earlier reasoning if the model binds that, and so lacks this cause.
+    has_ended = "signature" in name and first.prompt.model.thinking == "bound"
+    assert are_accepted(probes) == [False] * (rule.step != "same" and not has_ended) and not chat.error
+    if has_ended:
+        first, second = turn_after_a_probe(chat, rounds=1)
     assert second.outcome.cache_read > first.outcome.input - 128
     kinds = {block.kind for block in second.prompt.blocks}
     assert kinds >= {"image", "call", "result"} and ("reasoning" in kinds or not second.prompt.model.thinking)
+
+
+@pytest.mark.parametrize("name", ["file is rejected", "body is too large"])
+def test_a_step_ends_once_its_cause_has_passed(chat, name, tmp_path):
+    rule = RULES[name]
+    prepare(chat, rule.origin, tmp_path)
+    impose(chat, rule.cause, rule.status)
+    original, *_ = chat.ask_plainly()
+    chat.ask_plainly(rounds=1)
+    chat.provider.hidden_rule = None
+    for call in [*chat.ask_plainly(rounds=1, streams=True), *turn_after_a_probe(chat)]:
+        said = without_reasoning(original.prompt.blocks)
+        assert are_accepted([call]) == [True] and without_reasoning(call.prompt.blocks)[: len(said)] == said
 
 
 def test_a_rejection_within_a_turn_runs_no_tool_twice(chat, streams):

@@ -20,6 +20,7 @@ from ._pages import full_page
 from ._receipts import Requests, receipt_of
 from ._recovery import Recovery, report_overflow, smaller_summary_input
 from ._reply import AsyncReply
+from ._tool_runs import GivenRequest
 from ._types import (
     Appended,
     AppendOptions,
@@ -245,6 +246,8 @@ class AsyncConversation(Generic[Request]):
         requests = self._requests
         request, window = await self._request(instructions, options, requests.retry)
         requests.add(window)
+        if requests is not self._own_requests:
+            requests.given = GivenRequest(request)
         return request
 
     @overload
@@ -273,19 +276,21 @@ class AsyncConversation(Generic[Request]):
         """Passes the next `request` to `call`, appends the model's response that it returns, and returns that.
 
         If the provider rejects the request, `call` gets shorter or plainer ones. So it must do nothing but call the
-        model. If none succeeds, the provider's first error is raised.
+        model once, and run no tools. If none succeeds, the provider's first error is raised.
         """
         format = self._format_of(options)
         recovery = Recovery(self)
         receipt: Json = {}
+        given = None
         while True:
             try:
                 request, window = await self._request(instructions, options, recovery.query)
                 receipt = receipt_of(window)
+                given = GivenRequest(request)
                 response = await self._http.runtime.call(call, request)
                 break
             except Exception as error:
-                should_retry = await recovery.should_retry(error, receipt.get("receipt"))
+                should_retry = await recovery.should_retry(error, receipt.get("receipt"), given)
             # Outside the handler, so that the provider's error keeps its own cause and context.
             if not should_retry:
                 raise recovery.error

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 
 from ._budget import is_models, is_note, with_window
 from ._http import present
+from ._tool_runs import GivenRequest
 from ._types import Json
 
 # The keys for a reply's `metadata.window`.
@@ -50,8 +51,9 @@ class Requests:
         # That of the last read, which a report of a rejection names.
         self.newest: str | None = None
         self.count = 0
-        # What reads add to their query while a rejected call is retried.
+        # While a reply's call can be repeated: what reads add to their query, and the request that was read last.
         self.retry: Json = {}
+        self.given: GivenRequest | None = None
         # The task or thread that has read a request, until it has a response or has given up.
         self._caller: object = None
 

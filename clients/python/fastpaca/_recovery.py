@@ -8,19 +8,21 @@ from typing import TYPE_CHECKING, Any
 
 from ._formats import encode
 from ._http import Refused, Unreachable, log, path, present
+from ._tool_runs import GivenRequest
 from ._types import Json
 
 if TYPE_CHECKING:
     from ._conversation import AsyncConversation
 
-# An error may quote the whole request.
-CHARACTERS_MAX = 2_048
+# An error may quote the whole request. Its code often follows that.
+HEAD_CHARACTERS = 2_048
+TAIL_CHARACTERS = 512
 CAUSES_MAX = 8
 CHARACTERS_PER_TOKEN = 4
 # Every model accepts this much, so a rejection of less has another cause.
 SUMMARY_INPUT_MIN = 400
 # No other request helps against any other status.
-STATUSES = (400, 403, 404, 413, 422, 500)
+STATUSES = (400, 403, 404, 413, 422, 429, 500)
 # The chunks of OpenAI Responses that precede the error of a stream.
 PRELUDE = ("response.queued", "response.created", "response.in_progress")
 
@@ -34,7 +36,9 @@ class Recovery:
     def __init__(self, chat: AsyncConversation[Any]) -> None:
         self._chat = chat
         # The parameters that the next read of the window adds.
-        self.query: Json = {}
+        self.query = first_query(chat)
+        # Whether the last rejection was that of a probe. The next request then has the steps that were in force.
+        self.was_probe = False
         self._first_rejection: Exception | None = None
         self._has_retried = False
         # Of the last window that `retry` has read.
@@ -55,8 +59,20 @@ class Recovery:
         self._receipt = window.get("receipt")
         return window
 
-    async def should_retry(self, error: Exception, receipt: str | None) -> bool:
+    async def should_retry(self, error: Exception, receipt: str | None, given: GivenRequest | None = None) -> bool:
         """Reports that the request with this `receipt` has failed, or that reading it with `self.query` has."""
+        if not await self._is_advised(error, receipt):
+            return False
+        if given and given.was_continued(causes_of(error)):
+            message = (
+                "A rejected model call is not retried, because its function has run tools. Run them outside of it."
+            )
+            self._chat._http.warn_once("tools", message)
+            self.error = error
+            return False
+        return True
+
+    async def _is_advised(self, error: Exception, receipt: str | None) -> bool:
         if self._has_retried and is_exhausted(error):
             return False
         self.error = error
@@ -73,11 +89,17 @@ class Recovery:
         except Unreachable:
             return False
         warn_of_limits(self._chat, advice.get("overflow", {}))
-        if advice["reason"] == "invalid":
-            self.error = self._first_rejection = self._first_rejection or error
-        self.query = present(retry=advice["retry"])
-        self._has_retried |= bool(self.query)
-        return bool(self.query)
+        if "message" in advice:
+            self._chat._http.warn_once("no_room", advice["message"])
+        self.query = first_query(self._chat) | present(retry=advice["retry"])
+        self.was_probe = advice.get("probe", False)
+        if self.was_probe:
+            log.info("The provider still rejects the original request of %r: %.500s", self._chat.id, error)
+        else:
+            self._has_retried |= bool(advice["retry"])
+            if advice["reason"] == "invalid":
+                self.error = self._first_rejection = self._first_rejection or error
+        return bool(advice["retry"])
 
     async def succeeded(self, receipt: str | None = None) -> None:
         """Reports that the provider has accepted a request: by default, the one that `retry` has read."""
@@ -94,10 +116,18 @@ class Recovery:
         return await self._chat._http.json("POST", path(self._chat.id, "recovery"), {"receipt": receipt, **outcome})
 
 
+def first_query(chat: AsyncConversation[Any]) -> Json:
+    """What a read adds to its query if a rejection of its request will be retried."""
+    return {"probe": True} if chat._falls_back else {}
+
+
 async def report_overflow(chat: AsyncConversation[Any], receipt: str | None, error: object) -> bool:
     """Whether the server has recorded an overflow. Without an `error`, it takes the caller's word."""
     described = {} if error is None else describe(error)
     if receipt is None or described is None:
+        return False
+    # That route takes no status, and an ordinary rate limit may advise a shorter prompt too.
+    if described.get("status") == 429 and "tokens per min" not in described["error"].lower():
         return False
     try:
         body = present(receipt=receipt, error=described.get("error"))
@@ -130,19 +160,38 @@ def is_exhausted(error: Exception) -> bool:
 def describe(error: object) -> Json | None:
     """The `status` and `error` of a report. `None` for what is no rejection, such as a timeout."""
     if not isinstance(error, BaseException):
-        return {"error": (error if isinstance(error, str) else encode(error).decode())[:CHARACTERS_MAX]}
-    # A framework's exception may wrap the provider's.
-    cause: BaseException | None = error
-    for _ in range(CAUSES_MAX):
-        if cause is None or isinstance(cause, Refused):
-            break
+        return {"error": shortened(error if isinstance(error, str) else encode(error).decode())}
+    for cause in causes_of(error):
         status = status_of(cause)
         body = body_of(cause)
         # An error inside a stream has a body, and the stream's status or none.
         if status in STATUSES or (body and status in (None, 200)):
-            return present(status=status, error=f"{cause} {body or ''}"[:CHARACTERS_MAX])
-        cause = cause.__cause__
+            return present(status=status, error=shortened(f"{cause} {body or ''}") + codes_of(cause))
     return None
+
+
+def causes_of(error: BaseException) -> list[BaseException]:
+    """The errors that may be the provider's. A framework's exception may wrap that."""
+    causes = []
+    cause: BaseException | None = error
+    for _ in range(CAUSES_MAX):
+        if cause is None or isinstance(cause, Refused):
+            break
+        # A web framework's exception has the status of the application's own response.
+        if all(kind.__name__ != "HTTPException" for kind in type(cause).__mro__):
+            causes.append(cause)
+        cause = cause.__cause__
+    return causes
+
+
+def shortened(text: str) -> str:
+    return text[:HEAD_CHARACTERS] + text[HEAD_CHARACTERS:][-TAIL_CHARACTERS:]
+
+
+def codes_of(error: BaseException) -> str:
+    """The server recognises a refusal by these."""
+    codes = {name: code for name in ("code", "type") if isinstance(code := getattr(error, name, None), str)}
+    return f" {encode({'error': codes}).decode()}" if codes else ""
 
 
 def status_of(error: BaseException) -> int | None:

@@ -202,6 +202,7 @@ class AsyncReply:
         requests = self._requests or Requests()
         recovery = Recovery(self._chat)
         while True:
+            query = requests.retry = recovery.query if callable(stream) else {}
             try:
                 await runtime.consume(await runtime.call(stream) if callable(stream) else stream, take)
                 break
@@ -209,11 +210,11 @@ class AsyncReply:
                 # The caller may report the error too.
                 self._chat._own_requests.newest = requests.newest or self._chat._own_requests.newest
                 requests.close()
-                should_retry = await recovery.should_retry(error, None if self._has_ended else requests.newest)
-            # Another attempt must read a new request, and repeat no output.
-            if not (should_retry and callable(stream) and requests.count > 0 and not self._has_output):
+                receipt = None if self._has_ended else requests.newest
+                should_retry = await recovery.should_retry(error, receipt, requests.given)
+            # Another attempt must read a new request, and repeat no output or write. Either has replaced the query.
+            if not (should_retry and callable(stream) and requests.count > 0 and requests.retry is query):
                 raise recovery.error
-            requests.retry = recovery.query
         await recovery.succeeded(requests.newest)
 
     async def _write(self, cancel_reading: Callable[[], object]) -> None:

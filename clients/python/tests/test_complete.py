@@ -2,6 +2,8 @@
 
 import asyncio
 
+import anthropic
+import httpx2
 import pytest
 from fastpaca import AsyncFastpaca
 from support import assistant, user
@@ -92,3 +94,54 @@ def test_an_overflow_is_recorded_from_a_bedrock_stream_and_if_the_caller_insists
     chat.request()
     assert chat.report_overflow(EventStreamError("Input is too long for requested model."))
     assert not chat.report_overflow(EventStreamError("E17")) and chat.report_overflow()
+
+
+def test_a_step_ends_with_the_next_turn_unless_the_call_cannot_be_repeated(fastpaca, caplog):
+    chat = begun(fastpaca)
+    chat.append([assistant("Long. " * 400), user("Three")], format="openai-chat")
+    chat.complete(model(rejection(400, "E1"), rejection(400, "E2"), RESPONSES["anthropic"]))
+    chat.append(user("Four"))
+    caplog.clear()
+    assert "Long." not in str(chat.request())
+    probing = model(rejection(400, "E3"), RESPONSES["anthropic"])
+    chat.complete(probing)
+    assert ["Long." in str(request) for request in probing.requests] == [True, False] and "E3" not in caplog.text
+    chat.append(user("Five"))
+    chat.complete(model(RESPONSES["anthropic"]))
+    chat.append(user("Six"))
+    assert "Long." in str(chat.request())
+
+
+def test_a_request_above_the_tokens_per_minute_is_shortened(fastpaca):
+    chat = begun(fastpaca)
+    chat.append([assistant("Long. " * 2_000), user("Three")], format="openai-chat")
+    limited = model(rejection(429, "tokens per min (TPM): Limit 3000, Requested 4100"), RESPONSES["anthropic"])
+    chat.complete(limited)
+    assert len(str(limited.requests[1])) < 0.75 * len(str(limited.requests[0]))
+
+
+class HTTPException(Exception):
+    status_code = 400
+
+
+@pytest.mark.parametrize("streams", [False, True])
+@pytest.mark.parametrize("kind", ["own error", "long refusal", "own tool loop", "tool loop of the SDK"])
+def test_only_one_rejected_model_call_is_repeated(fastpaca, streams, kind):
+    result = user([{"type": "tool_result", "tool_use_id": "a", "content": "Paid."}])
+    calls = []
+
+    def call(request):
+        calls.append(request)
+        error = HTTPException() if kind == "own error" else rejection(400, "E17 " * 1_000)
+        if kind == "long refusal":
+            error.code = "new_policy"
+        elif kind == "own tool loop":
+            request["messages"].append(result)
+        elif kind == "tool loop of the SDK":
+            error.request = httpx2.Request("POST", fastpaca.url, json={"messages": [*request["messages"], result]})
+        raise error
+
+    chat = begun(fastpaca)
+    with pytest.raises((HTTPException, anthropic.APIStatusError)):
+        chat.reply(lambda: call(chat.request())).wait() if streams else chat.complete(call)
+    assert len(calls) == 1

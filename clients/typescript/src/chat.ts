@@ -7,7 +7,8 @@ import { digest } from "./json.js";
 import { isFromModel } from "./metadata.js";
 import { recall, RecallOptions, recallToolFor } from "./recall.js";
 import { Receipts } from "./receipts.js";
-import { Caller, Recovery, reportOverflow } from "./recovery.js";
+import { Caller, Recovery, reportOverflow, RetryQuery } from "./recovery.js";
+import { areRunnable, watchTools } from "./tool-runs.js";
 import { Reply, ReplyOptions, Source } from "./reply.js";
 import { readResponse } from "./responses.js";
 import { estimatorFor, splitRoom } from "./room.js";
@@ -158,15 +159,17 @@ export class Chat {
    * The result is `any`, unless you name the format, as in `request<"anthropic">()`.
    */
   async request<F extends Format = Format>(options: RequestOptions = {}): Promise<ModelRequest<F>> {
-    const { request, receipt } = await this.requestWithReceipt({ ...options, ...this.receipts.retry });
+    const query = this.receipts.retry;
+    const { request, receipt, hasRunTools } = await this.repeatableRequest(options, query);
     this.receipts.add(receipt);
+    this.receipts.repeatable = query && { query, hasRunTools };
     return request;
   }
 
   /**
    * Passes the next `request` to `call`, appends the model's response that it returns, and resolves to that. If the
-   * provider rejects the request, `call` gets shorter or plainer ones. So it must do nothing but call the model. If
-   * none succeeds, this throws the provider's first error.
+   * provider rejects the request, `call` gets shorter or plainer ones. So it must call the model once, and run no
+   * tools. If none succeeds, this throws the provider's first error.
    */
   async complete<T>(call: (request: any) => T | PromiseLike<T>, options: RequestOptions = {}): Promise<T> {
     const { format = this.format } = options;
@@ -176,12 +179,13 @@ export class Chat {
     let receipt: string | undefined;
     const recovery = new Recovery(this.caller, () => ({ receipt }));
     const attempt = async (): Promise<T> => {
+      let hasRunTools: (() => boolean) | undefined;
       try {
-        const read = await this.requestWithReceipt({ ...options, ...recovery.query });
-        receipt = read.receipt;
+        const read = await this.repeatableRequest(options, recovery.query);
+        ({ receipt, hasRunTools } = read);
         return await call(read.request);
       } catch (error) {
-        if (await recovery.shouldRetry(error)) return attempt();
+        if (await recovery.shouldRetry(error, hasRunTools)) return attempt();
         throw recovery.error;
       }
     };
@@ -194,6 +198,13 @@ export class Chat {
 
   private get caller(): Caller {
     return { http: this.client.http, id: this.id, room: () => this.room, fallback: this.options.fallback };
+  }
+
+  /** A call that runs tools is never repeated, so it gets no probe. */
+  private async repeatableRequest(options: RequestOptions, query: RetryQuery | undefined) {
+    const tools = options.tools ?? this.options.tools;
+    const read = await this.requestWithReceipt({ ...options, ...(!areRunnable(tools) && query) });
+    return { ...read, hasRunTools: watchTools(read.request, tools) };
   }
 
   private async requestWithReceipt(given: RequestOptions): Promise<{ request: any; receipt?: string }> {

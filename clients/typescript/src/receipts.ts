@@ -1,6 +1,8 @@
 // Remembers which request a handle's next reply answers. The server needs that to keep the reply's reasoning valid,
 // and to compare its bill with what was sent.
 
+import type { RetryQuery } from "./recovery.js";
+
 /** In place of a receipt: the reply's request is not one that the server made. */
 export const CHANGED = "changed";
 
@@ -12,8 +14,10 @@ export function changed(receipt = ""): string {
 export class Receipts {
   /** That of the last request. */
   newest?: string;
-  /** What requests add to their query while a rejected call is retried. */
-  retry: { retry?: string } = {};
+  /** What requests add to their query while a reply's call can be repeated. */
+  retry?: RetryQuery;
+  /** The last request, if it was read with that query. */
+  repeatable?: { query: RetryQuery; hasRunTools(): boolean };
   /** The requests since the last write, and how many of them still lack their reply. */
   private waiting = { receipt: CHANGED, count: 0 };
   private hasWritten = false;
@@ -32,7 +36,7 @@ export class Receipts {
   /** After a write or a failed call, the next request replaces the earlier ones. */
   moveOn(): void {
     this.hasWritten = true;
-    this.retry = {};
+    this.retry = undefined;
   }
 
   /** The receipt for a reply that has begun. */

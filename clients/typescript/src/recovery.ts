@@ -5,9 +5,10 @@ import type { Reader } from "./streams.js";
 import type { Room } from "./types.js";
 
 /** No other request helps against any other status. */
-const STATUSES = [400, 403, 404, 413, 422, 500];
-/** An error may quote the whole request. */
-const ERROR_CHARACTERS_MAX = 2_500;
+const STATUSES = [400, 403, 404, 413, 422, 429, 500];
+/** An error may quote the whole request. Its code often follows that. */
+const HEAD_CHARACTERS = 2_500;
+const TAIL_CHARACTERS = 500;
 const WARNING_CHARACTERS_MAX = 500;
 /** Chunks that a provider may send before it has checked the request. */
 const PREAMBLE = /^(response\.(created|queued|in_progress)|start|start-step|stream-start|response-metadata|raw|ping)$/;
@@ -41,6 +42,13 @@ interface Advice {
   reason?: string;
   message?: string;
   overflow?: Overflow;
+  probe?: boolean;
+}
+
+/** What a read adds to its query if a rejection of its request will be retried. */
+export interface RetryQuery {
+  retry?: string;
+  probe?: boolean;
 }
 
 /** The attempts of one model call. The server ends them, so a caller needs no limit of its own. */
@@ -48,7 +56,9 @@ export class Recovery {
   /** What to throw once there is no retry: the first rejection, unless a retry has failed in another way. */
   error: unknown;
   /** The parameters that the next read of the window adds. */
-  query: { retry?: string } = {};
+  query: RetryQuery;
+  /** Whether the last rejection was that of a probe. The next request then has the steps that were in force. */
+  wasProbe = false;
   /** What the last report has recorded. */
   overflow?: Overflow;
   /** Whether the last error is a rejection that a plainer request may cure. */
@@ -60,19 +70,30 @@ export class Recovery {
   constructor(
     private readonly caller: Caller,
     private readonly newest: () => Attempt | Promise<Attempt>,
-  ) {}
+  ) {
+    this.query = firstQuery(caller);
+  }
 
   /** Reports that the newest request has failed, or that reading one with `query` has. Never rejects. */
-  async shouldRetry(error: unknown): Promise<boolean> {
+  async shouldRetry(error: unknown, hasRunTools = () => false): Promise<boolean> {
     if (this.hasRetried && isRefused(error, "no_fallback")) return false;
     this.error = error;
-    const advice = await this.advice(error).catch(() => undefined);
-    this.mayFallBack = advice?.reason === "invalid" && this.caller.fallback !== false;
+    const fallback = this.caller.fallback !== false && isProviders(error);
+    const advice = await this.advice(error, fallback).catch(() => undefined);
+    this.wasProbe = advice?.probe === true;
+    this.mayFallBack = advice?.reason === "invalid" && fallback;
     if (advice === undefined) return false;
     this.overflow = advice.overflow;
-    if (advice.reason === "invalid") this.error = this.firstRejection ??= error;
-    this.query = advice.retry ? { retry: advice.retry } : {};
-    this.hasRetried ||= advice.retry !== null || this.mayFallBack;
+    if (advice.message) this.caller.http.warnOnce(advice.message);
+    if (advice.retry !== null && hasRunTools()) {
+      this.caller.http.warnOnce("a rejected call is not retried, as its function may run tools. Run them outside it.");
+      return false;
+    }
+    this.query = { ...firstQuery(this.caller), ...(advice.retry && { retry: advice.retry }) };
+    if (!this.wasProbe) {
+      if (advice.reason === "invalid" && fallback) this.error = this.firstRejection ??= error;
+      this.hasRetried ||= advice.retry !== null || this.mayFallBack;
+    }
     return advice.retry !== null;
   }
 
@@ -80,7 +101,6 @@ export class Recovery {
   async succeeded(): Promise<void> {
     if (!this.hasRetried) return;
     this.hasRetried = false;
-    this.query = {};
     // The model's response must not be lost over this report.
     const advice = await this.report({ succeeded: true }).catch(() => undefined);
     this.overflow = advice?.overflow;
@@ -89,11 +109,11 @@ export class Recovery {
     console.warn(`fastpaca: a model call in ${this.caller.id} was rejected. ${message} The error was: ${error}`);
   }
 
-  private async advice(error: unknown): Promise<Advice | undefined> {
+  private async advice(error: unknown, fallback: boolean): Promise<Advice | undefined> {
     const described = describe(error);
     if (described === undefined) return undefined;
     try {
-      const advice = await this.report({ ...described, fallback: this.caller.fallback });
+      const advice = await this.report({ ...described, fallback });
       warnOfLimits(this.caller, advice?.overflow);
       return advice;
     } catch (rejection) {
@@ -112,10 +132,16 @@ export class Recovery {
   }
 }
 
+export function firstQuery({ fallback }: Pick<Caller, "fallback">): RetryQuery {
+  return fallback === false ? {} : { probe: true };
+}
+
 /** Resolves to the server's record, if it has made one. Without an `error`, it takes the caller's word. Never rejects. */
 export async function reportOverflow(caller: Caller, attempt: Attempt, error?: unknown): Promise<Overflow | undefined> {
-  const described = error === undefined ? { error } : describe(error);
+  const described: Partial<ReturnType<typeof describe>> = error === undefined ? {} : describe(error);
   if (attempt.receipt === undefined || described === undefined) return undefined;
+  // That route takes no status, and an ordinary rate limit may advise a shorter prompt too.
+  if (described.status === 429 && !/tokens per min/i.test(described.error ?? "")) return undefined;
   const report = caller.http.json<Overflow>("POST", path(caller.id, "/overflow"), {
     ...attempt,
     error: described.error,
@@ -139,20 +165,43 @@ function warnOfLimits({ http, room }: Caller, overflow?: Overflow): void {
 /** The fields of a report. `undefined` for what is no rejection, such as a timeout. */
 export function describe(error: any): { status?: number; error: string } | undefined {
   if (!error || error instanceof Refused) return undefined;
-  const places = [error.status, error.statusCode, error.$metadata?.httpStatusCode, error.code, error.error?.code];
-  const status = places.find((value) => Number.isInteger(value) && value > 200 && value < 600);
+  const status = statusOf(error);
   // An error within a stream has no status.
   const mayBeRejection = status
     ? STATUSES.includes(status)
     : !/Abort|Timeout|Connection|TypeError/.test(`${error.name} ${error.constructor?.name}`);
-  return mayBeRejection ? { status, error: textOf(error).slice(0, ERROR_CHARACTERS_MAX) } : undefined;
+  if (!mayBeRejection) return undefined;
+  const text = textOf(error);
+  // The server recognises a refusal by these.
+  const { code, type } = error;
+  const codes = error instanceof Error && (code ?? type) ? `\n${JSON.stringify({ error: { code, type } })}` : "";
+  return {
+    status,
+    error: text.slice(0, HEAD_CHARACTERS) + text.slice(HEAD_CHARACTERS).slice(-TAIL_CHARACTERS) + codes,
+  };
+}
+
+function statusOf(error: any): number | undefined {
+  const places = [error.status, error.statusCode, error.$metadata?.httpStatusCode, error.code, error.error?.code];
+  return places.find((value) => Number.isInteger(value) && value > 200 && value < 600);
+}
+
+/**
+ * Whether the error has a provider's status or body, or is a chunk of its stream. Any other may be the function's own.
+ * So is a web framework's, which has the status of the application's response.
+ */
+function isProviders(error: any): boolean {
+  if (!(error instanceof Error)) return true;
+  const { error: body, responseBody, $fault, expose } = Object(error);
+  if (expose !== undefined || /^HTTPException$/i.test(error.constructor.name)) return false;
+  return Boolean(statusOf(error) ?? body ?? responseBody ?? $fault) || error.name.startsWith("AI_");
 }
 
 function textOf(error: any): string {
   if (typeof error === "string") return error;
   if (!(error instanceof Error)) return JSON.stringify(error);
-  const { name, message, code, type, responseBody, error: body } = Object(error);
-  return [`${name}: ${message}`, code, type, responseBody, body && JSON.stringify(body)].filter(Boolean).join("\n");
+  const { name, message, responseBody, error: body } = Object(error);
+  return [`${name}: ${message}`, responseBody, body && JSON.stringify(body)].filter(Boolean).join("\n");
 }
 
 /** Opens a model's stream, and does so again for as long as it fails before any output and `recovery` says so. */

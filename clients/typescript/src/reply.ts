@@ -248,7 +248,7 @@ export class Reply<T> implements AsyncIterable<T> {
     const open = async (): Promise<Reader<T>> => {
       attempt = undefined;
       this.signal.throwIfAborted();
-      receipts.retry = recovery.query;
+      receipts.retry = typeof source === "function" ? recovery.query : undefined;
       const stream = readerOf(typeof source === "function" ? await source(this.signal) : source);
       if (this.signal.aborted) stream.close();
       this.signal.addEventListener("abort", stream.close);
@@ -256,7 +256,9 @@ export class Reply<T> implements AsyncIterable<T> {
     };
     const shouldRetry = async (error: unknown) => {
       attempt ??= { receipt: receipts.take() };
-      return (await recovery.shouldRetry(error)) && typeof source === "function";
+      // A write between the attempt's start and its read has cleared the query, and must not be repeated.
+      const request = receipts.repeatable?.query === recovery.query ? receipts.repeatable : undefined;
+      return (await recovery.shouldRetry(error, request?.hasRunTools)) && request !== undefined;
     };
     try {
       const stream = await recovering(open, recovery, shouldRetry);

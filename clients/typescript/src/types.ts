@@ -259,6 +259,8 @@ export interface WindowOptions extends ReadOptions, Room {
   preamble_id?: string | undefined;
   /** After a rejection: the token for the next attempt. `complete` and `reply` pass it themselves. */
   retry?: string;
+  /** You retry a rejected call, so the window may ignore the steps of the fallback. `complete` and `reply` set it. */
+  probe?: boolean;
 }
 
 export interface RequestOptions extends WindowOptions {

@@ -53,10 +53,37 @@ for (const [how, call] of Object.entries({
       assert.doesNotMatch((await chat.window()).receipt, /~/);
     }
   });
+
+  test(`${how} repeats only one model call that the provider has rejected`, async (t) => {
+    t.mock.method(console, "warn", () => {});
+    const result = user([{ type: "tool_result", tool_use_id: "a", content: "Paid." }]);
+    for (const [options, fail] of [
+      [{}, () => new Error("Expected a tool call: {}")],
+      [{}, () => Object.assign(rejection("Bad input"), { expose: true })],
+      [{}, () => Object.assign(rejection("E17 ".repeat(1_000)), { code: "new_policy" })],
+      [{}, (request) => (request.messages.push(result), rejection("E17"))],
+      [{ tools: [{ name: "pay", input_schema: { type: "object" }, run() {} }] }, () => rejection("E17")],
+    ]) {
+      const chat = await begun({ format: "anthropic", ...options });
+      let calls = 0;
+      await assert.rejects(call(chat, (request) => (calls++, Promise.reject(fail(request)))));
+      assert.equal(calls, 1, String(fail));
+    }
+  });
 }
 
 test("an overflow in unknown words is recorded if the caller insists", async () => {
   const chat = await begun({ format: "anthropic" });
   await chat.request();
   assert.deepEqual([await chat.reportOverflow(rejection("E17")), await chat.reportOverflow()], [false, true]);
+});
+
+test("a request above the tokens per minute is shortened", async (t) => {
+  t.mock.method(console, "warn", () => {});
+  const chat = await begun({ format: "openai-chat" });
+  await chat.append(assistant("Long. ".repeat(2_000)), user("Three"));
+  const limit = Object.assign(new Error("tokens per min (TPM): Limit 3000, Requested 4100"), { status: 429 });
+  const response = { choices: [{ message: assistant("Seven") }] };
+  await chat.complete((request) => (JSON.stringify(request).length > 9_000 ? Promise.reject(limit) : response));
+  assert.equal((await chat.messages()).at(-1).content, "Seven");
 });

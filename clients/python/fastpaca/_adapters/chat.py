@@ -13,7 +13,7 @@ from .._budget import split
 from .._cache import Entry, ReadFor, derived
 from .._conversation import AsyncConversation
 from .._http import Refused, path
-from .._recovery import Recovery
+from .._recovery import Recovery, first_query
 from .._runtime import Signal
 from .._types import Json, ModelCall, Settings
 from .events import answers, digest, has_reasoning, says, text
@@ -91,6 +91,9 @@ class Chat(AsyncConversation[Any]):
         """
         read = functools.partial(self.read_window, call, preamble_id)
         while (window := await recovery.retry(error, receipt, read)) and window.get("fallback") in skips:
+            if recovery.was_probe:
+                # That step was in force already.
+                break
             receipt = window["receipt"]
         return window
 
@@ -131,12 +134,16 @@ class Chat(AsyncConversation[Any]):
             await self.check_shown(window, f"the result of the call {call!r}", functools.partial(answers, call))
 
     async def read_window(self, call: ModelCall, preamble_id: str | None = None, retry: Json | None = None) -> Json:
-        """The window for a framework's call. What the application has stated about its model takes precedence."""
+        """The window for a framework's call. What the application has stated about its model takes precedence.
+
+        It may be a probe. A caller that cannot `retry` a rejection must prevent that, with `retry={}`.
+        """
         read_for = (self._limits, call, preamble_id)
+        retry = first_query(self) if retry is None else retry
         if self._limits:
             described = split(call | self._limits)[0]
             return without_unchecked(
-                await self.read_changes(described, {"preamble_id": preamble_id, **(retry or {})}, read_for)
+                await self.read_changes(described, {"preamble_id": preamble_id, **retry}, read_for)
             )
         # The budget covers only the messages, but reasoning is still bound to what precedes them.
         tools = call.get("tools") or []
@@ -145,7 +152,7 @@ class Chat(AsyncConversation[Any]):
             "preamble_id": digest([call.get("instructions"), tools, preamble_id]),
             "recall": any(tool.get("function", tool).get("name") == _recall.NAME for tool in tools) or None,
         }
-        return await self.read_changes({}, query | (retry or {}), read_for)
+        return await self.read_changes({}, query | retry, read_for)
 
     async def read_changes(
         self, call: ModelCall, query: Json, read_for: ReadFor | None = None, may_summarise: bool = True

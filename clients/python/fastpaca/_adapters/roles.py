@@ -18,6 +18,7 @@ T = TypeVar("T")
 # The server writes the same texts.
 NO_REPLY = "(The assistant did not reply.)"
 OPENING = "(The assistant speaks first.)"
+SYSTEM = "[System message]\n\n{}\n\n[End of the system message]"
 
 
 class Dialect(Protocol[T]):
@@ -43,6 +44,8 @@ class Layout:
     is_cut: bool = False
     # Whether the user must speak first, even before a cut.
     needs_opening: bool = False
+    # Whether a step of the fallback is in force. A system message that loses its role then gets a label.
+    is_fallback: bool = False
 
     @classmethod
     def of(cls, window: Json) -> Layout:
@@ -50,7 +53,7 @@ class Layout:
         if "roles" not in window:
             return cls(needs_opening=opens)
         gaps = frozenset(text_of(message["parts"]) for message in window["messages"] if "to_seq" in message)
-        return cls(window["roles"], gaps, bool(gaps or window.get("omitted")), opens)
+        return cls(window["roles"], gaps, bool(gaps or window.get("omitted")), opens, "fallback" in window)
 
     def arrange(self, messages: Iterable[T], dialect: Dialect[T]) -> list[T]:
         """Changes no message in place. Leading system messages are left to the caller."""
@@ -66,7 +69,10 @@ class Layout:
             before = dialect.role(arranged[-1]) if arranged else None
             if role == "system" and has_begun and (self.rule != "joined" or dialect.text(message) in self.gaps):
                 role = "user"
-                message = dialect.make(role, dialect.text(message))
+                text = dialect.text(message)
+                message = dialect.make(
+                    role, SYSTEM.format(text) if self.is_fallback and text not in self.gaps else text
+                )
             if joins and role == before in ("user", "assistant") and (both := dialect.join(arranged[-1], message)):
                 arranged[-1] = both
                 continue

@@ -23,9 +23,20 @@ class Messages:
     def join(self, first: BaseMessage, second: BaseMessage) -> BaseMessage | None:
         if call_ids(first):
             return None
+        if first.name != second.name and isinstance(first, HumanMessage):
+            first, second = with_name_in_text(first), with_name_in_text(second)
         if isinstance(first.content, str) and isinstance(second.content, str):
             return second.model_copy(update={"content": "\n\n".join(filter(None, [first.content, second.content]))})
         return second.model_copy(update={"content": [*blocks_of(first), *blocks_of(second)]})
+
+
+def with_name_in_text(message: BaseMessage) -> BaseMessage:
+    """A joined message has only one name."""
+    if not message.name:
+        return message
+    label = f"{message.name}: "
+    content = label + message.content if isinstance(message.content, str) else [text(label), *message.content]
+    return message.model_copy(update={"content": content, "name": None})
 
 
 def blocks_of(message: BaseMessage) -> list[Any]:

@@ -106,6 +106,10 @@ def with_recovery(own: ModelRetrySettings, recover: Recover) -> ModelRetrySettin
     return replace(own, max_retries=(own.max_retries or 0) + RETRIES_MAX, policy=policy)
 
 
+def has_recovery(settings: ModelSettings) -> bool:
+    return getattr(settings.retry and settings.retry.policy, "__module__", None) == __name__
+
+
 def model_name(agent: Agent[Any], config: Json) -> str:
     model = config.get("model") or agent.model or get_default_model()
     if isinstance(model, str):

@@ -77,6 +77,8 @@ class Input:
         self._fitted: tuple[CallModelData[Any], ModelCall] | None = None
         self._window: Json = {}
         self._shown: list[Json] = []
+        # Whether the SDK asks `retry` after a rejection.
+        self.can_retry = False
         # Once that call has failed.
         self._recovery: Recovery | None = None
         # The input of that call before and after its roles were arranged, and its instructions.
@@ -226,7 +228,10 @@ class Input:
         unsaved = self._unsaved() if call else []
         if unsaved and not self._view.fingerprints:
             return items  # The conversation may not exist yet.
-        window = window or await (self._chat.read_window(call) if call else self._chat.read_changes({}, {}))
+        retry: Json | None = None if self.can_retry else {}
+        window = window or await (
+            self._chat.read_window(call, retry=retry) if call else self._chat.read_changes({}, {})
+        )
         # Until the input is saved, this is about the previous run.
         self._chat.check_budget(None if unsaved else window.get("over_budget"))
         shown = await convert.window_items(self._chat, window)

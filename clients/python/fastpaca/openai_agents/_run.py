@@ -39,7 +39,7 @@ from .._budget import is_models
 from .._http import Refused, Unreachable
 from .._receipts import Receipt, with_receipt
 from .._types import Json
-from ._call import model_name, run_settings
+from ._call import has_recovery, model_name, run_settings
 from ._framework import HOOKS, await_session_mutation, paused_agent, paused_reasoning_ids, paused_response, result_item
 from ._input import AWAITS_MODEL, Input, resolved
 from ._items import call_id, identity, is_hosted, is_item, is_result, to_item
@@ -101,7 +101,8 @@ class AgentRun(RunHooks[Any]):
         self._input = Input(log, session.session_settings, self._config, self._save)
         changes = self._input.callbacks()
         if log.store.context_tokens:
-            changes["model_settings"] = run_settings(agent, self._config, log.store, self._recover)
+            settings = changes["model_settings"] = run_settings(agent, self._config, log.store, self._recover)
+            self._input.can_retry = has_recovery(settings)
             self._chat.count_for(model_name(agent, self._config))
         config = replace(config, **changes) if isinstance(config, RunConfig) else config | changes
         self.options: Json = {**options, "session": self, "hooks": self, "run_config": config}

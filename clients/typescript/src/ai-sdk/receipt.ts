@@ -44,7 +44,10 @@ export class MessageReceipt {
       this.hasChanged ||= sent.hasChanged || !this.willRepeat(sent);
     // The stored receipt makes a fallback last, also one that a later step has needed.
     if (sent.fallback && (this.continued || sent.fallback !== sent.first.receipt)) this.hasChanged = true;
-    return { ...(this.continued ? {} : sent.first), ...(this.hasChanged && { receipt: changed(sent.fallback) }) };
+    return {
+      ...(this.continued ? {} : sent.first),
+      ...(this.hasChanged && { receipt: changed(sent.fallback ?? sent.first.receipt) }),
+    };
   }
 
   /** Whether the stored message yields its earlier steps as the model has read them. */

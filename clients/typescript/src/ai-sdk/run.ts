@@ -8,7 +8,7 @@ import { isFinal, isRefused, OUTLASTS_OUTAGE, path } from "../http.js";
 import { marked } from "../instructions.js";
 import { digest } from "../json.js";
 import { changed } from "../receipts.js";
-import { Attempt, Recovery } from "../recovery.js";
+import { Attempt, firstQuery, Recovery } from "../recovery.js";
 import type { NextRequest, RequestOptions, Room } from "../types.js";
 import { withBreakpoints } from "./breakpoints.js";
 import { checkSteps } from "./check.js";
@@ -175,13 +175,19 @@ export class Run {
 
   private async fit(room: Room, fresh: ModelMessage[]): Promise<void> {
     this.limit = this.recovery?.overflow?.max_tokens ?? this.limit;
+    if (this.rejected && this.window.fallback === "half") {
+      // The server's budget covers only the window.
+      this.limit = (this.window.reserved_tokens ?? 0) + (this.window.budget_tokens ?? Infinity) + this.tail.tokens;
+    }
     const isFirst = this.results.length === 0;
     const bill = billed(this.results.at(-1));
     const isSameRoom = JSON.stringify(room) === JSON.stringify(this.room);
     if (!isSameRoom || !this.surelyFits(fresh, bill)) await this.countTail();
     if (this.uncounted.length === 0) this.learn(bill);
     this.tail = { ...this.tail, messages: [...this.tail.messages, ...fresh] };
-    if (!isSameRoom) await this.readAgain(room);
+    // Only now is it certain that a rejection will be retried.
+    if (isFirst) this.retry = firstQuery(this.context.options);
+    if (!isSameRoom || (isFirst && this.retry.probe && this.window.fallback)) await this.readAgain(room);
     if (isFirst) this.learn(this.window.input_tokens);
     this.fresh = fresh.length;
     const fits = this.surelyFits(fresh);
@@ -257,13 +263,13 @@ export class Run {
     return { receipt: this.window.receipt, added_tokens: Math.ceil(this.tail.tokens) || undefined };
   }
 
-  private async refit({ query, overflow }: Recovery): Promise<void> {
-    this.rejected = overflow ? undefined : (this.rejected ?? { window: this.window, retry: this.retry });
+  private async refit({ query, overflow, wasProbe }: Recovery): Promise<void> {
+    this.rejected = overflow || wasProbe ? undefined : (this.rejected ?? { window: this.window, retry: this.retry });
     this.retry = query;
     if (overflow) this.limit = overflow.max_tokens;
     await this.readAgain(this.room);
     // A receipt in place of the token repeats exactly its step.
-    if (query.retry) this.retry = { retry: this.window.receipt };
+    if (query.retry && !wasProbe) this.retry = { ...query, retry: this.window.receipt };
     if (overflow && this.hasTail) await this.cut();
   }
 

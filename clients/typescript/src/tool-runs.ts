@@ -1,0 +1,18 @@
+// Notices that a function runs tools besides calling the model. Calling it again would run them again.
+
+/** Each tool result has one of these, in every format. */
+const RESULT = /tool_call_id|tool_use_id|_call_output|functionResponse|toolResult/;
+
+/** Whether an SDK runs one of these tools itself: in `runTools`, in `toolRunner`, or as Gemini's callable tool. */
+export function areRunnable(tools: unknown): boolean {
+  const isRunnable = (tool: any) =>
+    [tool?.function?.function, tool?.$callback, tool?.run, tool?.callTool].some((run) => typeof run === "function");
+  return Array.isArray(tools) && tools.some(isRunnable);
+}
+
+/** Returns a check of whether the function that has got this request may have run a tool since. */
+export function watchTools(request: any, tools: unknown): () => boolean {
+  const messages: unknown[] = request.messages ?? request.input ?? request.contents ?? [];
+  const count = messages.length;
+  return () => areRunnable(tools) || RESULT.test(JSON.stringify(messages.slice(count)));
+}
