@@ -69,6 +69,7 @@ pub use record::base::{Age, BaseStart, Compared};
 pub use record::checkpoints::{
     CheckpointCursor, CheckpointEntry, CheckpointsPage, CheckpointsQuery, MAX_CHECKPOINT_ENTRIES,
 };
+pub use record::closed_calls::ClosedCalls;
 pub use record::description::{Description, Status};
 pub use record::edits::LogEdit;
 pub use record::event_ids::{EventId, EventIds};

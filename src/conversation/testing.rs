@@ -97,7 +97,7 @@ impl Harness {
             conversation: None,
             index: 0,
             now_ms: 1_700_000_000_000,
-            rules: Rules::Protocol15,
+            rules: Rules::Protocol16,
         }
     }
 

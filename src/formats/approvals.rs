@@ -1,4 +1,4 @@
-//! Takes a user's approvals of tool calls out of a stored message, for a copy that somebody else continues.
+//! Takes out of a stored message what could run a tool again, for a copy that somebody else continues.
 //! An SDK runs an approved call as soon as it gets the approval. A refusal stays, since it runs nothing.
 
 use std::borrow::Cow;
@@ -12,7 +12,18 @@ pub fn without_approvals(body: &str) -> Option<Cow<'_, str>> {
     let Some(parts) = get_field(body, "parts").filter(|parts| parts.contains("approv")) else {
         return Some(body.into());
     };
-    let kept = Vec::from_iter(items(parts).filter_map(unapproved));
+    with_parts(body, &Vec::from_iter(items(parts).filter_map(unapproved)))
+}
+
+/// The message without the parts at some positions. `None` if it has no others.
+pub fn without_parts(body: &str, is_left_out: impl Fn(usize) -> bool) -> Option<Cow<'_, str>> {
+    let parts = Vec::from_iter(get_field(body, "parts").into_iter().flat_map(items));
+    let kept = parts.iter().enumerate().filter(|(position, _)| !is_left_out(*position));
+    let kept = Vec::from_iter(kept.map(|(_, part)| Cow::Borrowed(*part)));
+    if kept.len() == parts.len() { Some(body.into()) } else { with_parts(body, &kept) }
+}
+
+fn with_parts<'a>(body: &str, kept: &[Cow<'_, str>]) -> Option<Cow<'a, str>> {
     if kept.is_empty() {
         return None;
     }

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::handle::Shards;
 use super::types::errors::{ReadError, Unavailable};
-use crate::conversation::Rules;
+use crate::conversation::{PROTOCOL_16, Rules};
 use crate::peer::PROTOCOLS;
 
 /// Longest wait until the cluster requires a version.
@@ -73,7 +73,7 @@ impl Shards {
 
     /// The newest rules that the cluster is bound to know. Until an upgrade is final, the older ones apply.
     pub(super) fn newest_rules(&self) -> Rules {
-        Rules::Protocol15
+        if self.requires_protocol(PROTOCOL_16) { Rules::Protocol16 } else { Rules::Protocol15 }
     }
 
     /// Makes the cluster require a version, and so makes an upgrade final. Fails while a member speaks less.

@@ -66,6 +66,7 @@ impl Shards {
         let newest = |limit| {
             let query = EventsQuery {
                 with_versions: true,
+                only_originals: true,
                 descending: true,
                 limit,
                 limit_bytes: FromBodies::BYTES_MAX.min(self.command_bytes_max() / 4) as u64,

@@ -136,6 +136,9 @@ struct Walk {
     unanswered: BTreeSet<Name>,
     /// The version after the last sync. Only syncs say "yes".
     base_version: u64,
+    /// The cursor of a worker that polls the transcript, and the texts that it has read.
+    cursor: u64,
+    polled: BTreeSet<String>,
 }
 
 type Checked = Result<(), String>;
@@ -159,6 +162,8 @@ impl Walk {
             closed: BTreeSet::new(),
             unanswered: BTreeSet::new(),
             base_version: 1,
+            cursor: 0,
+            polled: BTreeSet::new(),
         }
     }
 
@@ -193,7 +198,25 @@ impl Walk {
             _ => self.sync().await?,
         }
         self.read().await;
+        self.poll().await?;
         self.check_facts().await
+    }
+
+    /// Now and then, a worker reads on from its cursor. Afterwards it knows every text of the transcript.
+    async fn poll(&mut self) -> Checked {
+        let mut has_more = self.chat.history.len().is_multiple_of(3);
+        while has_more {
+            let query = format!("events?include_taken_back=false&limit=2&cursor={}", self.cursor);
+            let page = self.chat.get(&query).await.expect(200).json;
+            self.polled.extend(page["events"].as_array().unwrap().iter().map(|it| text_of(it).to_owned()));
+            self.cursor = page["next_cursor"].as_u64().unwrap();
+            has_more = page["has_more"] == true;
+            if !has_more {
+                let is_new = |text: &String| text.starts_with("word") && !self.polled.contains(text);
+                return check(!self.chat.texts().await.iter().any(is_new), "a poll has missed a text");
+            }
+        }
+        Ok(())
     }
 
     fn last_kind(&self) -> Option<Kind> {
@@ -430,6 +453,80 @@ async fn the_seq_before_an_edited_message_needs_a_version() {
     assert!(rejected.contains("old seq of event 5"), "{rejected}");
     chat.post("rewind", json!({"to_seq": 3, "if_version": edited["version"]})).await.expect(200);
     assert_eq!(chat.texts().await, ["one"]);
+}
+
+#[tokio::test]
+async fn a_user_message_replaces_the_one_after_its_rewind() {
+    let mut chat = Chat::of(json!([user("one"), reply("two"), user("three"), reply("four")])).await;
+    chat.edit(3, user("Three.")).await.expect(200);
+    chat.post("events", json!({"events": [user("five"), reply("six")]})).await.expect(201);
+    let replacing = |event: Value, rewind_to: u64| json!({"rewind_to": rewind_to, "event": event});
+    chat.post("events", replacing(reply("3"), 4)).await.fails(400, "invalid_range");
+    chat.post("events", replacing(user("3"), 4)).await.expect(201);
+    assert_eq!(chat.texts().await, ["one", "two", "3"]);
+    assert_eq!(chat.get("events/9?versions=true").await.json["versions"], json!([3, 5, 9]));
+
+    // Here the user message may as well be meant to follow the last message, which was 9.
+    chat.edit(2, reply("Two.")).await.expect(200);
+    chat.post("events", replacing(user("four"), 9)).await.fails(400, "invalid_range");
+}
+
+#[tokio::test]
+async fn a_poll_gets_an_edited_text_but_no_copy_of_what_it_has_read() {
+    let mut chat = Chat::of(json!([user("one"), reply("two"), user("three")])).await;
+    chat.edit(1, user("One.")).await.expect(200);
+    chat.post("events", json!({"event": reply("four")})).await.expect(201);
+    for (query, seqs, next_cursor) in [
+        ("cursor=2", &[4, 6, 7][..], 7),
+        ("cursor=3&limit=1", &[4], 6),
+        ("cursor=3&wait=0", &[4, 5, 6, 7], 7),
+    ] {
+        let page = chat.get(&format!("events?include_taken_back=false&{query}")).await.expect(200).json;
+        assert_eq!(Vec::from_iter(page["events"].as_array().unwrap().iter().map(seq_of)), seqs, "{query}");
+        assert_eq!(page["next_cursor"], next_cursor, "{query}");
+    }
+}
+
+#[tokio::test]
+async fn a_closed_call_stays_closed_when_the_model_makes_another() {
+    let lookup = json!({"id": "l", "type": "function", "function": {"name": "look", "arguments": "{}"}});
+    let lookup = json!({"event": {"role": "assistant", "tool_calls": [lookup]}});
+    let found = json!({"event": {"role": "tool", "tool_call_id": "l", "content": "found"}});
+    let awaited =
+        async |chat: &Chat| chat.get("window?format=openai-chat").await.json["tool_call_ids"].take();
+    for how in ["ran", "removed", "redacted"] {
+        let mut chat = Chat::of(json!([user("Pay teh bill."), call("I pay.")])).await;
+        if how == "ran" {
+            chat.edit(1, user("Pay the bill.")).await.expect(200);
+            chat.post("events", json!({"event": result("paid")})).await.expect(201);
+            chat.post("switch", json!({"to_seq": 1})).await.expect(200);
+        } else {
+            chat.post("events", json!({"event": user("No.")})).await.expect(201);
+            match how {
+                "removed" => chat.remove(3).await.expect(200),
+                _ => chat.send(Method::DELETE, "events/3", json!({})).await.expect(202),
+            };
+        }
+        let seq = chat.post("events", lookup.clone()).await.expect(201).json["seq"].take();
+        assert_eq!(awaited(&chat).await, json!(["l"]), "{how}");
+
+        // A rewind to the newer call retries only that one.
+        chat.post("events", found.clone()).await.expect(201);
+        chat.post("rewind", json!({"to_seq": seq})).await.expect(200);
+        assert_eq!(awaited(&chat).await, json!(["l"]), "{how}");
+
+        let fork_of =
+            json!({"id": chat.id, "see": "all", "at_version": chat.get("queue").await.json["version"]});
+        let guest = Chat { client: chat.client.clone(), id: fresh("guest"), history: Vec::new() };
+        guest.client.put(&guest.id, json!({"fork_of": fork_of})).await.expect(201);
+        assert_eq!(awaited(&guest).await, json!(["l"]), "{how}");
+
+        chat.post("events", json!({"if_replying": "queue", "event": user("Well?")})).await.expect(202);
+        let first = seq_of(&chat.events("include_taken_back=false").await[0]);
+        chat.edit(first, user("Pay it.")).await.expect(200);
+        chat.post("events", found.clone()).await.expect(201);
+        assert!(chat.is_due().await, "{how}: the queue waits for the closed call");
+    }
 }
 
 #[tokio::test]

@@ -90,6 +90,7 @@ impl Frame {
                     json.raw(r#","change":"withdrawn","queued":"#).number(queued)
                 }
                 QueueChange::Joined => json.raw(r#","change":"joined""#),
+                QueueChange::Answered => json.raw(r#","change":"answered""#),
             };
         })
     }

@@ -362,6 +362,8 @@ impl FromRequestParts<Scope> for EventsRequest {
             limit_bytes: page_bytes(scope, links),
             selection: branch.or(searched),
             with_versions: params.flag("versions", false)?,
+            only_originals: false,
+            with_closed_calls: false,
             with_other_texts: false,
             as_placeholders: false,
             search,

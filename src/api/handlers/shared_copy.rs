@@ -13,7 +13,7 @@ use crate::api::scope::Scope;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::request::{self, Message, SharedVersion};
 use crate::conversation::{Action, ConversationId, Outcome, Put, Rejection, Write, Written};
-use crate::formats::approvals::without_approvals;
+use crate::formats::approvals::{without_approvals, without_parts};
 use crate::formats::json::{get_field, items};
 use crate::formats::receipt::without_request;
 use crate::shards::{EventsQuery, ReadOptions, Selection};
@@ -78,6 +78,7 @@ async fn shown(scope: &Scope, shared: &SharedVersion) -> Result<Bytes, ApiError>
     }
     let mut query = EventsQuery {
         selection: Some(Selection::SharedVersion(shared.at_version)),
+        with_closed_calls: true,
         limit: request::BATCH_MAX,
         limit_bytes: 1 << 20,
         ..EventsQuery::default()
@@ -87,10 +88,13 @@ async fn shown(scope: &Scope, shared: &SharedVersion) -> Result<Bytes, ApiError>
     loop {
         let page = shards.events(&shared.id, query.clone(), options).await?.ok_or(ApiError::NotFound)?;
         for event in &page.events {
-            let Some(body) = str::from_utf8(&event.body).ok().and_then(|body| shared.view.message(body))
+            // The copy lacks the history that keeps these calls from running again.
+            let is_closed = |part| page.closed_calls.contains(&(event.seq, part));
+            let Some(body) = str::from_utf8(&event.body).ok().and_then(|body| without_parts(body, is_closed))
             else {
                 continue;
             };
+            let Some(body) = shared.view.message(&body) else { continue };
             let Some(body) = without_approvals(&body) else { continue };
             let mut json = Json::with_capacity(body.len() + 96);
             // The stamp marks it as the stored form.

@@ -358,8 +358,8 @@ fn plan(
     let events = events.collect::<Result<Vec<_>, _>>()?;
     let messages = request.messages(bytes);
     let history = request.history(&messages);
-    let has_closed_calls = log.is_some_and(|log| log.has_closed_calls);
-    let plan = sync::plan(history, &events, has_closed_calls).or_else(|why| {
+    let closed_upto = log.map_or(0, ComparedLog::closed_upto);
+    let plan = sync::plan(history, &events, closed_upto).or_else(|why| {
         // An invalid message differs from every event.
         request::check_history(history)?;
         Err(ApiError::MovedOn { why: MovedOn::History(why), version })

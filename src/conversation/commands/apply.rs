@@ -466,13 +466,17 @@ impl ChangeTo<'_> {
         if let (Some(known), Some(range)) = (conversation.rewound.get_mut(), kind.gap()) {
             known.insert(range);
         }
-        if let ChangeKind::Related(relation) = kind {
-            conversation.annotations.get_or_insert_default().follow(relation);
+        if matches!(kind, ChangeKind::Related(_)) {
+            conversation.annotations.get_or_insert_default();
         }
         if let Some(unanswered) = conversation.unanswered() {
             unanswered.follow_change(&kind);
         }
-        conversation.changes.push(Change { version, kind });
+        let change = Change { version, kind };
+        if let Some(annotations) = &mut conversation.annotations {
+            annotations.follow(conversation.last_seq, &change);
+        }
+        conversation.changes.push(change);
         let bytes: usize = conversation.changes.iter().map(Change::encoded_len).sum();
         if conversation.changes.len() < MAX_CHANGES_PER_RUN && bytes < CHANGE_RUN_BYTES {
             return Vec::new();

@@ -52,6 +52,9 @@ pub enum Rules {
     /// Rewinds, removals and the queue follow a message through its copies and edits. Edits and switches
     /// copy a limited number of messages.
     Protocol15,
+    /// A user message replaces the one after its `rewind_to`. The queue waits for no closed call, and the
+    /// history records a reply without output to queued messages.
+    Protocol16,
 }
 
 impl Command {
@@ -74,8 +77,10 @@ impl Command {
 
     /// Names the `newest` rules only as far as they can matter, since the older formats are shorter.
     pub fn under(self, newest: Rules) -> Command {
-        let needed = match self.action.contents().follows_copies {
-            true if newest == Rules::Protocol15 => Rules::Protocol15,
+        let contents = self.action.contents();
+        let needed = match newest {
+            Rules::Protocol16 if contents.differs_in_protocol_16 => Rules::Protocol16,
+            Rules::Protocol15 | Rules::Protocol16 if contents.follows_copies => Rules::Protocol15,
             _ if self.depends_on_rules() => Rules::Protocol8,
             _ => Rules::Protocol7,
         };
@@ -84,7 +89,7 @@ impl Command {
 
     /// The oldest version of the peer protocol whose nodes read it and apply it alike.
     pub fn required_protocol(&self) -> u16 {
-        self.action.required_protocol()
+        if self.rules == Rules::Protocol16 { PROTOCOL_16 } else { self.action.required_protocol() }
     }
 
     /// Whether the command may have another effect under [`Rules::Protocol8`].

@@ -36,6 +36,8 @@ pub struct Contents {
     pub(crate) depends_on_rules: bool,
     /// Its effect under [`Rules::Protocol15`](crate::Rules) can differ from the earlier ones.
     pub(crate) follows_copies: bool,
+    /// The same for [`Rules::Protocol16`](crate::Rules).
+    pub(crate) differs_in_protocol_16: bool,
     /// Its bodies are unlikely to be read next, so they are not cached.
     pub skips_cache: bool,
 }
@@ -52,6 +54,7 @@ impl Action {
             Action::Write(write) => {
                 let has_message_ids = !write.event_ids.is_empty();
                 let rearranges = write.may_rewind() || write.queue.is_some() || !write.copies.is_empty();
+                let follows_copies = write.rewind_to > Some(0) || write.queue.is_some();
                 Contents {
                     has_key: write.idempotency.is_some(),
                     has_message_ids,
@@ -60,7 +63,8 @@ impl Action {
                     closes: write.close,
                     checks_guard: true,
                     depends_on_rules: has_message_ids || rearranges,
-                    follows_copies: write.rewind_to > Some(0) || write.queue.is_some(),
+                    follows_copies,
+                    differs_in_protocol_16: follows_copies || !write.copies.is_empty(),
                     ..none
                 }
             }
@@ -97,15 +101,19 @@ impl Action {
             Action::BeginReply(_) => Contents { checks_guard: true, depends_on_rules: true, ..none },
             Action::ChangeReply(change) => Contents {
                 has_message_ids: change.events().is_some_and(|write| !write.event_ids.is_empty()),
+                differs_in_protocol_16: change.events().is_some(),
                 skips_cache: matches!(change.step, ReplyStep::Pack { .. }),
                 ..none
             },
-            Action::Switch(_) => Contents { checks_guard: true, follows_copies: true, ..none },
+            Action::Switch(_) => {
+                Contents { checks_guard: true, follows_copies: true, differs_in_protocol_16: true, ..none }
+            }
             Action::Edit(edit) => Contents {
                 has_key: edit.idempotency.is_some(),
                 checks_guard: true,
                 depends_on_rules: true,
                 follows_copies: true,
+                differs_in_protocol_16: true,
                 ..none
             },
             Action::PatchMetadata { .. }
@@ -238,6 +246,7 @@ impl Action {
     pub(crate) fn required_protocol(&self) -> u16 {
         match self {
             Action::GiveUpSummary { .. } => PROTOCOL_16,
+            Action::Restore(piece) if piece.has_answered_queue() => PROTOCOL_16,
             // The last release knows these. A new action, or a new field of one of them, gets an arm of its
             // own above.
             Action::Put(_)

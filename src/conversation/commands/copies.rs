@@ -22,7 +22,8 @@ use crate::messages::part::{PartKind, PartMeta, ToolRef};
 use crate::record::history::{Events, Log};
 use crate::record::rejection::{Rejection, Stopped};
 use crate::record::relations::{RelationKind, Relations};
-use crate::record::runs::{EventRun, HistoryError};
+use crate::record::runs::{ChangeKind, EventRun, HistoryError};
+use crate::record::transcript::Transcript;
 
 /// Most messages that an edit or a switch appends again. Its group applies nothing else meanwhile.
 pub(crate) const COPIES_MAX: u64 = 100_000;
@@ -213,15 +214,17 @@ impl ChangeTo<'_> {
         Ok(())
     }
 
-    /// The events that were redacted, and the copies that were made of their placeholders.
-    pub(super) fn redacted_events(&self) -> Result<BTreeSet<u64>, HistoryError> {
-        let mut redacted = self.log().redacted(..)?;
-        if self.follows_copies() {
-            let relations = self.log().relations()?;
-            let originals = Vec::from_iter(redacted.iter().map(|seq| relations.original(*seq)));
-            redacted.extend(relations.instances_of(originals));
+    /// Tells whether an event was redacted, or is a copy of a placeholder.
+    pub(super) fn is_redacted(&self) -> Result<impl Fn(u64) -> bool, HistoryError> {
+        let relations = self.follows_copies().then(|| self.log().relations()).transpose()?;
+        let original = move |seq: u64| relations.map_or(seq, |relations| relations.original(seq));
+        let mut redacted = BTreeSet::new();
+        for (_, change) in self.log().losses()?.iter() {
+            if let ChangeKind::Redacted { seq } = change.kind {
+                redacted.insert(original(seq));
+            }
         }
-        Ok(redacted)
+        Ok(move |seq| redacted.contains(&original(seq)))
     }
 
     /// Plans the messages of a write with its copies between them, after the event `last_kept`.
@@ -235,7 +238,8 @@ impl ChangeTo<'_> {
         let mut copier = Copier::new(self, from_bodies, *declared != Some(RelationKind::Copy))?;
         let relations = copier.relations;
         let transcript = self.log().transcript()?;
-        let tree = self.conversation.tree(&self.entry.command.id, self.entry.outside)?;
+        let tree = || self.conversation.tree(&self.entry.command.id, self.entry.outside);
+        let tree = declared.is_none().then(tree).transpose()?;
 
         let mut places = BTreeMap::new();
         let mut count = 0;
@@ -252,12 +256,9 @@ impl ChangeTo<'_> {
                 count += 1;
             }
         }
+        let kept = Transcript { last_seq: last_kept, skipped: transcript.skipped };
         let place = |seq: u64| {
-            let is_kept = |seq: &u64| *seq <= last_kept && transcript.contains(*seq);
-            places
-                .get(&relations.original(seq))
-                .copied()
-                .or_else(|| relations.instances(seq).into_iter().rfind(is_kept))
+            places.get(&relations.original(seq)).copied().or_else(|| relations.instance_in(seq, &kept))
         };
 
         // As long as the copies follow a branch that exists, they are its nodes.
@@ -272,7 +273,7 @@ impl ChangeTo<'_> {
             let relate = |seq: u64| {
                 parent = match declared {
                     Some(kind) => (*kind == RelationKind::Copy).then(|| relations.node(seq)),
-                    None => parent.and_then(|parent| tree.node_below(parent, seq)),
+                    None => parent.and_then(|parent| tree.as_ref()?.node_below(parent, seq)),
                 };
                 parent
                     .map_or((RelationKind::Moved, relations.original(seq)), |node| (RelationKind::Copy, node))

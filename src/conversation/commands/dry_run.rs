@@ -27,7 +27,7 @@ impl DryRun {
     pub fn apply(&mut self, encoded: Bytes) -> Result<u64, String> {
         let (command, locations) =
             Command::decode(encoded, FrameLocation::default()).map_err(|error| error.to_string())?;
-        let command = command.under(Rules::Protocol15);
+        let command = command.under(Rules::Protocol16);
         let effects = apply(self.conversation.as_mut(), 1, &command, &locations, &self.stored);
         let effects = effects.map_err(|error| error.to_string())?;
         let version = match effects.outcome {

@@ -130,9 +130,9 @@ impl ChangeTo<'_> {
         let relations = self.relations()?;
         let new = self.entry.locations[0];
         let transcript = log.transcript()?;
-        let redacted = self.redacted_events()?;
+        let is_redacted = self.is_redacted()?;
         let mut events = log.events();
-        let shown = |seq: u64| relations.instances(seq).into_iter().rfind(|it| transcript.contains(*it));
+        let shown = |seq: u64| relations.instance_in(seq, &transcript);
         let mut is_same =
             |seq| events.get(seq).map(|at| (at.location.len, at.location.crc) == (new.len, new.crc));
 
@@ -140,7 +140,7 @@ impl ChangeTo<'_> {
         let may_be_retry = edit.idempotency.is_none();
         if !transcript.contains(edit.seq) {
             for seq in relations.edits_of(edit.seq).rev() {
-                if may_be_retry && redacted.contains(&seq) {
+                if may_be_retry && is_redacted(seq) {
                     return Ok(Target::Redacted(seq));
                 }
                 if is_same(seq)? && (may_be_retry || shown(seq).is_some()) {
@@ -153,7 +153,7 @@ impl ChangeTo<'_> {
                 "event {} is not in the transcript: it was edited or rewound, so read the transcript again",
                 edit.seq
             ))),
-            Some(seq) if redacted.contains(&seq) => Ok(Target::Redacted(seq)),
+            Some(seq) if is_redacted(seq) => Ok(Target::Redacted(seq)),
             Some(seq) if is_same(seq)? => Ok(Target::Unchanged(seq)),
             Some(seq) => Ok(Target::Replaced(seq)),
         }

@@ -300,7 +300,8 @@ impl ChangeTo<'_> {
         let transcript = self.transcript()?;
         let mut plan = Plan::new(self.conversation);
         let revisions = self.revisions(write, &transcript)?;
-        let keeps = write.rewind_to.map(|to_seq| self.last_seq_kept(to_seq)).transpose();
+        let keeps =
+            write.rewind_to.map(|to_seq| self.last_seq_kept(to_seq, write.messages.first())).transpose();
         if let Some(seqs) = repetition(write, keeps.as_ref().ok().copied().flatten(), &revisions, &transcript)
         {
             seqs.into_iter().for_each(|seq| plan.reuse(seq));

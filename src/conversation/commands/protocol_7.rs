@@ -83,7 +83,7 @@ impl ChangeTo<'_> {
         }
         let conversation = &*self.conversation;
         let mut upto_seq = match write.rewind_to {
-            Some(to_seq) if !self.is_retry(write, to_seq)? => Some(self.last_seq_kept(to_seq)?),
+            Some(to_seq) if !self.is_retry(write, to_seq)? => Some(self.last_seq_kept(to_seq, None)?),
             _ => None,
         };
         if write.replace {

@@ -13,7 +13,7 @@
 //! ```
 
 use super::apply::{ChangeTo, Effects};
-use super::command::{Action, Idempotency};
+use super::command::{Action, Idempotency, Rules};
 use super::outcome::{Outcome, Written};
 use super::plan::Plan;
 use super::replies::turns::begins_turn;
@@ -176,11 +176,9 @@ impl ChangeTo<'_> {
         if conversation.awaited_calls().next().is_none() {
             return Ok(0);
         }
-        if self.follows_copies() && log.has_closed_calls(conversation.version)? {
-            return Ok(conversation.last_seq);
-        }
-        let redacted = self.redacted_events()?;
-        let redacted = conversation.awaited_calls().filter(|seq| redacted.contains(seq)).max();
+        let closed = if self.follows_copies() { self.closed_upto(log)? } else { 0 };
+        let is_redacted = self.is_redacted()?;
+        let redacted = conversation.awaited_calls().filter(|seq| is_redacted(*seq)).max();
 
         let replies = &conversation.replies;
         let remembered =
@@ -188,7 +186,13 @@ impl ChangeTo<'_> {
         let broken_off = remembered.filter(|reply| reply.status != ReplyStatus::Completed);
         let ended_at = broken_off.filter_map(|reply| Some(reply.end.as_ref()?.version)).max();
         let last_seq = ended_at.map(|version| log.last_seq_at(conversation.inner(version))).transpose()?;
-        Ok(seen_by_proposer.min(conversation.last_seq).max(redacted.max(last_seq).unwrap_or(0)))
+        Ok(seen_by_proposer.min(conversation.last_seq).max(redacted.max(last_seq).unwrap_or(0)).max(closed))
+    }
+
+    /// The calls up to this seq are closed.
+    fn closed_upto(&self, log: Log<'_>) -> Result<u64, HistoryError> {
+        let closed = log.closed_calls(self.conversation.version, self.entry.command.rules)?;
+        Ok(closed.upto_seq.min(self.conversation.last_seq))
     }
 
     pub(super) fn enqueue(&mut self, QueuePlan { queue, number }: QueuePlan) -> Effects {
@@ -248,29 +252,29 @@ impl ChangeTo<'_> {
             return Ok(());
         }
         self.drop_appended(effects);
-        if self.has_copied_closed_calls(effects)? {
-            self.conversation.interrupt_calls(self.conversation.last_seq);
-        }
+        let closed_upto = self.copied_closed_calls(effects)?;
+        self.conversation.interrupt_calls(closed_upto);
         if self.conversation.queue_state() == Some(QueueState::Due) {
             self.join(effects)?;
         }
         Ok(())
     }
 
-    /// Whether messages wait for calls that the command has copied, and that will get no result.
-    fn has_copied_closed_calls(&mut self, effects: &Effects) -> Result<bool, HistoryError> {
+    /// If messages wait for calls that the command has copied, those up to this seq will get no result.
+    fn copied_closed_calls(&mut self, effects: &Effects) -> Result<u64, HistoryError> {
         let copies = match &self.entry.command.action {
             Action::Write(write) => !write.copies.is_empty(),
+            Action::Edit(_) => self.entry.command.rules >= Rules::Protocol16,
             action => matches!(action, Action::Switch(_)),
         };
         let waits = self.conversation.queue_state() == Some(QueueState::AwaitsResults);
         // A fork rejects copies until it has all its events, but not a retry.
         if !copies || !waits || self.conversation.unanswered().is_none() || self.conversation.lacks_records()
         {
-            return Ok(false);
+            return Ok(0);
         }
         let history = WithFullRuns { piece: effects, stored: self.entry.outside };
-        Log { history: &history, ..self.log() }.has_closed_calls(self.conversation.version)
+        self.closed_upto(Log { history: &history, ..self.log() })
     }
 
     /// Takes the messages out of the queue that the command has appended itself, or redacted by their ID.

@@ -5,11 +5,12 @@
 //! summaries. Old changes are read only if one of them is lifted.
 
 use super::apply::{ChangeTo, Effects};
-use super::command::Idempotency;
+use super::command::{Idempotency, Rules};
 use super::compaction::check_room;
 use super::guard::Revisions;
 use super::outcome::Outcome;
-use crate::Conversation;
+use super::replies::turns::begins_turn;
+use crate::messages::side::Side;
 use crate::record::history::Log;
 use crate::record::idempotency::IdempotencyRecord;
 use crate::record::in_force::{join_rewound, summaries_upto};
@@ -17,6 +18,7 @@ use crate::record::rejection::{Rejection, Stopped};
 use crate::record::runs::{ChangeKind, ChangeRun, Summary};
 use crate::record::state::Counted;
 use crate::record::transcript::Transcript;
+use crate::{Conversation, NewMessage, RoleKind};
 
 /// What a conversation is like without its newest events.
 pub(crate) struct RewindPlan {
@@ -92,7 +94,7 @@ impl ChangeTo<'_> {
         let entry = self.entry;
         entry.command.guard.check(Some(&*self.conversation))?;
         self.may_write(None)?;
-        let upto_seq = self.last_seq_kept(to_seq)?;
+        let upto_seq = self.last_seq_kept(to_seq, None)?;
         let rewound = self.plan_rewind(upto_seq, counted)?;
         self.check_no_reply(Some(upto_seq))?;
         let from_seq = rewound.upto_seq + 1;
@@ -113,14 +115,14 @@ impl ChangeTo<'_> {
     }
 
     /// The last seq that a rewind to `to_seq` keeps. A negative one counts back from the newest event of
-    /// the transcript.
-    pub(crate) fn last_seq_kept(&self, to_seq: i64) -> Result<u64, Stopped> {
+    /// the transcript. `next` is the first message that the command appends.
+    pub(crate) fn last_seq_kept(&self, to_seq: i64, next: Option<&NewMessage>) -> Result<u64, Stopped> {
         let Ok(seq) = u64::try_from(to_seq) else {
             let Transcript { last_seq, skipped } = self.transcript_at(self.entry.command.guard.stopped_at)?;
             return Ok(skipped.before_newest(to_seq.unsigned_abs(), last_seq));
         };
         if self.follows_copies() && self.conversation.has_relations() {
-            self.current_seq(seq)
+            self.current_seq(seq, next)
         } else {
             Ok(seq)
         }
@@ -129,17 +131,27 @@ impl ChangeTo<'_> {
     /// The seq that a message has now, if an edit or a switch has given it another one since.
     ///
     /// Clients also replace an event by rewinding to its seq minus 1. After an edit, that is the old seq of
-    /// the last message. Only a client that names the version is known to mean the former.
-    fn current_seq(&self, seq: u64) -> Result<u64, Stopped> {
+    /// the last message. A client means the former if it names the version, or replaces a user message with
+    /// another.
+    fn current_seq(&self, seq: u64, next: Option<&NewMessage>) -> Result<u64, Stopped> {
         let guard = &self.entry.command.guard;
         let transcript = self.transcript_at(guard.stopped_at)?;
-        let relations = self.log().relations()?;
-        let current = relations.position_in(seq, &transcript);
-        if current == seq || !transcript.contains(seq + 1) {
+        let has_next = transcript.contains(seq + 1);
+        let names_version = guard.version.is_some() || matches!(guard.one_of, Some(Revisions::These(_)));
+        if has_next && names_version {
+            return Ok(seq);
+        }
+        let current = self.log().relations()?.position_in(seq, &transcript);
+        if current == seq || !has_next {
             return Ok(if transcript.contains(current) { current } else { seq });
         }
-        if guard.version.is_some() || matches!(guard.one_of, Some(Revisions::These(_))) {
-            return Ok(seq);
+        if self.entry.command.rules >= Rules::Protocol16 && next.is_some_and(begins_turn) {
+            let mut events = self.log().events();
+            let replaced = events.get(seq + 1)?;
+            // A redacted message has no side.
+            if replaced.role == RoleKind::User && replaced.side() != Some(Side::Results) {
+                return Ok(seq);
+            }
         }
         let message = format!(
             "to_seq {seq} is an old seq of event {current}: rewind to that, or to {} to drop event {} and all after it",

@@ -85,7 +85,7 @@ impl Fork {
 
     /// Whether a restore might reject its rewinds, because no summaries cover them yet at that point.
     pub fn has_too_many_rewinds(&self) -> bool {
-        self.lineage.len() > crate::MAX_RANGES
+        self.lineage.iter().filter(|change| change.kind.gap().is_some()).count() > crate::MAX_RANGES
     }
 
     /// Leaves out the rewinds, so that the fork has the same window but no versions. Does nothing if there

@@ -9,8 +9,10 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 
 use super::cached::Cached;
+use super::losses::Loss;
 use super::rejection::Rejection;
-use super::relations::{Relation, Relations};
+use super::relations::Relations;
+use super::runs::{Change, ChangeKind};
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer};
 
@@ -29,6 +31,7 @@ pub(crate) struct Annotations {
     /// Whether any message was ever pinned. If not, windows need not look for such messages.
     pub(crate) has_pinned: bool,
     pub(crate) relations: Cached<Relations>,
+    pub(crate) losses: Cached<Vec<Loss>>,
 }
 
 /// The keys that were merged into the metadata of messages: a JSON object for each, by the seq of its
@@ -95,16 +98,22 @@ impl FromIterator<(u64, Bytes)> for Patches {
 }
 
 impl Annotations {
-    /// Keeps up with a new change.
-    pub(crate) fn follow(&mut self, relation: Relation) {
-        self.has_relations = true;
-        self.relations.get_mut().into_iter().for_each(|known| known.add(relation));
+    /// Keeps up with a new change, which follows the event `after_seq`.
+    pub(crate) fn follow(&mut self, after_seq: u64, change: &Change) {
+        if let ChangeKind::Related(relation) = change.kind {
+            self.has_relations = true;
+            self.relations.get_mut().into_iter().for_each(|known| known.add(relation));
+        }
+        if let Some(known) = self.losses.get_mut().filter(|_| change.kind.is_loss()) {
+            known.push((after_seq, change.clone()));
+        }
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
         let relations = self.relations.get().map_or(0, |known| size_of_val(&known.0[..]));
+        let losses = self.losses.get().map_or(0, |known| size_of_val(&known[..]));
         let entries = self.patches.0.len() * size_of::<(u64, Bytes)>();
-        size_of::<Annotations>() + relations + entries + Patches::bytes(self.patches.0.values())
+        size_of::<Annotations>() + relations + losses + entries + Patches::bytes(self.patches.0.values())
     }
 
     pub(crate) fn write_to(&self, out: &mut Writer) {
@@ -123,6 +132,7 @@ impl Annotations {
             has_relations: flags & 1 != 0,
             has_pinned: flags & 2 != 0,
             relations: Cached::default(),
+            losses: Cached::default(),
         })
     }
 }

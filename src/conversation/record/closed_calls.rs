@@ -1,4 +1,4 @@
-//! Tells whether the tool calls that a transcript ends with are *closed*: they have no result there, but must
+//! Tells which of the tool calls that a transcript ends with are *closed*: they have no result there, but must
 //! not run, because they have run already or the user has refused them.
 //!
 //! The transcript alone cannot tell. An edit, a switch, a removal or a redaction may have taken away what
@@ -14,14 +14,18 @@
 //! 7  copy of 2                   has no result, but has run as 4
 //! ```
 //!
-//! So this reads what has followed each [form](super::identity) of the message with the calls. A rewind that
-//! a client has asked for opens them again, since that is how a tool is retried. So does a fork at them,
-//! which lacks what followed. It reads only the history, so a restored copy gives the same answer.
+//! So this reads what has followed each [form](super::identity) of a message with calls. A client's rewind to
+//! the calls opens them again, since that is how a tool is retried. So does a fork at them, which lacks what
+//! followed. It reads only the history, so a restored copy gives the same answer.
+//!
+//! The model may reply to a closed call with another call. Nothing lies between the two, so they look like
+//! one round, but only the newer one awaits a result.
 
 use std::collections::BTreeSet;
 
+use super::gaps::Gaps;
 use super::history::Log;
-use super::relations::{RelationKind, Relations};
+use super::relations::RelationKind;
 use super::runs::{History, HistoryError};
 use super::transcript::{ChangedRange, Transcript};
 use crate::messages::kinds::needs_result;
@@ -29,7 +33,7 @@ use crate::messages::message::{MessageMeta, RoleKind, ToolLink};
 use crate::messages::pairing::MAX_PENDING_CALLS;
 use crate::messages::part::REDACTED_PART;
 use crate::messages::side::{Side, user_speaks};
-use crate::{Conversation, ConversationId};
+use crate::{Conversation, ConversationId, Rules};
 
 /// Most events of the last round that are read: each call may be a message, with its reasoning and its
 /// result.
@@ -48,30 +52,63 @@ enum Answer {
 struct Cut {
     after_seq: u64,
     range: (u64, u64),
+    /// The last event of the transcript before that range.
+    kept: u64,
     /// A client has asked for this rewind. It is no part of an edit or a switch.
     is_explicit: bool,
     /// It is the rewind of an edit in place, which appends all the events again.
     is_edit: bool,
 }
 
+/// The calls of the last round that lack a result, and must not run.
+#[derive(Default, Debug)]
+pub struct ClosedCalls {
+    /// The seq and the part of each.
+    pub calls: Vec<(u64, usize)>,
+    /// Every call up to this seq is closed. 0 if none is, and `u64::MAX` if all are.
+    pub upto_seq: u64,
+}
+
 impl Conversation {
-    /// Whether the transcript at a version ends with calls that lack a result, and must not run.
-    pub fn has_closed_calls(
+    /// Those of the transcript at a version.
+    pub fn closed_calls(
         &self,
         id: &ConversationId,
         history: &dyn History,
         version: u64,
-    ) -> Result<bool, HistoryError> {
-        Log::new(self, id, history).has_closed_calls(self.inner(version))
+    ) -> Result<ClosedCalls, HistoryError> {
+        Log::new(self, id, history).closed_calls(self.inner(version), Rules::Protocol16)
     }
 }
 
 impl Log<'_> {
-    /// `version` is one of the record.
-    pub(crate) fn has_closed_calls(self, version: u64) -> Result<bool, HistoryError> {
+    /// `version` is one of the record. Before [`Rules::Protocol16`], only the newest call counted, and any
+    /// rewind that kept it opened it.
+    pub(crate) fn closed_calls(self, version: u64, rules: Rules) -> Result<ClosedCalls, HistoryError> {
         let transcript = Transcript::at(self, version)?;
-        let Some(waiting) = self.newest_waiting(&transcript)? else { return Ok(false) };
+        let mut waiting = self.waiting(&transcript, rules)?;
+        let Some(&(newest, _)) = waiting.first() else { return Ok(ClosedCalls::default()) };
+        let cuts = self.cuts(version, transcript.last_seq)?;
+        while let Some(&(seq, _)) = waiting.first() {
+            if self.is_closed(seq, &cuts, &transcript, rules)? {
+                let upto_seq = if seq == newest { u64::MAX } else { seq };
+                return Ok(ClosedCalls { calls: waiting, upto_seq });
+            }
+            waiting.retain(|(other, _)| *other != seq);
+        }
+        Ok(ClosedCalls::default())
+    }
+
+    /// Whether the calls of the event `waiting` have had an answer that no rewind to them has taken back.
+    fn is_closed(
+        self,
+        waiting: u64,
+        cuts: &[Cut],
+        transcript: &Transcript<'_>,
+        rules: Rules,
+    ) -> Result<bool, HistoryError> {
         let relations = self.relations()?;
+        let first_written = |seq: u64| relations.texts(seq).last();
         let mut forms = relations.forms(waiting).into_iter().peekable();
         let mut events = self.events();
         // The form that is in the transcript, the answers that follow it there, and those that have left.
@@ -79,7 +116,7 @@ impl Log<'_> {
         let mut shown: Vec<(u64, Answer)> = Vec::new();
         let mut lost = Vec::new();
         let mut seq = 1;
-        for cut in self.cuts(version, transcript.last_seq, relations)? {
+        for cut in cuts {
             while seq <= cut.after_seq {
                 let is_round_over = shown.last().is_some_and(|(_, answer)| *answer == Answer::ToAll);
                 if forms.next_if_eq(&seq).is_some() {
@@ -101,24 +138,28 @@ impl Log<'_> {
                 lost.extend(shown.extract_if(.., |(seq, _)| is_cut(*seq)));
             }
             if cut.is_explicit && call.is_some() {
-                lost.clear();
+                // A rewind to something that was written after an answer is no rewind to the calls.
+                lost.retain(|(seq, _)| {
+                    rules >= Rules::Protocol16 && first_written(*seq) < first_written(cut.kept)
+                });
             }
         }
         let mut answers = shown.iter().chain(&lost);
         let results: BTreeSet<u64> = lost.iter().map(|(seq, _)| relations.original(*seq)).collect();
         Ok(answers.any(|(_, answer)| *answer == Answer::ToAll)
-            || results.into_iter().any(|result| relations.current(result, &transcript).is_none()))
+            || results.into_iter().any(|result| relations.current(result, transcript).is_none()))
     }
 
-    /// The newest message of the last round that has a call without a result, unless the user has spoken
-    /// since.
-    fn newest_waiting(self, transcript: &Transcript<'_>) -> Result<Option<u64>, HistoryError> {
+    /// The seq and the part of each call of the last round that has no result, newest first. There are none
+    /// if the user has spoken since.
+    fn waiting(self, transcript: &Transcript<'_>, rules: Rules) -> Result<Vec<(u64, usize)>, HistoryError> {
         let mut events = self.events();
+        let mut waiting = Vec::new();
         let mut resolved = BTreeSet::new();
         let mut is_in_output = false;
         let mut seq = transcript.last_upto(u64::MAX);
         for _ in 0..ROUND_EVENTS_MAX {
-            if seq == 0 {
+            if seq == 0 || rules < Rules::Protocol16 && !waiting.is_empty() {
                 break;
             }
             let meta = events.get(seq)?;
@@ -132,21 +173,25 @@ impl Log<'_> {
                 if let ToolLink::Result(Some(call)) = part.tool {
                     resolved.insert((seq.saturating_sub(call.back.into()), call.part as usize));
                 } else if needs_result(part) && !resolved.contains(&(seq, position)) {
-                    return Ok(Some(seq));
+                    waiting.push((seq, position));
                 }
             }
             seq = transcript.last_upto(seq - 1);
         }
-        Ok(None)
+        Ok(waiting)
     }
 
     /// The cuts up to a version, in order. The last one is empty, and follows the last event.
-    fn cuts(self, version: u64, last_seq: u64, relations: &Relations) -> Result<Vec<Cut>, HistoryError> {
+    fn cuts(self, version: u64, last_seq: u64) -> Result<Vec<Cut>, HistoryError> {
+        let relations = self.relations()?;
         let mut cuts = Vec::new();
-        for change in self.changes(..=version)? {
-            let (after_seq, change) = change?;
+        let mut gaps = Gaps::default();
+        for (after_seq, change) in self.losses()?.iter().take_while(|(_, change)| change.version <= version) {
+            let Some(range) = change.kind.gap() else { continue };
             let is_explicit = matches!(change.kind.range(), Some(ChangedRange::Rewound(_)));
-            cuts.extend(change.kind.gap().map(|range| Cut { after_seq, range, is_explicit, is_edit: false }));
+            let kept = gaps.at_or_before(range.0.saturating_sub(1));
+            gaps.insert(range);
+            cuts.push(Cut { after_seq: *after_seq, range, kept, is_explicit, is_edit: false });
         }
         // An edit or a switch appends a related event directly after its rewind.
         for at_one_seq in cuts.chunk_by_mut(|cut, next| cut.after_seq == next.after_seq) {
@@ -155,7 +200,7 @@ impl Log<'_> {
             last.is_edit = last.is_explicit && next.is_some_and(|next| next.kind == RelationKind::Edited);
             last.is_explicit &= next.is_none_or(|next| !next.repeats());
         }
-        cuts.push(Cut { after_seq: last_seq, range: (0, 0), is_explicit: false, is_edit: false });
+        cuts.push(Cut { after_seq: last_seq, range: (0, 0), kept: 0, is_explicit: false, is_edit: false });
         Ok(cuts)
     }
 }

@@ -18,9 +18,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::gaps::Gaps;
+use super::history::Log;
 use super::relations::{RelationKind, Relations};
+use super::runs::{History, HistoryError};
 use super::transcript::Transcript;
 use super::tree::spans;
+use crate::{Conversation, ConversationId};
 
 /// Consecutive events whose originals are consecutive, too.
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +60,35 @@ impl Places {
     }
 }
 
+impl Conversation {
+    /// What a reader skips who reads the transcript forwards from `cursor`: its gaps, and the copies of what
+    /// led up to the cursor. So it gets each new text, also one that an edit has put before the cursor's
+    /// message.
+    pub fn skipped_after(
+        &self,
+        id: &ConversationId,
+        history: &dyn History,
+        cursor: u64,
+    ) -> Result<Gaps, HistoryError> {
+        let log = Log::new(self, id, history);
+        let transcript = log.transcript()?;
+        let relations = log.relations()?;
+        let losses = log.losses()?;
+        let earlier = losses.iter().take_while(|(after_seq, _)| *after_seq < cursor);
+        let gaps_then = Gaps::from_iter(earlier.filter_map(|(_, change)| change.kind.gap()));
+        let seen = Places::of(relations.runs(1, cursor, &gaps_then));
+        let position = relations.position_in(cursor, &transcript);
+        let mut skipped = transcript.skipped.clone().into_owned();
+        for run in relations.runs(cursor + 1, position, &transcript.skipped) {
+            for known in seen.within(run.original, run.len) {
+                let first = run.seq + (known.original - run.original);
+                skipped.insert((first, first + known.len - 1));
+            }
+        }
+        Ok(skipped)
+    }
+}
+
 impl Relations {
     /// The runs of the events from `from_seq` to `to_seq` that are not `skipped`.
     pub(crate) fn runs(&self, from_seq: u64, to_seq: u64, skipped: &Gaps) -> Vec<Run> {
@@ -77,6 +109,14 @@ impl Relations {
     /// All instances of an event's message, oldest first.
     pub fn instances(&self, seq: u64) -> Vec<u64> {
         self.instances_of(vec![self.original(seq)])
+    }
+
+    /// The newest instance of an event's message in a transcript. The cost depends only on that transcript.
+    pub(crate) fn instance_in(&self, seq: u64, transcript: &Transcript<'_>) -> Option<u64> {
+        let original = self.original(seq);
+        let runs = self.runs(original, transcript.last_seq, &transcript.skipped);
+        let run = runs.iter().rfind(|run| (run.original..run.original + run.len).contains(&original))?;
+        Some(run.seq + (original - run.original))
     }
 
     /// All instances of the messages with these originals, oldest first.

@@ -128,9 +128,10 @@ impl<E> StreamedVersion<E> {
         Some(match *change {
             ChangeKind::Created(_) | ChangeKind::Patched { .. } => return None,
             ChangeKind::Related(relation) => Self::Related { version, relation },
-            ChangeKind::Settings(_) | ChangeKind::Metadata | ChangeKind::Overflow { .. } => {
-                Self::Settings { version }
-            }
+            ChangeKind::Settings(_)
+            | ChangeKind::Metadata
+            | ChangeKind::Overflow { .. }
+            | ChangeKind::Queue(QueueChange::Answered) => Self::Settings { version },
             ChangeKind::Compaction(Summary { from_seq, to_seq, .. }) => {
                 Self::Compaction { version, from_seq, to_seq, removed: change.gap().is_some() }
             }

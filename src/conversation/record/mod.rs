@@ -3,7 +3,7 @@
 //! | Topic | Files |
 //! | --- | --- |
 //! | The record; start with `state` | `state`, `generation`, `annotations`, `metadata`, `times`, `progress`, `cached` |
-//! | History that has left the record | `runs`, `outline`, `history`, `in_force` |
+//! | History that has left the record | `runs`, `outline`, `history`, `losses`, `in_force` |
 //! | The transcript and its branches | `transcript`, `gaps`, `tree`, `removals`, `relations`, `identity`, `closed_calls` |
 //! | Retries | `idempotency`, `event_ids` |
 //! | Turns | `replies`, `queue`, `unanswered`, `checkpoints` |
@@ -27,6 +27,7 @@ pub(crate) mod idempotency;
 pub(crate) mod identity;
 pub(crate) mod in_force;
 pub(crate) mod log;
+pub(crate) mod losses;
 pub(crate) mod metadata;
 pub(crate) mod origin;
 pub(crate) mod outline;

@@ -83,6 +83,9 @@ pub enum QueueChange {
     Withdrawn {
         queued: u64,
     },
+    /// A reply to the messages that had joined has ended without output. Nothing else in the history would
+    /// tell a restore that none is due. Streams do not show it.
+    Answered,
 }
 
 /// A queue with the bodies of its messages.
@@ -310,6 +313,7 @@ impl QueueChange {
             QueueChange::Added => 0,
             QueueChange::Joined => 1,
             QueueChange::Withdrawn { queued } => queued.saturating_add(1),
+            QueueChange::Answered => u64::MAX,
         }
     }
 
@@ -317,6 +321,7 @@ impl QueueChange {
         match code {
             0 => QueueChange::Added,
             1 => QueueChange::Joined,
+            u64::MAX => QueueChange::Answered,
             _ => QueueChange::Withdrawn { queued: code - 1 },
         }
     }

@@ -96,10 +96,9 @@ impl<'a> Transcript<'a> {
 }
 
 fn gaps(log: Log<'_>, version: u64) -> Result<Gaps, HistoryError> {
-    let mut gaps = Vec::new();
-    for change in log.changes(..=version)? {
-        gaps.extend(change?.1.kind.gap());
-    }
+    let losses = log.losses()?;
+    let earlier = losses.iter().take_while(|(_, change)| change.version <= version);
+    let mut gaps = Vec::from_iter(earlier.filter_map(|(_, change)| change.kind.gap()));
     gaps.sort_unstable();
     Ok(gaps.into_iter().collect())
 }

@@ -79,7 +79,7 @@ pub struct Tree<'a> {
 }
 
 impl Conversation {
-    /// Reads every change, unless nothing was ever rewound.
+    /// Reads every [loss](super::losses), unless nothing was ever rewound.
     pub fn tree<'a>(
         &'a self,
         id: &'a ConversationId,
@@ -91,8 +91,7 @@ impl Conversation {
         let mut parents = BTreeMap::new();
         let mut removals = Removals::new(relations);
         if !self.summaries.is_empty() {
-            for change in log.changes(..)? {
-                let (after_seq, change) = change?;
+            for &(after_seq, ref change) in log.losses()?.iter() {
                 removals.read(after_seq, &change.kind);
                 if let Some(range) = change.kind.gap() {
                     let is_removal = matches!(change.kind.range(), Some(ChangedRange::Removed(_)));
@@ -366,7 +365,9 @@ impl Tree<'_> {
 
     fn listed_children(&self) -> &BTreeMap<u64, BTreeSet<u64>> {
         self.children.get_or_init(|| {
-            let edges = self.relations.0.iter().flat_map(|relation| [relation.from_seq, relation.to_seq + 1]);
+            // Moved messages are nodes, so they follow the event before them like any other.
+            let relations = self.relations.0.iter().filter(|relation| relation.kind != RelationKind::Moved);
+            let edges = relations.flat_map(|relation| [relation.from_seq, relation.to_seq + 1]);
             let after_removed = self.removed.ranges().iter().map(|(_, to_seq)| to_seq + 1);
             let mut children = BTreeMap::<u64, BTreeSet<u64>>::new();
             for seq in self.parents.keys().copied().chain(edges).chain(after_removed) {

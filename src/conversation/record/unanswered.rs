@@ -4,6 +4,7 @@
 //! It follows the log version by version, so it holds through rewinds, edits and switches, and a restore
 //! arrives at the same state.
 
+use super::queue::QueueChange;
 use super::runs::ChangeKind;
 use super::transcript::ChangedRange;
 use crate::codec::{CodecError, Reader, Writer, read_list, write_list};
@@ -84,6 +85,7 @@ impl Unanswered {
             (Some(ChangedRange::Removed((from_seq, to_seq))), _) => {
                 self.forget(|form| form.is_in_transcript && (from_seq..=to_seq).contains(&form.seq));
             }
+            (_, ChangeKind::Queue(QueueChange::Answered)) => self.answer(),
             (_, ChangeKind::Redacted { seq }) => self.forms.retain(|form| form.seq != *seq),
             (_, ChangeKind::Related(relation)) if relation.repeats() => {
                 let named = relation.of_seq..=relation.last_named();

@@ -132,6 +132,28 @@ fn an_edit_keeps_the_messages_after_it() {
 }
 
 #[test]
+fn a_rewind_to_the_seq_before_an_edited_message_is_rejected_in_older_logs() {
+    let mut chat = Chat::new("q1 a1");
+    chat.edit(1, "q1.");
+    chat.real.rules = Rules::Protocol15;
+    assert!(is_rejected(&chat.write(2, "q2")));
+    chat.real.rules = Rules::Protocol16;
+    chat.write(2, "q2");
+    assert_eq!(chat.page(), "q2(q1,q1.,q2)");
+}
+
+#[test]
+fn a_fork_inherits_any_number_of_copied_runs() {
+    let mut chat = Chat::new("q1 a1");
+    chat.edit(1, "q1.");
+    let plan = chat.real.current().plan_fork(&chat.real.id, &chat.real.store, 4).unwrap();
+    let mut fork = plan.finish(Vec::new(), &[]);
+    let moved = fork.lineage.last().unwrap().clone();
+    fork.lineage.extend(vec![moved; MAX_RANGES]);
+    assert!(!fork.has_too_many_rewinds());
+}
+
+#[test]
 fn an_edit_in_place_is_applied_once_and_both_texts_are_versions() {
     let mut chat = Chat::new("q1 a1 q2 a2");
     let seq_of = |outcome| match outcome {

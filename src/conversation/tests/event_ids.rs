@@ -188,7 +188,7 @@ fn run(real: &mut Harness, model: &mut Model, op: Op) {
     model.rewound = match real.rules {
         // A summary over a rewound message kept its ID taken.
         Rules::Protocol7 => rewound.map(|summary| (summary.from_seq, summary.to_seq)).collect(),
-        Rules::Protocol8 | Rules::Protocol15 => {
+        Rules::Protocol8 | Rules::Protocol15 | Rules::Protocol16 => {
             real.current().transcript_at(&real.id, &real.store, u64::MAX).unwrap().skipped.ranges().to_vec()
         }
     };
@@ -198,7 +198,7 @@ proptest! {
     #[test]
     fn an_id_stands_for_one_event(
         first_version in select(&FIRST_VERSIONS[..]), ops in vec(op(), 1..40), late in vec(op(), 0..6),
-        rules in select(&[Rules::Protocol7, Rules::Protocol8, Rules::Protocol15][..]),
+        rules in select(&[Rules::Protocol7, Rules::Protocol8, Rules::Protocol15, Rules::Protocol16][..]),
     ) {
         let mut real = Harness { rules, ..Harness::of_generation(first_version) };
         let mut model = Model::default();

@@ -38,8 +38,9 @@ fn op() -> impl Strategy<Value = Op> {
 /// The tokens of all messages but the user's. Those have the key of their request as their tokens.
 const OTHER: u32 = 1_000;
 
-fn tool(tool: ToolRef) -> NewMessage {
+fn tool(kind: &str, tool: ToolRef) -> NewMessage {
     let mut message = text(OTHER);
+    message.parts[0].kind = PartKind::new(kind).unwrap();
     message.parts[0].tool = tool;
     message
 }
@@ -73,7 +74,8 @@ pub(super) fn with_queue(rules: Rules) -> Conversation {
     let mut real = Harness { rules, ..Harness::new() };
     let take = Action::TakeQueued(TakeQueued { by: None, interrupts: true });
     let reply = ReplyId::parse("r").unwrap();
-    for action in [put(), append(vec![tool(ToolRef::Call(Some(1)))]), queueing(1), take, beginning(&reply)] {
+    let call = tool("text", ToolRef::Call(Some(1)));
+    for action in [put(), append(vec![call]), queueing(1), take, beginning(&reply)] {
         real.apply(action);
     }
     real.apply(queueing(2));
@@ -144,7 +146,8 @@ impl Model {
             Op::End { calls, is_stopped } => {
                 let Some((reply, writer)) = self.reply.take() else { return };
                 let call = calls.then_some(real.index);
-                let messages = vec![tool(call.map_or(ToolRef::None, |id| ToolRef::Call(Some(id))))];
+                let messages =
+                    vec![call.map_or(text(OTHER), |id| tool("tool_call", ToolRef::Call(Some(id))))];
                 let events = Write { messages, ..Write::default() };
                 let steps = if is_stopped {
                     vec![
@@ -168,7 +171,7 @@ impl Model {
             }
             Op::Result => {
                 let Some(call) = self.call.take() else { return };
-                real.apply(append(vec![tool(ToolRef::Result(Some(call)))]));
+                real.apply(append(vec![tool("tool_result", ToolRef::Result(Some(call)))]));
                 self.log.push(OTHER);
             }
             Op::Take { interrupts } => {

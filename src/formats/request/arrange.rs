@@ -237,11 +237,11 @@ impl<'a> Arranger<'a> {
         }
     }
 
-    /// Ends the last round as a user message would: its calls neither wait nor run.
-    pub(crate) fn close_calls(&mut self) {
-        if self.round.as_ref().is_some_and(|round| !round.calls.is_empty()) {
-            self.end_output(self.done.turns.last().map_or(0, |turn| turn.at));
-            self.end_round();
+    /// Closes the calls of the last round up to this seq: they neither wait nor run.
+    pub(crate) fn close_calls(&mut self, messages: &[Message<'a>], upto_seq: u64) {
+        for call in self.round.iter_mut().flat_map(|round| &mut round.calls) {
+            let turn = self.done.turns.get(call.position.0);
+            call.is_closed = upto_seq > 0 && turn.is_some_and(|turn| messages[turn.at].seq <= upto_seq);
         }
     }
 

@@ -73,14 +73,14 @@ pub struct RequestInput<'a> {
     pub cut_to: Option<f64>,
     /// The seqs of the messages that were edited in place or lack parts, sorted.
     pub changed: &'a [u64],
-    /// The last calls without a result have run or were refused, although no message shows that any more. So
-    /// they count as interrupted, even if they are approved.
-    pub has_closed_calls: bool,
+    /// The calls up to this seq have run or were refused, even if no message shows that any more. So those
+    /// without a result count as interrupted, even if they are approved.
+    pub closed_upto: u64,
 }
 
 impl<'a> From<&'a [Shown<'a>]> for RequestInput<'a> {
     fn from(messages: &'a [Shown<'a>]) -> RequestInput<'a> {
-        RequestInput { messages, rebound: 0, cut_to: None, changed: &[], has_closed_calls: false }
+        RequestInput { messages, rebound: 0, cut_to: None, changed: &[], closed_upto: 0 }
     }
 }
 
@@ -240,9 +240,7 @@ fn make<'a>(
         arranger.message(at, &message, content, &mut reader.notes);
         messages.push(message);
     }
-    if window.has_closed_calls {
-        arranger.close_calls();
-    }
+    arranger.close_calls(&messages, window.closed_upto);
     let mut notes = reader.notes;
     let mut arranged = arranger.finish(&messages, &mut notes, purpose == Purpose::NextCall)?;
     if spared.is_empty() && !arranged.to_run.is_empty() {

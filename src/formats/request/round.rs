@@ -23,6 +23,8 @@ pub(crate) struct CallOutcome<'a> {
     pub(crate) permitted: Option<Cow<'a, str>>,
     /// Whether the user has decided on the call, and the SDK will handle it before it calls the model.
     pub(crate) runs: bool,
+    /// Whether it has run or was refused, although no message shows that.
+    pub(crate) is_closed: bool,
     /// The index of the call's turn, and the index of its part in that turn.
     pub(crate) position: (usize, usize),
     /// Whether the result must have the provider's own shape.
@@ -170,8 +172,10 @@ impl<'a> Round<'a> {
     /// Returns the ids, or else the tool names, of the calls that still wait for a result. If the
     /// conversation ends with this round, the SDK runs permitted calls itself, so they do not wait.
     pub(crate) fn waits_for(&mut self, is_last: bool) -> Vec<String> {
-        self.calls.iter_mut().for_each(|call| call.runs = call.permitted.is_some() && is_last);
-        let waiting = |call: &&CallOutcome<'_>| call.result.is_none() && !call.runs;
+        self.calls
+            .iter_mut()
+            .for_each(|call| call.runs = call.permitted.is_some() && is_last && !call.is_closed);
+        let waiting = |call: &&CallOutcome<'_>| call.result.is_none() && !call.runs && !call.is_closed;
         let known_as = |CallOutcome { known_as: (id, name), .. }: &CallOutcome<'_>| {
             id.as_ref().unwrap_or(name).to_string()
         };

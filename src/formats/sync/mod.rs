@@ -144,11 +144,11 @@ impl History<'_> {
 }
 
 /// Plans the write. `events` have their messages in the stored form. They are in order, after those of other
-/// branches. With `has_closed_calls`, the transcript ends with calls that seem to wait, but must not run.
+/// branches. The calls up to the seq `closed_upto` must not run, even if they seem to wait.
 pub fn plan<'a>(
     history: History<'a>,
     events: &'a [Compared<&'a str>],
-    has_closed_calls: bool,
+    closed_upto: u64,
 ) -> Result<Plan<'a>, MovedOn> {
     let lists = Lists::new(history, events);
     let mut aligned = lists.align_with_base();
@@ -180,7 +180,7 @@ pub fn plan<'a>(
         lists.align_with_later(&mut aligned)?;
     }
 
-    let mut planner = Planner { lists: &lists, aligned, end, known: BTreeMap::new(), has_closed_calls };
+    let mut planner = Planner { lists: &lists, aligned, end, known: BTreeMap::new(), closed_upto };
     let rewound = &left[left.partition_point(|at| *at < end)..];
     planner.find_known(rewound, |at| is_held(&at));
     let mut advanced = planner.advanced()?;
@@ -263,7 +263,7 @@ struct Planner<'p, 'a> {
     end: usize,
     /// The messages of the rest that the log has, by position.
     known: BTreeMap<usize, Known>,
-    has_closed_calls: bool,
+    closed_upto: u64,
 }
 
 impl<'a> Planner<'_, 'a> {
@@ -324,7 +324,7 @@ impl<'a> Planner<'_, 'a> {
         if relation == Relation::Contradicts {
             return Err(MovedOn::CallDiffers { seq: lists.events[at].seq });
         }
-        if self.has_closed_calls && !lists.events[at].is_gap {
+        if lists.events[at].seq <= self.closed_upto && !lists.events[at].is_gap {
             return Err(MovedOn::CallWasClosed { seq: lists.events[at].seq });
         }
         let sent = (lists.history.messages[position], lists.sent(position));

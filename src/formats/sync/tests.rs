@@ -97,7 +97,7 @@ impl Log {
                 is_loose: options.contains("loose"),
             },
             &events,
-            false,
+            0,
         )?;
         plan.lost_turn.map_or(Ok(()), Err)?;
         let stored = |new: &NewEvent<'_>| {

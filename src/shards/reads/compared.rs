@@ -7,6 +7,7 @@ use super::read::none;
 use crate::conversation::{BaseStart, Compared, ConversationId, EventRef, HistoryError};
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
+use crate::shards::types::backup::is_zero;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{ReadError, ReadOptions, Shards};
 
@@ -44,11 +45,21 @@ pub struct ComparedLog {
     /// Messages are queued, and no reply is open. So a new user message would make them join before it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_queued: bool,
-    /// See [`Conversation::has_closed_calls`](crate::conversation::Conversation::has_closed_calls).
+    /// Whether all its last calls are closed. Nodes of release 0.4.0 send and read only this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_closed_calls: bool,
+    /// See [`ClosedCalls::upto_seq`](crate::conversation::ClosedCalls::upto_seq).
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub closed_upto: u64,
     /// Each message is a JSON object without its braces.
     pub events: Vec<Compared<Bytes>>,
+}
+
+impl ComparedLog {
+    /// The calls up to this seq must not run.
+    pub fn closed_upto(&self) -> u64 {
+        if self.has_closed_calls { u64::MAX } else { self.closed_upto }
+    }
 }
 
 impl Shards {
@@ -96,11 +107,13 @@ pub(super) async fn compared(
             let others = c.other_branches(bodies.id, history, base, events, limit)?;
             events.splice(0..0, others);
         }
+        let closed_upto = c.closed_calls(bodies.id, history, c.version())?.upto_seq;
         let log = ComparedLog {
             version: c.version(),
             has_base: c.has_version(base),
             has_queued: !c.queued().is_empty() && c.open_replies() == 0,
-            has_closed_calls: c.has_closed_calls(bodies.id, history, c.version())?,
+            has_closed_calls: closed_upto == u64::MAX,
+            closed_upto,
             events: Vec::new(),
         };
         Ok::<_, HistoryError>((events, log))

@@ -77,7 +77,8 @@ pub(super) fn plan(
 ) -> Result<Option<PlannedPage>, HistoryError> {
     let current = c.transcript_at(id, context, c.version())?;
     let relations = c.relations(id, context)?;
-    let needs_tree = query.with_versions
+    let lists_versions = query.with_versions && !query.only_originals;
+    let needs_tree = lists_versions
         || query.with_other_texts
         || matches!(query.selection, Some(Selection::Branch(_) | Selection::AllVersions));
     let tree = needs_tree.then(|| c.tree(id, context)).transpose()?;
@@ -104,18 +105,26 @@ pub(super) fn plan(
         Some(branch) => (&*branch.skipped, branch.last_seq),
         None => (if query.skip_rewound { &*current.skipped } else { const { &Gaps::NONE } }, last_seq),
     };
-    let cursor = match query.cursor {
-        Some(seq) if query.cursor_follows_copies && query.skip_rewound && branch.is_none() => {
-            Some(relations.position_in(seq, &current))
-        }
-        cursor => cursor,
-    };
+    let follows_copies = query.cursor_follows_copies && query.skip_rewound && branch.is_none();
+    let old_seq =
+        query.cursor.filter(|seq| follows_copies && c.has_relations() && current.skipped.contains(*seq));
+    let cursor = old_seq.filter(|_| query.descending).map(|seq| relations.position_in(seq, &current));
+    let cursor = cursor.or(query.cursor);
+    let known = old_seq.filter(|_| !query.descending).map(|seq| c.skipped_after(id, context, seq));
+    let known = known.transpose()?;
+    let skipped = known.as_ref().unwrap_or(skipped);
     let range = resolve(&EventsQuery { cursor, search: None, ..*query }, end, skipped);
     let metas = plan_events_without(skipped, c, id, context, &range)?;
     let has_more = metas.last().is_some_and(|last| match range.newest_first {
         true => skipped.at_or_before(last.seq - 1) >= range.from_seq,
         false => skipped.at_or_after(last.seq + 1) <= range.to_seq,
     });
+
+    // The next page must not begin with the copies that this one has left out.
+    let passed_seq = known
+        .as_ref()
+        .zip(metas.last())
+        .map(|(known, last)| current.last_upto(range.to_seq.min(known.at_or_after(last.seq + 1) - 1)));
 
     let mut events: Vec<StoredEvent> = metas.iter().map(|meta| without_body(c, relations, meta)).collect();
     let is_shared = matches!(query.selection, Some(Selection::SharedVersion(_)));
@@ -142,22 +151,35 @@ pub(super) fn plan(
             event.other_texts.extend(tree.other_texts(event.seq)?);
         }
     }
+    if query.with_versions {
+        for (event, meta) in events.iter_mut().zip(&metas) {
+            event.copy_of = Some(relations.original(event.seq)).filter(|original| *original != event.seq);
+            event.is_trimmed = !meta.location.is_local();
+        }
+    }
     if let Some(tree) = tree
-        && query.with_versions
+        && lists_versions
     {
         let versions = tree.versions(metas.iter().map(|meta| meta.seq))?;
-        for ((event, meta), versions) in events.iter_mut().zip(&metas).zip(versions) {
-            event.copy_of = Some(relations.original(event.seq)).filter(|original| *original != event.seq);
+        for (event, versions) in events.iter_mut().zip(versions) {
             event.versions = versions;
-            event.is_trimmed = !meta.location.is_local();
             if branch.is_none() && event.seq == current.last_upto(last_seq) {
                 event.next_versions = tree.versions_after(event.seq)?;
             }
         }
     }
-    let status = c.status();
-    let first_version = c.first_version();
-    let page = EventPage { events, has_more, version, last_seq, status, first_version, scan: None };
+    let closed = query.with_closed_calls.then(|| c.closed_calls(id, context, version)).transpose()?;
+    let page = EventPage {
+        events,
+        has_more,
+        version,
+        last_seq,
+        status: c.status(),
+        first_version: c.first_version(),
+        scan: None,
+        passed_seq,
+        closed_calls: closed.unwrap_or_default().calls,
+    };
     Ok(Some((page, metas.iter().map(|meta| meta.location).collect())))
 }
 

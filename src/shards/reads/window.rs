@@ -93,7 +93,7 @@ pub(super) async fn window(
     let forecast = query.reserved_tokens.map(|_| forecast(&plan));
     let is_recounted = |section: &SectionKey| forecast.is_some_and(|of| section.last_seq >= of.recount_from);
     let sections = &sections[..sections.partition_point(|section| !is_recounted(section))];
-    let has_closed_calls = query.for_request && has_closed_calls(&bodies, plan.version).await?;
+    let closed_upto = if query.for_request { closed_upto(&bodies, plan.version).await? } else { 0 };
     let truncation = match &plan.stall {
         Some(stall) => Box::pin(truncation(&bodies, stall)).await?,
         None => None,
@@ -103,7 +103,8 @@ pub(super) async fn window(
         truncation,
         manifest,
         reply_model,
-        has_closed_calls,
+        has_closed_calls: closed_upto == u64::MAX,
+        closed_upto,
         ..fetch(bodies, plan, summaries, reduced, sections, query, bytes_max).await?
     }))
 }
@@ -160,10 +161,9 @@ async fn manifest_base(
     Ok(look(bodies.store, bodies.id, &at_version, read).await?.transpose()?.flatten())
 }
 
-async fn has_closed_calls(bodies: &BodyReader<'_>, version: u64) -> Result<bool, ReadError> {
-    let read =
-        |c: &Conversation, id: &_, history: &dyn History, at: &u64| c.has_closed_calls(id, history, *at);
-    Ok(look(bodies.store, bodies.id, &version, read).await?.transpose()?.unwrap_or(false))
+async fn closed_upto(bodies: &BodyReader<'_>, version: u64) -> Result<u64, ReadError> {
+    let read = |c: &Conversation, id: &_, history: &dyn History, at: &u64| c.closed_calls(id, history, *at);
+    Ok(look(bodies.store, bodies.id, &version, read).await?.transpose()?.map_or(0, |closed| closed.upto_seq))
 }
 
 fn forecast(plan: &WindowPlan) -> Forecast {
@@ -284,6 +284,7 @@ async fn fetch(
         model: Model::default(),
         changed: plan.changed,
         has_closed_calls: false,
+        closed_upto: 0,
         reset_after: Some(plan.reset_after).filter(|seq| *seq > 0),
         segments: plan.segments,
         messages,

@@ -8,11 +8,11 @@ use tokio::time::{Instant, sleep};
 use super::fake::{CallFault, Cluster, FRESH, WriteFault, id, put, say};
 use crate::clock::now_ms;
 use crate::conversation::{Action, Command, FrameLocation, Outcome, Put};
-use crate::shards::{Unavailable, WriteError};
 use crate::shards::remote::codec::forward_write;
 use crate::shards::remote::transport::Method;
 use crate::shards::routing::links::WriteOutcome;
 use crate::shards::routing::placement::group_of;
+use crate::shards::{Unavailable, WriteError};
 
 fn is_appended(outcome: &Result<Outcome, WriteError>) -> bool {
     matches!(outcome, Ok(Outcome::Appended { .. }))

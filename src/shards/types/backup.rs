@@ -102,7 +102,7 @@ impl RestoringCommand {
     }
 }
 
-fn is_zero(number: &u64) -> bool {
+pub(in crate::shards) fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::backup::is_zero;
 use crate::conversation::{
     CompactionQuery, Cut, Learned, LeftOut, Manifest, OverBudget, Receipt, Rewrite, Segment, Status,
     Truncation, WindowQuery,
@@ -133,9 +134,12 @@ pub struct Window {
     /// For a request: the seqs of the messages that were edited in place or lack parts, sorted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changed: Vec<u64>,
-    /// Whether its last calls without a result must not run. Only for windows that are rendered as requests.
+    /// Whether all its last calls are closed. Nodes of release 0.4.0 send and read only this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_closed_calls: bool,
+    /// For a request, see [`ClosedCalls::upto_seq`](crate::conversation::ClosedCalls::upto_seq).
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub closed_upto: u64,
     /// Replies up to this seq leave no step of the fallback in force.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reset_after: Option<u64>,
@@ -276,6 +280,7 @@ pub struct EventsQuery {
     /// Exclusive: a lower bound if ascending, an upper bound if descending.
     pub cursor: Option<u64>,
     /// In a read of the transcript, the cursor stands for its message, which may have another seq by now.
+    /// Reading forwards also returns the new texts before that message.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cursor_follows_copies: bool,
     pub descending: bool,
@@ -296,6 +301,12 @@ pub struct EventsQuery {
     pub selection: Option<Selection>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_versions: bool,
+    /// Of what `with_versions` adds, only `copy_of` and `is_trimmed` are needed. Older hosts add all.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_originals: bool,
+    /// Add the closed calls of a shared version. Older hosts do not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub with_closed_calls: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_other_texts: bool,
     /// Read no bodies: each event has the placeholder that would replace it if it were lost. Older hosts
@@ -375,12 +386,19 @@ pub struct EventPage {
     /// Set for a search.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scan: Option<Scan>,
+    /// The last of the copies that follow its events, if the reader has their messages already.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub passed_seq: Option<u64>,
+    /// If the query asked for them, see [`ClosedCalls::calls`](crate::conversation::ClosedCalls::calls).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub closed_calls: Vec<(u64, usize)>,
 }
 
 impl EventPage {
     /// The seq after which the next page begins. A search may have read more events than it returns.
     pub fn last_read(&self) -> Option<u64> {
-        self.scan.map_or(self.events.last().map(|event| event.seq), |scan| scan.last_seq)
+        let last_seq = self.passed_seq.or(self.events.last().map(|event| event.seq));
+        self.scan.map_or(last_seq, |scan| scan.last_seq)
     }
 
     /// Whether `version` belongs to this generation of the conversation, and not to an earlier one.

@@ -6,7 +6,7 @@
 //! `Pin`, `Unpin`, `Fork` and `Fill` are about a conversation of another group, too. An empty id says that
 //! they do not name it.
 //!
-//! Formats 3 and 4 have the layout of format 2, and stand for newer [`Rules`].
+//! Formats 3 to 5 have the layout of format 2, and stand for newer [`Rules`].
 
 use bytes::Bytes;
 
@@ -40,6 +40,7 @@ const FORMAT: u8 = 1;
 const FORMAT_GUARDED: u8 = 2;
 const FORMAT_OF_PROTOCOL_8: u8 = 3;
 const FORMAT_OF_PROTOCOL_15: u8 = 4;
+const FORMAT_OF_PROTOCOL_16: u8 = 5;
 
 const PUT: u8 = 0;
 const PATCH_METADATA: u8 = 1;
@@ -340,6 +341,7 @@ impl Command {
     pub fn encode(&self) -> Bytes {
         let is_plain = self.guard.is_empty() && self.id.is_plain() && self.action.fits_format_1();
         let format = match self.rules {
+            Rules::Protocol16 => FORMAT_OF_PROTOCOL_16,
             Rules::Protocol15 => FORMAT_OF_PROTOCOL_15,
             Rules::Protocol8 => FORMAT_OF_PROTOCOL_8,
             Rules::Protocol7 if is_plain => FORMAT,
@@ -375,27 +377,27 @@ impl Command {
 
     /// The conversation that an encoded command names. `None` for other entries of a log.
     pub fn id_of(encoded: &Bytes) -> Option<ConversationId> {
-        let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_PROTOCOL_15).ok()?;
+        let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_PROTOCOL_16).ok()?;
         input.id().ok()
     }
 
     /// Whether an encoded entry begins a reply. Reads only its first bytes, since every write is looked at.
     pub fn begins_reply(encoded: &Bytes) -> bool {
         let ordinal = || {
-            let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_PROTOCOL_15)?;
+            let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_PROTOCOL_16)?;
             let _id = input.bytes()?;
             let _now_ms = input.varint()?;
             let _guard = Guard::read_from(&mut input)?;
             input.u8()
         };
-        matches!(encoded.first(), Some(&(FORMAT_GUARDED..=FORMAT_OF_PROTOCOL_15)))
+        matches!(encoded.first(), Some(&(FORMAT_GUARDED..=FORMAT_OF_PROTOCOL_16)))
             && ordinal() == Ok(BEGIN_REPLY)
     }
 
     /// Reads a command back. `base` is where its encoding begins in the journal. Also returns the location of
     /// every message body, in order.
     pub fn decode(bytes: Bytes, base: FrameLocation) -> Result<(Command, Vec<Location>), CodecError> {
-        let (mut input, format) = Reader::up_to(bytes, FORMAT_OF_PROTOCOL_15)?;
+        let (mut input, format) = Reader::up_to(bytes, FORMAT_OF_PROTOCOL_16)?;
         let mut locations = Vec::new();
         let id = input.id()?;
         let now_ms = input.varint()?;
@@ -407,6 +409,7 @@ impl Command {
         let action = Action::read_from(&mut input, ordinal, base, &mut locations)?;
         input.expect_end()?;
         let rules = match format {
+            FORMAT_OF_PROTOCOL_16 => Rules::Protocol16,
             FORMAT_OF_PROTOCOL_15 => Rules::Protocol15,
             FORMAT_OF_PROTOCOL_8 => Rules::Protocol8,
             _ => Rules::Protocol7,

@@ -9,7 +9,8 @@ use crate::record::rejection::Stopped;
 use crate::record::unanswered::Unanswered;
 use crate::replies::{ReplyEnd, ReplyInfo, ReplyStatus};
 use crate::{
-    ChangeKind, CompactRange, Counted, Gaps, Location, Outcome, Rejection, Relation, RelationKind, Write,
+    ChangeKind, CompactRange, Counted, Gaps, Location, Outcome, QueueChange, Rejection, Relation,
+    RelationKind, Rules, Write,
 };
 
 impl ChangeTo<'_> {
@@ -25,7 +26,7 @@ impl ChangeTo<'_> {
         let continues = reply.continues;
         let began_at = reply.details.as_ref().map(|details| details.began_at);
         // The client may have appended the message itself, and redacted it since.
-        let (redacted, appended) = match began_at {
+        let (redacted, mut appended) = match began_at {
             Some(began_at) => self.append_reply(events, continues, began_at)?,
             None => (
                 self.conversation.redacted_event_in(events, self.entry)?,
@@ -38,6 +39,12 @@ impl ChangeTo<'_> {
         };
         if began_at.is_some() && redacted.is_some() {
             status = ReplyStatus::Stopped;
+        }
+        if status != ReplyStatus::Abandoned
+            && self.entry.command.rules >= Rules::Protocol16
+            && self.conversation.unanswered().is_some_and(|unanswered| unanswered.is_due())
+        {
+            appended.full_changes.extend(self.record(ChangeKind::Queue(QueueChange::Answered)));
         }
         let has_events = !seqs.is_empty();
         let versions_made = self.conversation.version - version_before;

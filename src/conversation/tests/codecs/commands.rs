@@ -290,6 +290,15 @@ fn commands_that_edit() -> Vec<(&'static str, Command)> {
     ]
 }
 
+fn commands_of_protocol_16() -> Vec<(&'static str, Command)> {
+    let write = Write { messages: vec![text(1)], rewind_to: Some(3), ..Write::default() };
+    let versions = vec![RestoredVersion::Change(ChangeKind::Queue(QueueChange::Answered))];
+    vec![
+        ("write_of_protocol_16", command(Action::Write(Box::new(write))).under(Rules::Protocol16)),
+        ("restore_answered_queue", command(Action::Restore(Restore { versions, ..restored() }))),
+    ]
+}
+
 pub(super) fn all_commands() -> Vec<(&'static str, Command)> {
     commands()
         .into_iter()
@@ -304,6 +313,7 @@ pub(super) fn all_commands() -> Vec<(&'static str, Command)> {
         .chain([write_with_declared_copies()])
         .chain(commands_with_copies())
         .chain(commands_that_edit())
+        .chain(commands_of_protocol_16())
         .collect()
 }
 

@@ -66,6 +66,7 @@ impl<'a> Calls<'a> {
             result: None,
             permitted: None,
             runs: false,
+            is_closed: false,
             position,
             needs_native_result: call.kind == CallKind::Builtin && piece.is_native,
         };
