@@ -11,8 +11,9 @@ use serde::Deserialize;
 use tokio::time::sleep;
 
 use super::delete::is_confirmed;
+use super::event_name::EventName;
 use crate::cli::arguments::pair;
-use crate::cli::client::{Client, ClientError, NodeArgs, encoded, path_of};
+use crate::cli::client::{Client, ClientError, NodeArgs, path_of};
 use crate::cli::listing::Listing;
 use crate::cli::missing::Missing;
 use crate::cli::operator::backup::erased;
@@ -34,9 +35,16 @@ pub(crate) struct EraseArgs {
     /// All conversations with this value in their metadata. May be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     metadata: Vec<(String, String)>,
-    /// Redact only this message, named by its seq or message ID.
-    #[arg(long, value_name = "SEQ", conflicts_with = "metadata")]
+    /// Redact only this message, named by its seq or message ID. Digits that could name two messages are
+    /// rejected.
+    #[arg(long, value_name = "SEQ", group = "message", conflicts_with = "metadata")]
     event: Option<String>,
+    /// Redact only the message with this seq.
+    #[arg(long, value_name = "SEQ", group = "message", conflicts_with = "metadata")]
+    event_seq: Option<u64>,
+    /// Redact only the message with this message ID.
+    #[arg(long, value_name = "MESSAGE", group = "message", conflicts_with = "metadata")]
+    event_id: Option<String>,
     /// Wait until the data is gone from every node and the archive.
     #[arg(long)]
     wait: bool,
@@ -101,8 +109,8 @@ enum Obstacle {
 
 pub(crate) async fn erase(args: &EraseArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
-    if let Some(event) = &args.event {
-        return redact(&client, args, event).await;
+    if args.event.is_some() || args.event_seq.is_some() || args.event_id.is_some() {
+        return redact(&client, args).await;
     }
     let mut left = if args.metadata.is_empty() { args.ids.clone() } else { with(&client, args).await? };
     let prompt = match left.as_slice() {
@@ -144,15 +152,20 @@ pub(crate) async fn erase(args: &EraseArgs, config: &Config) -> Result<String, F
 }
 
 /// Redacts one message.
-async fn redact(client: &Client, args: &EraseArgs, event: &str) -> Result<String, Failed> {
+async fn redact(client: &Client, args: &EraseArgs) -> Result<String, Failed> {
     let [id] = args.ids.as_slice() else {
         return Err("--event is about one conversation: name no other".to_owned().into());
     };
-    let name = format!("event {} of {}", show::on_one_line(event), show::on_one_line(id));
+    let event = match (args.event_seq, &args.event_id, &args.event) {
+        (Some(seq), ..) => EventName::Seq(seq),
+        (_, Some(event_id), _) => EventName::Id(event_id),
+        (.., either) => EventName::of(client, id, either.as_deref().unwrap_or_default()).await?,
+    };
+    let name = format!("{event} of {}", show::on_one_line(id));
     if !args.yes && !is_confirmed(&format!("Redact {name} permanently?"))? {
         return Err("nothing was erased".to_owned().into());
     }
-    let path = format!("{}/events/{}", path_of(id), encoded(event));
+    let path = event.path(id);
     let response = client.patiently(Method::DELETE, &path, Bytes::new()).await;
     let Erasing { erasure, summaries } = parse(&response.map_err(|error| error.about(id))?, &path)?;
     show::put_line(format!("{name}: erasure {erasure}").as_bytes())?;

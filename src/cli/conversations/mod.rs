@@ -6,6 +6,7 @@ pub(crate) mod compact;
 pub(crate) mod delete;
 pub(crate) mod edits;
 pub(crate) mod erase;
+mod event_name;
 pub(crate) mod events;
 pub(crate) mod export;
 pub(crate) mod fork;
