@@ -233,6 +233,95 @@ async fn copies_are_imported_as_copies() {
     assert!(succeeds(&mut asking(&to, &["export", "changed-a"])).contains("medlar"));
 }
 
+/// Every edit splits a run of originals, so the relations grow with the square of the edits.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_appends_the_copies_of_an_edit_in_few_writes() {
+    const EDITS: u64 = 12;
+    let dirs = [(); 2].map(|()| test_dir());
+    let [from, to] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
+    let client = Client::of(&from);
+    let events = Vec::from_iter((0..2 * EDITS as usize).map(|id| named(id, 0)));
+    let create = json!({"create": {}, "format": "ai-sdk", "events": events});
+    client.post("/v1/conversations/a/events", &create).await.expect(201);
+    for id in (0..EDITS as usize).rev().map(|edit| 2 * edit) {
+        let edit = json!({"format": "ai-sdk", "event": named(id, 1)});
+        client.put(&format!("/v1/conversations/a/events/m{id}"), &edit).await.expect(200);
+    }
+    fed(asking(&to, &["import"]), succeeds(&mut asking(&from, &["export", "a"])));
+    let copy = Client::of(&to);
+    let edits = copy.get("/v1/conversations/a/edits").await.expect(200).json;
+    let moves = edits["edits"].as_array().unwrap().iter().filter(|edit| edit["type"] == "moved");
+    let mut writes = Vec::from_iter(moves.map(|moved| &moved["after_seq"]));
+    assert!(writes.len() as u64 > 5 * EDITS);
+    writes.dedup();
+    // One for the next message, and one for all that the previous edit has appended.
+    assert_eq!(writes.len() as u64, 2 * EDITS - 1);
+    assert_eq!(behaviour(&copy).await, behaviour(&client).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_import_removes_a_message_with_its_summary() {
+    let dirs = [(); 2].map(|()| test_dir());
+    let [from, to] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
+    let client = Client::of(&from);
+    let change = async |method, route: &str, body: Value| {
+        let path = format!("/v1/conversations/a/{route}");
+        assert!(client.ask_until(method, &path, Some(&body), |_| true).await.status < 300, "{route}");
+    };
+    let transfer = || fed(asking(&to, &["import"]), succeeds(&mut asking(&from, &["export", "a"])));
+    let events = Vec::from_iter((0..6).map(|id| named(id, id)));
+    change(Method::POST, "events", json!({"create": {}, "events": events})).await;
+    change(Method::POST, "compact", json!({"to_seq": 2, "summary": "Early."})).await;
+    change(Method::POST, "compact", json!({"to_seq": 5, "summary": "Secret."})).await;
+    change(Method::PATCH, "events/1/metadata", json!({"metadata": {"rating": 1}})).await;
+    transfer();
+    let copy = Client::of(&to);
+    change(Method::POST, "compact", json!({"to_seq": 5, "summary": "Still secret."})).await;
+    transfer();
+    assert!(copy.get("/v1/conversations/a/window").await.text.contains("Still secret."));
+    let removal = json!({"from_seq": 4, "to_seq": 4, "replacement": [], "whole_rounds": true});
+    change(Method::POST, "compact", removal).await;
+    change(Method::PATCH, "events/1/metadata", json!({"metadata": {"rating": 5}})).await;
+    transfer();
+    assert_eq!(copy.get("/v1/conversations/a/events/1").await.json["metadata"]["rating"], 5);
+    assert!(copy.get("/v1/conversations/a/window").await.text.contains("Early."));
+    assert_eq!(behaviour(&copy).await, behaviour(&client).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reply_that_was_stopped_before_any_output_is_not_due_after_a_restore() {
+    let dirs = [(); 2].map(|()| test_dir());
+    let [from, to] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
+    let client = Client::of(&from);
+    for (id, stops) in [("due", 1), ("stopped", 2)] {
+        let path = format!("/v1/conversations/{id}");
+        client
+            .post(&format!("{path}/events"), &json!({"create": {}, "event": named(0, 0)}))
+            .await
+            .expect(201);
+        for reply in 0..stops {
+            client.put(&format!("{path}/replies/r{reply}"), &json!({"format": "text"})).await.expect(201);
+            if reply == 0 {
+                let queued = json!({"event": named(1, 1), "if_replying": "queue"});
+                client.post(&format!("{path}/events"), &queued).await.expect(202);
+            }
+            client.post(&format!("{path}/replies/r{reply}/stop"), &json!({})).await.expect(200);
+        }
+    }
+    let backup = dirs[0].path().join("backup");
+    succeeds(asking(&from, &["backup"]).arg(&backup));
+    succeeds(asking(&to, &["restore", "--from-backup"]).arg(&backup));
+    for client in [client, Client::of(&to)] {
+        for (id, state) in [("due", json!("due")), ("stopped", Value::Null)] {
+            assert_eq!(
+                client.get(&format!("/v1/conversations/{id}/queue")).await.json["queue"],
+                state,
+                "{id}"
+            );
+        }
+    }
+}
+
 /// Each edit of the system prompt copies five photos.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_costs_a_reference_in_backups_and_compact_exports() {

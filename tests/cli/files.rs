@@ -284,6 +284,7 @@ fn files_of_other_tools_are_rejected_by_their_name() {
         (format!("[{message}]"), "a list of messages"),
         (format!("{{\"messages\":[{message}]}}\n"), "fine-tuning"),
         (r#"{"conversations":[{"from":"human","value":"hi"}]}"#.to_owned(), "ShareGPT"),
+        (r#"{"conversations":[{"conversation":{"id":"a"},"responses":[]}]}"#.to_owned(), "Grok"),
     ] {
         for (command, taken) in
             [(&["import"][..], "`fastpaca export`"), (&APPEND, "every line must be an event")]
@@ -291,6 +292,7 @@ fn files_of_other_tools_are_rejected_by_their_name() {
             let said = desk.rejects(command, &file);
             assert!(said.contains("line 1: ") && said.contains(what) && said.contains(taken), "{said}");
         }
+        assert!(desk.rejects(&["import"], &file).starts_with("fastpaca: this seems to be"), "{what}");
     }
     for (file, what) in [(chatgpt, "ChatGPT"), (claude, "Claude")] {
         assert!(desk.rejects(&APPEND, file).contains(what), "{what}");
@@ -386,9 +388,27 @@ fn an_import_brings_back_nothing_that_was_erased_or_rewound() {
     fed(from.run(&["import"]), &first);
     assert_eq!(from.texts("a"), ["message 1", "", "message 3", "message 4", "corrected"]);
     for _ in 0..2 {
-        fed(to.run(&["import"]), export());
+        let output = to.run(&["import"]).arg(to.file(export())).output().unwrap();
+        assert!(output.status.success() && text(&output.stderr).contains("keeps the text of event 2"));
         assert_eq!((to.log("a").len(), said(&to)), (5, vec![1, 2, 3, 5]));
     }
+}
+
+#[test]
+fn digits_that_name_two_messages_redact_neither() {
+    let desk = Desk::new();
+    let row = |id| format!(r#"{{"id":"{id}","role":"user","content":"text {id}"}}"#);
+    fed(desk.run(&["append", "a", "--create", "--ndjson"]), [2, 1, 3, 40, 50, 60].map(row).join("\n"));
+    let erase = |option, name| desk.run(&["erase", "a", option, name]);
+    let said = fails(&mut erase("--event", "2"), 1);
+    assert!(said.contains("--event-seq 2") && said.contains("--event-id 2"), "{said}");
+    // Both, only an ID, and only a seq.
+    for (option, name) in [("--event-id", "2"), ("--event", "3"), ("--event", "40"), ("--event", "5")] {
+        succeeds(&mut erase(option, name));
+    }
+    assert_eq!(desk.texts("a"), ["", "text 1", "", "", "", "text 60"]);
+    succeeds(&mut erase("--event-seq", "2"));
+    assert_eq!(desk.texts("a")[1], "");
 }
 
 #[test]

@@ -73,6 +73,10 @@ impl Edit {
         self.kind == Kind::Compaction && !self.replacement.is_empty()
     }
 
+    pub(super) fn is_copy(&self) -> bool {
+        matches!(self.kind, Kind::Copy | Kind::Moved)
+    }
+
     pub(super) fn rewinds(&self) -> bool {
         matches!(self.kind, Kind::Rewind | Kind::Compaction | Kind::RewoundRange) && !self.is_summary()
     }

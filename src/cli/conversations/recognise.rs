@@ -4,22 +4,28 @@ use serde_json::error::Category;
 use serde_json::value::RawValue;
 
 use crate::formats::intake::Message;
-use crate::formats::json::{fields_of, items};
+use crate::formats::json::{fields_of, get_field, items};
 use crate::formats::json_check;
 
 const EXPORT: &str = "an export of fastpaca";
 const MESSAGES: &str = "a list of messages";
+const CONVERSATIONS: &str = "a list of conversations";
+const GROK: &str = "an export of Grok";
+const TAKEOUT: &str = "an activity list of Google Takeout, as for Gemini";
 
 /// Top-level fields that identify the files of other tools, with a description. The first match in this
 /// order wins.
-const KNOWN: [(&str, &str); 14] = [
+const KNOWN: [(&str, &str); 17] = [
     ("mapping", "an export of ChatGPT"),
     ("chat_messages", "an export of Claude"),
     ("conversationId", "an export of LibreChat"),
     ("chat", "an export of Open WebUI"),
     ("history", "an export of Chatbot UI"),
     ("messages", "a list of conversations, as for fine-tuning"),
-    ("conversations", "a list of conversations, as ShareGPT has them"),
+    ("conversations", CONVERSATIONS),
+    ("responses", GROK),
+    ("titleUrl", TAKEOUT),
+    ("activityControls", TAKEOUT),
     ("conversation", EXPORT),
     ("role", MESSAGES),
     ("ts", "an export of Slack"),
@@ -74,11 +80,16 @@ pub(crate) fn json(line: &str) -> Result<&str, String> {
 
 /// Describes the file that begins like this, as a text that follows an error; empty if it is not recognised.
 pub(crate) fn seems(beginning: &str) -> String {
+    described(beginning).map(|what| format!("; this seems to be {what}")).unwrap_or_default()
+}
+
+/// The kind of file that begins like this, and how to load it.
+pub(crate) fn described(beginning: &str) -> Option<String> {
     let lower = beginning.trim_start().to_ascii_lowercase();
     let other = || BEGINNINGS.iter().find(|(start, _)| lower.starts_with(start)).map(|(_, what)| *what);
-    let Some(what) = known(beginning).or_else(other) else { return String::new() };
+    let what = known(beginning).or_else(other)?;
     let way = way_to_load(beginning).map(|way| format!(": use `{way}`")).unwrap_or_default();
-    format!("; this seems to be {what}{way}")
+    Some(format!("{what}{way}"))
 }
 
 /// The command that loads a file of messages or an export that begins like this.
@@ -101,7 +112,15 @@ fn known(beginning: &str) -> Option<&'static str> {
     let text = beginning.trim_start();
     let first = if text.starts_with('[') { items(text).next()? } else { text };
     let names: Vec<_> = first.starts_with('{').then(|| fields_of(first).map(|field| field.name).collect())?;
-    KNOWN.iter().find(|(name, _)| names.iter().any(|field| field == name)).map(|(_, what)| *what)
+    let (name, what) = KNOWN.iter().find(|(name, _)| names.iter().any(|field| field == name))?;
+    let listed =
+        || get_field(first, name).and_then(|list| items(list).next()).filter(|it| it.starts_with('{'));
+    let has = |field| listed().is_some_and(|item| get_field(item, field).is_some());
+    Some(match *what {
+        CONVERSATIONS if has("from") => "a list of conversations, as ShareGPT has them",
+        CONVERSATIONS if has("responses") => GROK,
+        what => what,
+    })
 }
 
 /// Returns the first line that is not blank.
@@ -151,6 +170,8 @@ mod tests {
             ("[{\"uuid\":\"a\",\"chat_messages\":[]}]", "Claude"),
             ("{\"messages\":[{\"role\":\"user\"}]}\n{}", "fine-tuning"),
             ("{\"id\":1,\"conversations\":[{\"from\":\"human\"}]}", "ShareGPT"),
+            (r#"{"conversations":[{"conversation":{"id":"a"},"responses":[{"response":{"#, "Grok"),
+            (r#"[{"header":"Gemini Apps","title":"Prompted hi","activityControls":[]}]"#, "Takeout"),
             ("[{\"role\":\"user\",\"content\":\"a\"}]", "messages"),
             ("[{\"type\":\"message\",\"user\":\"U1\",\"ts\":\"1\"}]", "Slack"),
         ] {

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::edits::{Edit, Kind};
+use super::edits::Edit;
 use super::import::event::digest;
 
 /// Finds the copies among the events of one conversation.
@@ -15,7 +15,7 @@ pub(super) struct References<'a> {
 
 impl<'a> References<'a> {
     pub(super) fn of(edits: &'a [Edit]) -> References<'a> {
-        let relations = edits.iter().filter(|edit| matches!(edit.kind, Kind::Copy | Kind::Moved)).collect();
+        let relations = edits.iter().filter(|edit| edit.is_copy()).collect();
         References { relations, seen: Vec::new() }
     }
 

@@ -170,6 +170,36 @@ async fn where_both_sides_have_changed_ours_stays() {
 }
 
 #[tokio::test]
+async fn a_message_without_a_parent_finds_it_or_names_its_chat() {
+    let desk = Desk::new();
+    let mut chat = open_webui("lost", 1, "a1", &[("q1", "", "When?"), ("a1", "", "At nine.")]);
+    let output = desk.attempt(chat.to_string(), &[]);
+    assert_eq!(output.status.code(), Some(3));
+    assert!(text(&output.stderr).contains("(lost) is not imported in full: some messages have lost"));
+    chat["id"] = json!("listed");
+    chat["chat"]["history"]["messages"]["q1"]["childrenIds"] = json!(["a1"]);
+    desk.import(chat.to_string());
+    assert_eq!(desk.page("listed").await, "q1 a1");
+}
+
+#[tokio::test]
+async fn an_import_that_was_interrupted_on_another_branch_still_keeps_a_continued_chat() {
+    let desk = Desk::new();
+    desk.import(open_webui("c", 1, "a3", &TRIP).to_string());
+    desk.post("c/events", json!({"event": {"id": "own", "role": "user", "content": "Go on."}})).await;
+    let before = desk.parts("c").await;
+    // So far, the import has noted where to stay, and has switched away to add a message.
+    let importing = json!({"metadata": {"importing": desk.get("c").await["last_seq"]}});
+    desk.client
+        .ask_until(reqwest::Method::PATCH, "/v1/conversations/c/metadata", Some(&importing), |_| true)
+        .await
+        .expect(200);
+    desk.post("c/switch", json!({"to_seq": 2})).await;
+    desk.import(open_webui("c", 2, "q3", &CHANGED_TRIP).to_string());
+    assert_eq!(desk.parts("c").await, before);
+}
+
+#[tokio::test]
 async fn a_continued_chat_is_named_with_its_prefix_and_gets_the_export_as_a_branch() {
     let desk = Desk::new();
     let import = |day, leaf, count| {

@@ -124,10 +124,14 @@ fn explained(error: String, input: &mut Input) -> String {
     if beginning.split_whitespace().collect::<String>() == "[]" {
         return "the file is an empty list: the export has no chats".to_owned();
     }
+    // The parser's error comes second, since such a file is not damaged.
+    let what = match recognise::described(&beginning) {
+        Some(what) => format!("this seems to be {what}"),
+        None => "this is not a file that can be imported".to_owned(),
+    };
     format!(
-        "{error}{}. Nothing was imported: it takes what `fastpaca export` writes, and the exports of {}; \
-         docs/guides/import.md says how to convert other files",
-        recognise::seems(&beginning),
+        "{what} ({error}). Nothing was imported: it takes what `fastpaca export` writes, and the exports of \
+         {}; docs/guides/import.md says how to convert other files",
         products::NAMES
     )
 }

@@ -86,9 +86,20 @@ impl<'a, M> Load<'a, M> {
         }
         let earlier = existing.as_ref().and_then(|existing| Marker::in_metadata(existing.metadata()));
         let mut merge = match &existing {
-            Some(existing) => self.compare(existing, fields, earlier.as_ref()).await?,
+            Some(existing) => {
+                self.version = existing.version;
+                self.last_seq = existing.last_seq;
+                self.compare(existing, fields, earlier.as_ref()).await?
+            }
             None => Merge::of_all(self.tree),
         };
+        // What stays as it is here depends on the transcript, so decide that on the same one as before.
+        if let Some(existing) =
+            existing.as_ref().filter(|it| merge.has_left_its_branch && it.status == "active")
+        {
+            self.end_at(&merge, 0).await?;
+            merge = self.compare(existing, fields, earlier.as_ref()).await?;
+        }
         let known = merge.seqs.iter().flatten().count() as u64;
         self.done.appended = Appended { events: known + merge.added.len() as u64, known };
         self.done.kept = std::mem::take(&mut merge.kept);
@@ -128,7 +139,7 @@ impl<'a, M> Load<'a, M> {
     }
 
     async fn compare(
-        &mut self,
+        &self,
         existing: &Existing,
         fields: &ConversationFields<'_>,
         marker: Option<&Marker>,
@@ -138,8 +149,6 @@ impl<'a, M> Load<'a, M> {
         if user.zip(self.options.user.as_deref()).is_some_and(|(has, wanted)| has != wanted) {
             return Err(taken("a conversation of another user"));
         }
-        self.version = existing.version;
-        self.last_seq = existing.last_seq;
         if existing.last_seq == 0 {
             return Ok(Merge::of_all(self.tree));
         }

@@ -32,6 +32,8 @@ pub(super) struct Begun<'a> {
     /// The last event that it had before the import.
     pub(super) last_seq: u64,
     pub(super) token_budget: u64,
+    /// Whether it was changed here after the export.
+    pub(super) is_newer: bool,
     edits: Edits,
     /// What to set after the import, as fields of a request: when it was last changed before it was
     /// exported, and when it ends.
@@ -93,6 +95,7 @@ impl<'a> Begun<'a> {
             generation,
             last_seq,
             token_budget,
+            is_newer: newer.is_some(),
             edits: settings.take_edits(),
             times,
             is_deleted,
@@ -119,8 +122,9 @@ impl<'a> Begun<'a> {
             }
             edits = &[];
         }
-        let appended = self.append(lines, known, edits, bar).await?;
-        Ok(Imported { appended, kept, ..Imported::default() })
+        let mut imported = self.append(lines, known, edits, bar).await?;
+        imported.kept.splice(..0, kept);
+        Ok(imported)
     }
 
     /// Appends the events after the first `known` ones, and repeats the edits.
@@ -130,7 +134,7 @@ impl<'a> Begun<'a> {
         known: u64,
         edits: &[Edit],
         bar: &ProgressBar,
-    ) -> Result<Appended, Stopped> {
+    ) -> Result<Imported, Stopped> {
         let unfinished = |error: ClientError| match Stopped::from(error) {
             Stopped::Failed(why) => Stopped::Failed(format!(
                 "{why}. The rewinds or summaries of {} may be missing: import it again",
@@ -170,10 +174,10 @@ impl<'a> Begun<'a> {
                 }
                 let after = lines.input.position();
                 lines.input.go_to(before)?;
-                if copied.match_originals(copy, lines)?
-                    && target.append_copies(copy).await.map_err(unfinished)?
+                if copied.match_originals(&copy, lines)?
+                    && target.append_copies(&copy).await.map_err(unfinished)?
                 {
-                    copied.pass_copies();
+                    copied.pass_copies(&copy);
                     run.saw_version(target.version);
                     run.done.events += copy.to_seq - last_seq;
                     last_seq = copy.to_seq;
@@ -196,9 +200,10 @@ impl<'a> Begun<'a> {
                 "the file ends before event #{seq}, which a rewind or a summary follows"
             )));
         }
+        let imported = Imported { appended: run.done, ..target.finish().await.map_err(unfinished)? };
         if known < self.last_seq {
             // It has events of its own, so its times and its end are its own too.
-            return Ok(run.done);
+            return Ok(imported);
         }
         if let Some(list) = &self.queued {
             target.version = match queue::import(self.client, &self.id, list, self.edits.has_ids).await {
@@ -216,7 +221,7 @@ impl<'a> Begun<'a> {
                 Err(error) => return Err(error.into()),
             }
         }
-        Ok(run.done)
+        Ok(imported)
     }
 
     /// Sets the time of the last change to that of before the export, so that lists keep their order, and

@@ -56,6 +56,8 @@ pub(super) struct Merge {
     pub(super) end_seq: u64,
     /// The event at which the transcript is to end, unless that is the file's leaf.
     pub(super) stays_at: Option<u64>,
+    /// An interrupted import has left the branch at whose end it was to stay.
+    pub(super) has_left_its_branch: bool,
     /// Whether the log has a message or a text that no import wrote.
     pub(super) has_own: bool,
     /// See [`Imported`](super::report::Imported).
@@ -299,6 +301,8 @@ impl<'a, M> Merging<'a, M> {
         // An interrupted import may have left the transcript on any branch.
         let earlier_end = interrupted.and_then(|seq| stored.at_seq(seq)).filter(|_| !self.is_continued);
         self.merge.stays_at = earlier_end.map(|at| stored.seq(at)).or(stays.then_some(end_seq));
+        self.merge.has_left_its_branch = earlier_end
+            .is_some_and(|at| !stored.messages[at].is_removed() && stored.seq(at) != stored.end_seq());
         let has_moved_there = tree.leaf.is_some_and(|leaf| self.known[leaf].is_none());
         if self.merge.stays_at.is_some() && has_moved_there {
             let theirs = if is_reachable { ". New messages are stored as another branch" } else { "" };

@@ -1,13 +1,19 @@
 //! Repeats the edits of an export in the new log, each after the same event as in the old one. That keeps
 //! tool results paired with the same calls, and windows cut at the same positions.
+//!
+//! A conversation that exists may not allow an edit. Each of those is reported.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use http::Method;
 use serde::Deserialize;
+use serde_json::Value;
 
+use super::copies::Copies;
+use super::event::digest;
 use super::log::Begun;
+use super::report::Imported;
 use crate::cli::client::{Client, ClientError, path_of};
 use crate::cli::conversations::edits::{Edit, Edits, Kind};
 use crate::cli::responses::parse;
@@ -22,12 +28,25 @@ pub(super) struct Target<'a> {
     pub(super) version: u64,
     /// Number of events that it had before the import.
     had_events: u64,
-    had: Edits,
-    /// The events whose metadata had been patched before the import.
-    patched: BTreeSet<u64>,
+    /// The last event that has a relation. The server takes those only in order.
+    related_seq: u64,
+    /// The patched metadata that events had before the import.
+    patched: BTreeMap<u64, Option<Value>>,
+    redacted: BTreeSet<u64>,
+    /// The rewound events that were removed before the import.
+    removed: Gaps,
+    /// The summaries that it had, and still has.
+    summaries: Vec<Edit>,
+    /// The summaries of the file that were not stored at their position, and whether it had them then.
+    passed: Vec<(&'a Edit, bool)>,
     rewound: Gaps,
     /// Somebody has rewound it here. A summary from the file could bring back what they have removed.
     has_own_rewinds: bool,
+    /// Whether it was changed here after the export.
+    is_newer: bool,
+    /// Somebody has redacted a message here. A summary from the file could bring back its text.
+    has_own_redactions: bool,
+    done: Imported,
 }
 
 impl<'a> Target<'a> {
@@ -40,75 +59,95 @@ impl<'a> Target<'a> {
         let rewound = had.rewound();
         let in_file = wanted.rewound();
         let has_own_rewinds = rewound.ranges().iter().any(|(from, to)| in_file.at_or_after(*from) <= *to);
+        let of_kind = |kind| had.edits.iter().filter(move |edit| edit.kind == kind);
+        let range = |edit: &Edit| (edit.from_seq, edit.to_seq);
+        let relations = had.edits.iter().filter(|edit| edit.of_seq > 0 && edit.kind != Kind::Removed);
+        let mut own_redactions = BTreeSet::from_iter(of_kind(Kind::Redaction).map(|edit| edit.from_seq));
+        let redacted = own_redactions.clone();
+        for redaction in wanted.edits.iter().filter(|edit| edit.kind == Kind::Redaction) {
+            own_redactions.remove(&redaction.from_seq);
+        }
         Ok(Target {
             client,
             path: path_of(id),
             token_budget: *token_budget,
             version: generation.version,
             had_events: *last_seq,
-            patched: had
-                .edits
-                .iter()
-                .filter(|edit| edit.kind == Kind::Metadata)
-                .map(|edit| edit.from_seq)
-                .collect(),
-            had,
+            related_seq: relations.map(|relation| relation.to_seq).max().unwrap_or(0),
+            patched: of_kind(Kind::Metadata).map(|edit| (edit.from_seq, keys_of(edit))).collect(),
+            redacted,
+            removed: of_kind(Kind::Removed).map(range).collect(),
+            summaries: had.edits.into_iter().filter(Edit::is_summary).collect(),
+            passed: Vec::new(),
             rewound,
             has_own_rewinds,
+            is_newer: begun.is_newer,
+            has_own_redactions: !own_redactions.is_empty(),
+            done: Imported::default(),
         })
     }
 
     /// Makes an edit, unless it is there. `before_result`: the next event is a tool result.
-    pub(super) async fn repeat(&mut self, edit: &Edit, before_result: bool) -> Result<(), ClientError> {
-        let Edit { after_seq, from_seq, to_seq, .. } = *edit;
+    pub(super) async fn repeat(&mut self, edit: &'a Edit, before_result: bool) -> Result<(), ClientError> {
+        let Edit { kind, after_seq, from_seq, to_seq, of_seq, .. } = *edit;
         let is_new = after_seq > self.had_events;
         let is_at_end = after_seq >= self.had_events;
         // The first of its events that is still in the transcript.
         let first = self.rewound.at_or_after(from_seq);
-        match edit.kind {
+        match kind {
             Kind::Settings if is_new => self.touch_settings().await?,
-            // An import never erases what was here before.
             Kind::Redaction if from_seq > self.had_events => {
                 let path = format!("/events/{from_seq}?if_version={}", self.version);
                 self.send(Method::DELETE, &path, Bytes::new()).await?;
             }
-            Kind::Removed if is_at_end => match self.post(Method::POST, "/edits", &relation(edit)).await {
-                // A fork that release 0.3.0 made at a removed version has that message in its transcript.
-                Err(ClientError::Rejected { status: 400, .. }) => {}
-                done => done?,
-            },
-            // A repetition changes nothing.
-            Kind::Copy | Kind::Moved | Kind::Edited | Kind::Alternative if is_at_end => {
-                self.post(Method::POST, "/edits", &relation(edit)).await?;
+            // An import never erases what was here before.
+            Kind::Redaction if !self.redacted.contains(&from_seq) => {
+                self.done.kept.push(format!("the text of event {from_seq}, which the export has redacted"));
             }
-            // Keys that were patched here may be newer.
-            Kind::Metadata if is_at_end && !self.patched.contains(&from_seq) => {
+            Kind::Removed if self.removed.at_or_after(from_seq) <= to_seq => {
+                match self.post(Method::POST, "/edits", &relation(kind, from_seq, to_seq, of_seq)).await {
+                    // A fork that release 0.3.0 made at a removed version has that message in its transcript.
+                    Err(ClientError::Rejected { status: 400, .. }) if !self.has_own_rewinds => {}
+                    done => self.check_removal(edit, done)?,
+                }
+            }
+            Kind::Copy | Kind::Moved | Kind::Edited | Kind::Alternative
+                if is_at_end && to_seq > self.related_seq =>
+            {
+                self.post(Method::POST, "/edits", &relation(kind, from_seq, to_seq, of_seq)).await?;
+                self.related_seq = to_seq;
+            }
+            Kind::Metadata if self.patched.get(&from_seq) == Some(&keys_of(edit)) => {}
+            Kind::Metadata if self.is_newer && (!is_at_end || self.patched.contains_key(&from_seq)) => {
+                let what = format!("the metadata of event {from_seq}, which differs from that of the export");
+                self.done.kept.push(what);
+            }
+            Kind::Metadata => {
                 let fields =
                     format!(r#""metadata":{}"#, edit.metadata.as_ref().map_or("{}", |keys| keys.get()));
                 self.post(Method::PATCH, &format!("/events/{from_seq}/metadata"), &fields).await?;
             }
             Kind::Copy | Kind::Moved | Kind::Edited | Kind::Alternative | Kind::Removed => {}
-            Kind::Settings | Kind::Redaction | Kind::Metadata => {}
+            Kind::Settings | Kind::Redaction => {}
             Kind::Compaction if edit.is_summary() => {
-                let covers = |had: &Edit| {
-                    had.is_summary()
-                        && had.from_seq <= first
-                        && self.rewound.at_or_before(to_seq) <= had.to_seq
-                };
-                if is_new || is_at_end && !self.has_own_rewinds && !self.had.edits.iter().any(covers) {
-                    self.compact(edit).await?;
+                let is_there = self.has_summary(edit);
+                if is_new || is_at_end && !self.has_own_rewinds && !is_there {
+                    self.summarise(edit).await?;
+                } else {
+                    self.passed.push((edit, is_there));
                 }
             }
-            Kind::Compaction if is_new => self.compact(edit).await?,
+            Kind::Compaction if is_new => self.remove(edit).await?,
             _ if first > to_seq => {}
             // Of an older file's range, a result that follows suggests that it was compacted, with its call.
             Kind::Rewind | Kind::RewoundRange
-                if is_at_end && !(edit.kind == Kind::RewoundRange && before_result) =>
+                if is_at_end && !(kind == Kind::RewoundRange && before_result) =>
             {
                 self.post(Method::POST, "/rewind", &format!(r#""to_seq":{}"#, first.saturating_sub(1)))
                     .await?;
+                self.summaries.retain(|summary| summary.to_seq < first);
             }
-            _ => self.compact(edit).await?,
+            _ => self.remove(edit).await?,
         }
         if edit.rewinds() {
             self.rewound.insert((from_seq, to_seq));
@@ -116,19 +155,92 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    /// Has the server append the copies that an edit is about. `false` if it rejects them.
-    pub(super) async fn append_copies(&mut self, edit: &Edit) -> Result<bool, ClientError> {
-        let body =
-            Bytes::from(format!(r#"{{{},"append":true,"if_version":{}}}"#, relation(edit), self.version));
-        let path = format!("{}/edits", self.path);
-        match self.client.patiently(Method::POST, &path, body).await {
+    /// Has the server append copies. `false` if it rejects them.
+    pub(super) async fn append_copies(&mut self, copies: &Copies) -> Result<bool, ClientError> {
+        let Copies { kind, from_seq, to_seq, of_seq } = *copies;
+        let fields = format!(r#"{},"append":true"#, relation(kind, from_seq, to_seq, of_seq));
+        match self.post(Method::POST, "/edits", &fields).await {
             Err(ClientError::Rejected { status: 400, .. }) => return Ok(false),
-            response => self.version = parse::<Changed>(&response?, &path)?.version,
+            done => done?,
         }
+        self.related_seq = to_seq;
         Ok(true)
     }
 
-    async fn compact(&mut self, edit: &Edit) -> Result<(), ClientError> {
+    /// Stores the summaries that are in force again since the file has ended a later one. Returns what could
+    /// not be repeated.
+    pub(super) async fn finish(&mut self) -> Result<Imported, ClientError> {
+        for (summary, was_there) in std::mem::take(&mut self.passed) {
+            match self.has_summary(summary) {
+                true => {}
+                false if was_there && !self.has_own_rewinds => self.summarise(summary).await?,
+                false => self.keep_without(summary),
+            }
+        }
+        Ok(std::mem::take(&mut self.done))
+    }
+
+    fn has_summary(&self, wanted: &Edit) -> bool {
+        let first = self.rewound.at_or_after(wanted.from_seq);
+        let last = self.rewound.at_or_before(wanted.to_seq);
+        let texts = |summary: &Edit| Vec::from_iter(summary.replacement.iter().map(|it| digest(it.get())));
+        self.summaries.iter().filter(|had| had.from_seq <= first && last <= had.to_seq).any(|had| {
+            let has_more = self.rewound.at_or_after(had.from_seq) < first
+                || last < self.rewound.at_or_before(had.to_seq);
+            // The same messages may have been summarised again, on either side.
+            has_more || self.is_newer || self.has_own_redactions || texts(had) == texts(wanted)
+        })
+    }
+
+    fn keep_without(&mut self, Edit { from_seq, to_seq, .. }: &Edit) {
+        self.done.kept.push(format!(
+            "its window, without the export's summary of events {from_seq} to {to_seq}, because the chat was \
+             changed here too"
+        ));
+    }
+
+    async fn summarise(&mut self, edit: &Edit) -> Result<(), ClientError> {
+        match self.compact(edit, "").await {
+            // It cuts through a summary that was made here.
+            Err(ClientError::Rejected { status: 400, .. }) if edit.from_seq <= self.had_events => {
+                self.keep_without(edit);
+                Ok(())
+            }
+            done => done,
+        }
+    }
+
+    async fn remove(&mut self, edit: &Edit) -> Result<(), ClientError> {
+        let Edit { from_seq, to_seq, .. } = *edit;
+        let mut done = self.compact(edit, "").await;
+        let is_summarised = |summary: &Edit| summary.from_seq <= to_seq && from_seq <= summary.to_seq;
+        if matches!(done, Err(ClientError::Rejected { status: 400, .. }))
+            && self.summaries.iter().any(is_summarised)
+        {
+            // Only this kind of removal ends a summary that covers it.
+            done = self.compact(edit, r#","whole_rounds":true"#).await;
+        }
+        if done.is_ok() {
+            self.summaries.retain(|summary| !is_summarised(summary));
+        }
+        self.check_removal(edit, done)
+    }
+
+    /// Reports a rejected removal of events that were here before. Other errors stay errors.
+    fn check_removal(&mut self, edit: &Edit, done: Result<(), ClientError>) -> Result<(), ClientError> {
+        let Edit { from_seq, to_seq, .. } = *edit;
+        match done {
+            Err(ClientError::Rejected { status: 400, said, .. }) if from_seq <= self.had_events => {
+                self.done.kept.push(format!("events {from_seq} to {to_seq}, which the export lacks: {said}"));
+                self.done.unfinished = Some("it still has messages that the export has removed");
+                Ok(())
+            }
+            done => done,
+        }
+    }
+
+    /// `option` is a further field, after a comma.
+    async fn compact(&mut self, edit: &Edit, option: &str) -> Result<(), ClientError> {
         // Without the summaries that once separated them, rewound ranges have joined. The server would widen
         // a summary that ends inside one, perhaps over the next summary.
         let mut from_seq = edit.from_seq;
@@ -143,13 +255,9 @@ impl<'a> Target<'a> {
         }
         let replacement = edit.replacement.iter().map(|message| message.get()).collect::<Vec<_>>().join(",");
         let fields = format!(
-            r#""from_seq":{from_seq},"to_seq":{to_seq},"replacement":[{replacement}],"system":"replace","force":true"#
+            r#""from_seq":{from_seq},"to_seq":{to_seq},"replacement":[{replacement}],"system":"replace","force":true{option}"#
         );
-        match self.post(Method::POST, "/compact?copy=true", &fields).await {
-            // It cuts through a summary that was made here.
-            Err(ClientError::Rejected { status: 400, .. }) if edit.from_seq <= self.had_events => Ok(()),
-            done => done,
-        }
+        self.post(Method::POST, "/compact?copy=true", &fields).await
     }
 
     /// Changes the budget and changes it back. Where a window begins depends on when its settings last
@@ -180,6 +288,11 @@ struct Changed {
 }
 
 /// The fields of a request that repeats a relation.
-fn relation(Edit { kind, from_seq, to_seq, of_seq, .. }: &Edit) -> String {
+fn relation(kind: Kind, from_seq: u64, to_seq: u64, of_seq: u64) -> String {
     format!(r#""type":{},"from_seq":{from_seq},"to_seq":{to_seq},"of_seq":{of_seq}"#, serde_json::json!(kind))
+}
+
+/// The keys that an edit merges into the metadata of a message.
+fn keys_of(edit: &Edit) -> Option<Value> {
+    serde_json::from_str(edit.metadata.as_ref()?.get()).ok()
 }

@@ -35,6 +35,10 @@ use crate::cli::show::on_one_line;
 use crate::formats::Format;
 
 pub(super) const NAMES: &str = "ChatGPT, Claude, LibreChat and Open WebUI";
+/// How the ID begins that Claude and LibreChat give as the parent of a first message.
+const NO_PARENT: &str = "00000000-0000-";
+const DETACHED: &str =
+    "some messages have lost their parent, and are stored as versions of the first message";
 
 /// What the readers find in a chat.
 #[derive(Default)]
@@ -68,6 +72,21 @@ impl Chat {
             ("folder", self.folder.as_deref().map(Value::from)),
         ];
         values.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+    }
+
+    /// Whether a message has lost its parent, and so would pass for a version of the first message. Real
+    /// versions of that have the same role, and name the same parent or none.
+    fn has_detached_messages(&self) -> bool {
+        let ids: HashSet<&str> = self.nodes.iter().map(|node| node.id.as_str()).collect();
+        let parents: HashSet<&str> = self.nodes.iter().filter_map(|node| node.parent.as_deref()).collect();
+        let mut beginnings = HashSet::new();
+        for node in self.nodes.iter().filter(|node| node.message.is_some() || parents.contains(&*node.id)) {
+            let parent = node.parent.as_deref().filter(|parent| !parent.starts_with(NO_PARENT));
+            if parent.is_none_or(|parent| !ids.contains(parent)) {
+                beginnings.insert((parent, node.message.as_ref().is_some_and(|it| !it.is_user())));
+            }
+        }
+        beginnings.len() > 1
     }
 
     /// Keeps a failed reply as a blank version if the chat went on after it. Otherwise the next user message
@@ -207,6 +226,7 @@ impl Import<'_, '_> {
         };
         let mut chat = chat.map_err(Stopped::Unfit)?;
         chat.keep_blank_versions();
+        let detached = chat.has_detached_messages().then_some(DETACHED);
         let metadata = chat.metadata(product);
         let tree =
             Tree::new(chat.nodes, chat.leaf.as_deref(), |message| message.at).map_err(Stopped::Unfit)?;
@@ -226,8 +246,8 @@ impl Import<'_, '_> {
         let id = self.destination.options.id(chat.id.as_deref().unwrap_or(&first.id));
         let existing = self.destination.find(&id).await?;
         let load = Load::new(self.destination, &id, &tree, Some(Format::AiSdk), Message::text_digest);
-        load.run(existing, &fields, |placed| placed.message.event(&placed.id, archive, left_out))
-            .await
-            .map(Some)
+        let done = load.run(existing, &fields, |placed| placed.message.event(&placed.id, archive, left_out));
+        let done = done.await?;
+        Ok(Some(Imported { unfinished: done.unfinished.or(detached), ..done }))
     }
 }

@@ -3,7 +3,7 @@
 //! A reply has its reasoning and tool calls as items in `output`, or in older versions only as `<details>`
 //! elements in its `content`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use serde_json::Value;
 
@@ -23,12 +23,19 @@ pub(super) fn read(record: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Str
     let id = record.get("id").text();
     let history = chat.get("history");
     let mut nodes = Vec::<Node<Message>>::new();
+    // A message may have lost its parent, which still lists it.
+    let mut ids = HashSet::new();
+    let mut listed_by = HashMap::new();
     for (id, message) in history.get("messages").fields() {
-        nodes.push(Node {
-            id: id.into_owned(),
-            parent: message.get("parentId").text(),
-            message: read_message(message, left_out),
-        });
+        let children = message.get("childrenIds").items().filter_map(Json::text);
+        listed_by.extend(children.filter(|child| *child != id).map(|child| (child, id.to_string())));
+        ids.insert(id);
+    }
+    for (id, message) in history.get("messages").fields() {
+        let named = message.get("parentId").text();
+        let is_known = named.as_deref().is_some_and(|parent| ids.contains(parent));
+        let parent = listed_by.remove(&*id).filter(|_| !is_known).or(named);
+        nodes.push(Node { id: id.into_owned(), parent, message: read_message(message, left_out) });
     }
     // Programs that use its API may write only the list of the open branch.
     if nodes.is_empty() {
