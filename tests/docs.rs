@@ -13,6 +13,8 @@ use fastpaca::metrics::Metrics;
 
 #[path = "docs/examples.rs"]
 mod examples;
+#[path = "docs/released.rs"]
+mod released;
 
 use support::golden;
 

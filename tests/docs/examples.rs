@@ -20,13 +20,13 @@ const SEPARATOR: &str = "--- next example ---";
 /// Fields whose values depend on the time or on the token estimator. They only have to be present.
 const VARYING: [&str; 6] = ["erasure", "erased_at", "due_at", "done_at", "token_estimate", "token_count"];
 
-struct Example<'a> {
-    code: &'a str,
+pub(crate) struct Example<'a> {
+    pub(crate) code: &'a str,
     /// The language and content of the output block.
-    shown: Option<(&'a str, &'a str)>,
+    pub(crate) shown: Option<(&'a str, &'a str)>,
 }
 
-fn examples<'a>(page: &'a str, language: &str) -> Vec<Example<'a>> {
+pub(crate) fn examples<'a>(page: &'a str, language: &str) -> Vec<Example<'a>> {
     // Prose and code alternate.
     let pieces: Vec<&str> = page.split("```").collect();
     let block = |at: usize| pieces.get(at)?.split_once('\n');
@@ -48,14 +48,18 @@ impl Example<'_> {
             let mut pieces = shown.lines().flat_map(|line| line.split("..."));
             pieces.try_fold(output, |rest, piece| Some(rest.split_once(piece)?.1)).is_some()
         };
-        // curl exits with 0 after an error response.
-        let failed = output.contains(r#"{"error":"#) && !shown.contains(r#"{"error":"#);
         assert!(
-            matches && !failed,
+            matches && !self.has_failed(output),
             "{}:\n{}\nprints\n{output}\ninstead of\n{shown}",
             page.display(),
             self.code
         );
+    }
+
+    /// curl exits with 0 after an error response.
+    pub(crate) fn has_failed(&self, output: &str) -> bool {
+        let is_error = |text: &str| text.contains(r#"{"error":"#);
+        is_error(output) && !self.shown.is_some_and(|(_, shown)| is_error(shown))
     }
 }
 
@@ -72,25 +76,35 @@ fn has(actual: &Value, shown: &Value) -> bool {
     }
 }
 
-fn can_run_shell_examples() -> bool {
+pub(crate) fn can_run_shell_examples() -> bool {
     skip::has("curl") && skip::has("jq")
 }
 
-/// Runs the `sh` examples of a page in `dir`, and returns how many there were.
-fn check_shell(server: &Process, dir: &Path, page: &Path, text: &str) -> usize {
+/// Runs the `sh` examples of a page in `dir`, each followed by the commands `between`. Returns their outputs.
+pub(crate) fn run_shell(server: &Process, dir: &Path, text: &str, between: &str) -> Vec<String> {
     let url = server.url("");
     let text = text.replace(DOCUMENTED_URL, &url);
-    let examples = examples(&text, "sh");
-    let script: String =
-        examples.iter().map(|example| format!("{}echo {SEPARATOR}\n", example.code)).collect();
+    let script = |example: &Example<'_>| format!("{}{between}\necho {SEPARATOR}\n", example.code);
+    let script: String = examples(&text, "sh").iter().map(script).collect();
     let output = run(process::program("bash")
         .args(["-euo", "pipefail", "-c", &format!("fastpaca() {{ \"$PROGRAM\" \"$@\"; }}\n{script}")])
         .envs([("PROGRAM", &process::server()), ("URL", &url), ("FASTPACA_URL", &url)])
         .current_dir(dir));
-    for (example, output) in examples.iter().zip(output.split(SEPARATOR)) {
-        example.check(page, output);
+    output.replace(&url, DOCUMENTED_URL).split(SEPARATOR).map(str::to_owned).collect()
+}
+
+/// Checks the `sh` examples of a page, and returns how many there were.
+pub(crate) fn check_shell(server: &Process, dir: &Path, page: &Path, text: &str) -> usize {
+    let examples = examples(text, "sh");
+    for (example, output) in examples.iter().zip(run_shell(server, dir, text, "")) {
+        example.check(page, &output);
     }
     examples.len()
+}
+
+/// A server like the reader's.
+pub(crate) fn start_server(dir: &Path) -> Process {
+    Node::in_dir(dir).with_env("FASTPACA_ERASE_WITHIN_MS", "1000").start().unwrap()
 }
 
 #[test]
@@ -99,7 +113,7 @@ fn the_shell_examples_print_what_the_pages_show() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let server = Node::in_dir(dir.path()).with_env("FASTPACA_ERASE_WITHIN_MS", "1000").start().unwrap();
+    let server = start_server(dir.path());
     let checked: usize =
         pages().iter().map(|(page, text)| check_shell(&server, dir.path(), page, text)).sum();
     assert!(checked > 30, "only {checked} examples were found");

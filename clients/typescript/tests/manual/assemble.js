@@ -2,11 +2,13 @@
 //
 // Each example sees the variables of those above it. A page may have a frame here, such as `docs-guides-ai-sdk.ts`, which
 // defines what the page leaves to the reader, and checks the results. The examples take the place of its marker.
+// The manuals of earlier releases, in `tests/released`, have their frames with them.
 
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 
 const EXAMPLE = /^```ts\n(.*?)^```/gms;
+const FRAME = /^```frame\n(.*?)^```/ms;
 const IMPORT = /^import (?:type )?(?:\{([^}]*)\}|(\w+)) from "(.*)";\n/gm;
 const MARKER = "// The page's examples.\n";
 
@@ -34,12 +36,30 @@ function assemble(page, examples, frame) {
 test("the examples of ${page} run", async () => {\n${code.replace(IMPORT, "")}\n});\n`;
 }
 
+/** Writes the test of a page, unless one with the same examples exists. */
+function write(page, text, frame) {
+  const examples = [...text.matchAll(EXAMPLE)].map(([, code]) => code);
+  if (frame && examples.length === 0) throw new Error(`${page} has a frame, but no examples`);
+  if (examples.length === 0 || written.has(examples.join(""))) return;
+  written.add(examples.join(""));
+  writeFileSync(`manual-${nameOf(page)}.test.ts`, assemble(page, examples, frame ?? MARKER));
+}
+
+const nameOf = (page) => page.replace(".md", "").replaceAll("/", "-");
+const written = new Set();
 const [repository] = process.argv.slice(2);
 const guides = readdirSync(join(repository, "docs"), { recursive: true }).filter((path) => path.endsWith(".md"));
 for (const page of ["README.md", "clients/typescript/README.md", ...guides.map((path) => `docs/${path}`)]) {
-  const examples = [...readFileSync(join(repository, page), "utf8").matchAll(EXAMPLE)].map(([, code]) => code);
-  const name = page.replace(".md", "").replaceAll("/", "-");
-  const frame = existsSync(`manual/${name}.ts`) ? readFileSync(`manual/${name}.ts`, "utf8") : undefined;
-  if (frame && examples.length === 0) throw new Error(`${page} has a frame, but no examples`);
-  if (examples.length > 0) writeFileSync(`manual-${name}.test.ts`, assemble(page, examples, frame ?? MARKER));
+  const frame = `manual/${nameOf(page)}.ts`;
+  write(
+    page,
+    readFileSync(join(repository, page), "utf8"),
+    existsSync(frame) ? readFileSync(frame, "utf8") : undefined,
+  );
+}
+const released = join(repository, "tests/released");
+for (const file of readdirSync(released).filter((name) => name.startsWith("manual-"))) {
+  for (const text of readFileSync(join(released, file), "utf8").split(/^=== /m).slice(1)) {
+    write(`${file.slice("manual-".length, -".txt".length)}/${text.split("\n", 1)[0]}`, text, FRAME.exec(text)?.[1]);
+  }
 }
