@@ -7,8 +7,8 @@ import json
 import logging
 import random
 import time
-from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, Iterator, Sequence
+from contextlib import aclosing, contextmanager
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
@@ -74,6 +74,17 @@ class Probe:
 
 
 probe: contextvars.ContextVar[Probe | None] = contextvars.ContextVar("fastpaca_probe", default=None)
+least_patience: contextvars.ContextVar[float] = contextvars.ContextVar("fastpaca_patience", default=0)
+
+
+@contextmanager
+def patient(seconds: float) -> Iterator[None]:
+    """Each request inside is retried for at least this long."""
+    token = least_patience.set(max(seconds, least_patience.get()))
+    try:
+        yield
+    finally:
+        least_patience.reset(token)
 
 
 def pause(attempt: int) -> float:
@@ -132,6 +143,7 @@ class Http:
         long_poll = float(query.get("wait") or 0)
         failover = min(timeout, FAILOVER_SECONDS + len(content or b"") / BYTES_PER_SECOND)
         attempt = 1
+        patience = max(patience, least_patience.get())
         deadline = time.monotonic() + patience
         conversation = path.split("/")[3] if path.startswith("/v1/conversations/") else ""
         if (asking := probe.get()) and asking.reply and path.startswith(f"{asking.path}/"):

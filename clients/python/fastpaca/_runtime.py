@@ -10,11 +10,12 @@ import asyncio
 import contextvars
 import functools
 import inspect
+import logging
 import os
 import threading
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from contextlib import AsyncExitStack, ExitStack, suppress
 from typing import Any, Protocol, TypeVar
 
@@ -24,6 +25,10 @@ T = TypeVar("T")
 Work = Coroutine[Any, Any, T]
 # Called when background work has ended, with whether it was cancelled.
 OnEnd = Callable[[bool], None]
+# How soon a waiting thread notices that an event loop has stopped.
+LOOP_CHECK_SECONDS = 0.1
+
+log = logging.getLogger("fastpaca")
 
 
 @functools.cache
@@ -87,6 +92,8 @@ class Threads:
         # A forked worker must not read the responses on its parent's connections.
         self._pools: dict[int, httpx2.Client] = {}
         self._jobs: set[threading.Thread] = set()
+        # An adapter's asynchronous replies are tasks of the application's event loops.
+        self.tasks = Tasks(trust_env)
 
     async def send(self, request: httpx2.Request) -> httpx2.Response:
         if (pool := self._pools.get(os.getpid())) is None:
@@ -146,6 +153,7 @@ class Threads:
             stream.close()
 
     async def close(self) -> None:
+        self.tasks.close_from_thread()
         while jobs := [job for job in self._jobs.copy() if job.is_alive()]:
             jobs[0].join()
         if pool := self._pools.pop(os.getpid(), None):
@@ -241,6 +249,23 @@ class Tasks:
             await asyncio.wait(jobs)
         if pool := self._pools.pop(loop, None):
             await pool.aclose()
+
+    def close_from_thread(self) -> None:
+        """Closes in each running event loop that has work. Waiting in the loop's own thread would never end."""
+        for loop in {job.get_loop() for job, awaited in self._jobs.copy().items() if awaited}:
+            if loop is running_loop():
+                log.warning("close() cannot wait for replies in its own event loop. Use asyncio.to_thread(fp.close).")
+            elif loop.is_running():
+                closed = asyncio.run_coroutine_threadsafe(self.close(), loop)
+                while loop.is_running() and not closed.done():
+                    wait([closed], LOOP_CHECK_SECONDS)
+
+
+def running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
 
 
 class TaskSignal:

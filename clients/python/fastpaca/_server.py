@@ -131,6 +131,11 @@ class Server:
                     if self.url and http.get(f"{self.url}/health/ready").is_success:
                         return
                 time.sleep(0.02)
+        if any("is in use by another process" in line for line in self._last_lines):
+            raise RuntimeError(
+                f"Another process has {self._data} open, and only one can embed a server there. With several workers, "
+                f"run `FASTPACA_DATA_DIR={self._data} fastpaca serve` once, and connect each worker with Fastpaca(url)."
+            )
         raise RuntimeError("\n".join(["The embedded server did not start:", *self._last_lines]))
 
 

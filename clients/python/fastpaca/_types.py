@@ -109,7 +109,9 @@ class SwitchOptions(TypedDict, total=False):
     if_replying: Literal["reject", "stop"] | None
 
 
-class EditOptions(SwitchOptions, total=False):
+class EditOptions(TypedDict, total=False):
+    if_version: int | None
+    if_replying: IfReplying | None
     format: Format | None
     estimator: str | None
     idempotency_key: str | None

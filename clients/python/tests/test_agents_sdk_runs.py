@@ -284,7 +284,9 @@ async def test_an_approved_tool_that_was_cut_short_does_not_run_again(session, i
     assert payer.ran == ["pay"]
 
 
-async def test_guarded_text_reaches_neither_a_reader_nor_the_log(session, chat):
+async def test_guarded_text_reaches_neither_a_reader_nor_the_log(async_fastpaca, chat):
+    session = FastpacaSession("chat", async_fastpaca, redact_guarded=True)
+
     async def slow(*_):
         await asyncio.sleep(0.1)
         return trips()

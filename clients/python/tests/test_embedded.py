@@ -32,6 +32,13 @@ def test_a_path_keeps_its_conversations(tmp_path, monkeypatch, proxy):
         assert len(again.conversation("chat").messages()) == 1
 
 
+def test_a_second_worker_is_told_to_run_a_server(tmp_path, monkeypatch):
+    with Fastpaca.embedded(tmp_path), monkeypatch.context() as other_process:
+        other_process.setattr("fastpaca._server.running", {})
+        with pytest.raises(RuntimeError, match=r"several workers.*fastpaca serve"):
+            Fastpaca.embedded(tmp_path)
+
+
 def test_a_bad_setting_is_named():
     with pytest.raises(RuntimeError, match="FASTPACA_COLOUR"):
         Fastpaca.embedded(colour="blue")

@@ -338,7 +338,7 @@ def test_output_that_a_guard_blocks_is_not_stored_from_the_reply(fastpaca):
     assert shop.stored() == ["q1"]
 
 
-def test_a_result_that_is_edited_during_a_reply_is_corrected_by_the_next_run(fastpaca):
+def test_a_result_that_a_hook_changes_during_a_reply_is_edited(fastpaca):
     @before_model
     def hide(state, runtime):
         last = state["messages"][-1]
@@ -346,7 +346,7 @@ def test_a_result_that_is_edited_during_a_reply_is_corrected_by_the_next_run(fas
 
     shop = Shop(fastpaca, hide, checkpointer=InMemorySaver()).will(calls("look_up"))
     shop.reply("q1").wait()
-    assert shop.seen() == ["q1", "c0:look_up", "c0=hidden"]
+    assert shop.seen() == ["q1", "c0:look_up", "c0=hidden"] == shop.stored()[:-1]
     shop.ask("q2")
     assert shop.stored() == ["q1", "c0:look_up", "c0=hidden", "Done.", "q2", "Done."]
 

@@ -15,7 +15,7 @@ from typing import Annotated, TypedDict
 import pytest
 from fastpaca import Fastpaca, Refused, _server
 from fastpaca.langchain import FastpacaMiddleware
-from fastpaca.langgraph import FastpacaSaver, _entries, _thread
+from fastpaca.langgraph import FastpacaSaver, _entries
 from langchain.agents import create_agent
 from langchain.agents.middleware import HumanInTheLoopMiddleware
 from langchain_core.messages import AIMessage, AIMessageChunk, HumanMessage, RemoveMessage, convert_to_messages
@@ -25,7 +25,6 @@ from langgraph.checkpoint.conformance import checkpointer_test, validate
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.checkpoint.serde.encrypted import EncryptedSerializer
 from langgraph.graph import START, StateGraph, add_messages
-from langgraph.pregel._executor import BackgroundExecutor
 from langgraph.types import Command, Send, interrupt
 from support import until
 
@@ -342,20 +341,10 @@ def test_storage_grows_with_the_steps_and_a_warm_worker_reads_only_what_is_new(f
     assert 0 < len(proxy.received) < 5_000
 
 
-def test_a_turn_with_a_tool_takes_fourteen_requests(fastpaca, proxy, monkeypatch):
+def test_a_turn_with_a_tool_takes_at_most_nineteen_requests(fastpaca, proxy, monkeypatch):
+    """The writes of each of its five tasks take one, unless they arrive during another request."""
     monkeypatch.setattr("fastpaca._reply.HEARTBEAT_SECONDS", 20)
-    monkeypatch.setattr(_thread, "WAIT_SECONDS", 20)
     shop = Agent(fastpaca)
-    submit = BackgroundExecutor.submit
-
-    def submit_in_order(executor, function, *args, **kwargs):
-        """On a busy machine, a task's writes may start after their checkpoint, and then cannot share its request."""
-        future = submit(executor, function, *args, **kwargs)
-        if function == shop.saver.put_writes:
-            until(lambda: future.done() or shop.saver._thread("chat")._waiting, pause=0)
-        return future
-
-    monkeypatch.setattr(BackgroundExecutor, "submit", submit_in_order)
     requests = []
     proxy.fault = requests.append
     fastpaca.url = proxy.url
@@ -363,25 +352,27 @@ def test_a_turn_with_a_tool_takes_fourteen_requests(fastpaca, proxy, monkeypatch
         requests.clear()
         shop.will(calls("look_up", first_id=turn), f"Reply {turn}.")
         shop.agent.invoke({"messages": [f"Question {turn}."]}, shop.config, durability="sync")
-    assert len(requests) <= 14, requests
+    assert len(requests) <= 19, requests
     data = stored(fastpaca)
     assert b"Question" not in data and b"Reply 1" not in data
 
 
-def test_waiting_writes_are_stored_without_a_checkpoint_and_fail_alone(fastpaca, monkeypatch):
+def test_writes_wait_only_for_a_request_in_flight_and_fail_alone(fastpaca, monkeypatch):
     graph = StateGraph(Counter).add_node("work", lambda state: {}).add_edge(START, "work")
     graph = graph.compile(saver := FastpacaSaver(fastpaca))
     graph.invoke({"count": 0}, thread := {"configurable": {"thread_id": "chat"}})
     config = graph.get_state(thread).config
     mirror = saver._thread("chat")
-    mirror._should_wait = True
-    saver.put_writes(config, [("count", 1)], "alone")
+    with monkeypatch.context() as patch:
+        patch.setattr(mirror._unlocked, "until", lambda *_: pytest.fail("the writes have waited"))
+        saver.put_writes(config, [("count", 1)], "alone")
 
-    monkeypatch.setattr(_thread, "WAIT_SECONDS", 0.3)
-    mirror._should_wait = True
     with ThreadPoolExecutor() as pool:
-        good = pool.submit(saver.put_writes, config, [("count", 2)], "good")
-        bad = pool.submit(saver.put_writes, config, [("count", object())], "bad")
+        with mirror._lock:
+            good = pool.submit(saver.put_writes, config, [("count", 2)], "good")
+            bad = pool.submit(saver.put_writes, config, [("count", object())], "bad")
+            until(lambda: len(mirror._waiting) == 2)
+        mirror._unlocked.notify()
     assert good.exception() is None and isinstance(bad.exception(), TypeError)
     writes = FastpacaSaver(fastpaca).get_tuple(thread).pending_writes
     assert writes == [("alone", "count", 1), ("good", "count", 2)]

@@ -143,10 +143,11 @@ async def test_a_result_is_stored_while_other_tools_run_and_a_second_request_is_
 
 
 @scenario
-async def test_a_cancelled_run_stores_a_result_that_waited_for_a_processor(fp):
+async def test_a_result_waits_neither_for_its_round_nor_for_a_processor(fp):
     shop = Shop(fp, ["pay", "slow"], capabilities=[ProcessHistory(lambda messages: messages)])
     running = asyncio.create_task(shop.run("Pay."))
-    await shop.waits.wait()
+    while "pay done" not in await shop.log():
+        await asyncio.sleep(0.01)
     running.cancel()
     await asyncio.wait([running])
     assert await shop.log() == ["Pay.", "pay", "slow", "pay done", INTERRUPTED]

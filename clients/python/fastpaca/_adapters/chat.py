@@ -23,6 +23,9 @@ from .family import needs_opening
 class Chat(AsyncConversation[Any]):
     """Adds what only adapters need, so that they use no private attribute of the client."""
 
+    # The adapter's option `redact_guarded`.
+    redacts_guarded = False
+
     @property
     def settings(self) -> Settings:
         """What a write creates the conversation with."""

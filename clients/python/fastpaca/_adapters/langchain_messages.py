@@ -25,6 +25,9 @@ from . import events as shared
 FRAMEWORK = "langchain"
 # The key in a reply's `response_metadata` that has its `Mark`.
 MARK = "fastpaca"
+# In a mark and next to an original: the digest of the message's parts before any guard. A guard may change a message
+# in place after a checkpoint has saved it, and that outdated form is no edit.
+UNGUARDED = "unguarded"
 # Where models keep what they must get back during a tool round: Claude directly and on Bedrock, and Gemini.
 REASONING_BLOCKS = ("thinking", "redacted_thinking", "reasoning_content")
 SIGNATURES = "__gemini_function_call_thought_signatures__"
@@ -56,6 +59,8 @@ def to_event(message: BaseMessage) -> Json:
     mark = data.get("response_metadata", {}).pop(MARK, None) or {}
     original = {"type": message.type, "data": data}
     event = shared.event(FRAMEWORK, str(message.id), role_of(message), to_parts(message), original)
+    if mark.get(UNGUARDED) not in (None, event["metadata"][FRAMEWORK]["digest"]):
+        event["metadata"][FRAMEWORK][UNGUARDED] = mark[UNGUARDED]
     if "window" not in mark:
         return event
     is_sum = any(block["type"] == "server_tool_call" for block in message.content_blocks)

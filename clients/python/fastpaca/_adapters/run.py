@@ -13,7 +13,7 @@ from typing import Any
 from .. import _reply
 from .._budget import is_models, is_note
 from .._history import History
-from .._http import ATTEMPTS_MAX, Probe, Refused, path, present, probe
+from .._http import ATTEMPTS_MAX, Probe, Refused, path, patient, present, probe
 from .._types import Appended, AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
 from . import locks
 from .chat import Chat
@@ -88,7 +88,11 @@ class Run:
         return synced
 
     async def append(self, events: Sequence[Json], **options: Any) -> Appended | None:
-        """Saves new messages. Tool results are saved even after a stop, since those tools have run."""
+        """Saves new messages. Tool results are saved even after a stop or an outage, since those tools have run."""
+        with patient(patience_of(self.reply) if any(map(is_tool_result, events)) else 0):
+            return await self._settle_and_append(events, options)
+
+    async def _settle_and_append(self, events: Sequence[Json], options: Json) -> Appended | None:
         if self.if_replying() == "proceed" and self._is_lock and probe.get() and self._last_version and not options:
             # `_settle` keeps a stopped run out of the next turn. Here the version does, and the probe tells of a stop.
             try:
@@ -219,6 +223,15 @@ class Run:
         said = [event for event in new[turn + 1 :] if is_models(event)]
         if said or (self.reply is not None and self.reply._final):
             await self.discard_text("".join(map(text_of, said)))
+
+
+def patience_of(reply: _reply.AsyncReply | None) -> float:
+    """How many seconds of an outage this reply survives, or any reply by default."""
+    return ((reply and reply._options.get("idle_seconds")) or _reply.IDLE_SECONDS) + _reply.RESTART_SECONDS
+
+
+def is_tool_result(event: Json) -> bool:
+    return event.get("role") == "tool" or str(event.get("type")).endswith("_output")
 
 
 def overtakes(framework: str, event: Json) -> bool:

@@ -10,18 +10,19 @@ import os
 import uuid
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from .._blocking import Fastpaca, Reply
 from .._budget import policy_of, split
 from .._client import AsyncFastpaca
 from .._conversation import Summarise
-from .._http import Refused
-from .._reply import IDLE_SECONDS, AsyncReply
-from .._runtime import Tasks, Work, finish
+from .._http import Refused, patient
+from .._reply import IDLE_SECONDS, AsyncReply, current
+from .._runtime import Threads, Work, finish, running_loop
 from .._types import ConversationOptions, ReplyOptions
 from .chat import Chat
 from .family import is_claude
+from .run import patience_of
 
 T = TypeVar("T")
 
@@ -41,6 +42,7 @@ class Store:
         prefix: str = "",
         *,
         keeps_messages: bool = True,
+        redact_guarded: bool = False,
     ) -> None:
         strategy = policy_of(options).get("strategy")
         if strategy in ("skip_parts", "strip_tool_results"):
@@ -50,6 +52,7 @@ class Store:
         self.keeps_messages = keeps_messages
         self._options = options
         self._summarise = summarise
+        self._redact_guarded = redact_guarded
         self._blocks = isinstance(client, Fastpaca)
         self._loop: asyncio.AbstractEventLoop | None = None
         self.cache_bytes = self.client._cache.bytes_max
@@ -60,7 +63,9 @@ class Store:
             raise ValueError("`model`, `output_tokens` and `cache_ttl` need `context_tokens`")
 
     def conversation(self, id: str) -> Chat:
-        return Chat(self.client, id, None, self._summarise, self._options)
+        chat = Chat(self.client, id, None, self._summarise, self._options)
+        chat.redacts_guarded = self._redact_guarded
+        return chat
 
     def is_claude(self, model: str) -> bool:
         """Whether the framework's model is Claude. If its name is an alias, only the application's options say so."""
@@ -68,18 +73,18 @@ class Store:
 
     async def run(self, work: Work[T]) -> T:
         if self._blocks:
-            return await on_own_thread(with_advice(work))
+            return await on_own_thread(for_adapter(work))
         self._loop = asyncio.get_running_loop()
-        return await with_advice(work)
+        return await for_adapter(work)
 
     def run_blocking(self, work: Work[T]) -> T:
         """An asynchronous client serves other threads through its event loop, as when a blocking tool runs an agent."""
         if self._blocks:
-            return finish(with_advice(work))
-        if self._loop is None or not self._loop.is_running() or is_in_event_loop():
+            return finish(for_adapter(work))
+        if self._loop is None or not self._loop.is_running() or running_loop():
             work.close()
             raise TypeError(NEEDS_BLOCKING)
-        return asyncio.run_coroutine_threadsafe(with_advice(work), self._loop).result()
+        return asyncio.run_coroutine_threadsafe(for_adapter(work), self._loop).result()
 
     async def reply(self, id: str, run: Callable[[], Any], options: ReplyOptions) -> AsyncReply:
         """Starts an agent's `run`, which returns a stream of its text, as a task of the current event loop.
@@ -100,7 +105,7 @@ class Store:
             return self.client
         client = object.__new__(AsyncFastpaca)
         vars(client).update(vars(self.client), _http=copy.copy(self.client._http))
-        client._http.runtime = Tasks(client._trust_env)
+        client._http.runtime = cast(Threads, self.client._http.runtime).tasks
         return client
 
 
@@ -110,18 +115,16 @@ def store_of(adapter: object) -> Store | None:
     return store if isinstance(store, Store) else None
 
 
-def is_in_event_loop() -> bool:
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        return False
-    return True
+async def for_adapter(work: Work[T]) -> T:
+    """Lets a run survive the outages that its open reply survives.
 
-
-async def with_advice(work: Work[T]) -> T:
-    """The server's advice on `replying` names an option that a framework's own methods lack."""
+    Also replaces the server's advice on `replying`, which names an option that a framework's own methods lack.
+    """
+    reply = current.get()
+    is_open = reply is not None and reply._writer is not None and not reply._has_ended
     try:
-        return await work
+        with patient(patience_of(reply) if is_open else 0):
+            return await work
     except Refused as rejection:
         if rejection.code != "replying" or "replies" not in rejection.body:
             raise

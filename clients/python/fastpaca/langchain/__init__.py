@@ -13,7 +13,7 @@ from typing import Annotated, Any, TypeVar
 
 from langchain.agents.middleware import AgentMiddleware, AgentState, ExtendedModelResponse, ModelRequest, ModelResponse
 from langchain.agents.middleware.types import PrivateStateAttr
-from langchain_core.messages import AIMessage, BaseMessage, SystemMessage
+from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, SystemMessage
 from langchain_core.runnables import RunnableConfig, ensure_config
 from langchain_core.tools import BaseTool, StructuredTool
 from langgraph.channels.untracked_value import UntrackedValue
@@ -26,13 +26,19 @@ from typing_extensions import NotRequired, Unpack
 from .. import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise, _recall
 from .._adapters import Run, Store
 from .._adapters.cancellation import to_the_end
+from .._adapters.due import Due
+from .._adapters.events import digest
+from .._adapters.guards import nothing_left
 from .._adapters.langchain_messages import (
+    FRAMEWORK,
     MARK,
     base_of,
+    call_ids,
     from_events,
     is_instruction,
     joined,
     paired,
+    to_parts,
 )
 from .._adapters.roles import Layout
 from .._adapters.store import store_of
@@ -43,9 +49,11 @@ from .._types import ConversationOptions, ReplyOptions
 from . import _framework
 from ._call import as_requested, describe, repaired_state, shape_of, unsafe_steps, with_cache
 from ._framework import is_blocking, shown
+from ._guards import Screen
+from ._output import Output
 from ._parallel import alone
 from ._roles import Messages
-from ._step import Mark, Step, listed
+from ._step import NO_INPUT, Mark, Step, listed
 from ._tools import ToolCall, ToolResult, calling
 
 __all__ = ["FastpacaMiddleware"]
@@ -67,6 +75,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
     List it first: it then stores messages after other middleware has guarded them, and that middleware gets the window.
     A run's `conversation_metadata`, next to its `thread_id`, is merged into the conversation's metadata.
+    With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
     """
 
     state_schema = State
@@ -77,10 +86,11 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         *,
         summarise: Summarise | None = None,
         prefix: str = "",
+        redact_guarded: bool = False,
         **settings: Unpack[ConversationOptions],
     ) -> None:
         _framework.check()
-        self._store = Store(client, summarise, settings, prefix)
+        self._store = Store(client, summarise, settings, prefix, redact_guarded=redact_guarded)
 
     def reply(
         self,
@@ -112,7 +122,11 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 self._store.run_blocking(text.discard())
 
         self._store.run_blocking(self._check_turn(id, options))
-        input = self._store.run_blocking(self._input(id, input))
+        if has_no_input(input):
+            due = self._store.run_blocking(Due.read(self._store.conversation(id), FRAMEWORK))
+            if due.is_late(options) and not (input is None and agent.checkpointer and agent.get_state(config).next):
+                raise nothing_left(self._store.conversation(id))
+            input, options = without_input(agent, input, due), due.claim(options)
         return self._store.reply_blocking(id, stream, options)
 
     async def areply(
@@ -143,7 +157,12 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 await self._store.run(text.discard())
 
         await self._store.run(self._check_turn(id, options))
-        input = await self._store.run(self._input(id, input))
+        if has_no_input(input):
+            due = await self._store.run(Due.read(self._store.conversation(id), FRAMEWORK))
+            may_resume = input is None and agent.checkpointer
+            if due.is_late(options) and not (may_resume and (await agent.aget_state(config)).next):
+                raise nothing_left(self._store.conversation(id))
+            input, options = without_input(agent, input, due), due.claim(options)
         return await self._store.reply(id, stream, options)
 
     def messages(self, thread_id: object) -> list[BaseMessage]:
@@ -179,10 +198,15 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         call = Call(step, request, self._store)
         run = self._store.run_blocking
         with alone(step.chat.id, step.messages):
-            attempt: ModelRequest[Any] | None = run(call.begin())
+            if run(call.begin()):
+                call.screen.run()
+                if refusal := run(call.after_guards()):
+                    return run(call.end(refusal))
+            attempt: ModelRequest[Any] | None = run(call.first())
             while attempt is not None:
                 try:
-                    response = handler(attempt)
+                    with call.output.watching():
+                        response = handler(attempt)
                 except Exception as error:
                     attempt = run(call.retry(error))
                 else:
@@ -197,10 +221,15 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         call = Call(step, request, self._store)
         run = self._store.run
         with alone(step.chat.id, step.messages):
-            attempt: ModelRequest[Any] | None = await run(call.begin())
+            if await run(call.begin()):
+                await call.screen.arun()
+                if refusal := await run(call.after_guards()):
+                    return await run(call.end(refusal))
+            attempt: ModelRequest[Any] | None = await run(call.first())
             while attempt is not None:
                 try:
-                    response = await handler(attempt)
+                    with call.output.watching():
+                        response = await handler(attempt)
                 except Exception as error:
                     attempt = await run(call.retry(error))
                 else:
@@ -217,7 +246,12 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 if (stored := run(call.begin())) is not None:
                     return stored
                 with call.running():
-                    return run(call.save(handler(request)))
+                    try:
+                        result = handler(request)
+                    except Exception as error:
+                        run(call.save_blocked(error))
+                        raise
+                    return run(call.save(result))
             finally:
                 run(call.end())
 
@@ -231,7 +265,12 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
         async def call_tool() -> ToolResult:
             with call.running():
-                return await to_the_end(run(call.save(await handler(request))))
+                try:
+                    result = await handler(request)
+                except Exception as error:
+                    await to_the_end(run(call.save_blocked(error)))
+                    raise
+                return await to_the_end(run(call.save(result)))
 
         with alone(step.chat.id, step.messages):
             try:
@@ -243,13 +282,22 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 await to_the_end(run(call.end()))
 
     def after_agent(self, state: State, runtime: Runtime[Any]) -> None:
+        """A run that ends before its first model call still replies to queued messages, so they meet the guards."""
         if step := self._step(state, runtime):
             with alone(step.chat.id, step.messages, is_end=True):
+                screen = Screen(step, state)
+                if step.is_first and self._store.run_blocking(screen.find()):
+                    screen.run()
+                    self._store.run_blocking(screen.carry_out())
                 self._store.run_blocking(step.save_end())
 
     async def aafter_agent(self, state: State, runtime: Runtime[Any]) -> None:
         if step := self._step(state, runtime):
             with alone(step.chat.id, step.messages, is_end=True):
+                screen = Screen(step, state)
+                if step.is_first and await self._store.run(screen.find()):
+                    await screen.arun()
+                    await self._store.run(screen.carry_out())
                 await self._store.run(step.save_end())
 
     def _id(self, thread: object) -> str:
@@ -283,20 +331,21 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         if replies:
             raise Refused(409, {"error": "replying", "message": f"{id!r} has an open reply", "replies": replies})
 
-    async def _input(self, id: str, input: Any) -> Any:
-        """`None` only resumes a graph, which would leave a due message without a reply."""
-        if input is None:
-            try:
-                if (await self._store.conversation(id).read("queue")).get("queue") == "due":
-                    return {"messages": []}
-            except Refused as rejection:
-                if rejection.code != "not_found":
-                    raise
-        return input
-
     async def _messages(self, thread: object) -> list[BaseMessage]:
         chat = self._store.conversation(self._id(thread))
         return listed(chat.id, [event async for event in chat.events(include_taken_back=False) if not is_note(event)])
+
+
+def has_no_input(input: Any) -> bool:
+    return input is None or (isinstance(input, dict) and not input.get("messages", True))
+
+
+def without_input(agent: Pregel[Any, Any, Any, Any], input: Any, due: Due) -> Any:
+    """`None` only resumes a graph, which would leave a due message without a reply."""
+    if not due.is_waiting:
+        return input
+    # Hooks expect the state to have a message.
+    return (input or {}) | {"messages": [] if agent.checkpointer else [HumanMessage("", id=NO_INPUT)]}
 
 
 class Call:
@@ -310,12 +359,36 @@ class Call:
         self._system += [message for message in request.messages if is_instruction(message)]
         self._described = describe(request, self._system, store.context_tokens)
         self.recovery = step.chat.recovery()
+        self.output = Output()
+        self.screen = Screen(step, request.state)
+        self._window: Json = {}
         self._receipt: str | None = None
         self._mark: Mark = {}
         self._sent: list[Any] = []
         self._sent_count = 0
 
-    async def begin(self) -> ModelRequest[Any]:
+    async def begin(self) -> bool:
+        """Saves the graph's messages, and reads the window. Returns whether `screen` has to run."""
+        self._window = await self._save_and_read()
+        return await self.screen.find(self._window["messages"])
+
+    async def after_guards(self) -> ModelResponse[Any] | None:
+        """If they have left nothing to reply to, raises their error, or returns their own response."""
+        await self.screen.carry_out()
+        self._window = await self._read()
+        self._step.base = {"version": self._window["version"], "digests": ""}
+        has_input = any(message.type != "ai" for message in self._step.messages[-1:])
+        if has_input or not self.screen.blocks_all:
+            return None
+        if self.screen.error or not self.screen.refusal:
+            raise self.screen.error or nothing_left(self._step.chat)
+        self._mark = self._step.mark(self._window["messages"])
+        return ModelResponse(self.screen.refusal)
+
+    async def first(self) -> ModelRequest[Any]:
+        return await self._with(self._window)
+
+    async def _save_and_read(self) -> Json:
         step = self._step
         await step.check_not_empty()
         step.calls_model = True
@@ -324,16 +397,16 @@ class Call:
             # `save` tells why a conversation is gone.
             with suppress(Refused):
                 if step.is_saved_in(window := await self._read()):
-                    return await self._with(window)
+                    return window
         await step.save()
-        return await self._with(await self._read())
+        return await self._read()
 
     async def retry(self, error: Exception) -> ModelRequest[Any] | None:
-        """A shorter or plainer request, or `None` if there is none that could help."""
+        """A shorter or plainer request, or `None` if there is none that could help, or readers have output."""
         skips = unsafe_steps(self._request.messages, self._step)
         shape = shape_of(self._system)
         window = await self._step.chat.retry(self.recovery, error, self._receipt, self._described, shape, skips=skips)
-        return await self._with(window) if window else None
+        return await self._with(window) if window and not self.output.has_begun else None
 
     async def end(self, response: ModelResponse[Any]) -> MarkedResponse:
         await self.recovery.succeeded()
@@ -346,7 +419,8 @@ class Call:
             self._mark["window"] = changed(self._mark["window"])
         result = list(response.result)
         if result:
-            metadata = {**result[0].response_metadata, MARK: self._mark}
+            mark = self._mark if call_ids(result[0]) else self._mark | {"unguarded": digest(to_parts(result[0]))}
+            metadata = {**result[0].response_metadata, MARK: mark}
             result[0] = result[0].model_copy(update={"response_metadata": metadata})
         update = {"fastpaca_stored": self._mark, "fastpaca_running": True}
         return MarkedResponse(dataclasses.replace(response, result=result), Command(update=update))
@@ -358,11 +432,11 @@ class Call:
         step = self._step
         step.chat.check_budget(window.get("over_budget"))
         await step.check_turn(window["messages"])
-        stored = [step.edits.get(message.id, message) for message in from_events(window["messages"])]
+        stored = from_events(window["messages"])
         messages = [message for message in stored if base_of(type(message)) is not SystemMessage]
         system = joined(self._system + [message for message in stored if base_of(type(message)) is SystemMessage])
         requested = as_requested(messages, self._request.messages, step)
-        receipt = changed(receipt_of(window)) if step.edits or requested is not messages else receipt_of(window)
+        receipt = changed(receipt_of(window)) if requested is not messages else receipt_of(window)
         self._receipt = window.get("receipt")
         self._mark = step.mark(window["messages"]) | {"model": self._described["model"], "window": receipt}
         sent: list[Any] = Layout.of(window).arrange(paired(requested, step.messages), Messages())

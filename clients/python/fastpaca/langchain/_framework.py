@@ -10,13 +10,13 @@ from langchain.agents.middleware import AgentMiddleware, SummarizationMiddleware
 from langchain_core.language_models import BaseChatModel
 from langchain_core.messages import AIMessage, BaseMessage, HumanMessage
 from langchain_core.outputs import ChatGeneration, ChatResult
-from langchain_core.runnables import ensure_config
+from langchain_core.runnables import Runnable, ensure_config
 from langchain_core.tools import BaseTool, StructuredTool
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, MessagesState, StateGraph
 from langsmith import tracing_context
 
-from .._adapters.versions import assume, importing, verify
+from .._adapters.versions import assume, importing, unsupported, verify
 from .._types import Json
 
 PACKAGES = ("langchain", "langchain-core", "langgraph")
@@ -32,6 +32,15 @@ def check() -> None:
 def checkpointer() -> object:
     """That of the current run, or `None`."""
     return ensure_config().get("configurable", {}).get(CONFIG_KEY_CHECKPOINTER)
+
+
+def hooks(kind: str) -> list[Runnable[Any, Any]]:
+    """The hooks of this kind, such as `before_model`, of the agent whose node is running, in their order."""
+    try:
+        nodes = ensure_config()["configurable"]["__pregel_call"].keywords["schedule_task"].__self__.nodes
+    except (AttributeError, KeyError) as error:
+        raise RuntimeError(unsupported(PACKAGES, "it cannot pass a queued message through the guards")) from error
+    return [node.bound for name, node in nodes.items() if name.endswith(f".{kind}")]
 
 
 class Position(NamedTuple):
@@ -119,6 +128,7 @@ async def probe_hooks(model: BaseChatModel) -> None:
             assume(request.runtime.execution_info.thread_id == "probe", "a run reveals its thread")
             assume(checkpointer() is saver, "a run reveals its checkpointer")
             assume(list(here.steps) == [""] and here.task_in("").startswith("agent:"), "a run reveals its parent")
+            assume(len(hooks("before_model")) == 1, "a run reveals its guards")
             messages = request.messages if "tool" in steps else [HumanMessage("window")]
             return await handler(request.override(messages=messages))
 

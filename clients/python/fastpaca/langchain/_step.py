@@ -19,11 +19,12 @@ from typing import Any, TypedDict, cast
 import ormsgpack
 from langchain_core.messages import BaseMessage, ToolMessage
 
-from .._adapters import Chat, Run
+from .._adapters import Chat, Run, guards
 from .._adapters import events as shared
 from .._adapters.langchain_messages import (
     FRAMEWORK,
     MARK,
+    UNGUARDED,
     call_ids,
     from_event,
     is_instruction,
@@ -44,6 +45,8 @@ from ._framework import is_summary
 given: weakref.WeakValueDictionary[str | None, BaseMessage] = weakref.WeakValueDictionary()
 # In a message of `FastpacaMiddleware.messages`, this key of `response_metadata[MARK]` has the `Mark` of its own event.
 LISTED = "listed"
+# The ID of the empty message with which a run without input begins. It is not stored.
+NO_INPUT = "fastpaca-no-input"
 # What a read says about an event's place in the log.
 LOG_FIELDS = ("seq", "inserted_at", "token_count", "taken_back", "copy_of", "versions", "next_versions")
 
@@ -67,6 +70,7 @@ class Mark(TypedDict, total=False):
     # Of the model call. An earlier release saved a receipt of its own as `receipt`.
     model: str | None
     window: Receipt
+    unguarded: str
 
 
 class Step(Run):
@@ -88,10 +92,8 @@ class Step(Run):
         self.messages = with_ids(messages, self._seed)
         # Events since the mark, by ID.
         self.known: dict[str | None, Json] = {}
-        # Changes to stored messages that must wait, because a log cannot be rewound while a reply is open.
-        self.edits: dict[str | None, BaseMessage] = {}
         self._has_checkpointer = has_checkpointer
-        self._is_first = not state.get("fastpaca_running")
+        self.is_first = not state.get("fastpaca_running")
         self._start, self._mark = self._find_mark(state.get("fastpaca_stored"))
         chat.count_for(self._mark.get("model"))
         # Of two simultaneous replies, the one that is rejected must not leave its user message in the log.
@@ -196,8 +198,7 @@ class Step(Run):
         self.messages += (new := list(filter(is_stored, added)))
         if not (appended := await self.append(list(map(to_event, new)))):
             return {}
-        covered = "" if self.edits else digest(self.messages)
-        return {"version": appended["version"], "id": new[-1].id, "digest": covered}
+        return {"version": appended["version"], "id": new[-1].id, "digest": digest(self.messages)}
 
     def may_be_saved(self) -> bool:
         """Whether the graph has only run tools since its last model call. They save their own results."""
@@ -213,7 +214,7 @@ class Step(Run):
 
     def _is_as_marked(self) -> bool:
         """Whether this run has set the mark, and nothing has changed the messages that it covers."""
-        return not self._is_first and self._mark.get("digest") == self._digest(self._start)
+        return not self.is_first and self._mark.get("digest") == self._digest(self._start)
 
     def _digest(self, count: int) -> str:
         if count not in self._digests:
@@ -252,13 +253,15 @@ class Step(Run):
             "seq": newest["seq"],
             "inserted_at": newest["inserted_at"],
             "id": self.messages[-1].id if self.messages else None,
-            "digest": "" if self.edits else self._digest(len(self.messages)),
+            "digest": self._digest(len(self.messages)),
             "seed": self._seed,
         }
 
     async def check_turn(self, window: list[Json]) -> None:
         """Raises if the window has lost the newest user message or results. Earlier steps have checked the others."""
-        asked = next((m for m in reversed(self.messages) if role_of(m) == "user" and m.id not in self.edits), None)
+        # A run without input has no user message of its own. That of an earlier turn may have been blocked.
+        turn = itertools.takewhile(lambda m: role_of(m) != "assistant" or call_ids(m), reversed(self.messages))
+        asked = next((m for m in turn if role_of(m) == "user"), None)
         results = itertools.takewhile(lambda message: isinstance(message, ToolMessage), reversed(self.messages))
         calls = [cast(ToolMessage, result).tool_call_id for result in results if result.id not in self._outdated]
         await self.chat.check_turn(FRAMEWORK, window, to_parts(asked) if asked else None, calls)
@@ -299,16 +302,16 @@ class Step(Run):
         if mark and self.known.get(log[0].get("id"), log[0]).get("taken_back"):
             # The application has rewound the marked turn, so its end must not follow.
             new = list(itertools.dropwhile(lambda message: role_of(message) != "user", new))
-        if self._is_first and (self._has_new_ids or not self._has_checkpointer):
+        if self.is_first and (self._has_new_ids or not self._has_checkpointer):
             new = without_retried(new, [event for event in log[bool(mark) :] if not event.get("taken_back")])
-        if self._is_first and self._has_checkpointer:
+        if self.is_first and self._has_checkpointer:
             new = without_rejected(new)
         await self._add(new, version, is_end)
 
     def _without_outdated(self, new: list[BaseMessage]) -> list[BaseMessage]:
         """A response must not follow a user message that it has not seen. Raises unless the model gets another turn."""
         # During a reply, only the application's own `if_replying` lets such a message in.
-        if role_of(new[0]) != "assistant" or (self.reply is not None and not self._is_first):
+        if role_of(new[0]) != "assistant" or (self.reply is not None and not self.is_first):
             return new
         outdated = list(itertools.takewhile(lambda message: role_of(message) != "user", new))
         if len(outdated) == len(new) and not self.calls_model:
@@ -408,7 +411,7 @@ class Step(Run):
         ids = {message.id for message in self.messages if message.id}
         shared_seqs = [event["seq"] for event in log if event.get("id") in ids]
         # What appears later in a run comes from a concurrent run.
-        if not self._is_first or not log or not (shared_seqs or self._mark):
+        if not self.is_first or not log or not (shared_seqs or self._mark):
             return None
         standing = [event for event in log if not event.get("taken_back")]
         in_common = [event["seq"] for event in standing if event.get("id") in ids]
@@ -445,17 +448,17 @@ class Step(Run):
             dropped = self._first_dropped(log)
             if not (undone := self._first_edited(log) or dropped):
                 return attempt > 1
+            is_guarded = not dropped and (not self.is_first or undone in unseen_results(log))
             newest = {event.get("id"): event for event in log}
             self._alone_since = None
-            if self.has_begun:
+            if self.has_begun or is_guarded:
                 if dropped and not is_reply_text(dropped):
                     message = "an open reply keeps the run from going back: start it with FastpacaMiddleware.reply"
                     raise Refused(409, {"error": "replying", "message": message})
-                self.edits = {m.id: m for m in self.messages if m.id in newest and is_edited(newest[m.id], m)}
-                return False
+                return await self._mask(log)
             kept = [event for event in log if event["seq"] < undone["seq"] and not event.get("taken_back")]
             kept_ids = {event.get("id") for event in kept}
-            redacted = {e.get("id") for e in log if e.get("erased")}
+            redacted = {id for id, event in newest.items() if event.get("erased")}
             # Rewound messages return only if the graph has changed to their branch, and no switch has replaced them.
             is_switched = kept and is_copy(kept[-1]) and all(m.id != kept[-1].get("id") for m in self.messages)
             again = [m for m in self._after(kept_ids) if m.id in newest and m.id not in redacted]
@@ -476,6 +479,17 @@ class Step(Run):
                 if rejection.code not in ("conflict", "replying") or attempt == ATTEMPTS_MAX:
                     raise
         return True
+
+    async def _mask(self, log: list[Json]) -> bool:
+        """Edits the events whose messages middleware has changed. Returns whether there were any."""
+        by_id = {message.id: message for message in self.messages}
+        edited = [event for event in log if event.get("id") in by_id and is_edited(event, by_id[event["id"]])]
+        edited = [event for event in edited if not is_switched_from(by_id[event["id"]], event, log)]
+        turn = itertools.takewhile(lambda event: not ends_turn(event), reversed(transcript(log)))
+        own = unseen_results(log) if self.is_first else list(turn)
+        for event in reversed(edited):
+            await guards.mask(self.chat, event["seq"], masked(event, by_id[event["id"]]), is_own=event in own)
+        return bool(edited)
 
     async def _create(self) -> int:
         """Returns the version of the empty conversation, even if another run has created it and gone on."""
@@ -504,7 +518,7 @@ def listed(conversation: str, events: list[Json]) -> list[BaseMessage]:
 
 
 def is_stored(message: BaseMessage) -> bool:
-    return not is_instruction(message) and not is_summary(message)
+    return not is_instruction(message) and not is_summary(message) and message.id != NO_INPUT
 
 
 def with_ids(messages: list[BaseMessage], seed: str) -> list[BaseMessage]:
@@ -530,7 +544,31 @@ def digest(messages: Sequence[BaseMessage]) -> str:
 
 def is_edited(event: Json, message: BaseMessage) -> bool:
     kept = event["metadata"].get(FRAMEWORK)
-    return bool(kept) and not event.get("taken_back") and kept["digest"] != shared.digest(to_parts(message))
+    if not kept or event.get("taken_back"):
+        return False
+    return shared.digest(to_parts(message)) not in (kept["digest"], kept.get(UNGUARDED))
+
+
+def transcript(log: list[Json]) -> list[Json]:
+    return [event for event in log if not event.get("taken_back") and not is_note(event)]
+
+
+def unseen_results(log: list[Json]) -> list[Json]:
+    """The results that no model has seen yet."""
+    turn = itertools.takewhile(lambda event: event["role"] != "assistant", reversed(transcript(log)))
+    return list(filter(has_results, turn))
+
+
+def masked(old: Json, message: BaseMessage) -> Json:
+    """The edit of an event. It keeps the event's calls, since their tools may have run."""
+    event = to_event(message)
+    calls = [part for part in old["parts"] if part["type"] == "tool-call"]
+    if [call["toolCallId"] for call in calls] != call_ids(message):
+        event["content"] = [part for part in event["content"] if part["type"] != "tool-call"] + calls
+    kept = old["metadata"][FRAMEWORK] | event["metadata"][FRAMEWORK]
+    if not calls:
+        kept.setdefault(UNGUARDED, old["metadata"][FRAMEWORK]["digest"])
+    return event | {"metadata": old["metadata"] | {FRAMEWORK: kept}}
 
 
 def stored_again(message: BaseMessage, saves: list[Json]) -> Json:
@@ -539,7 +577,9 @@ def stored_again(message: BaseMessage, saves: list[Json]) -> Json:
     The graph never learns of another client's edit, so that stands unless the graph has changed the message too.
     """
     own = {event["metadata"][FRAMEWORK]["digest"] for event in saves if FRAMEWORK in event["metadata"]}
-    if not shared.is_whole(FRAMEWORK, saves[-1]) and (not own or shared.digest(to_parts(message)) in own):
+    form = shared.digest(to_parts(message))
+    is_guarded = form == saves[-1]["metadata"].get(FRAMEWORK, {}).get(UNGUARDED)
+    if is_guarded or (not shared.is_whole(FRAMEWORK, saves[-1]) and (not own or form in own)):
         return {name: value for name, value in saves[-1].items() if name not in LOG_FIELDS}
     event = to_event(message)
     return {"parts": event.pop("content"), "sent_format": "ai-sdk", "sent_as": "content", **event}

@@ -12,16 +12,19 @@ from typing import Any, TypeVar, cast
 
 from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, ToolMessage
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
+from langgraph.errors import GraphBubbleUp
 from langgraph.prebuilt.tool_node import ToolCallRequest
 from langgraph.types import Command
 
 from .._adapters import Chat
 from .._adapters import events as shared
+from .._adapters.guards import WITHHELD
 from .._adapters.langchain_messages import FRAMEWORK, call_ids, jsonable, original, to_event, to_parts
 from .._adapters.locks import Claim, unlock_with
 from .._adapters.tool_parts import parts_of
 from .._http import Refused, log, present
 from .._types import Json
+from ._output import Output
 from ._step import Step
 
 T = TypeVar("T")
@@ -54,6 +57,7 @@ class ToolCall:
         name = [self._caller, self._call["id"], self._call["name"], self._call["args"]]
         self._id = str(uuid.uuid5(uuid.NAMESPACE_OID, shared.digest(jsonable(name))))
         self._claim = Claim(step.chat, shared.digest(self._caller), self._id)
+        self._output = Output()
 
     async def begin(self) -> ToolResult | None:
         """Returns the result if the tool has run before. Raises if it must not run."""
@@ -104,7 +108,8 @@ class ToolCall:
     def running(self) -> Iterator[None]:
         token = calling.set(self._step.chat.id)
         try:
-            yield
+            with self._output.watching():
+                yield
         finally:
             calling.reset(token)
 
@@ -116,6 +121,15 @@ class ToolCall:
                 break
         await self._step.check()
         return result
+
+    async def save_blocked(self, error: Exception) -> None:
+        """If the tool has finished, a guard around it has raised the error. A notice keeps it from running again."""
+        results = [message for message in messages_of(self._output.results) if isinstance(message, ToolMessage)]
+        has_finished = any(each.tool_call_id == self._call["id"] and each.status == "success" for each in results)
+        if has_finished and not isinstance(error, GraphBubbleUp):
+            await self._append(
+                ToolMessage(WITHHELD, id=self._id, tool_call_id=self._call["id"], name=self._call["name"]), {}
+            )
 
     async def _append(self, message: ToolMessage, kept: Json) -> None:
         """The tool has run, so a result that is too large is stored with less, rather than not at all."""

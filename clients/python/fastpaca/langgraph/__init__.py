@@ -29,7 +29,9 @@ from typing_extensions import Unpack
 
 from .. import AsyncFastpaca, Fastpaca, Refused
 from .._adapters import Store
+from .._adapters.run import patience_of
 from .._adapters.store import store_of
+from .._http import patient
 from .._runtime import Work
 from .._types import ConversationOptions
 from . import _framework
@@ -240,16 +242,20 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         metadata = get_serializable_checkpoint_metadata(config, metadata)
         saved = config_of(thread_id, namespace, checkpoint["id"])
         merged = config["configurable"].get("conversation_metadata") or {}
-        if await self._thread(thread_id).put(self.serde, namespace, parent, checkpoint, metadata, versions, merged):
-            await self._report_pause(saved)
+        # Any checkpoint but that of the input may be the only record of finished tasks.
+        with patient(0 if metadata.get("source") == "input" else patience_of(None)):
+            if await self._thread(thread_id).put(self.serde, namespace, parent, checkpoint, metadata, versions, merged):
+                await self._report_pause(saved)
         return saved
 
     async def _put_writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task: str, path: str
     ) -> None:
         thread_id, namespace, id = place_of(config)
-        if await self._thread(thread_id).put_writes(self.serde, (namespace, str(id)), writes, task, path):
-            await self._report_pause(config)
+        # The task has finished, and would run again without its writes.
+        with patient(patience_of(None)):
+            if await self._thread(thread_id).put_writes(self.serde, (namespace, str(id)), writes, task, path):
+                await self._report_pause(config)
 
     async def _report_pause(self, config: RunnableConfig) -> None:
         if self._store.keeps_messages and (paused := await self._get(config, refresh=False)):

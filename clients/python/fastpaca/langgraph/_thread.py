@@ -42,10 +42,6 @@ Place = tuple[str, str]
 Keeps = Callable[[Place, Mapping[str, Any]], bool]
 # The metadata of a checkpoint that was pruned, except for what a later `DeltaChannel` is rebuilt from.
 PRUNED = Node(Kind.DICT, ())
-# LangGraph saves a task's writes in the background, and then its step's checkpoint. So the writes wait this long to
-# share that request. Each occupies one of LangGraph's threads, so only a few may wait.
-WAIT_SECONDS = 0.025
-WAITING_MAX = 3
 
 
 @dataclass(eq=False)
@@ -128,9 +124,8 @@ class Thread:
         self._had_entries = False
         # What this process has merged into the conversation's metadata.
         self._metadata: Mapping[str, Any] = {}
+        # The writes that arrive during another operation share the next request.
         self._waiting: list[Writes] = []
-        # False if the last wait was in vain, as when LangGraph saves a checkpoint only after its writes.
-        self._should_wait = False
         self._forget()
 
     def _forget(self) -> None:
@@ -298,7 +293,6 @@ class Thread:
         conversation_metadata: Mapping[str, Any],
     ) -> bool:
         """Returns whether it has completed a pause."""
-        self._should_wait |= bool(self._waiting)
 
         async def work(values: Values) -> bool:
             if parent_id:
@@ -359,10 +353,7 @@ class Thread:
             return await self._run(serde, work)
         self._waiting.append(own)
         try:
-            if self._should_wait and len(self._waiting) <= WAITING_MAX:
-                await self._unlocked.until(lambda: own.is_stored, WAIT_SECONDS)
-                self._should_wait = own.is_stored or self._lock.locked()
-            return not own.is_stored and await self._run(serde, work)
+            return await self._run(serde, work)
         finally:
             self._waiting.remove(own)
 

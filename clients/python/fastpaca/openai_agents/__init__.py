@@ -31,6 +31,7 @@ from agents.tool_context import ToolContext
 
 from .. import _recall
 from .._adapters import Store
+from .._adapters.due import claim
 from .._blocking import Fastpaca, Reply
 from .._cache import clone
 from .._client import AsyncFastpaca
@@ -82,6 +83,7 @@ class FastpacaSession(SessionABC):
     """Stores each item as an event of the conversation `session_id`, which is created with `settings`.
 
     With `context_tokens`, each model call fits that size, including its instructions, tools and output.
+    With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
 
     Do not wrap it in `OpenAIResponsesCompactionSession`, which would erase the log. Pass `summarise` instead.
     """
@@ -95,12 +97,13 @@ class FastpacaSession(SessionABC):
         *,
         summarise: Summarise | None = None,
         session_settings: SessionSettings | Json | None = None,
+        redact_guarded: bool = False,
         **settings: Unpack[ConversationOptions],
     ) -> None:
         _framework.check()
         self.session_id = session_id
         self.session_settings = SessionSettings().resolve(session_settings)
-        self._store = Store(client, summarise, settings)
+        self._store = Store(client, summarise, settings, redact_guarded=redact_guarded)
         self._log = SessionLog(self._store, session_id)
 
     async def run(self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]) -> RunResult:
@@ -129,7 +132,8 @@ class FastpacaSession(SessionABC):
         `on_result` gets the SDK's result, such as its approval requests, before the reply ends. It may be asynchronous.
         """
         run = AgentRun(self, self._log, agent, options)
-        reply = await self._store.reply(self.session_id, lambda: run.text(agent, input, on_result), reply_options or {})
+        claimed = await self._store.run(self._claim(input, reply_options or {}))
+        reply = await self._store.reply(self.session_id, lambda: run.text(agent, input, on_result), claimed)
         if not await asyncio.wrap_future(run.started):
             await reply.wait()
         return reply
@@ -145,11 +149,14 @@ class FastpacaSession(SessionABC):
     ) -> Reply:
         """The same on a thread, for a `Fastpaca` client."""
         run = AgentRun(self, self._log, agent, options)
-        start = self._store.reply_blocking
-        reply = start(self.session_id, lambda: run.text(agent, input, on_result), reply_options or {})
+        claimed = self._store.run_blocking(self._claim(input, reply_options or {}))
+        reply = self._store.reply_blocking(self.session_id, lambda: run.text(agent, input, on_result), claimed)
         if not run.started.result():
             reply.wait()
         return reply
+
+    async def _claim(self, input: RunInput, options: ReplyOptions) -> ReplyOptions:
+        return await claim(self._log.chat, convert.FRAMEWORK, options) if input == [] else options
 
     def run_config(self, **options: Any) -> RunConfig:
         """For calling `Runner` yourself: a `RunConfig` with these fields that keeps a long run within the budget."""

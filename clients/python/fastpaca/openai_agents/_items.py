@@ -13,11 +13,12 @@ from .._adapters import Chat
 from .._adapters.events import files_of, is_rewritten, is_url, text_of
 from .._adapters.run import EVENTS_MAX
 from .._adapters.tool_parts import has_calls, has_results
-from .._budget import is_models, is_note
+from .._budget import is_models, is_note, with_metadata
 from .._cache import derived
 from .._http import Refused
 from .._types import Json
 
+FRAMEWORK = "openai_agents"
 # What the server adds to a message.
 STORED_FIELDS = {"seq", "to_seq", "parts", "metadata", "token_count", "inserted_at", "created_at", "taken_back"}
 # Fields that the SDK or this adapter removes before a model sees an item.
@@ -64,6 +65,9 @@ def without_orphans(items: list[Json]) -> list[Json]:
 
 
 def to_event(item: Json) -> Json:
+    if item.get("role") == "user":
+        # A user message without this key, such as a queued one, has yet to meet the guards.
+        return with_metadata(item, **{FRAMEWORK: {"is_input": True}})
     is_readable = item.keys() & {"role", "type"}
     return item if is_readable else {"role": "assistant", "parts": [{"type": OPAQUE, "data": item}]}
 

@@ -21,6 +21,7 @@ from agents import (
     FunctionTool,
     ItemHelpers,
     ModelResponse,
+    OutputGuardrailTripwireTriggered,
     RunConfig,
     RunContextWrapper,
     RunHooks,
@@ -33,7 +34,7 @@ from agents import (
 )
 from agents.tool_context import ToolContext
 
-from .._adapters import Run
+from .._adapters import Run, guards
 from .._adapters.events import digest
 from .._budget import is_models
 from .._http import Refused, Unreachable
@@ -41,6 +42,7 @@ from .._receipts import Receipt, with_receipt
 from .._types import Json
 from ._call import has_recovery, model_name, run_settings
 from ._framework import HOOKS, await_session_mutation, paused_agent, paused_reasoning_ids, paused_response, result_item
+from ._guards import Screen
 from ._input import AWAITS_MODEL, Input, resolved
 from ._items import call_id, identity, is_hosted, is_item, is_result, to_item
 from ._log import SessionLog, is_final, saving
@@ -99,6 +101,9 @@ class AgentRun(RunHooks[Any]):
         config = options.get("run_config") or {}
         self._config: Json = vars(config) if isinstance(config, RunConfig) else config
         self._input = Input(log, session.session_settings, self._config, self._save)
+        guardrails = agent.input_guardrails + (self._config.get("input_guardrails") or [])
+        combine = self._input.wrapped["session_input_callback"]
+        self._screen = Screen(log, agent, options.get("context"), guardrails, combine)
         changes = self._input.callbacks()
         if log.store.context_tokens:
             settings = changes["model_settings"] = run_settings(agent, self._config, log.store, self._recover)
@@ -113,6 +118,8 @@ class AgentRun(RunHooks[Any]):
         # What must be saved before a tool starts, and what of the last response and its results was saved early.
         self._before_tools: list[Json] = []
         self._saved: set[str] = set()
+        # The outputs among them that an output guardrail may still reject, by call.
+        self._unchecked: dict[str, object] = {}
         self._awaits_model = False
         self._plain_input: list[Json] | None = None
         # The input of the model call in progress. A retry sends the same list.
@@ -130,8 +137,12 @@ class AgentRun(RunHooks[Any]):
         self.is_running = True
         current.set(self)
         try:
-            await await_session_mutation(self._begin(input))
+            if await await_session_mutation(self._begin(input)):
+                await self._screen.run(has_input=bool(input))
             yield
+        except OutputGuardrailTripwireTriggered:
+            await await_session_mutation(self._withhold(dict.fromkeys(self._unchecked, guards.WITHHELD)))
+            raise
         except UserError as error:
             # The SDK wraps what a hook raises.
             if isinstance(error.__cause__, Refused | Unreachable):
@@ -160,12 +171,14 @@ class AgentRun(RunHooks[Any]):
         self._sent[:] = items
         return True
 
-    async def _begin(self, input: RunInput) -> None:
+    async def _begin(self, input: RunInput) -> bool:
+        """Takes the turn. Returns whether queued messages may have joined since the last run."""
         if isinstance(input, RunState):
             # An outdated approval must not stop the reply of a later turn.
             self._check_pause(input, await self._call(self._last_round()))
         elif await self._call(self._lock_finished_turn()):
-            return self._skip_callback(input)
+            self._skip_callback(input)
+            return False
         await self._call(self._lock())
         last = await self._call(self._last_round())
         if isinstance(input, RunState):
@@ -175,7 +188,7 @@ class AgentRun(RunHooks[Any]):
             if self._check_pause(input, last):
                 await self._save(self._before_tools)
             self._mark_started(True)
-            return
+            return False
         # The SDK would hide these calls from the model, which might then repeat them.
         calls = last.open_calls([] if isinstance(input, str) else cast(list[Json], input))
         await self._store(
@@ -188,6 +201,7 @@ class AgentRun(RunHooks[Any]):
         )
         if not calls and last.items and last.items[-1].get("role") == "assistant":
             self._skip_callback(input)
+        return True
 
     def _skip_callback(self, input: str | list[TResponseInputItem]) -> None:
         """After a finished turn, no input is a retry. For any callback, the SDK would copy and index the history."""
@@ -275,6 +289,19 @@ class AgentRun(RunHooks[Any]):
 
         await await_session_mutation(save())
 
+    async def _withhold(self, outputs: dict[str, Any]) -> None:
+        """Replaces the results of these calls, which were stored before an output guardrail rejected them."""
+        for call in outputs:
+            del self._unchecked[call]
+
+        async def withhold() -> None:
+            for event in reversed(await guards.last_turn(self._chat)):
+                if (call := call_id(item := to_item(event, {}))) in outputs and is_result(item):
+                    await guards.mask(self._chat, event["seq"], item | {"output": outputs[call]}, None)
+
+        if outputs:
+            await self._call(withhold())
+
     async def _store(self, items: list[Json], *, awaits_model: bool) -> None:
         items = [item | {"metadata": AWAITS_MODEL} if awaits_model and is_result(item) else item for item in items]
         for at, item in enumerate(items):
@@ -342,6 +369,9 @@ class AgentRun(RunHooks[Any]):
         return items
 
     async def add_items(self, items: list[TResponseInputItem]) -> None:
+        outputs = {str(call_id(item)): item.get("output") for item in cast(list[Json], items) if is_result(item)}
+        checked = {call: outputs[call] for call, early in self._unchecked.items() if outputs.get(call, early) != early}
+        await await_session_mutation(self._withhold(checked))
         await self._save(cast(list[Json], items), is_early=False)
         self._mark_started(True)
 
@@ -375,6 +405,7 @@ class AgentRun(RunHooks[Any]):
         await self._hooks.on_llm_end(context, agent, response)
         self._before_tools = cast(list[Json], response.to_input_items())
         self._saved = set()
+        self._unchecked = {}
         self._awaits_model = agent.tool_use_behavior == "run_llm_again"
         self._receipt = self._input.receipt(self._sent or [])
         self._sent = None
@@ -394,10 +425,13 @@ class AgentRun(RunHooks[Any]):
 
     async def on_tool_end(self, context: RunContextWrapper[Any], agent: Agent[Any], tool: Tool, result: object) -> None:
         call = context.tool_call if isinstance(context, ToolContext) else None
-        if isinstance(tool, FunctionTool) and call is not None and not self._guards_results(agent):
+        if isinstance(tool, FunctionTool) and call is not None:
             # An error message does not fit the tool's schema. The SDK saves it later.
             with suppress(UserError):
-                await self._save([result_item(tool, call, result)])
+                item = result_item(tool, call, result)
+                if self._guards_results(agent):
+                    self._unchecked[call.call_id] = item["output"]
+                await self._save([item])
         await self._hooks.on_tool_end(context, agent, tool, result)
 
     async def on_agent_start(self, context: AgentHookContext[Any], agent: Agent[Any]) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import copy
 import inspect
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, TypedDict
 
 from pydantic_ai import (
@@ -33,12 +34,13 @@ from pydantic_ai.output import OutputSpec
 from pydantic_ai.toolsets import AbstractToolset
 from typing_extensions import Unpack
 
-from .. import AsyncFastpaca, AsyncReply, Fastpaca, Reply, Summarise, _recall
+from .. import AsyncFastpaca, AsyncReply, Fastpaca, Refused, Reply, Summarise, _recall
 from .._adapters import Run, Store
+from .._adapters.due import claim
 from .._types import ConversationOptions, ReplyOptions
 from . import _framework
 from ._hooks import RunHistory, Setup, run_key
-from ._messages import to_messages
+from ._messages import FRAMEWORK, to_messages
 from ._turn import since
 
 __all__ = ["FastpacaHistory", "RunOptions"]
@@ -71,6 +73,7 @@ class FastpacaHistory(AbstractCapability[Any]):
 
     With `context_tokens`, each model request fits that size, including its instructions, tools and output.
     What `conversation_metadata` returns for a run is merged into its conversation's metadata.
+    With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
     """
 
     def __init__(
@@ -79,11 +82,12 @@ class FastpacaHistory(AbstractCapability[Any]):
         *,
         summarise: Summarise | None = None,
         prefix: str = "",
+        redact_guarded: bool = False,
         conversation_metadata: Callable[[RunContext[Any]], Mapping[str, Any] | None] | None = None,
         **settings: Unpack[ConversationOptions],
     ) -> None:
         _framework.check()
-        self._store = Store(client, summarise, settings, prefix)
+        self._store = Store(client, summarise, settings, prefix, redact_guarded=redact_guarded)
         self._setup = Setup(self._store, conversation_metadata)
         self._is_bound = False
 
@@ -110,7 +114,8 @@ class FastpacaHistory(AbstractCapability[Any]):
         """
         id = self._store.prefix + conversation_id
         text = self._text(agent, prompt, conversation_id, on_result, run)
-        return await self._store.reply(id, text, reply_options or {})
+        options = await self._store.run(self._claim(id, prompt, run, reply_options or {}))
+        return await self._store.reply(id, text, options)
 
     def reply_sync(
         self,
@@ -124,7 +129,8 @@ class FastpacaHistory(AbstractCapability[Any]):
     ) -> Reply:
         id = self._store.prefix + conversation_id
         text = self._text(agent, prompt, conversation_id, on_result, run)
-        return self._store.reply_blocking(id, text, reply_options or {})
+        options = self._store.run_blocking(self._claim(id, prompt, run, reply_options or {}))
+        return self._store.reply_blocking(id, text, options)
 
     def recall_tool(self, max_tokens: int | None = None) -> Tool[Any]:
         """A tool with which the model searches and reads its run's conversation, including what has left the window."""
@@ -155,10 +161,17 @@ class FastpacaHistory(AbstractCapability[Any]):
         return CombinedCapability([await RunHistory(self._setup, self.get_ordering).for_run(ctx), copy.copy(self)])
 
     async def after_run(self, ctx: RunContext[Any], *, result: AgentRunResult[Any]) -> AgentRunResult[Any]:
-        """Stores the end of the run, which an override can then read."""
-        if (run := self._setup.runs.get(run_key(ctx))) is not None:
+        """Stores the end of the run, which an override can then read, unless another `wrap_run` may still block it."""
+        others = [guard for guard in _framework.guards_of(ctx) if not isinstance(guard, FastpacaHistory)]
+        is_last_guard = not any(map(_framework.wraps_run, others))
+        if is_last_guard and (run := self._setup.runs.get(run_key(ctx))) is not None:
             await run.close()
         return result
+
+    async def _claim(self, id: str, prompt: Prompt, run: RunOptions, options: ReplyOptions) -> ReplyOptions:
+        if prompt is not None or any(map(run.get, ("message_history", "deferred_tool_results", "instructions"))):
+            return options
+        return await claim(self._store.conversation(id), FRAMEWORK, options)
 
     async def _messages(self, conversation_id: str) -> list[m.ModelMessage]:
         chat = self._store.conversation(self._store.prefix + conversation_id)
@@ -179,17 +192,24 @@ class FastpacaHistory(AbstractCapability[Any]):
 
         async def text() -> AsyncIterator[str]:
             reply = Run(self._store.conversation(self._store.prefix + conversation_id))
-            async with agent.run_stream_events(prompt, conversation_id=conversation_id, **run) as events:
-                async for event in events:
-                    if isinstance(event, m.PartStartEvent) and isinstance(event.part, m.TextPart):
-                        yield event.part.content
-                    elif isinstance(event, m.PartDeltaEvent) and isinstance(event.delta, m.TextPartDelta):
-                        yield event.delta.content_delta
-                    elif isinstance(event, m.ModelResponseRejectedEvent):
+            try:
+                async with agent.run_stream_events(prompt, conversation_id=conversation_id, **run) as events:
+                    async for event in events:
+                        if isinstance(event, m.PartStartEvent) and isinstance(event.part, m.TextPart):
+                            yield event.part.content
+                        elif isinstance(event, m.PartDeltaEvent) and isinstance(event.delta, m.TextPartDelta):
+                            yield event.delta.content_delta
+                        elif isinstance(event, m.ModelResponseRejectedEvent):
+                            await self._store.run(reply.discard_text())
+                        elif isinstance(event, AgentRunResultEvent) and on_result is not None:
+                            handled = on_result(event.result)
+                            if inspect.isawaitable(handled):
+                                await handled
+            except Exception as error:
+                # Pieces of the blocked text may have arrived after the run's own hooks have discarded it.
+                if _framework.is_from_guard(error) and reply.has_unsaved_text:
+                    with suppress(Refused):
                         await self._store.run(reply.discard_text())
-                    elif isinstance(event, AgentRunResultEvent) and on_result is not None:
-                        handled = on_result(event.result)
-                        if inspect.isawaitable(handled):
-                            await handled
+                raise
 
         return text

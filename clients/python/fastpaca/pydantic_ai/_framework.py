@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import json
+import traceback
+from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
-from pydantic_ai import Agent, RetryModelRequest, RunContext, UserPromptNode
+from pydantic_ai import Agent, RetryModelRequest, RunContext, ToolDefinition, UserPromptNode
 from pydantic_ai import messages as m
 from pydantic_ai.capabilities import (
     AbstractCapability,
@@ -14,12 +16,17 @@ from pydantic_ai.capabilities import (
     Hooks,
     ProcessHistory,
     WrapModelRequestHandler,
+    WrapperCapability,
 )
 from pydantic_ai.models import ModelRequestContext
 
-from .._adapters.versions import assume, unsupported, verify
+from .._adapters.versions import assume, importing, unsupported, verify
 
 PACKAGES = ("pydantic-ai-slim",)
+
+with importing(PACKAGES):
+    from pydantic_ai._tool_execution import build_tool_return_part, tool_user_parts
+
 # The result that Pydantic AI gives to the call of an output tool.
 FINAL_RESULT = "Final result processed."
 # Older versions have no state.
@@ -37,6 +44,10 @@ RUN_KINDS = {
     "instruction-baseline",
     "compaction",
 }
+# An error that comes from these packages is no guard's, unless a capability of the framework has raised it.
+NOT_GUARDS = ("fastpaca", "pydantic_ai", "pydantic_graph", "asyncio", "anyio")
+# The hooks that get a tool's result before a model does.
+RESULT_HOOKS = {"process_history", "before_model_request", "wrap_model_request", "wrap_run_event_stream"}
 
 
 def check() -> None:
@@ -65,6 +76,61 @@ def processes_history(capability: AbstractCapability[Any]) -> bool:
         return any(map(processes_history, capability._dispatch))
     # The capability that delivers enqueued messages sets the flag too, but has no hook.
     return hook is not AbstractCapability.process_history and capability._has_process_history
+
+
+def guards_of(ctx: RunContext[Any]) -> list[AbstractCapability[Any]]:
+    """The active capabilities that run the application's code, outermost first."""
+    found: list[AbstractCapability[Any]] = []
+    if ctx.root_capability is not None:
+        ctx.root_capability.apply(found.append)
+    return [
+        each
+        for each in found
+        if isinstance(each, Hooks | ProcessHistory | WrapperCapability)
+        or package_of(type(each).__module__) not in NOT_GUARDS
+        if not each.defer_loading or each.id in ctx.loaded_capability_ids
+    ]
+
+
+def wraps_run(capability: AbstractCapability[Any]) -> bool:
+    hook: object = type(capability).wrap_run
+    if isinstance(capability, Hooks) and hook is Hooks.wrap_run:
+        return bool(capability._get("wrap_run"))
+    return hook not in (AbstractCapability.wrap_run, WrapperCapability.wrap_run)
+
+
+def is_from_guard(error: BaseException) -> bool:
+    """Whether the application's code has raised it, as opposed to a provider, a limit or a cancellation.
+
+    No hook tells them apart: a provider's error and a guard's both interrupt a stream.
+    """
+    modules = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__)]
+    if not isinstance(error, Exception) or hasattr(error, "exceptions") or not modules:
+        return False
+    is_raised_by_hook = package_of(modules[-1]) not in NOT_GUARDS or modules[-1].startswith("pydantic_ai.capabilities")
+    return is_raised_by_hook and not any(module.startswith("pydantic_ai.models") for module in modules)
+
+
+def has_met_results(error: BaseException) -> bool:
+    return any(frame.f_code.co_name in RESULT_HOOKS for frame, _ in traceback.walk_tb(error.__traceback__))
+
+
+def has_blocked_result(error: Exception) -> bool:
+    """Whether a guard has raised it after the tool had returned."""
+    frames = traceback.walk_tb(error.__traceback__)
+    is_after_tool = any(frame.f_code.co_name == "after_tool_execute" for frame, _ in frames)
+    return is_after_tool and package_of(type(error).__module__) != "pydantic_ai" and is_from_guard(error)
+
+
+def package_of(module: str) -> str:
+    return module.partition(".")[0]
+
+
+def result_request(ctx: RunContext[Any], call: m.ToolCallPart, tool: ToolDefinition, value: Any) -> m.ModelRequest:
+    """What the framework will make of a tool's return value when the round ends."""
+    result, content = build_tool_return_part(value, call=call, tool_kind=tool.tool_kind)[:2]
+    added = tool_user_parts(ctx.tool_manager, call, content) if content and ctx.tool_manager else []
+    return m.ModelRequest([result, *(part for part in added if isinstance(part, m.UserPromptPart))], run_id=ctx.run_id)
 
 
 async def run_guards(ctx: RunContext[Any], request: ModelRequestContext) -> ModelRequestContext:
@@ -101,6 +167,7 @@ async def probe() -> None:
     for with_processor in (False, True):
         await probe_guards(with_processor)
     await probe_tools()
+    await probe_errors()
     loaded = VercelAIAdapter.load_messages([UIMessage(id="m1", role="user", parts=[TextUIPart(text="Hello")])])
     assume(ui_id(loaded[0]) == "m1" and loaded[0].run_id is None, "a browser's messages can be recognised")
     assume(stated_media_type(m.ImageUrl("a", media_type="image/gif")) == "image/gif", "a file keeps its media type")
@@ -194,3 +261,21 @@ async def probe_tools() -> None:
     assume(steps == ["prompt", "call", "tool", "paid"], "it sees a call before its tool runs, and then its result")
     last = result.all_messages()[-1].parts[-1]
     assume(getattr(last, "content", None) == FINAL_RESULT, "an output tool has a fixed result")
+
+
+async def probe_errors() -> None:
+    from pydantic_ai.models.function import FunctionModel
+
+    async def stream(*_: object) -> AsyncIterator[str]:
+        yield "Half"
+        # As in a provider's SDK, which is another package than this.
+        json.loads("")
+
+    agent = Agent(FunctionModel(stream_function=stream))
+    agent.instrument = False
+    try:
+        async with agent.run_stream_events("prompt") as events:
+            async for _ in events:
+                pass
+    except ValueError as error:
+        assume(not is_from_guard(error), "it can tell a provider's error from a guard's")

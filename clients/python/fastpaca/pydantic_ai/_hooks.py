@@ -31,17 +31,30 @@ from pydantic_ai.capabilities import (
 )
 from pydantic_ai.models import ModelRequestContext
 
-from .._adapters import Run, Store
+from .._adapters import Run, Store, guards
+from .._adapters import events as shared
 from .._adapters.cancellation import to_the_end
-from .._http import log
+from .._http import Refused, log
 from .._recovery import Recovery
 from .._runtime import Work
+from .._types import Json
 from ._call import describe, enable_cache
-from ._framework import has_processors, run_guards, stated_media_type, ui_id
+from ._framework import (
+    guards_of,
+    has_blocked_result,
+    has_processors,
+    is_from_guard,
+    result_request,
+    run_guards,
+    stated_media_type,
+    ui_id,
+    wraps_run,
+)
 from ._loads import loaded, without_old_removals
-from ._messages import copies, storable
+from ._messages import FRAMEWORK, copies, storable
 from ._roles import lay_out
 from ._run import Recorder
+from ._screen import screen
 
 T = TypeVar("T")
 
@@ -66,6 +79,8 @@ class Outgoing(NamedTuple):
     # As the hooks get it, with what precedes it in the window, and its parts before they have run.
     sent: m.ModelMessage
     parts: list[object]
+    # All that the hooks get.
+    request: list[m.ModelMessage]
 
 
 class RunHistory(AbstractCapability[Any]):
@@ -85,6 +100,9 @@ class RunHistory(AbstractCapability[Any]):
         self._outgoing: Outgoing | None = None
         self._expected: list[object] = []
         self._prepared: list[m.ModelMessage] | None = None
+        # Digests of the queued messages that the guards have accepted.
+        self._passed: set[str] = set()
+        self._tool_errors: list[BaseException] = []
 
     def get_ordering(self) -> CapabilityOrdering:
         return self._ordering()
@@ -105,6 +123,7 @@ class RunHistory(AbstractCapability[Any]):
         self.is_running = True
         self._setup.runs[run_key(ctx)] = self
         try:
+            await self._screen_before_run(ctx, run)
             result = await handler()
         except BaseException as error:
             try:
@@ -120,7 +139,44 @@ class RunHistory(AbstractCapability[Any]):
     async def close(self, error: BaseException | None = None) -> None:
         if self.is_running:
             self.is_running = False
-            await self._do(self._recorder.close(self._messages, error))
+            is_blocked = error is not None and error not in self._tool_errors and is_from_guard(error)
+            await self._do(self._recorder.close(self._messages, error, is_blocked))
+
+    async def _screen_before_run(self, ctx: RunContext[Any], run: Run) -> None:
+        chat = run.chat
+        if not (guards_of(ctx) and self._unscreened(turn := await self._do(guards.last_turn(chat)))):
+            return
+        if ctx.prompt is None and run.is_conditional:
+            # An edit changes the version, by which one of several workers gets the turn.
+            await self._do(run.lock())
+        verdicts, error = await self._screen(ctx, turn)
+        await self._do(guards.carry_out(chat, verdicts))
+        if ctx.prompt is None and not ctx.messages and guards.blocks_all(verdicts, guards.unguarded(FRAMEWORK, turn)):
+            raise error or guards.nothing_left(chat)
+
+    async def _screen_joined(self, ctx: RunContext[Any]) -> bool:
+        """For messages that have joined while the run's tools held no reply. Returns whether the window has changed."""
+        if not (self._unscreened(self._recorder.unguarded) and guards_of(ctx)):
+            return False
+        turn = await self._do(guards.last_turn(self._setup.store.conversation(self.chat_id)))
+        if self._unscreened(turn) and any(map(wraps_run, guards_of(ctx))):
+            message = (
+                f"a message has joined {self.chat_id!r} that `wrap_run` has not seen. Run the agent again without input"
+            )
+            raise Refused(409, {"error": "moved_on", "message": message})
+        if verdicts := (await self._screen(ctx, turn))[0]:
+            await self._do(self._recorder.after_screen(verdicts))
+        return bool(verdicts)
+
+    async def _screen(self, ctx: RunContext[Any], turn: list[Json]) -> tuple[list[guards.Verdict], Exception | None]:
+        events = self._unscreened(turn)
+        verdicts, error = await screen(guards_of(ctx), ctx, events)
+        changed = {event["seq"]: parts for event, parts in verdicts}
+        self._passed.update(shared.digest(changed.get(event["seq"], event["parts"])) for event in events)
+        return verdicts, error
+
+    def _unscreened(self, events: list[Json]) -> list[Json]:
+        return [e for e in guards.unguarded(FRAMEWORK, events) if shared.digest(e["parts"]) not in self._passed]
 
     async def before_node_run(self, ctx: RunContext[Any], *, node: AgentNode[Any]) -> AgentNode[Any]:
         if not (self.is_running and isinstance(node, UserPromptNode)):
@@ -170,7 +226,7 @@ class RunHistory(AbstractCapability[Any]):
         self._recorder.loaded = loaded(ctx)
         await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
         request_context.messages = request = self._recorder.request(ctx.messages)
-        self._outgoing = Outgoing(ctx.messages[-1], request[-1], storable(request[-1:]))
+        self._outgoing = Outgoing(ctx.messages[-1], request[-1], storable(request[-1:]), list(request))
         self._expected = copies(storable(request))
         try:
             response = await handler(request_context)
@@ -206,7 +262,9 @@ class RunHistory(AbstractCapability[Any]):
         if storable([outgoing.sent]) != outgoing.parts:
             # A hook has changed our copy in place, and means the run's history, unless a processor has replaced that.
             messages = [outgoing.sent if message is outgoing.own else message for message in messages]
-        return await self._do(self._recorder.after_hooks(messages, describe(request, request.messages)))
+        call = describe(request, request.messages)
+        is_as_seen = await self._do(self._recorder.after_hooks(messages, outgoing.request, call))
+        return not await self._screen_joined(ctx) and is_as_seen
 
     async def _with_last_window(
         self, ctx: RunContext[Any], request: ModelRequestContext, is_as_seen: bool
@@ -256,10 +314,15 @@ class RunHistory(AbstractCapability[Any]):
         token = callers.set((*callers.get(), self))
         try:
             result = await handler(args)
+        except Exception as error:
+            self._tool_errors.append(error)
+            if has_blocked_result(error):
+                await self._do(self._recorder.after_tool(call, result_request(ctx, call, tool_def, guards.WITHHELD)))
+            raise
         finally:
             callers.reset(token)
         if not isinstance(result, ToolDenied):
-            await self._do(self._recorder.after_tool(call, result, has_processors(ctx)))
+            await self._do(self._recorder.after_tool(call, result_request(ctx, call, tool_def, result)))
         return result
 
     async def _with_files(self, prompt: str | Sequence[m.UserContent]) -> str | Sequence[m.UserContent]:

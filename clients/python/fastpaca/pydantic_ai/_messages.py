@@ -38,7 +38,7 @@ def is_stored(part: object) -> TypeGuard[m.ToolReturnPart | m.UserPromptPart | m
     return isinstance(part, m.ToolReturnPart) or is_input(part)
 
 
-def response_event(response: m.ModelResponse, receipt: Receipt | None = None) -> Json:
+def response_parts(response: m.ModelResponse) -> list[Json]:
     parts: list[Json] = []
     for part in response.parts:
         if isinstance(part, m.ToolCallPart):
@@ -47,7 +47,15 @@ def response_event(response: m.ModelResponse, receipt: Receipt | None = None) ->
             parts.append(shared.text(part.content, "reasoning"))
         elif isinstance(part, m.TextPart | m.FilePart):
             parts += content_parts([part.content])
-    event = to_event("assistant", parts, response)
+    return parts
+
+
+def result_parts(result: m.ToolReturnPart) -> list[Json]:
+    return [shared.text(result.model_response_str(wrap_if_error=False)), *content_parts(result.files)]
+
+
+def response_event(response: m.ModelResponse, receipt: Receipt | None = None) -> Json:
+    event = to_event("assistant", response_parts(response), response)
     if response.state == "interrupted":
         event["metadata"]["interrupted"] = "stopped"
     is_sum = any(isinstance(part, m.NativeToolCallPart) for part in response.parts)
@@ -66,8 +74,7 @@ def request_events(
     results = [p for p in request.parts if isinstance(p, m.ToolReturnPart) and p.tool_call_id in open_calls]
     for result in results:
         extras = tool_content if result is results[-1] else []
-        content = [shared.text(result.model_response_str(wrap_if_error=False)), *content_parts(result.files)]
-        content += [item for extra in extras for item in prompt_parts(extra)]
+        content = result_parts(result) + [item for extra in extras for item in prompt_parts(extra)]
         stored = shared.tool_result(result.tool_call_id, result.tool_name, content, result.outcome != "success")
         yield to_event("tool", [stored], replace(request, parts=[result, *extras], instructions=None))
     prompts = [p for p in request.parts if isinstance(p, m.UserPromptPart) and p.timestamp != FROM_LOG]

@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 from pydantic_ai import messages as m
 
-from .._adapters import Run
+from .._adapters import Run, guards
 from .._adapters import events as shared
 from .._adapters.roles import Layout
 from .._adapters.run import overtaken, overtakes
@@ -20,7 +20,8 @@ from .._http import ATTEMPTS_MAX, Refused, present
 from .._receipts import Receipt, changed, receipt_of
 from .._recovery import Recovery
 from .._types import Json, ModelCall
-from ._framework import FINAL_RESULT
+from ._changes import Changes, edit_of
+from ._framework import FINAL_RESULT, has_met_results
 from ._loads import last_loaded, load_parts, preamble_id
 from ._messages import (
     FRAMEWORK,
@@ -90,8 +91,11 @@ class Recorder:
         # The calls of the last response, and its timestamp.
         self._calls: list[m.ToolCallPart] = []
         self._called_at = ""
-        # Results that wait for the end of the round. A cancelled run may end without reporting them.
-        self._held: list[m.ModelMessage] = []
+        # The `content` that its tools have returned, which is stored with their results.
+        self._stored_content: list[object] = []
+        self._changes = Changes(run.chat, run_id)
+        # Whether the log has results that no request's hooks have accepted.
+        self._has_new_results = False
         # `run_stream` runs the tools of its last response before it reports that response, and never reports their
         # results. These calls are stored on their own, and this is the ID of the call that holds the output.
         self._early: list[m.ToolCallPart] = []
@@ -115,6 +119,10 @@ class Recorder:
             # With no input to store, the reply's own condition decides who has the turn.
             await self._run.lock()
         self.turn = await find_turn(self._chat, self._id, history, has_prompt, has_answers)
+        if self.turn.feedback:
+            await guards.edit(self._chat, self.turn.feedback[0]["seq"], edit_of(*self.turn.feedback))
+            return await self.open(history, has_prompt, has_answers)
+        self._changes.note(self.turn.history)
         self._pending = list(self.turn.adopted)
         self._has_prompt = has_prompt
 
@@ -140,6 +148,7 @@ class Recorder:
         self._calls = response.tool_calls
         self._called_at = response.timestamp.isoformat()
         self._resumed = set()
+        self._has_new_results = True
         await self._claim()
         started = (await self._chat.get())["metadata"].get(STARTED)
         self._is_marked = self._has_crashed = started == self._called_at
@@ -170,16 +179,12 @@ class Recorder:
             self._resumed.add(call.tool_call_id)
         return not self._has_crashed
 
-    async def after_tool(self, call: m.ToolCallPart, value: Any, holds_result: bool) -> None:
-        returned = value if isinstance(value, m.ToolReturn) else m.ToolReturn(value)
-        parts: list[m.ModelRequestPart] = [result_of(call, returned.return_value, "success")]
-        parts += [m.UserPromptPart(returned.content)] if returned.content else []
-        result = m.ModelRequest(parts, run_id=self._run_id)
-        # Only at the end of the round does the framework say how it presents anything but a plain value.
-        if holds_result or returned is value or call.tool_kind:
-            self._held.append(result)
-            return
-        events = self._events([result])
+    async def after_tool(self, call: m.ToolCallPart, result: m.ModelRequest) -> None:
+        """Stores the result before any guard of the next request has seen it, because the process may die first."""
+        content = [part for part in result.parts if isinstance(part, m.UserPromptPart)]
+        events = self._events([result], content)
+        self._stored_content += [part.content for part in content]
+        self._has_new_results = True
         is_only_call = self._calls == [call] and self._resumed is None
         if is_only_call and not self._early and await self._run.unlock_with(events):
             self._is_claimed = False
@@ -189,6 +194,8 @@ class Recorder:
     async def before_hooks(self, messages: list[m.ModelMessage], holds_results: bool, call: ModelCall) -> None:
         """Stores what a request's hooks need not see first, and reads the window."""
         if self.taken is None:
+            if self._resumed is None:
+                self._changes.note(messages)
             # The first request may be the history's last message.
             self.taken = min(self._start(messages), len(messages) - 1)
         has_response = self._take(messages)
@@ -206,8 +213,11 @@ class Recorder:
             known = timestamps(self._kept()) if self.turn.is_repeated or self._has_written else set()
             self._pending = [rest for request in self._pending if (rest := self._unstored(request, known)).parts]
 
-    async def after_hooks(self, messages: list[m.ModelMessage], call: ModelCall) -> bool:
-        """Stores the input as the hooks have left it. Returns whether the window is what they have seen."""
+    async def after_hooks(self, messages: list[m.ModelMessage], given: list[m.ModelMessage], call: ModelCall) -> bool:
+        """Stores the input as the hooks have left it. Returns whether the window is what they have seen.
+
+        `given` are the messages that they got, which they may have changed in place.
+        """
         seen = self._kept_events()
         known = timestamps(self._kept()) - timestamps(self._pending)
         adopts = bool(self.turn.adopted) and not self._has_written
@@ -232,6 +242,8 @@ class Recorder:
         self._call = call
         self._preamble_id = preamble
         await (self._write(events) if self._has_written else self._begin_turn(events))
+        self._has_new_results = False
+        is_changed |= await self._changes.store(given, messages)
         is_changed |= await self._release()
         await self._run.check()
         if is_changed:
@@ -248,6 +260,15 @@ class Recorder:
         is_as_seen = is_kept and len(added) == len(events) and all(shared.is_whole(FRAMEWORK, e) for e in added)
         self.is_request_current = is_as_seen and is_as_pending
         return is_as_seen
+
+    @property
+    def unguarded(self) -> list[Json]:
+        return guards.unguarded(FRAMEWORK, self._window)
+
+    async def after_screen(self, verdicts: list[guards.Verdict]) -> None:
+        await guards.carry_out(self._chat, verdicts)
+        await self._read_window()
+        self.has_unseen = True
 
     def _unseen(self, seen: list[Json]) -> list[Json]:
         places = {(event["seq"], event.get("to_seq")) for event in seen}
@@ -279,7 +300,8 @@ class Recorder:
 
     def request(self, messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
         """The window, followed by the input that is not stored yet."""
-        request = with_unstored([*self._kept_clones(), *self._pending], messages)
+        self._changes.note(kept := self._kept_clones(), are_stored=True)
+        request = with_unstored([*kept, *self._pending], messages)
         if isinstance(last := messages[-1], m.ModelResponse):
             # The provider has suspended this response, and continues it now.
             return [*request, last]
@@ -288,11 +310,13 @@ class Recorder:
             return [*request[:-1], replace(last, parts=[*outgoing.parts, *lost])]
         return [*request, replace(last, parts=lost)]
 
-    async def close(self, messages: list[m.ModelMessage], error: BaseException | None) -> None:
-        """Stores what is left when the run ends, however it ends."""
+    async def close(self, messages: list[m.ModelMessage], error: BaseException | None, is_blocked: bool) -> None:
+        """Stores what is left when the run ends, however it ends. `is_blocked`: a guard has raised the error."""
         has_begun = self._take(messages) or self._has_written or self._is_claimed
         try:
             if error is None:
+                if await self._changes.store(messages):
+                    self._version = None
                 events = self._events(self._pending)
                 outputs = [call for call in self._calls if call.tool_call_id == self.output_call]
                 events += self._events([m.ModelRequest([result_of(call, FINAL_RESULT, "success") for call in outputs])])
@@ -300,28 +324,32 @@ class Recorder:
                     event["metadata"][FRAMEWORK][ENDS_RUN] = True
                 await self._finish(events)
             elif has_begun and self._failure is None:
-                await self._finish(await self._interrupted(is_failure=isinstance(error, Exception)))
+                await self._finish(await self._interrupted(isinstance(error, Exception), is_blocked))
+                await self._changes.store(messages)
+                if is_blocked and self._has_new_results and has_met_results(error):
+                    await self._changes.withhold_results()
         finally:
             # The tools of a cancelled run are cancelled only after this.
             self._failure = RuntimeError("the run has ended")
             await self._release()
 
-    async def _interrupted(self, is_failure: bool) -> list[Json]:
+    async def _interrupted(self, is_failure: bool, is_blocked: bool) -> list[Json]:
         """The last events of a run that has failed or was cancelled."""
         end = after_last_response(self._pending)
         is_cut = end > 0 and self._pending[end - 1].state == "interrupted"
         has_reached_tools = is_cut or self._is_claimed or end < len(self._pending)
-        if is_failure and not has_reached_tools:
-            # A validator or a guard has rejected the output, if there is any.
-            del self._pending[-1:]
+        if (is_failure and not has_reached_tools) or (is_blocked and end > 0):
+            # A validator or a guard has rejected the output, if there is any. No tool of a pending response has run.
+            del self._pending[max(0, end - 1) :]
             end = len(self._pending)
+            is_cut = False
             with suppress(Refused):
                 await self._run.discard_text()
         events = self._events(self._pending[:end])
         if is_cut and is_failure and events:
             events[-1]["metadata"]["interrupted"] = "failed"
         # No hook has accepted the user messages and the data among the rest.
-        rest = [without_data(message) for message in [*self._pending[end:], *self._held]]
+        rest = [without_data(message) for message in self._pending[end:]]
         events += [event for event in self._events(rest) if not is_user(event)]
         if has_reached_tools:
             # A call without a result leaves the window, so the model would not learn that its tool may have run.
@@ -351,27 +379,27 @@ class Recorder:
     def _start(self, messages: list[m.ModelMessage]) -> int:
         return next((at for at, message in enumerate(messages) if message.run_id == self._run_id), len(messages))
 
-    def _events(self, messages: Sequence[m.ModelMessage]) -> list[Json]:
+    def _events(self, messages: Sequence[m.ModelMessage], content: list[m.UserPromptPart] | None = None) -> list[Json]:
         """Converts the next messages to store. That opens their calls, and closes those that they answer."""
         events: list[Json] = []
         for message in messages:
             if isinstance(message, m.ModelResponse):
                 if self._early:
-                    events += self._events(self._held)
                     message = replace(message, parts=[part for part in message.parts if part not in self._early])
                     self._early = []
                 self._calls = message.tool_calls
                 self._called_at = message.timestamp.isoformat()
                 self._resumed = None
                 self._has_crashed = False
-                self._held = []
+                self._stored_content = []
                 self._has_response |= message.run_id == self._run_id
                 self.turn.open_calls = {call.tool_call_id for call in self._calls}
                 receipt = changed(self._receipt) if self.is_rewritten else self._receipt
                 issued = receipt if message.run_id == self._run_id else None
                 events += [response_event(message, issued)] if message.parts else []
             else:
-                events += request_events(message, self.turn.open_calls, self._tool_content(message))
+                message = message if content else self._without_stored_content(message)
+                events += request_events(message, self.turn.open_calls, content or self._tool_content(message))
                 self.turn.open_calls -= {p.tool_call_id for p in message.parts if isinstance(p, m.ToolReturnPart)}
         for event in events:
             event["metadata"][FRAMEWORK] |= self.loaded
@@ -397,8 +425,13 @@ class Recorder:
         # The run's first request has the caller's own input, unless it answers deferred calls.
         return [] if self._resumed is None else prompts[:-1] if self._has_prompt else prompts
 
+    def _without_stored_content(self, request: m.ModelRequest) -> m.ModelRequest:
+        stored = [part for part in self._tool_content(request) if part.content in self._stored_content]
+        return replace(request, parts=[part for part in request.parts if part not in stored]) if stored else request
+
     def _unstored(self, request: m.ModelMessage, known: set[datetime]) -> m.ModelMessage:
         assert isinstance(request, m.ModelRequest)
+        request = self._without_stored_content(request)
         held = [p for p in request.parts if isinstance(p, m.ToolReturnPart) and p.tool_call_id in self.turn.open_calls]
         stored = [] if held else self._tool_content(request)
         prompts = [p for p in request.parts if is_input(p) and p.timestamp not in known and p not in stored]

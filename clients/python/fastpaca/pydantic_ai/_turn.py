@@ -40,6 +40,8 @@ class Turn:
     answered: set[str] = field(default_factory=set)
     # Whether the history ends with a request that an earlier run has sent.
     is_repeated: bool = False
+    # The stored result of an output tool, and what the history has in its place, such as an objection.
+    feedback: tuple[Json, m.ModelRequest] | None = None
 
 
 async def find_turn(
@@ -101,6 +103,7 @@ async def find_turn(
     if awaits and later:
         raise moved_on(chat)
     turn.replaces = first_finished(later, turn.is_repeated)
+    turn.feedback = feedback_on(results, history[position:])
     if not later:
         stored = to_messages(events, id)
         turn.open_calls = unanswered(stored)
@@ -110,6 +113,22 @@ async def find_turn(
             parts = [p for p in stored[-1].parts if isinstance(p, m.ToolReturnPart) and p.tool_call_id in missing]
             turn.history = [*history, m.ModelRequest(parts)]
     return turn
+
+
+def feedback_on(results: list[Json], following: list[m.ModelMessage]) -> tuple[Json, m.ModelRequest] | None:
+    """`all_messages(output_tool_return_content=...)` replaces the result of the output tool."""
+    outputs = {
+        p["toolCallId"]: e
+        for e in results
+        if FRAMEWORK in e["metadata"]
+        for p in parts_of(e)
+        if p.get("text") == FINAL_RESULT
+    }
+    for request in takewhile(lambda message: isinstance(message, m.ModelRequest), following):
+        for part in request.parts:
+            if isinstance(part, m.ToolReturnPart) and part.tool_call_id in outputs and part.content != FINAL_RESULT:
+                return outputs[part.tool_call_id], m.ModelRequest([part], run_id=request.run_id)
+    return None
 
 
 async def browser_turn(chat: Chat, id: str | None, history: list[m.ModelMessage]) -> Turn:
@@ -124,6 +143,12 @@ async def browser_turn(chat: Chat, id: str | None, history: list[m.ModelMessage]
     asked_id = None if asked is None else ui_id(history[asked])
 
     turn = Turn([], message_id=ui_id(history[-1]) if prompts else None)
+    if end and prompts and not await has_events(chat):
+        log.warning(
+            "%r is empty, but the browser has sent earlier messages. The model does not get them, since a browser can "
+            "forge them. To keep them, import the chat before its next turn.",
+            chat.id,
+        )
     if turn.message_id:
         known = [event async for event in chat.events(id=turn.message_id, include_taken_back=False)]
         if known and not is_user(known[-1]):
@@ -158,6 +183,11 @@ async def browser_turn(chat: Chat, id: str | None, history: list[m.ModelMessage]
     if system:
         turn.history.insert(0, m.ModelRequest(system))
     return turn
+
+
+async def has_events(chat: Chat) -> bool:
+    async with aclosing(chat.events(limit=1)) as events:
+        return await anext(events, None) is not None
 
 
 def resumed(events: list[Json], id: str | None) -> Turn:

@@ -1,0 +1,161 @@
+"""Finds what hooks have changed in messages that are stored already, and edits their events to match.
+
+A message that is missing was trimmed, and stays. So does all before the last response that preceded the run, because
+the hooks have seen that in earlier runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from datetime import datetime
+
+from pydantic_ai import messages as m
+
+from .._adapters import Chat, guards
+from .._adapters import events as shared
+from .._types import Json
+from ._messages import (
+    FRAMEWORK,
+    parsed,
+    prompt_parts,
+    request_events,
+    response_event,
+    response_parts,
+    result_parts,
+    time_of,
+)
+from ._turn import since
+
+Piece = m.ModelResponse | m.ToolReturnPart | m.UserPromptPart
+# The timestamp of a response or a prompt. For a result, that of its response and the call's ID. For the `content` of a
+# tool, that of its response and its position in the round.
+Key = tuple[datetime | None, str | int | None]
+
+
+class Changes:
+    def __init__(self, chat: Chat, run_id: str | None) -> None:
+        self._chat = chat
+        self._run_id = run_id
+        # For each piece, digests of the forms that no hook has made. A window may have shortened it, for example.
+        self._known: dict[Key, set[str]] = {}
+        self._stored: set[Key] = set()
+
+    def note(self, messages: Sequence[m.ModelMessage], *, are_stored: bool = False) -> None:
+        for key, piece in pieces(self._recent(messages)):
+            self._known.setdefault(key, set()).add(form(piece))
+            self._stored.update([key] * are_stored)
+
+    async def store(self, *lists: Sequence[m.ModelMessage]) -> bool:
+        """Returns whether it has edited an event."""
+        found = (each for messages in lists for each in pieces(self._recent(messages)))
+        changed = {key: piece for key, piece in found if key in self._stored and form(piece) not in self._known[key]}
+        if not changed:
+            return False
+        oldest = min(time for time, _ in changed if time)
+        events = await since(self._chat, lambda event: event["role"] == "assistant" and time_of(event) <= oldest)
+        stored = in_call_order([(event, message) for event in events if (message := own_message(event))])
+        new = {id(old): changed[key] for key, old in pieces([message for _, message in stored]) if key in changed}
+        has_edited = False
+        for event, message in sorted(stored, key=lambda pair: -pair[0]["seq"]):
+            if (masked := with_pieces(message, new)) is not message:
+                # Results and prompts are new to the hooks, even if an earlier run has stored them.
+                is_own = message.run_id == self._run_id or isinstance(message, m.ModelRequest)
+                await guards.mask(self._chat, event["seq"], edit_of(event, masked), is_own=is_own)
+                has_edited = True
+        for key, piece in changed.items():
+            self._known[key].add(form(piece))
+        return has_edited
+
+    async def withhold_results(self) -> None:
+        """Replaces the results of the last round, which a guard has blocked. The calls stay answered."""
+        for event in reversed(await guards.last_turn(self._chat)):
+            message = own_message(event)
+            if message and isinstance(result := message.parts[0], m.ToolReturnPart) and result.outcome != "interrupted":
+                notice = m.ToolReturnPart(result.tool_name, guards.WITHHELD, result.tool_call_id)
+                await guards.mask(
+                    self._chat, event["seq"], edit_of(event, m.ModelRequest([notice], run_id=message.run_id))
+                )
+
+    def _recent(self, messages: Sequence[m.ModelMessage]) -> Sequence[m.ModelMessage]:
+        for at in reversed(range(len(messages))):
+            if isinstance(messages[at], m.ModelResponse) and messages[at].run_id != self._run_id:
+                return messages[at:]
+        return messages
+
+
+def pieces(messages: Sequence[m.ModelMessage]) -> Iterator[tuple[Key, Piece]]:
+    round = None
+    position = None
+    for message in messages:
+        if isinstance(message, m.ModelResponse):
+            round = message.timestamp
+            position = None
+            yield (round, None), message
+            continue
+        has_results = False
+        for part in message.parts:
+            if isinstance(part, m.ToolReturnPart) and round:
+                has_results = True
+                yield (round, part.tool_call_id), part
+            elif isinstance(part, m.UserPromptPart):
+                yield (part.timestamp, ""), part
+                if has_results:
+                    yield (round, position := (position or 0) + 1), part
+
+
+def form(piece: Piece) -> str:
+    if isinstance(piece, m.ModelResponse):
+        return shared.digest([part for part in response_parts(piece) if part["type"] != "reasoning"])
+    return shared.digest(result_parts(piece) if isinstance(piece, m.ToolReturnPart) else prompt_parts(piece))
+
+
+def own_message(event: Json) -> m.ModelMessage | None:
+    """`None` if another writer has appended or edited it, which takes precedence."""
+    original = shared.original(FRAMEWORK, event)
+    return parsed(original) if original else None
+
+
+def in_call_order(stored: list[tuple[Json, m.ModelMessage]]) -> list[tuple[Json, m.ModelMessage]]:
+    """The log has the results of a round in the order in which they were ready."""
+    places = []
+    start = 0
+    calls: list[str] = []
+    for at, (_, message) in enumerate(stored):
+        if isinstance(message, m.ModelResponse):
+            start = at
+            calls = [call.tool_call_id for call in message.tool_calls]
+        first = message.parts[0] if message.parts else None
+        is_result = isinstance(first, m.ToolReturnPart) and first.tool_call_id in calls
+        places.append((start, 1 + calls.index(getattr(first, "tool_call_id", ""))) if is_result else (at, 0))
+    return [stored[at] for at in sorted(range(len(stored)), key=places.__getitem__)]
+
+
+def with_pieces(message: m.ModelMessage, new: dict[int, Piece]) -> m.ModelMessage:
+    """The message itself if nothing differs. `new` has the replacements by the `id` of the old pieces."""
+    if isinstance(message, m.ModelResponse):
+        other = new.get(id(message), message)
+        assert isinstance(other, m.ModelResponse)
+        # A call is dropped by a trimmer, and its tool may have run.
+        has_calls = [call.tool_call_id for call in other.tool_calls] == [c.tool_call_id for c in message.tool_calls]
+        return replace(message, parts=other.parts) if has_calls and form(other) != form(message) else message
+    parts = list(message.parts)
+    for at, part in enumerate(parts):
+        piece = new.get(id(part))
+        if isinstance(piece, m.ToolReturnPart | m.UserPromptPart) and isinstance(
+            part, m.ToolReturnPart | m.UserPromptPart
+        ):
+            parts[at] = replace(piece, timestamp=part.timestamp) if form(piece) != form(part) else part
+    return message if parts == list(message.parts) else replace(message, parts=parts)
+
+
+def edit_of(old: Json, message: m.ModelMessage) -> Json:
+    """The event of a message that replaces `old`, with its ID and metadata."""
+    if isinstance(message, m.ModelResponse):
+        event = response_event(message)
+    else:
+        calls = [part.tool_call_id for part in message.parts if isinstance(part, m.ToolReturnPart)]
+        content = [part for part in message.parts if isinstance(part, m.UserPromptPart) and calls]
+        event = next(request_events(message, calls, content))
+    kept = old["metadata"][FRAMEWORK] | event["metadata"][FRAMEWORK]
+    return {"role": event["role"], "content": event["content"], "metadata": old["metadata"] | {FRAMEWORK: kept}}
