@@ -59,17 +59,18 @@ impl Read<'_> {
         full: Window,
         fallback: Fallback,
     ) -> Result<WindowResponse, ApiError> {
-        if !(self.params.may_probe && fallback.is_probe_due(&shown(&full))) {
-            return self.respond(self.within(&full, fallback.budget_tokens()).await?, &fallback);
-        }
-        let mut window = full;
-        if window.binds_reasoning {
-            // Digests ignore steps, so the planner has kept reasoning that is bound to rewritten messages.
-            let mut salted = self.params;
+        let probe = if self.params.may_probe { fallback.probe(&shown(&full)) } else { None };
+        // Of all steps, only `half` shows in digests.
+        let is_salted = probe.is_some() && full.binds_reasoning && fallback.step() != Some(Step::Half);
+        let fallback = probe.unwrap_or(fallback);
+        let mut planned = self.within(&full, fallback.budget_tokens()).await?;
+        if is_salted {
+            // The planner has kept reasoning that is bound to rewritten messages.
+            let mut salted = planned.params;
             salted.query.preamble = Some(salted.query.preamble.unwrap_or(0) ^ PROBE_SALT);
-            window = self.again(&window, salted).await?.window;
+            planned.window = self.again(&full, salted).await?.window;
         }
-        self.respond(Planned { window, params: self.params }, &fallback.probe())
+        self.respond(planned, &fallback)
     }
 
     /// The response for the first step of a `retry` that would send something new.
@@ -130,7 +131,7 @@ impl Read<'_> {
         responses.find(|response| !rejected.contains(&prompt(response, format)))
     }
 
-    /// The window for a budget of `half`. That is a guess, so it grows until the newest user message is whole.
+    /// The window for a budget of `half`. As a guess, it grows until the newest user message is whole.
     async fn within(&self, full: &Window, budget_tokens: Option<u32>) -> Result<Planned, ApiError> {
         if let Some(budget_tokens) = budget_tokens {
             let newest = newest_user_message(&shown(full)).map(|at| &full.messages[at]);

@@ -127,6 +127,8 @@ pub struct Attempt {
     pub keeps_roles: bool,
     /// Whether the request ignores the steps in force. A reply to it ends them.
     pub is_probe: bool,
+    /// Whether a probe ignores, and so ends, only the newest of several steps.
+    pub is_partial: bool,
     /// Whether `budget_tokens` limits later windows too. Each reply passes this on to the next. Without it,
     /// [`Step::Half`] is recorded as an overflow.
     pub is_leased: bool,
@@ -146,6 +148,7 @@ const FILES: [(Files, u8); 4] =
     [(Files::All, 0), (Files::Recent, 16), (Files::Linked, 32), (Files::Earlier, 48)];
 const FILES_MASK: u8 = 48;
 const KEEPS_REASONING: u8 = 64;
+const IS_PARTIAL: u8 = 128;
 
 impl Attempt {
     pub fn first(model: ModelKey) -> Attempt {
@@ -162,6 +165,7 @@ impl Attempt {
             has_overflowed: flags & HAS_OVERFLOWED != 0,
             keeps_roles: flags & KEEPS_ROLES != 0,
             is_probe: flags & IS_PROBE != 0,
+            is_partial: flags & IS_PARTIAL != 0,
             is_leased: flags & IS_LEASED != 0,
             files: FILES.into_iter().find(|(_, bits)| *bits == flags & FILES_MASK)?.0,
             keeps_reasoning: flags & KEEPS_REASONING != 0,
@@ -189,6 +193,7 @@ impl fmt::Display for Attempt {
             (self.has_overflowed, HAS_OVERFLOWED),
             (self.keeps_roles, KEEPS_ROLES),
             (self.is_probe, IS_PROBE),
+            (self.is_partial, IS_PARTIAL),
             (self.is_leased, IS_LEASED),
             (self.keeps_reasoning, KEEPS_REASONING),
         ];

@@ -48,7 +48,10 @@ pub struct Fallback {
     budget_tokens: Option<u32>,
     /// The replies that have recorded such a budget.
     halved_at: Vec<u64>,
+    /// The oldest reply with a step in force.
     lease: Option<Lease>,
+    /// If several replies have recorded steps: the newest of them, and the steps before it.
+    earlier: Option<(Lease, Box<Fallback>)>,
     /// The positions of the messages whose receipts begin, pass on or end a step.
     marks: Vec<usize>,
     attempt: Attempt,
@@ -90,10 +93,19 @@ impl Fallback {
 
     fn record(&mut self, attempt: Attempt, seq: u64) {
         if attempt.is_probe {
-            *self = Fallback::none(attempt.model);
-            return;
+            let earlier = self.earlier.take().filter(|_| attempt.is_partial);
+            *self = match earlier {
+                // A budget that was rejected after it had grown must not grow again.
+                Some((_, earlier)) => Fallback { halved_at: self.halved_at.clone(), ..*earlier },
+                None => Fallback::none(attempt.model),
+            };
         }
-        self.lease = self.lease.or(lease_of(attempt, seq));
+        let lease = lease_of(attempt, seq);
+        if let Some(newest) = lease.filter(|lease| !lease.is_inherited && self.lease.is_some()) {
+            self.earlier = None;
+            self.earlier = Some((newest, Box::new(self.clone())));
+        }
+        self.lease = self.lease.or(lease);
         self.attempt.keeps_roles |= attempt.keeps_roles;
         if attempt.is_leased {
             self.budget_tokens = Some(attempt.budget_tokens);
@@ -129,15 +141,16 @@ impl Fallback {
         self.attempt.budget_tokens = self.budget_tokens.unwrap_or(0);
     }
 
-    /// Whether a client that can retry gets the original request for the window with these messages.
-    pub fn is_probe_due(&self, messages: &[Shown<'_>]) -> bool {
-        self.lease.is_some_and(|lease| lease.is_probe_due(messages))
-    }
-
-    /// For the original request.
-    pub fn probe(&self) -> Fallback {
-        let attempt = Attempt { is_probe: true, ..Attempt::first(self.attempt.model) };
-        Fallback { attempt, ..Fallback::default() }
+    /// What a client that can retry gets instead, if a probe is due in the window with these messages.
+    pub fn probe(&self, messages: &[Shown<'_>]) -> Option<Fallback> {
+        let (mut probe, is_partial) = match &self.earlier {
+            Some((newest, earlier)) if newest.begins_first_turn(messages) => (Fallback::clone(earlier), true),
+            _ if self.lease?.is_probe_due(messages) => (Fallback::none(self.attempt.model), false),
+            _ => return None,
+        };
+        probe.attempt = Attempt { is_probe: true, is_partial, ..probe.attempt };
+        probe.renew_budget();
+        Some(probe)
     }
 
     pub fn may_try(&self, attempt: Attempt) -> bool {

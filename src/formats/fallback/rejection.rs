@@ -96,7 +96,7 @@ impl Rejection {
         if let Some(overflow) = overflow {
             return Rejection::Overflow(overflow);
         }
-        // An application's own error has neither a status nor an object of a provider, and may have any words.
+        // An application's own error has neither a status nor a provider's object, and may have any words.
         let is_providers = status.is_some() || lower.contains('{') || lower.contains("jinja");
         match status {
             _ if refusal::has_phrase(&lower) => Rejection::Content,

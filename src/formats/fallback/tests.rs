@@ -121,6 +121,7 @@ fn attempts_keep_their_spelling() {
         (Attempt { has_overflowed: true, keeps_roles: true, ..half }, "~half.3.900.f2f3"),
         (Attempt { is_leased: true, ..half }, "~half.8.900.f2f3"),
         (Attempt { is_probe: true, ..first }, "~first.4.0.f2f3"),
+        (Attempt { is_probe: true, is_partial: true, ..first }, "~first.132.0.f2f3"),
         (files, "~files.0.0.f2f3"),
         (Attempt { files: Files::Recent, ..files }, "~files.16.0.f2f3"),
         (Attempt { files: Files::Linked, ..files }, "~files.32.0.f2f3"),

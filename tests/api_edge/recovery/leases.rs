@@ -68,6 +68,16 @@ async fn probes_come_at_doubling_intervals_until_one_is_accepted() {
 }
 
 #[tokio::test]
+async fn a_transient_step_ends_alongside_a_lasting_one() {
+    let chat = Chat::new(PROBING, history()).await;
+    chat.turns(5, 400, lacks_old_image).await;
+    let turns = chat.turns(1, 400, |window| !window.contains("tool_use")).await;
+    assert_eq!(turns[0].0["fallback"], "text");
+    let turns = chat.turns(2, 400, lacks_old_image).await;
+    assert!(turns.iter().all(|(window, rejections)| window["fallback"] == "files" && *rejections == 0));
+}
+
+#[tokio::test]
 async fn only_the_first_call_of_a_turn_is_a_probe() {
     let chat = Chat::new(PROBING, history()).await;
     let window = chat.call(400, lacks_old_image).await.0.unwrap();
@@ -101,14 +111,14 @@ async fn a_step_that_replies_pass_on_is_probed_after_its_reply_has_left() {
 
 #[tokio::test]
 async fn half_repeats_far_below_the_window_and_records_no_overflow() {
-    let chat = Chat::new(PROBING, long_history(100)).await;
+    let chat = Chat::new(PROBING, long_history(40)).await;
     let full = chat.read().await;
-    let turns = chat.turns(100, 400, has_at_most(4_000)).await;
+    let turns = chat.turns(100, 400, has_at_most(2_500)).await;
     assert!(rejections(&turns) <= 15, "{}", rejections(&turns));
     assert!(
         turns.iter().all(|(window, _)| window["fallback"] == "half" && window["compaction_due"] == false)
     );
-    let other = Chat { query: "format=anthropic", ..chat };
+    let other = Chat { query: "format=bedrock&model=claude-opus-5-5", ..chat };
     assert!(tokens(&other.read().await) > tokens(&full));
 }
 
