@@ -2,6 +2,7 @@
 
 A step calls a method of the `client` or of the `chat`, or takes a `new` handle. The `result` or the `error` must have
 the given fields, and `*` in a text stands for anything. `$NAME` is an ID, or a field that an earlier step has kept.
+The argument `{"returns": VALUE}` is a function.
 """
 
 import json
@@ -26,6 +27,10 @@ def part_of(actual, expected):
     return expected if isinstance(expected, str) and fnmatchcase(str(actual), expected) else actual
 
 
+def argument(given):
+    return (lambda *_: given["returns"]) if isinstance(given, dict) and "returns" in given else given
+
+
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario["name"])
 def test_scenario(fp, scenario):
     id = str(uuid.uuid4())
@@ -38,7 +43,9 @@ def test_scenario(fp, scenario):
             continue
         target, method = step["call"].split(".")
         try:
-            result = getattr(chat if target == "chat" else fp, method)(*step.get("args", []), **step.get("options", {}))
+            result = getattr(chat if target == "chat" else fp, method)(
+                *map(argument, step.get("args", [])), **step.get("options", {})
+            )
             outcome = {"result": list(result) if isinstance(result, Iterator) else result}
         except Refused as error:
             outcome = {"error": {name: getattr(error, name) for name in ("status", "code", "details", "body")}}

@@ -22,7 +22,7 @@ function partOf(actual, expected) {
 async function run(target, method, { args = [], options }) {
   try {
     const result = await target[method.replace(/_(.)/g, (_, letter) => letter.toUpperCase())](
-      ...args,
+      ...args.map((given) => (given?.returns ? async () => given.returns : given)),
       ...(options ? [options] : []),
     );
     return { result: result?.[Symbol.asyncIterator] ? await all(result) : result };
