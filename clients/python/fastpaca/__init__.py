@@ -3,7 +3,7 @@
     fp = Fastpaca.embedded("./chats")  # in production: Fastpaca(url, key)
     chat = fp.conversation("chat-1", format="anthropic", context_tokens=200_000)
     chat.append({"role": "user", "content": "Is A-19 in stock?"})
-    chat.append(model.messages.create(model=MODEL, max_tokens=1_000, **chat.request()))
+    chat.complete(lambda request: model.messages.create(model=MODEL, max_tokens=1_000, **request))
 
 The adapters `fastpaca.langchain`, `fastpaca.openai_agents` and `fastpaca.pydantic_ai` are imported separately.
 """

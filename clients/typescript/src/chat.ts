@@ -85,7 +85,7 @@ export class Chat {
   private readonly cacheTtl?: RequestOptions["cache_ttl"];
   private readonly settings: Settings;
   private readonly create: Settings;
-  /** That of the last read, so that summaries are planned for the window that needs them. */
+  /** The limits of the last read. Summaries are planned for them. */
   private room: Room;
   private readonly receipts = new Receipts();
   private readonly base = new SyncBase(this.receipts);
