@@ -507,12 +507,7 @@ async fn a_closed_call_stays_closed_when_the_model_makes_another() {
                 _ => chat.send(Method::DELETE, "events/3", json!({})).await.expect(202),
             };
         }
-        let seq = chat.post("events", lookup.clone()).await.expect(201).json["seq"].take();
-        assert_eq!(awaited(&chat).await, json!(["l"]), "{how}");
-
-        // A rewind to the newer call retries only that one.
-        chat.post("events", found.clone()).await.expect(201);
-        chat.post("rewind", json!({"to_seq": seq})).await.expect(200);
+        chat.post("events", lookup.clone()).await.expect(201);
         assert_eq!(awaited(&chat).await, json!(["l"]), "{how}");
 
         let fork_of =
@@ -526,7 +521,39 @@ async fn a_closed_call_stays_closed_when_the_model_makes_another() {
         chat.edit(first, user("Pay it.")).await.expect(200);
         chat.post("events", found.clone()).await.expect(201);
         assert!(chat.is_due().await, "{how}: the queue waits for the closed call");
+
+        // A rewind to the newer call retries only that one.
+        chat.post("rewind", json!({"to_seq": -2})).await.expect(200);
+        assert_eq!(awaited(&chat).await, json!(["l"]), "{how}");
     }
+}
+
+#[tokio::test]
+async fn a_redacted_call_holds_no_queue_in_a_fork() {
+    let mut chat = Chat::of(json!([user("Pay."), call("I pay.")])).await;
+    chat.send(Method::DELETE, "events/2", json!({})).await.expect(202);
+    let mut fork = Chat { client: chat.client.clone(), id: fresh("fork"), history: Vec::new() };
+    fork.client.put(&fork.id, json!({"fork_of": {"id": chat.id, "at_seq": 2}})).await.expect(201);
+    fork.post("events", json!({"if_replying": "queue", "event": user("Well?")})).await.expect(201);
+}
+
+#[tokio::test]
+async fn a_closed_call_stays_closed_before_a_redacted_round() {
+    let round = [call("I pay."), result("paid")];
+    let mut chat =
+        Chat::of(json!([user("Pay."), round[0], round[1], round[0], round[1], reply("Done.")])).await;
+    chat.send(Method::DELETE, "events/4", json!({})).await.expect(202);
+    chat.post("compact", json!({"from_seq": 3, "to_seq": 3, "replacement": []})).await.expect(200);
+    assert!(!chat.awaits_results().await);
+}
+
+#[tokio::test]
+async fn a_stale_list_does_not_reopen_a_call_that_was_edited_since() {
+    let mut chat = Chat::of(json!([user("Pay teh bill."), call("I pay."), result("paid")])).await;
+    chat.edit(2, call("I will pay.")).await.expect(200);
+    let stale = json!({"rewind": true, "messages": [user("Pay the bill."), call("I pay.")]});
+    chat.post("sync", stale).await.expect(201);
+    assert!(!chat.awaits_results().await);
 }
 
 #[tokio::test]

@@ -21,6 +21,7 @@ use super::restore::WithFullRuns;
 use super::write::Write;
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
+use crate::messages::kinds::needs_result;
 use crate::messages::message::{Location, NewMessage};
 use crate::messages::part::ToolRef;
 use crate::record::event_ids::EventId;
@@ -191,8 +192,18 @@ impl ChangeTo<'_> {
 
     /// The calls up to this seq are closed.
     fn closed_upto(&self, log: Log<'_>) -> Result<u64, HistoryError> {
-        let closed = log.closed_calls(self.conversation.version, self.entry.command.rules)?;
-        Ok(closed.upto_seq.min(self.conversation.last_seq))
+        let rules = self.entry.command.rules;
+        let mut upto_seq = log.closed_calls(self.conversation.version, rules)?.upto_seq;
+        if rules >= Rules::Protocol16 {
+            // The changes of a fork do not name the redactions that it has inherited.
+            let mut events = log.events();
+            for seq in self.conversation.awaited_calls() {
+                if !events.get(seq)?.parts.listed().unwrap_or_default().iter().any(needs_result) {
+                    upto_seq = upto_seq.max(seq);
+                }
+            }
+        }
+        Ok(upto_seq.min(self.conversation.last_seq))
     }
 
     pub(super) fn enqueue(&mut self, QueuePlan { queue, number }: QueuePlan) -> Effects {

@@ -1,4 +1,4 @@
-//! Tells which of the tool calls that a transcript ends with are *closed*: they have no result there, but must
+//! Tells which of a transcript's last tool calls are *closed*: they have no result there, but must
 //! not run, because they have run already or the user has refused them.
 //!
 //! The transcript alone cannot tell. An edit, a switch, a removal or a redaction may have taken away what
@@ -29,7 +29,7 @@ use super::relations::RelationKind;
 use super::runs::{History, HistoryError};
 use super::transcript::{ChangedRange, Transcript};
 use crate::messages::kinds::needs_result;
-use crate::messages::message::{MessageMeta, RoleKind, ToolLink};
+use crate::messages::message::{MessageMeta, RoleKind, StoredPart, ToolLink};
 use crate::messages::pairing::MAX_PENDING_CALLS;
 use crate::messages::part::REDACTED_PART;
 use crate::messages::side::{Side, user_speaks};
@@ -166,6 +166,8 @@ impl Log<'_> {
             match meta.side() {
                 Some(Side::Assistant) if !is_approval(meta) => is_in_output = true,
                 Some(Side::User) => break,
+                Some(Side::Results)
+                    if rules >= Rules::Protocol16 && self.are_calls_redacted(meta, seq)? => {}
                 Some(_) if is_in_output => break,
                 _ => {}
             }
@@ -179,6 +181,20 @@ impl Log<'_> {
             seq = transcript.last_upto(seq - 1);
         }
         Ok(waiting)
+    }
+
+    /// Whether the event at `seq` has only results of redacted calls. Requests lack these, so they end no
+    /// round.
+    fn are_calls_redacted(self, results: &MessageMeta, seq: u64) -> Result<bool, HistoryError> {
+        let mut events = self.events();
+        let mut are_redacted = false;
+        for call in results.calls_of_results(seq) {
+            are_redacted = events.get(call)?.parts.listed().unwrap_or_default().iter().any(is_redacted);
+            if !are_redacted {
+                break;
+            }
+        }
+        Ok(are_redacted && !user_speaks(results.role, results.parts.listed().unwrap_or_default()))
     }
 
     /// The cuts up to a version, in order. The last one is empty, and follows the last event.
@@ -209,10 +225,9 @@ impl Log<'_> {
 fn answer_of(meta: &MessageMeta, follows_answer: bool) -> Option<Answer> {
     let parts = meta.parts.listed().unwrap_or_default();
     // Nothing tells what a redacted message said, so it counts as a refusal.
-    let is_redacted =
-        parts.iter().any(|part| part.kind.as_str() == REDACTED_PART && part.tool == ToolLink::None);
+    let is_refusal = parts.iter().any(|part| is_redacted(part) && part.tool == ToolLink::None);
     match meta.side() {
-        _ if is_redacted && meta.role != RoleKind::System => Some(Answer::ToAll),
+        _ if is_refusal && meta.role != RoleKind::System => Some(Answer::ToAll),
         None | Some(Side::System) => None,
         Some(Side::User) => Some(Answer::ToAll),
         Some(Side::Results) if user_speaks(meta.role, parts) => Some(Answer::ToAll),
@@ -220,6 +235,10 @@ fn answer_of(meta: &MessageMeta, follows_answer: bool) -> Option<Answer> {
         Some(Side::Assistant) if is_approval(meta) => Some(Answer::ToSome),
         Some(Side::Assistant) => follows_answer.then_some(Answer::ToAll),
     }
+}
+
+fn is_redacted(part: &StoredPart) -> bool {
+    part.kind.as_str() == REDACTED_PART
 }
 
 /// The AI SDK sends the user's decision on a call as a message of the tool, which is no result.

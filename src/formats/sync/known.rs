@@ -2,7 +2,8 @@
 //! stays the same message.
 //!
 //! A message is an event of another branch if it follows the same message there. After an edit, it may also
-//! be any event that the edit rewinds, by its ID or else by what it says.
+//! be any event that the edit rewinds, by its ID or else by what it says. A message with tool calls may then
+//! be on any branch, since as a new message its calls would run again.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,8 +41,12 @@ pub(super) fn find(
     let mut finder = Finder { lists, children: BTreeMap::new(), taken: BTreeSet::new() };
     let others = lists.events.iter().enumerate().filter_map(|(at, event)| Some((at, event.follows?)));
     others.clone().for_each(|(at, parent)| finder.children.entry(parent).or_default().push(at));
+    let with_calls = LazyCell::new(|| {
+        let events = others.clone().map(|(at, _)| at).filter(|at| lists.stored(*at).calls().next().is_some());
+        BTreeSet::from_iter(events.map(|at| (lists.stored(at).digest(), at)))
+    });
     let by_id = LazyCell::new(|| {
-        let newest_last = others.rev().map(|(at, _)| at).chain(dropped.iter().copied());
+        let newest_last = others.clone().rev().map(|(at, _)| at).chain(dropped.iter().copied());
         newest_last.filter_map(|at| Some((lists.stored(at).id?, at))).collect::<BTreeMap<_, _>>()
     });
     let mut by_digest = BTreeSet::from_iter(dropped.iter().map(|at| (lists.stored(*at).digest(), *at)));
@@ -67,6 +72,15 @@ pub(super) fn find(
             let from = |at: usize| by_digest.range((digest, at)..=(digest, usize::MAX)).map(|(_, at)| *at);
             from(last.unwrap_or(0)).take(LACKED_MAX).chain(from(0).take(LACKED_MAX)).find(is_it)
         };
+        let calling_it = || {
+            let sent = Some(lists.sent(position)).filter(|sent| sent.calls().next().is_some());
+            let digest = sent.filter(|_| !dropped.is_empty())?.digest();
+            with_calls
+                .range((digest, 0)..=(digest, usize::MAX))
+                .map(|(_, at)| *at)
+                .take(LACKED_MAX)
+                .find(is_it)
+        };
         // Another branch may go on from a dropped event that the history is allowed to lack.
         let lacked = next.clone().take(LACKED_MAX).take_while(|at| lists.stored(*at).is_optional());
         parents.extend(lacked.filter_map(|at| lists.events[at].original));
@@ -74,7 +88,8 @@ pub(super) fn find(
         let path = in_order().map(alone);
         let path =
             path.or_else(|| parents.iter().find_map(|parent| finder.follow(*parent, position, LACKED_MAX)));
-        let mut before = path.or_else(|| with_id().or_else(saying_it).map(alone)).unwrap_or_default();
+        let mut before =
+            path.or_else(|| with_id().or_else(saying_it).or_else(calling_it).map(alone)).unwrap_or_default();
         finder.taken.extend(before.iter().map(|at| lists.events[*at].original));
         parents.clear();
         if let Some(mut event) = before.pop() {
