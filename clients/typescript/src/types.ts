@@ -422,7 +422,9 @@ export interface Switched {
   changed: boolean;
 }
 
-export interface EditOptions extends RewindOptions {
+export interface EditOptions extends Omit<RewindOptions, "if_replying"> {
+  /** With `proceed`, an open reply goes on. */
+  if_replying?: IfReplying | undefined;
   format?: Format | undefined;
   estimator?: string | undefined;
 }
