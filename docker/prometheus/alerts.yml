@@ -329,6 +329,15 @@ groups:
           summary: "{{ $labels.instance }}: Raft groups that could not apply a committed log entry above 0"
           description: "Is {{ $value | humanize }}. `group_halted` in the log names the group and the cause: restart the node; if the group halts again, report the bug and upgrade to the fix."
           runbook_url: "docs/operations.md#groups_halted"
+      - alert: FastpacaClockWrong
+        expr: "(fastpaca_clock_wrong) > 0"
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: clocks that are 5 seconds or more from those of most nodes above 0"
+          description: "Is {{ $value | humanize }}. synchronise the machine's clock with NTP: until then the node uses the time of the others."
+          runbook_url: "docs/operations.md#clock_wrong"
       - alert: FastpacaGroupsWithoutLeaderCritical
         expr: "(257 - sum by (job, cluster, namespace) (fastpaca_group_leaders)) > 0"
         for: 1m

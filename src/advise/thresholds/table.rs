@@ -344,7 +344,7 @@ pub static THRESHOLDS: &[Threshold] = &[
     Threshold {
         signal: Signal::ClockWrong,
         id: "clock_wrong",
-        title: "1 while the node's clock is 5 seconds or more from those of most nodes",
+        title: "clocks that are 5 seconds or more from those of most nodes",
         unit: Unit::Count,
         expr: Some("fastpaca_clock_wrong"),
         soon: Some(0.0),
