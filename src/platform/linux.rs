@@ -44,7 +44,7 @@ pub(crate) fn forbid_new_privileges() -> io::Result<()> {
     Ok(rustix::thread::set_no_new_privs(true)?)
 }
 
-/// Turns on or off that reads of a file bypass the page cache. Such reads must be aligned to the disk's blocks.
+/// Turns on or off that reads of a file bypass the page cache. Such reads must be aligned.
 pub(crate) fn bypass_cache(file: impl AsFd, is_on: bool) -> io::Result<()> {
     Ok(fcntl_setfl(file, if is_on { OFlags::DIRECT } else { OFlags::empty() })?)
 }

@@ -51,6 +51,7 @@ const FINE: &[(&str, &str)] = &[
     ("fastpaca_lost_conversations", "0x60"),
     ("fastpaca_erasure_late_seconds", "0x60"),
     ("fastpaca_groups_halted", "0x60"),
+    ("fastpaca_clock_wrong", "0x60"),
     ("fastpaca_peer_links_up", "2x60"),
 ];
 

@@ -35,7 +35,7 @@ const LEAVING: u8 = 1;
 /// Flag: load balancers keep clients away from the sender, whether its disk has space or not. Nodes of
 /// version 0.1.0 never set it, and ignore it.
 const UNREADY: u8 = 2;
-/// Flag: the sender's clock is [confirmed](super::clocks). Nodes of release 0.4.0 never set it, and ignore it.
+/// Flag: the sender's clock is [confirmed](super::clocks). Nodes of release 0.4.0 do not know it.
 const CLOCK_CONFIRMED: u8 = 128;
 const HEADER_BYTES: usize = 2;
 const CLAIM_BYTES: usize = 10;

@@ -1,5 +1,5 @@
-//! `fastpaca salvage`: writes a backup of what is intact in a data directory that cannot start, and lists what
-//! is lost or in doubt. [`crate::raft::salvage`] rebuilds the groups.
+//! `fastpaca salvage`: writes a backup of what is intact in a data directory that cannot start, and lists
+//! what is lost or in doubt. `raft/salvage/` rebuilds the groups.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
