@@ -152,7 +152,7 @@ impl Damage {
         self.state.lock().offered.get(&(id.clone(), at.len, at.crc)).cloned()
     }
 
-    /// Has a repair begin soon.
+    /// Schedules a repair.
     pub(crate) fn ask_for_repair(&self) {
         self.state.lock().has_news = true;
         self.wanted.notify_one();

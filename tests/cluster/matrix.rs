@@ -34,7 +34,7 @@ const KINDS: [Kind; 9] = [
     Kind::OlderSegment,
     Kind::Sealed,
     Kind::Index,
-    Kind::File("manifest"),
+    Kind::File("witness"),
     Kind::File("index.synced"),
     Kind::File("wiped.json"),
     Kind::File("cluster.json"),

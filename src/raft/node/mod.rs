@@ -466,7 +466,7 @@ impl Node {
             let checkpointer = self.checkpointer.clone();
             let noting = tokio::task::spawn_blocking(move || {
                 clean_stop::note(&*index, &dir, end);
-                checkpointer.write_manifest(true);
+                checkpointer.write_witness(true);
             });
             let _ = noting.await;
         }

@@ -6,7 +6,7 @@
 //! 1. The journal is synced past everything that the records of a group refer to.
 //! 2. The records are written to the index and synced.
 //! 3. The checkpoint frame is written.
-//! 4. The [manifest](super::manifest) is replaced.
+//! 4. The [witness](super::witness) is replaced.
 //!
 //! A crash in between leaves an index that is ahead of the newest checkpoint frame, which does no harm.
 
@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::RecoverySettings;
-use super::manifest::Manifest;
+use super::witness::Witness;
 use crate::clock::now_ms;
 use crate::journal::{AppendError, Journal, Options, Position, SegmentStats};
 use crate::peer::Beats;
@@ -173,7 +173,7 @@ impl Checkpointer {
         if is_written || is_demanded || self.lets_start_later(scan_from, cutoff) {
             self.journal.checkpoint(scan_from, &checkpoint.encode()).await?;
             let this = self.clone();
-            tokio::task::spawn_blocking(move || this.write_manifest(false)).await?;
+            tokio::task::spawn_blocking(move || this.write_witness(false)).await?;
         }
         self.purge(cutoff).await;
         Ok(())
@@ -184,9 +184,9 @@ impl Checkpointer {
         self.is_demanded.store(true, Ordering::Relaxed);
     }
 
-    /// Replaces the manifest. `is_final` if the journal is shut down. After a failure the last one stays,
+    /// Replaces the witness. `is_final` if the journal is shut down. After a failure the last one stays,
     /// which is still true. Blocks on the disk.
-    pub(crate) fn write_manifest(&self, is_final: bool) {
+    pub(crate) fn write_witness(&self, is_final: bool) {
         // In this order: the logs then have the effect of all frames before `covers`, and of none after
         // `end`.
         let next = self.journal.next_position();
@@ -195,11 +195,10 @@ impl Checkpointer {
         let (scan_from, logs) = self.describe();
         let end = self.journal.end();
         let scan_from = scan_from.min(covers);
-        let manifest = Manifest { node_id: self.node_id, end, covers, scan_from, is_final, logs };
-        if let Err(error) =
-            self.journal.block_until_synced(end).and_then(|()| manifest.write(&self.index_dir))
+        let witness = Witness { node_id: self.node_id, end, covers, scan_from, is_final, logs };
+        if let Err(error) = self.journal.block_until_synced(end).and_then(|()| witness.write(&self.index_dir))
         {
-            warn!(event = "manifest_not_saved", %error);
+            warn!(event = "witness_not_saved", %error);
         }
     }
 

@@ -11,8 +11,8 @@ pub(super) mod checkpoint;
 pub(super) mod clean_stop;
 mod damaged;
 pub(super) mod local_snapshot;
-pub(super) mod manifest;
 mod replay;
+pub(super) mod witness;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use std::sync::Arc;
 use tracing::{info, warn};
 
 pub(super) use self::damaged::{end_healing, is_healing};
-use self::manifest::Manifest;
 use self::replay::{Replay, ReplayError};
+use self::witness::Witness;
 use super::log::group_log::GroupLog;
 use crate::files;
 use crate::journal::{
@@ -82,13 +82,13 @@ pub(crate) fn recover(
     disk: &Arc<dyn Disk>,
     metrics: &Metrics,
 ) -> Result<Recovered, RecoveryError> {
-    let manifest = Manifest::read(&settings.index_dir, options.node_id);
-    let synced_to = manifest.as_ref().map_or(Position::ZERO, |manifest| manifest.end);
+    let witness = Witness::read(&settings.index_dir, options.node_id);
+    let synced_to = witness.as_ref().map_or(Position::ZERO, |witness| witness.end);
     let options = &Options { synced_to, ..options.clone() };
-    let files = Files { settings, options, disk, metrics, manifest: manifest.as_ref() };
+    let files = Files { settings, options, disk, metrics, witness: witness.as_ref() };
     let recovered = files.recover()?;
     let _ = std::fs::remove_file(rebuild_marker(&settings.index_dir));
-    let cleared = manifest.clone().map_or(Ok(()), |manifest| manifest.clear_final(&settings.index_dir));
+    let cleared = witness.clone().map_or(Ok(()), |witness| witness.clear_final(&settings.index_dir));
     cleared.map_err(|error| files.dir_error(error))?;
     Ok(recovered)
 }
@@ -167,7 +167,7 @@ struct Files<'a> {
     options: &'a Options,
     disk: &'a Arc<dyn Disk>,
     metrics: &'a Metrics,
-    manifest: Option<&'a Manifest>,
+    witness: Option<&'a Witness>,
 }
 
 /// The index, before the journal is replayed.

@@ -17,7 +17,7 @@ use rustix::io::Errno;
 
 use self::plan::Plans;
 pub use self::replay::{Loss, SalvagedGroup};
-use super::recovery::manifest::Manifest;
+use super::recovery::witness::Witness;
 use crate::journal::{Journal, OpenError};
 use crate::metrics::Metrics;
 use crate::store::{CacheSizes, GroupStore, IndexError, ListSettings, SharedStore, SledIndex, StoreError};
@@ -63,7 +63,7 @@ pub fn salvage(
     let indexed = found.iter().map(|found| Some(found.newest.as_ref()?.applied()?.index));
     let mut plans = Plans::new(indexed, oldest);
     let end = journal.scan_remains(&mut |remains| plans.take(remains))?;
-    let (plans, damage) = plans.finish(end, Manifest::of_any_node(index_dir));
+    let (plans, damage) = plans.finish(end, Witness::of_any_node(index_dir));
     let mut salvaged = Vec::new();
     for ((group, plan), Indexed { newest, all }) in (0..).zip(plans).zip(found) {
         let store = match newest.filter(|_| !plan.replaces_index()) {

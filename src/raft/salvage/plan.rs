@@ -2,7 +2,7 @@
 //!
 //! A lost entry usually shows as a jump in the indexes of its group's log. The newest entry of a group shows
 //! only in a later checkpoint or commit position. So after a gap, a group's end is in doubt until one of its
-//! entries or a checkpoint follows, or the manifest covers the gap.
+//! entries or a checkpoint follows, or the witness covers the gap.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::journal::{FIRST_SEGMENT, Frame, FrameKind, Position, Remains, segment_file};
 use crate::raft::log::codec::{self, Checkpoint, ImportBegin, RecordError};
 use crate::raft::recovery::local_snapshot::{self, LOCAL_SNAPSHOT};
-use crate::raft::recovery::manifest::Manifest;
+use crate::raft::recovery::witness::Witness;
 use crate::raft::snapshots::snapshot;
 use crate::raft::types::LogId;
 use crate::store::Applied;
@@ -139,14 +139,14 @@ impl Plans {
     pub(super) fn finish(
         mut self,
         end: Position,
-        manifest: Option<Manifest>,
+        witness: Option<Witness>,
     ) -> (Vec<Plan>, BTreeMap<String, u32>) {
-        // The journal is synced before the index and the manifest are written.
+        // The journal is synced before the index and the witness are written.
         let is_index_ahead = self.groups.iter().any(|plan| plan.indexed > plan.last && !plan.is_removed);
-        if is_index_ahead || manifest.as_ref().is_some_and(|manifest| manifest.end > end) {
+        if is_index_ahead || witness.as_ref().is_some_and(|witness| witness.end > end) {
             self.take(Remains::Gap { from: end, to: None });
         }
-        if let Some(Manifest { is_final, end: synced, covers, logs, .. }) = manifest {
+        if let Some(Witness { is_final, end: synced, covers, logs, .. }) = witness {
             let covers = if is_final && end <= synced { AFTER_ALL } else { covers };
             for said in logs.groups {
                 let Some(plan) = self.groups.get_mut(usize::from(said.group)) else { continue };

@@ -1,6 +1,6 @@
 //! Starts a node whose journal is damaged, or says why it cannot. Decision 031 has the reasons.
 //!
-//! 1. If the damage is *covered*, nothing that Raft needs is lost: the manifest or a checkpoint has the
+//! 1. If the damage is *covered*, nothing that Raft needs is lost: the witness or a checkpoint has the
 //!    effect of all frames up to the end of the damage, and the index and the later frames have every entry.
 //!    The logs then begin after what the index has applied.
 //! 2. Otherwise the node may have lost entries or votes. In a cluster it keeps what the index has, and all
@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use tracing::{error, warn};
 
-use super::manifest::Manifest;
 use super::replay::{Replay, ReplayError};
+use super::witness::Witness;
 use super::{AttemptError, Files, OpenIndex, Recovered, RecoveryError, corrupt};
 use crate::files;
 use crate::journal::{Inspection, Journal, Payloads, Position, segment_file};
@@ -39,19 +39,19 @@ struct Described {
 }
 
 impl Described {
-    fn newest(manifest: Option<&Manifest>, inspection: &Inspection) -> Option<Self> {
+    fn newest(witness: Option<&Witness>, inspection: &Inspection) -> Option<Self> {
         let of_checkpoint = inspection.checkpoint().and_then(|(scan_from, frame)| {
             let logs = Checkpoint::decode(&frame.payload).ok()?;
             Some(Self { logs, covers: scan_from, scan_from, is_final: false })
         });
-        let of_manifest = manifest.map(|manifest| Self {
-            logs: manifest.logs.clone(),
-            covers: manifest.covers,
-            scan_from: manifest.scan_from,
+        let of_witness = witness.map(|witness| Self {
+            logs: witness.logs.clone(),
+            covers: witness.covers,
+            scan_from: witness.scan_from,
             // An older release does not clear the flag.
-            is_final: manifest.is_final && inspection.end <= manifest.end,
+            is_final: witness.is_final && inspection.end <= witness.end,
         });
-        of_checkpoint.into_iter().chain(of_manifest).max_by_key(|described| described.covers)
+        of_checkpoint.into_iter().chain(of_witness).max_by_key(|described| described.covers)
     }
 }
 
@@ -68,7 +68,7 @@ pub(super) fn recover(
     let Some((oldest, last)) = inspection.segment_range().filter(|_| !inspection.is_empty()) else {
         return Err(RecoveryError::Lost { found, missing: "Nothing is left of the journal".into() });
     };
-    let described = Described::newest(files.manifest, &inspection);
+    let described = Described::newest(files.witness, &inspection);
     let (shared, groups) = match replay_covered(files, &inspection, described.as_ref()) {
         Ok(covered) => {
             warn!(event = "journal_damaged", reason = found, "the index covers the damage");

@@ -127,13 +127,13 @@ async fn damage_that_the_index_does_not_cover_is_rejected_every_time() {
     let crashed = Stopped::new(false).await;
     let without_index = Stopped::new(true).await.harmed(|bytes, at| flip(bytes, at));
     lose_index(without_index.1.path());
-    let without_manifest = Stopped::new(true).await.harmed(|bytes, at| bytes[at / 4096 * 4096..].fill(0));
-    std::fs::remove_file(without_manifest.1.path().join("manifest")).unwrap();
+    let without_witness = Stopped::new(true).await.harmed(|bytes, at| bytes[at / 4096 * 4096..].fill(0));
+    std::fs::remove_file(without_witness.1.path().join("witness")).unwrap();
     let cases = [
         (crashed.harmed(|bytes, at| flip(bytes, at)), "may have held acknowledged writes"),
         (crashed.harmed(|bytes, at| bytes.truncate(at)), "end is lost"),
         (without_index, "The index cannot make up for it"),
-        (without_manifest, "the index has applied entry"),
+        (without_witness, "the index has applied entry"),
     ];
     for ((disk, dir), words) in cases {
         let before = contents(&disk);

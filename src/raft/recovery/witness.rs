@@ -1,4 +1,4 @@
-//! The manifest: a file outside the journal that says how far the journal has reached, and what the groups'
+//! The witness: a file outside the journal that says how far the journal has reached, and what the groups'
 //! logs were at that point.
 //!
 //! It is written after each index checkpoint and at a clean stop, once the journal is synced that far. So
@@ -16,7 +16,7 @@ use crate::raft::log::codec::{Checkpoint, Reader, RecordError, VERSION};
 
 /// What was known of the journal at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::raft) struct Manifest {
+pub(in crate::raft) struct Witness {
     pub(in crate::raft) node_id: u128,
     /// The journal was synced up to here.
     pub(in crate::raft) end: Position,
@@ -29,20 +29,20 @@ pub(in crate::raft) struct Manifest {
     pub(in crate::raft) logs: Checkpoint,
 }
 
-impl Manifest {
+impl Witness {
     /// `None` if there is none, or if it is damaged or of another node.
     pub(in crate::raft) fn read(index_dir: &Path, node_id: u128) -> Option<Self> {
-        Self::of_any_node(index_dir).filter(|manifest| manifest.node_id == node_id)
+        Self::of_any_node(index_dir).filter(|witness| witness.node_id == node_id)
     }
 
     pub(in crate::raft) fn of_any_node(index_dir: &Path) -> Option<Self> {
         let path = path(index_dir);
         let decode = |bytes: Vec<u8>| Self::decode(&bytes).map_err(io::Error::other);
         match std::fs::read(&path).and_then(decode) {
-            Ok(manifest) => Some(manifest),
+            Ok(witness) => Some(witness),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
-                warn!(event = "manifest_unreadable", file = %path.display(), %error);
+                warn!(event = "witness_unreadable", file = %path.display(), %error);
                 None
             }
         }
@@ -78,8 +78,8 @@ impl Manifest {
     fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let checked =
             bytes.split_last_chunk().filter(|(rest, crc)| crc32c::crc32c(rest).to_le_bytes() == **crc);
-        let (content, _) = checked.ok_or(RecordError { what: "manifest", reason: "wrong checksum" })?;
-        let mut reader = Reader::new("manifest", content);
+        let (content, _) = checked.ok_or(RecordError { what: "witness", reason: "wrong checksum" })?;
+        let mut reader = Reader::new("witness", content);
         reader.version()?;
         let is_final = reader.u8()? != 0;
         let node_id = u128::from_le_bytes(reader.array()?);
@@ -91,7 +91,7 @@ impl Manifest {
 }
 
 fn path(index_dir: &Path) -> PathBuf {
-    index_dir.with_file_name("manifest")
+    index_dir.with_file_name("witness")
 }
 
 #[cfg(test)]
@@ -102,17 +102,17 @@ mod tests {
     fn golden_bytes_and_no_bit_may_differ() {
         let at = |offset| Position { segment: 2, offset };
         let logs = Checkpoint { boot_id: "b".into(), groups: Vec::new() };
-        let manifest =
-            Manifest { node_id: 7, end: at(3), covers: at(4), scan_from: at(5), is_final: true, logs };
-        let bytes = manifest.encode();
+        let witness =
+            Witness { node_id: 7, end: at(3), covers: at(4), scan_from: at(5), is_final: true, logs };
+        let bytes = witness.encode();
         let positions = [2, 0, 0, 0, 3, 0, 0, 0, 2, 0, 0, 0, 4, 0, 0, 0, 2, 0, 0, 0, 5, 0, 0, 0];
         let content = [&[1, 1, 7][..], &[0; 15], &positions, &[1, 1, 0, b'b', 0, 0]].concat();
         assert_eq!(bytes, [&content[..], &crc32c::crc32c(&content).to_le_bytes()].concat());
-        assert_eq!(Manifest::decode(&bytes), Ok(manifest));
+        assert_eq!(Witness::decode(&bytes), Ok(witness));
         for at in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[at] ^= 1;
-            assert!(Manifest::decode(&flipped).is_err() && Manifest::decode(&bytes[..at]).is_err());
+            assert!(Witness::decode(&flipped).is_err() && Witness::decode(&bytes[..at]).is_err());
         }
     }
 }
