@@ -59,6 +59,8 @@ async fn old_reasoning_takes_no_room_in_any_shape() {
     let said = |content: Value| json!({"role": "assistant", "content": content});
     let answer = json!({"type": "text", "text": "It is."});
     let item = json!({"type": "message", "role": "assistant", "content": [{"type": "output_text", "text": "It is."}]});
+    let thoughts = json!([{"type": "output_text", "text": thought()}]);
+    let of_litellm = json!({"type": "reasoning", "role": "assistant", "content": thoughts});
     let summary = json!([{"type": "summary_text", "text": thought()}]);
     for (format, reply) in [
         ("openai-chat", vec![thinking("It is.")]),
@@ -75,6 +77,7 @@ async fn old_reasoning_takes_no_room_in_any_shape() {
                 json!([{"reasoningContent": {"reasoningText": {"text": thought()}}}, {"text": "It is."}]),
             )],
         ),
+        ("openai-responses", vec![of_litellm, item.clone()]),
         // As Ollama has it.
         (
             "openai-responses",

@@ -165,6 +165,8 @@ impl<'a> Sent<'a> {
         let is_message = self.parts.is_some() || self.role.is_some() && self.content.is_some();
         let is_named = format == Some(Format::OpenaiResponses);
         match &*self.kind() {
+            // LiteLLM gives its reasoning a role, and the content of a message.
+            "reasoning" if is_named && self.parts.is_none() => true,
             _ if is_message => false,
             "message" => false,
             // The `type` of a reference is optional.

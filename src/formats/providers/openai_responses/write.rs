@@ -109,7 +109,7 @@ fn end_message(out: &mut Out, message: &Message<'_>, whole: bool) {
         out.push_str(&message.fields);
     } else {
         let kept = fields_of(&message.fields).filter(|field| match &*field.name {
-            "type" => message.speaker == Speaker::Assistant,
+            "type" => message.speaker == Speaker::Assistant && field.value == r#""message""#,
             name => !matches!(name, "id" | "status"),
         });
         kept.for_each(|field| push(out, &[",", field.text]));
