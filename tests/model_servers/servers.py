@@ -66,7 +66,7 @@ def llama_cpp(directory: Path) -> Iterator[Server]:
     command = ["llama-server", "-m", "model.gguf", "-c", str(CONTEXT_TOKENS), "-np", "1", "--jinja", "-t", "1"]
     command += ["--alias", MODEL, "--offline", "--host", "127.0.0.1", "--port", str(port)]
     # These save CPU time with so small a model.
-    command += ["--flash-attn", "off", "--poll", "0", "--cache-ram", "0"]
+    command += ["--poll", "0", "--cache-ram", "0"]
     url = f"http://127.0.0.1:{port}"
     with running(command, directory, f"{url}/health", environment(directory, OMP_NUM_THREADS="1")):
         yield Server(url)
@@ -76,7 +76,7 @@ def llama_cpp(directory: Path) -> Iterator[Server]:
 def ollama(directory: Path) -> Iterator[Server]:
     address = f"127.0.0.1:{free_port()}"
     env = environment(directory, OLLAMA_HOST=address, OLLAMA_CONTEXT_LENGTH=str(CONTEXT_TOKENS), OLLAMA_NO_CLOUD="1")
-    # On a CPU, flash attention takes five times as long for this model.
+    # Its flash attention takes five times as long for this model.
     env["OLLAMA_FLASH_ATTENTION"] = "0"
     with running(["ollama", "serve"], directory, f"http://{address}/api/version", env):
         shutil.copy(HERE / "Modelfile", directory)
