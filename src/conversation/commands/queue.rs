@@ -24,6 +24,7 @@ use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
 use crate::messages::kinds::needs_result;
 use crate::messages::message::{Location, NewMessage};
 use crate::messages::part::ToolRef;
+use crate::record::closed_calls::Checked;
 use crate::record::event_ids::EventId;
 use crate::record::history::Log;
 use crate::record::idempotency::IdempotencyRecord;
@@ -192,9 +193,10 @@ impl ChangeTo<'_> {
 
     /// The calls up to this seq are closed.
     fn closed_upto(&self, log: Log<'_>) -> Result<u64, HistoryError> {
-        let rules = self.entry.command.rules;
-        let mut upto_seq = log.closed_calls(self.conversation.version, rules)?.upto_seq;
-        if rules >= Rules::Protocol16 {
+        let checked =
+            if self.entry.command.rules >= Rules::Protocol16 { Checked::All } else { Checked::Newest };
+        let mut upto_seq = log.closed_calls(self.conversation.version, checked)?.upto_seq;
+        if checked == Checked::All {
             // The changes of a fork do not name the redactions that it has inherited.
             let mut events = log.events();
             for seq in self.conversation.awaited_calls() {

@@ -33,7 +33,7 @@ use crate::messages::message::{MessageMeta, RoleKind, StoredPart, ToolLink};
 use crate::messages::pairing::MAX_PENDING_CALLS;
 use crate::messages::part::REDACTED_PART;
 use crate::messages::side::{Side, user_speaks};
-use crate::{Conversation, ConversationId, Rules};
+use crate::{Conversation, ConversationId};
 
 /// Most events of the last round that are read: each call may be a message, with its reasoning and its
 /// result.
@@ -60,6 +60,14 @@ struct Cut {
     is_edit: bool,
 }
 
+/// Which calls of the last round are checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Checked {
+    /// For commands before peer protocol 16. Any rewind that keeps that call also opens it.
+    Newest,
+    All,
+}
+
 /// The calls of the last round that lack a result, and must not run.
 #[derive(Default, Debug)]
 pub struct ClosedCalls {
@@ -77,20 +85,19 @@ impl Conversation {
         history: &dyn History,
         version: u64,
     ) -> Result<ClosedCalls, HistoryError> {
-        Log::new(self, id, history).closed_calls(self.inner(version), Rules::Protocol16)
+        Log::new(self, id, history).closed_calls(self.inner(version), Checked::All)
     }
 }
 
 impl Log<'_> {
-    /// `version` is one of the record. Before [`Rules::Protocol16`], only the newest call counted, and any
-    /// rewind that kept it opened it.
-    pub(crate) fn closed_calls(self, version: u64, rules: Rules) -> Result<ClosedCalls, HistoryError> {
+    /// `version` is one of the record.
+    pub(crate) fn closed_calls(self, version: u64, checked: Checked) -> Result<ClosedCalls, HistoryError> {
         let transcript = Transcript::at(self, version)?;
-        let mut waiting = self.waiting(&transcript, rules)?;
+        let mut waiting = self.waiting(&transcript, checked)?;
         let Some(&(newest, _)) = waiting.first() else { return Ok(ClosedCalls::default()) };
         let cuts = self.cuts(version, transcript.last_seq)?;
         while let Some(&(seq, _)) = waiting.first() {
-            if self.is_closed(seq, &cuts, &transcript, rules)? {
+            if self.is_closed(seq, &cuts, &transcript, checked)? {
                 let upto_seq = if seq == newest { u64::MAX } else { seq };
                 return Ok(ClosedCalls { calls: waiting, upto_seq });
             }
@@ -105,7 +112,7 @@ impl Log<'_> {
         waiting: u64,
         cuts: &[Cut],
         transcript: &Transcript<'_>,
-        rules: Rules,
+        checked: Checked,
     ) -> Result<bool, HistoryError> {
         let relations = self.relations()?;
         let first_written = |seq: u64| relations.texts(seq).last();
@@ -140,7 +147,7 @@ impl Log<'_> {
             if cut.is_explicit && call.is_some() {
                 // A rewind to something that was written after an answer is no rewind to the calls.
                 lost.retain(|(seq, _)| {
-                    rules >= Rules::Protocol16 && first_written(*seq) < first_written(cut.kept)
+                    checked == Checked::All && first_written(*seq) < first_written(cut.kept)
                 });
             }
         }
@@ -152,22 +159,25 @@ impl Log<'_> {
 
     /// The seq and the part of each call of the last round that has no result, newest first. There are none
     /// if the user has spoken since.
-    fn waiting(self, transcript: &Transcript<'_>, rules: Rules) -> Result<Vec<(u64, usize)>, HistoryError> {
+    fn waiting(
+        self,
+        transcript: &Transcript<'_>,
+        checked: Checked,
+    ) -> Result<Vec<(u64, usize)>, HistoryError> {
         let mut events = self.events();
         let mut waiting = Vec::new();
         let mut resolved = BTreeSet::new();
         let mut is_in_output = false;
         let mut seq = transcript.last_upto(u64::MAX);
         for _ in 0..ROUND_EVENTS_MAX {
-            if seq == 0 || rules < Rules::Protocol16 && !waiting.is_empty() {
+            if seq == 0 || checked == Checked::Newest && !waiting.is_empty() {
                 break;
             }
             let meta = events.get(seq)?;
             match meta.side() {
                 Some(Side::Assistant) if !is_approval(meta) => is_in_output = true,
                 Some(Side::User) => break,
-                Some(Side::Results)
-                    if rules >= Rules::Protocol16 && self.are_calls_redacted(meta, seq)? => {}
+                Some(Side::Results) if checked == Checked::All && self.are_calls_redacted(meta, seq)? => {}
                 Some(_) if is_in_output => break,
                 _ => {}
             }
