@@ -8,6 +8,7 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::time::sleep;
 
 use super::fake::{Cluster, id, say};
+use crate::clock::now_ms;
 use crate::conversation::{Command, Outcome, PROTOCOL_16, Rules};
 use crate::shards::routing::placement::group_of;
 use crate::shards::{RequireProtocol, Unavailable, WriteError};
@@ -70,7 +71,8 @@ async fn a_new_command_waits_until_all_nodes_can_read_it() {
     let node = cluster.node(1);
     let others = Arc::new(Others::default());
     node.require_protocol_by(others.clone());
-    let command = Command { rules: Rules::Protocol16, ..Command::new(id.clone(), 1, say("hello")) }.encode();
+    let command = Command::new(id.clone(), now_ms(), say("hello"));
+    let command = Command { rules: Rules::Protocol16, ..command }.encode();
 
     others.are_older.store(true, Ordering::Relaxed);
     let rejected = node.replicate(group_of(&id), command.clone()).await;
