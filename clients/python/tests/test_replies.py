@@ -88,11 +88,23 @@ def test_the_stream_of_an_sdk_becomes_a_message(fp, chat, format, helper):
 
 def test_a_reply_completes_without_a_reader_and_in_batches(proxied, proxy, chat):
     requests = []
-    proxy.fault = requests.append
     words = [f"{number} " for number in range(5_000)]
-    assert chat.reply(iter(words), format="text").wait()["status"] == "completed"
+    has_ended = threading.Event()
+
+    def stream():
+        yield from words
+        has_ended.set()
+
+    def hold_chunks(request):
+        """Otherwise the size of a batch would depend on the scheduler."""
+        requests.append(request)
+        if "/chunks" in request:
+            has_ended.wait(1)
+
+    proxy.fault = hold_chunks
+    assert chat.reply(stream(), format="text").wait()["status"] == "completed"
     assert chat.messages()[-1] == assistant("".join(words))
-    assert len(requests) < 500
+    assert len(requests) < 100
 
 
 @pytest.mark.parametrize("request_", ["PUT", "/chunks", "/end"])
