@@ -175,7 +175,7 @@ for (const [when, script, isBad] of [
   ["at the first step", [calls("look")], (prompt) => /"toolName":"query"/.test(prompt)],
   ["within the run", [calls("look")], (prompt) => /"toolName":"query".*"toolName":"look"/.test(prompt)],
 ]) {
-  test(`an unknown rejection is recovered from for good, and hidden outputs stay hidden: ${when}`, async (t) => {
+  test(`an unknown rejection is recovered from in later turns too, and hidden outputs stay hidden: ${when}`, async (t) => {
     const warn = t.mock.method(console, "warn", () => {});
     const { app, page } = await open([calls("query"), says("Few."), ...script]);
     await page.ask("One");
@@ -186,7 +186,8 @@ for (const [when, script, isBad] of [
     const rejected = app.rejected.length;
     await page.ask("Three");
     await app.assertShows(page);
-    assert.deepEqual([app.ran, app.rejected.length], [["query", "look"], rejected]);
+    // The next turn probes the original request once, and then returns to the step.
+    assert.deepEqual([app.ran, app.rejected.length], [["query", "look"], rejected + 1]);
     assert.match(app.lastPrompt, /0 rows/);
     assert.doesNotMatch(JSON.stringify(app.prompts), /FOR THE PAGE/);
   });
