@@ -80,14 +80,50 @@ test("a due message gets its reply after an edit and a system message", async ()
   assert.equal((await history(fp, app.id)).due, undefined);
 });
 
-test("a message that had nothing to wait for gets one attempt in the same way", async () => {
-  const app = new App([says("Red"), new Error("overloaded")]);
+test("a message that had nothing to wait for gets one reply in the same way", async () => {
+  const app = new App([says("Red"), new Error("overloaded"), says("Both.")]);
   await (await app.page()).ask("Colours?");
   await assert.rejects(replyToQueue(app), { code: "moved_on" });
   assert.deepEqual(await app.enqueue("And in blue?"), {});
   await replyToQueue(app);
+  await replyToQueue(app);
   await assert.rejects(replyToQueue(app), { code: "moved_on" });
-  assert.equal(app.prompts.length, 2);
+  assert.deepEqual([app.prompts.length, texts(await app.stored()).at(-1)], [3, "Both."]);
+});
+
+for (const [when, failure] of Object.entries({
+  "in its call": new Error("overloaded"),
+  "in its stream": [words()[0], { type: "error", error: new Error("overloaded") }],
+})) {
+  test(`one request gets the turn again after the model has failed ${when}`, async () => {
+    const app = await withDue([failure, says("Both.")]);
+    await replyToQueue(app);
+    await app.settled();
+    const replies = await Promise.allSettled([app, app, app].map(replyToQueue));
+    assert.deepEqual(replies.map(({ reason }) => reason?.status).sort(), [409, 409, undefined]);
+    await app.settled();
+    assert.deepEqual([app.prompts.length, texts(await app.stored()).slice(2)], [3, ["And in blue?", "Both."]]);
+  });
+}
+
+test("a reply that was stopped before its first token is not repeated", async () => {
+  const pause = new Pause();
+  const app = await withDue([[pause]]);
+  const replied = replyToQueue(app);
+  await pause.reached;
+  await Promise.all([app.stop(), replied]);
+  await assert.rejects(replyToQueue(app), { code: "moved_on" });
+});
+
+test("a page whose result has let a queued message join can retry the reply to that", async () => {
+  const failure = new Error("overloaded");
+  const app = new App([[...words("Which?"), ...calls("pick")], failure, failure, says("Done.")]);
+  const page = await app.page({ sendsAutomatically: false });
+  await page.ask("Colours?");
+  await app.enqueue("And in blue?");
+  await page.answer("red");
+  for (let attempt = 0; attempt < 3; attempt++) await page.sendMessage().then(() => app.settled());
+  assert.deepEqual(texts(await app.stored()), ["Colours?", "Which?", "And in blue?", "Done."]);
 });
 
 for (const [tool, respond, order] of [

@@ -101,7 +101,7 @@ export class Store {
       throw movedOn("the page has not seen the newest message");
   }
 
-  /** The user message that ends the transcript, if no reply to it has begun. This stops and rewinds nothing. */
+  /** The user message that ends the transcript, if no reply to it has begun, or that has failed. This stops and rewinds nothing. */
   private async unanswered(): Promise<Stored> {
     const { http } = this.client;
     const { id } = this.body;
@@ -114,11 +114,7 @@ export class Store {
     const isSaid = ({ erased, message }: Event) => !erased && message.role !== "system" && !isNote(message);
     const newest = await this.newest(isSaid);
     // A message that had nothing to wait for is never due.
-    const hasNoReply = async () => {
-      const { replies, last } = await http.json<{ replies: unknown[]; last?: object }>("GET", path(id, "/replies"));
-      return replies.length === 0 && last === undefined;
-    };
-    if (newest?.message.role !== "user" || !(queue === "due" || (await hasNoReply())))
+    if (newest?.message.role !== "user" || !(queue === "due" || (await this.lastAttempt()) !== "begun"))
       throw movedOn("no queued message awaits a reply");
     const message = { ...newest.message, parts: newest.message.parts ?? [] };
     return { version, seq: newest.seq, message, fromQueue: true };
@@ -217,10 +213,13 @@ export class Store {
   /** A reply that failed before its first token is on the page, but not in the log. */
   private async retry(sent: UIMessage[], failed: UIMessage, rewound?: Event): Promise<Stored> {
     if (rewound) throw movedOn("the page has a message that was rewound");
-    if (!isEmptyReply(failed)) throw invalid("a new message must have the role user");
     const before = sent.at(-2);
     const query = { order: "desc", limit: 1, include_taken_back: false } as const;
     const asked = isMessage(before) ? await this.find(before) : (await this.read(query))[0];
+    // The page copies its previous message into the reply to a queued one that its results have let join.
+    if (asked?.message.role === "assistant" && !asked.taken_back && (await this.isFollowedByDue(asked)))
+      return { ...(await this.unanswered()), messageId: failed.id };
+    if (!isEmptyReply(failed)) throw invalid("a new message must have the role user");
     if (asked?.message.role !== "user" || asked.taken_back) throw movedOn("there is no user message to reply to");
     return { ...(await this.syncFrom(asked, [asked.message])), messageId: failed.id };
   }
@@ -253,7 +252,16 @@ export class Store {
     if (seq >= this.lastSeq) return false;
     const later = await this.read({ cursor: seq, limit: LOOKUPS_MAX, include_taken_back: false, media: "link" });
     if (later.length === 0 || later.some(({ message }) => message.role !== "user")) return false;
-    return (await this.queue()).queue === "due";
+    return (await this.queue()).queue === "due" || (await this.lastAttempt()) === "failed";
+  }
+
+  /** What has become of the reply to the transcript's end. A failure may be retried, whereas a stop is meant. */
+  private async lastAttempt(): Promise<"none" | "failed" | "begun"> {
+    type Replies = { replies: unknown[]; last?: { status: string } };
+    const { replies, last } = await this.client.http.json<Replies>("GET", path(this.body.id, "/replies"));
+    if (replies.length > 0) return "begun";
+    if (last === undefined) return "none";
+    return last.status === "failed" || last.status === "abandoned" ? "failed" : "begun";
   }
 
   /** The messages after an event that even a current page may lack: the application's own, and interrupted replies. */
