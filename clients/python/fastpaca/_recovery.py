@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
@@ -25,6 +26,8 @@ SUMMARY_INPUT_MIN = 400
 STATUSES = (400, 403, 404, 413, 422, 429, 500)
 # The chunks of OpenAI Responses that precede the error of a stream.
 PRELUDE = ("response.queued", "response.created", "response.in_progress")
+# The JSON of every model call has one of these fields.
+MODEL_CALL = re.compile(rb'"(messages|input|inputs|contents|prompt|role)"')
 
 
 class Recovery:
@@ -61,6 +64,9 @@ class Recovery:
 
     async def should_retry(self, error: Exception, receipt: str | None, given: GivenRequest | None = None) -> bool:
         """Reports that the request with this `receipt` has failed, or that reading it with `self.query` has."""
+        if given and is_from_other_service(error, given):
+            self.error = error
+            return False
         if not await self._is_advised(error, receipt):
             return False
         if given and given.was_continued(causes_of(error)):
@@ -168,6 +174,22 @@ def describe(error: object) -> Json | None:
         if status in STATUSES or (body and status in (None, 200)):
             return present(status=status, error=shortened(f"{cause} {body or ''}") + codes_of(cause))
     return None
+
+
+def is_from_other_service(error: BaseException, given: GivenRequest) -> bool:
+    """Whether an HTTP library's error has a request that neither calls a model nor loads a file of the messages."""
+    cause: Any = next(filter(status_of, causes_of(error)), None)
+    # An SDK may make up the request of its own errors.
+    if type(cause).__name__ not in ("HTTPStatusError", "HTTPError"):
+        return False
+    # That of urllib has no request, and others raise for a body that they have not kept.
+    with suppress(Exception):
+        request = cause.request
+        if request.method != "POST":
+            return str(request.url) not in repr(given._messages)
+        body = getattr(request, "content", None) or request.body
+        return body.startswith(b"{") and not MODEL_CALL.search(body)
+    return False
 
 
 def causes_of(error: BaseException) -> list[BaseException]:

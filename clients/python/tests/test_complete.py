@@ -145,3 +145,29 @@ def test_only_one_rejected_model_call_is_repeated(fastpaca, streams, kind):
     with pytest.raises((HTTPException, anthropic.APIStatusError)):
         chat.reply(lambda: call(chat.request())).wait() if streams else chat.complete(call)
     assert len(calls) == 1
+
+
+@pytest.mark.parametrize("streams", [False, True])
+@pytest.mark.parametrize(
+    ("method", "path", "body", "is_repeated"),
+    [
+        ("GET", "customers/7", None, False),
+        ("POST", "search", {"q": "Two"}, False),
+        ("POST", "gateway", {"history": [user("Two")]}, True),
+        ("GET", "a.png", None, True),
+    ],
+)
+def test_a_failed_request_to_another_service_is_no_rejection(fastpaca, streams, method, path, body, is_repeated):
+    request = httpx2.Request(method, f"http://127.0.0.1/{path}", json=body)
+    call = model(httpx2.HTTPStatusError("Not found", request=request, response=httpx2.Response(404)))
+    chat = begun(fastpaca)
+    chat.append(user("See http://127.0.0.1/a.png"))
+    with pytest.raises(httpx2.HTTPStatusError):
+        chat.reply(lambda: call(chat.request())).wait() if streams else chat.complete(call)
+    assert (len(call.requests) > 1) == is_repeated
+
+
+def test_a_request_that_an_sdk_has_made_up_for_its_error_does_not_count(fastpaca):
+    error = rejection(400, "E17")
+    error.request = httpx2.Request("GET", "http://127.0.0.1/sdk")
+    assert begun(fastpaca).complete(model(error, RESPONSES["anthropic"]))

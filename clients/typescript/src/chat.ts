@@ -8,7 +8,7 @@ import { isFromModel } from "./metadata.js";
 import { recall, RecallOptions, recallToolFor } from "./recall.js";
 import { Receipts } from "./receipts.js";
 import { Caller, Recovery, reportOverflow, RetryQuery } from "./recovery.js";
-import { areRunnable, watchTools } from "./tool-runs.js";
+import { areRunnable, GivenRequest, watched } from "./tool-runs.js";
 import { Reply, ReplyOptions, Source } from "./reply.js";
 import { readResponse } from "./responses.js";
 import { estimatorFor, splitRoom } from "./room.js";
@@ -160,9 +160,9 @@ export class Chat {
    */
   async request<F extends Format = Format>(options: RequestOptions = {}): Promise<ModelRequest<F>> {
     const query = this.receipts.retry;
-    const { request, receipt, hasRunTools } = await this.repeatableRequest(options, query);
+    const { request, receipt, given } = await this.repeatableRequest(options, query);
     this.receipts.add(receipt);
-    this.receipts.repeatable = query && { query, hasRunTools };
+    this.receipts.repeatable = query && { query, given };
     return request;
   }
 
@@ -178,14 +178,15 @@ export class Chat {
     if (format === "ai-sdk") throw new TypeError("with the AI SDK, use turn() of fastpaca/ai-sdk");
     let receipt: string | undefined;
     const recovery = new Recovery(this.caller, () => ({ receipt }));
+    recovery.isInFunction = true;
     const attempt = async (): Promise<T> => {
-      let hasRunTools: (() => boolean) | undefined;
+      let given: GivenRequest | undefined;
       try {
         const read = await this.repeatableRequest(options, recovery.query);
-        ({ receipt, hasRunTools } = read);
+        ({ receipt, given } = read);
         return await call(read.request);
       } catch (error) {
-        if (await recovery.shouldRetry(error, hasRunTools)) return attempt();
+        if (await recovery.shouldRetry(error, given)) return attempt();
         throw recovery.error;
       }
     };
@@ -204,7 +205,7 @@ export class Chat {
   private async repeatableRequest(options: RequestOptions, query: RetryQuery | undefined) {
     const tools = options.tools ?? this.options.tools;
     const read = await this.requestWithReceipt({ ...options, ...(!areRunnable(tools) && query) });
-    return { ...read, hasRunTools: watchTools(read.request, tools) };
+    return { ...read, given: watched(read.request, tools) };
   }
 
   private async requestWithReceipt(given: RequestOptions): Promise<{ request: any; receipt?: string }> {

@@ -2,6 +2,7 @@
 // and to compare its bill with what was sent.
 
 import type { RetryQuery } from "./recovery.js";
+import type { GivenRequest } from "./tool-runs.js";
 
 /** In place of a receipt: the reply's request is not one that the server made. */
 export const CHANGED = "changed";
@@ -17,7 +18,7 @@ export class Receipts {
   /** What requests add to their query while a reply's call can be repeated. */
   retry?: RetryQuery;
   /** The last request, if it was read with that query. */
-  repeatable?: { query: RetryQuery; hasRunTools(): boolean };
+  repeatable?: { query: RetryQuery; given: GivenRequest };
   /** The requests since the last write, and how many of them still lack their reply. */
   private waiting = { receipt: CHANGED, count: 0 };
   private hasWritten = false;

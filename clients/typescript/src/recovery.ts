@@ -2,6 +2,7 @@
 
 import { Http, isRefused, path, Refused } from "./http.js";
 import type { Reader } from "./streams.js";
+import type { GivenRequest } from "./tool-runs.js";
 import type { Room } from "./types.js";
 
 /** No other request helps against any other status. */
@@ -12,6 +13,10 @@ const TAIL_CHARACTERS = 500;
 const WARNING_CHARACTERS_MAX = 500;
 /** Chunks that a provider may send before it has checked the request. */
 const PREAMBLE = /^(response\.(created|queued|in_progress)|start|start-step|stream-start|response-metadata|raw|ping)$/;
+/** A provider's response in an error's text: its body, its status, or its count of tokens. */
+const QUOTE = /\{|\b4(00|13|22)\b|\d.*token|token.*\d/i;
+/** The JSON of every model call has one of these fields. */
+const MODEL_CALL = /"(messages|input|inputs|contents|prompt|role)"/;
 
 /** The conversation of a model call, and what the application has stated about that call. */
 export interface Caller {
@@ -63,6 +68,8 @@ export class Recovery {
   overflow?: Overflow;
   /** Whether the last error is a rejection that a plainer request may cure. */
   mayFallBack = false;
+  /** Whether the application's function is running. An error in the stream that it has returned is the provider's. */
+  isInFunction = false;
   private firstRejection: unknown;
   private hasRetried = false;
 
@@ -75,17 +82,18 @@ export class Recovery {
   }
 
   /** Reports that the newest request has failed, or that reading one with `query` has. Never rejects. */
-  async shouldRetry(error: unknown, hasRunTools = () => false): Promise<boolean> {
+  async shouldRetry(error: unknown, given?: GivenRequest): Promise<boolean> {
     if (this.hasRetried && isRefused(error, "no_fallback")) return false;
     this.error = error;
     const fallback = this.caller.fallback !== false && isProviders(error);
-    const advice = await this.advice(error, fallback).catch(() => undefined);
+    const isOwn = (given && isFromOtherService(error, given)) || (this.isInFunction && !mayBeFromProvider(error));
+    const advice = isOwn ? undefined : await this.advice(error, fallback).catch(() => undefined);
     this.wasProbe = advice?.probe === true;
     this.mayFallBack = advice?.reason === "invalid" && fallback;
     if (advice === undefined) return false;
     this.overflow = advice.overflow;
     if (advice.message) this.caller.http.warnOnce(advice.message);
-    if (advice.retry !== null && hasRunTools()) {
+    if (advice.retry !== null && given?.hasRunTools()) {
       this.caller.http.warnOnce("a rejected call is not retried, as its function may run tools. Run them outside it.");
       return false;
     }
@@ -195,6 +203,20 @@ function isProviders(error: any): boolean {
   const { error: body, responseBody, $fault, expose } = Object(error);
   if (expose !== undefined || /^HTTPException$/i.test(error.constructor.name)) return false;
   return Boolean(statusOf(error) ?? body ?? responseBody ?? $fault) || error.name.startsWith("AI_");
+}
+
+/** A function that uses `fetch` may throw only the provider's words, and a framework may wrap its error. */
+function mayBeFromProvider(error: any): boolean {
+  const isSo = (each: unknown) => typeof each === "object" && each !== null && isProviders(each);
+  return isSo(error) || isSo(error?.cause) || QUOTE.test(describe(error)?.error ?? "");
+}
+
+/** Whether an HTTP library's error has a request that neither calls a model nor loads a file of the messages. */
+function isFromOtherService(error: any, { messages }: GivenRequest): boolean {
+  const { method, url, data } = Object(error?.config ?? error?.request);
+  if (typeof method !== "string") return false;
+  if (!/^post$/i.test(method)) return !JSON.stringify(messages).includes(String(url));
+  return typeof data === "string" && data.startsWith("{") && !MODEL_CALL.test(data);
 }
 
 function textOf(error: any): string {

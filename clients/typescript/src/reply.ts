@@ -249,7 +249,9 @@ export class Reply<T> implements AsyncIterable<T> {
       attempt = undefined;
       this.signal.throwIfAborted();
       receipts.retry = typeof source === "function" ? recovery.query : undefined;
+      recovery.isInFunction = true;
       const stream = readerOf(typeof source === "function" ? await source(this.signal) : source);
+      recovery.isInFunction = false;
       if (this.signal.aborted) stream.close();
       this.signal.addEventListener("abort", stream.close);
       return stream;
@@ -258,7 +260,7 @@ export class Reply<T> implements AsyncIterable<T> {
       attempt ??= { receipt: receipts.take() };
       // A write between the attempt's start and its read has cleared the query, and must not be repeated.
       const request = receipts.repeatable?.query === recovery.query ? receipts.repeatable : undefined;
-      return (await recovery.shouldRetry(error, request?.hasRunTools)) && request !== undefined;
+      return (await recovery.shouldRetry(error, request?.given)) && request !== undefined;
     };
     try {
       const stream = await recovering(open, recovery, shouldRetry);

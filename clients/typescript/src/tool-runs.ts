@@ -10,9 +10,15 @@ export function areRunnable(tools: unknown): boolean {
   return Array.isArray(tools) && tools.some(isRunnable);
 }
 
-/** Returns a check of whether the function that has got this request may have run a tool since. */
-export function watchTools(request: any, tools: unknown): () => boolean {
+/** A request as the function got it. */
+export interface GivenRequest {
+  messages: unknown[];
+  /** Whether the function may have run a tool since. */
+  hasRunTools(): boolean;
+}
+
+export function watched(request: any, tools: unknown): GivenRequest {
   const messages: unknown[] = request.messages ?? request.input ?? request.contents ?? [];
   const count = messages.length;
-  return () => areRunnable(tools) || RESULT.test(JSON.stringify(messages.slice(count)));
+  return { messages, hasRunTools: () => areRunnable(tools) || RESULT.test(JSON.stringify(messages.slice(count))) };
 }

@@ -6,6 +6,7 @@ import { test } from "node:test";
 import { all, assistant, fp, user } from "./support.js";
 
 const rejection = (message) => Object.assign(new Error(message), { status: 400 });
+const notFound = (fields) => Object.assign(new Error("Not found"), { status: 404, ...fields });
 
 async function begun(options) {
   const chat = fp.conversation(crypto.randomUUID(), options);
@@ -59,7 +60,13 @@ for (const [how, call] of Object.entries({
     const result = user([{ type: "tool_result", tool_use_id: "a", content: "Paid." }]);
     for (const [options, fail] of [
       [{}, () => new Error("Expected a tool call: {}")],
+      [{}, () => new Error("prompt is too long")],
+      [{}, () => "prompt is too long"],
       [{}, () => Object.assign(rejection("Bad input"), { expose: true })],
+      [{}, () => Object.assign(rejection("prompt is too long"), { expose: true })],
+      [{}, () => notFound({ config: { method: "get", url: "/customers/7" } })],
+      [{}, () => notFound({ config: { method: "post", url: "/search", data: '{"q": "Two"}' } })],
+      [{}, () => notFound({ request: new Request("http://127.0.0.1/customers/7") })],
       [{}, () => Object.assign(rejection("E17 ".repeat(1_000)), { code: "new_policy" })],
       [{}, (request) => (request.messages.push(result), rejection("E17"))],
       [{ tools: [{ name: "pay", input_schema: { type: "object" }, run() {} }] }, () => rejection("E17")],
@@ -68,6 +75,26 @@ for (const [how, call] of Object.entries({
       let calls = 0;
       await assert.rejects(call(chat, (request) => (calls++, Promise.reject(fail(request)))));
       assert.equal(calls, 1, String(fail));
+      assert.equal((await chat.get()).version, 3, String(fail));
+    }
+  });
+
+  test(`${how} recovers from the errors of a call without an SDK`, async (t) => {
+    t.mock.method(console, "warn", () => {});
+    for (const fail of [
+      () => new Error('{"error": {"message": "prompt is too long"}}'),
+      () => new Error("400: prompt is too long"),
+      () => new Error("prompt is too long: 3000 tokens > 2000 maximum"),
+      () => new Error("prompt is too long", { cause: rejection("prompt is too long") }),
+      () => notFound({ response: new Response() }),
+      (request) => notFound({ config: { method: "post", url: "/gateway", data: JSON.stringify(request) } }),
+      () => notFound({ config: { method: "get", url: "http://127.0.0.1/a.png" } }),
+    ]) {
+      const chat = await begun({ format: "anthropic" });
+      await chat.append([assistant("Long. ".repeat(2_000)), user("See http://127.0.0.1/a.png")]);
+      let calls = 0;
+      await assert.rejects(call(chat, (request) => (calls++, Promise.reject(fail(request)))));
+      assert.ok(calls > 1, String(fail));
     }
   });
 }

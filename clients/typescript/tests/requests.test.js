@@ -147,6 +147,9 @@ for (const [when, reject] of Object.entries({
     yield created;
     throw new Error(message);
   },
+  "by the stream, in bare words,": async function* () {
+    throw new Error("Input is too long for requested model.");
+  },
   "in a chunk": ({ message }) =>
     ReadableStream.from([created, { type: "error", code: "context_length_exceeded", message }]),
 })) {
