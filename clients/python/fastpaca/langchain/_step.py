@@ -289,7 +289,9 @@ class Step(Run):
         if mark and not (log and is_marked(log[0], mark)):
             return await self._begin_anew(is_end)
         is_changed = bool(mark) and mark.get("digest") != self._digest(self._start)
-        if (is_changed or self._first_edited(log) or self._first_dropped(log)) and await self._go_back():
+        has_gone_back = (is_changed or self._first_edited(log) or self._first_dropped(log)) and await self._go_back()
+        # A sync would take a new message for any redacted one that has no ID, and is newer than its base.
+        if has_gone_back or any(event.get("erased") and "id" not in event for event in log):
             version = await self._version()
             log = await self.read()
 
@@ -369,7 +371,7 @@ class Step(Run):
         try:
             await self.sync(with_tool_rounds(events, log))
         except Refused as rejection:
-            if rejection.code != "moved_on" or not log:
+            if rejection.code != "moved_on" or not log or "seq" not in rejection.body:
                 raise
             if rejection.body["seq"] > log[0]["seq"]:
                 await self.sync(with_tool_rounds(events, log), rewind=True)

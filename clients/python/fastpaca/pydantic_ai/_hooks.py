@@ -149,30 +149,33 @@ class RunHistory(AbstractCapability[Any]):
         if ctx.prompt is None and run.is_conditional:
             # An edit changes the version, by which one of several workers gets the turn.
             await self._do(run.lock())
-        verdicts, error = await self._screen(ctx, turn)
+        verdicts, error = await self._screen(ctx, turn, is_in_run=False)
         await self._do(guards.carry_out(chat, verdicts))
         if ctx.prompt is None and not ctx.messages and guards.blocks_all(verdicts, guards.unguarded(FRAMEWORK, turn)):
             raise error or guards.nothing_left(chat)
 
-    async def _screen_joined(self, ctx: RunContext[Any]) -> bool:
+    async def _screen_joined(self, ctx: RunContext[Any], *, is_last: bool) -> bool:
         """For messages that have joined while the run's tools held no reply. Returns whether the window has changed."""
         if not (self._unscreened(self._recorder.unguarded) and guards_of(ctx)):
             return False
         turn = await self._do(guards.last_turn(self._setup.store.conversation(self.chat_id)))
-        if self._unscreened(turn) and any(map(wraps_run, guards_of(ctx))):
+        if is_last and self._unscreened(turn) and any(map(wraps_run, guards_of(ctx))):
             message = (
                 f"a message has joined {self.chat_id!r} that `wrap_run` has not seen. Run the agent again without input"
             )
             raise Refused(409, {"error": "moved_on", "message": message})
-        if verdicts := (await self._screen(ctx, turn))[0]:
+        if verdicts := (await self._screen(ctx, turn, is_in_run=True))[0]:
             await self._do(self._recorder.after_screen(verdicts))
         return bool(verdicts)
 
-    async def _screen(self, ctx: RunContext[Any], turn: list[Json]) -> tuple[list[guards.Verdict], Exception | None]:
+    async def _screen(
+        self, ctx: RunContext[Any], turn: list[Json], *, is_in_run: bool
+    ) -> tuple[list[guards.Verdict], Exception | None]:
         events = self._unscreened(turn)
-        verdicts, error = await screen(guards_of(ctx), ctx, events)
+        verdicts, error = await screen(guards_of(ctx), ctx, events, is_in_run)
         changed = {event["seq"]: parts for event, parts in verdicts}
-        self._passed.update(shared.digest(changed.get(event["seq"], event["parts"])) for event in events)
+        if not (is_in_run and any(map(wraps_run, guards_of(ctx)))):
+            self._passed.update(shared.digest(changed.get(event["seq"], event["parts"])) for event in events)
         return verdicts, error
 
     def _unscreened(self, events: list[Json]) -> list[Json]:
@@ -225,6 +228,8 @@ class RunHistory(AbstractCapability[Any]):
         call = describe(request_context, ctx.messages)
         self._recorder.loaded = loaded(ctx)
         await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
+        # Otherwise a hook that raises for such a message would seem to block the results before it.
+        await self._screen_joined(ctx, is_last=False)
         request_context.messages = request = self._recorder.request(ctx.messages)
         self._outgoing = Outgoing(ctx.messages[-1], request[-1], storable(request[-1:]), list(request))
         self._expected = copies(storable(request))
@@ -264,7 +269,7 @@ class RunHistory(AbstractCapability[Any]):
             messages = [outgoing.sent if message is outgoing.own else message for message in messages]
         call = describe(request, request.messages)
         is_as_seen = await self._do(self._recorder.after_hooks(messages, outgoing.request, call))
-        return not await self._screen_joined(ctx) and is_as_seen
+        return not await self._screen_joined(ctx, is_last=True) and is_as_seen
 
     async def _with_last_window(
         self, ctx: RunContext[Any], request: ModelRequestContext, is_as_seen: bool

@@ -29,8 +29,10 @@ class Passed(BaseException):
     """No `Exception`, which a wrapper might take for a failed request, and retry."""
 
 
-async def screen(guards: Guards, ctx: RunContext[Any], events: list[Json]) -> tuple[list[Verdict], Exception | None]:
-    """What the guards change or block, and the last error with which one has blocked."""
+async def screen(
+    guards: Guards, ctx: RunContext[Any], events: list[Json], is_in_run: bool
+) -> tuple[list[Verdict], Exception | None]:
+    """What the guards change or block, and the last error with which one has blocked. A run skips `wrap_run`."""
     verdicts: list[Verdict] = []
     blocked_by = None
     for event in events:
@@ -42,7 +44,7 @@ async def screen(guards: Guards, ctx: RunContext[Any], events: list[Json]) -> tu
         try:
             # A guard that responds in the model's place leaves the prompt in the history, and does so again in the run.
             with suppress(Passed, SkipModelRequest, ModelRetry):
-                await run_hooks(guards, own)
+                await run_hooks(guards, own, is_in_run)
         except Exception as error:
             if not is_from_guard(error):
                 raise
@@ -58,7 +60,7 @@ def prompts_of(messages: Sequence[m.ModelMessage]) -> list[m.UserPromptPart]:
     return [part for message in messages for part in message.parts if isinstance(part, m.UserPromptPart)]
 
 
-async def run_hooks(guards: Guards, ctx: RunContext[Any]) -> None:
+async def run_hooks(guards: Guards, ctx: RunContext[Any], is_in_run: bool) -> None:
     async def before_request(request_context: ModelRequestContext) -> NoReturn:
         for guard in filter(processes_history, guards):
             ctx.messages[:] = await guard.process_history(ctx, list(request_context.messages))
@@ -87,6 +89,6 @@ async def run_hooks(guards: Guards, ctx: RunContext[Any]) -> None:
         raise Passed
 
     handler: Any = run
-    for guard in reversed(guards):
+    for guard in [] if is_in_run else reversed(guards):
         handler = functools.partial(guard.wrap_run, ctx, handler=handler)
     await handler()

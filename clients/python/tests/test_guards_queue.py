@@ -1,0 +1,92 @@
+"""A blocked or redacted message takes nothing else with it."""
+
+import pytest
+import test_guards
+from fastpaca import Refused
+from fastpaca.pydantic_ai import FastpacaHistory
+from guarded_apps import LangChain, LangChainWithSaver, PydanticAI
+from langchain_shop import Shop
+from langgraph.checkpoint.memory import InMemorySaver
+from pydantic_ai import Agent
+from pydantic_ai import messages as m
+from pydantic_ai.capabilities import Hooks, ProcessHistory
+from pydantic_ai.models.function import FunctionModel
+from support import user
+from test_guards import BLOCKING, queue_during_a_reply, texts
+from test_guards_oracle import Turn
+
+pytestmark = pytest.mark.asyncio
+chat = test_guards.chat
+world = test_guards.world
+
+
+@pytest.mark.parametrize("way", ["run", "reply"])
+@pytest.mark.parametrize(("kind", "guard"), [*BLOCKING, (LangChainWithSaver, "before_agent blocks")])
+async def test_the_next_input_is_not_taken_for_a_blocked_and_redacted_message(fastpaca, chat, world, kind, guard, way):
+    app = kind(world, guard, fastpaca, redact_guarded=True)
+    await queue_during_a_reply(app, chat, "secret1")
+    with pytest.raises(kind.ERRORS):
+        await (await app.reply(None)).wait()
+    await (app.run("Bye.") if way == "run" else (await app.reply("Bye.")).wait())
+    assert texts(chat) == ["Hello.", "Done.", "Bye.", "Done."]
+
+
+@pytest.mark.parametrize("history", ["saver", "messages", "texts"])
+@pytest.mark.parametrize("removes", [False, True])
+async def test_langchain_stores_the_input_after_a_redacted_message_that_it_never_had(fastpaca, chat, history, removes):
+    shop = Shop(fastpaca, checkpointer=InMemorySaver() if history == "saver" else None)
+    messages = shop.agent.invoke({"messages": ["Hello."]}, shop.config)["messages"]
+    seq = chat.append(user("secret1"))["seq"]
+    if removes:
+        chat.remove(seq)
+    chat.redact(seq)
+    earlier = {"saver": [], "messages": messages, "texts": ["Hello.", ("ai", "Done.")]}[history]
+    if history == "texts" and not removes:
+        # Nothing tells whether the application's own list has the redacted message in that place.
+        with pytest.raises(Refused, match="redacted"):
+            shop.agent.invoke({"messages": [*earlier, "Bye."]}, shop.config)
+        earlier = []
+    shop.agent.invoke({"messages": [*earlier, "Bye."]}, shop.config)
+    assert [text for text in texts(chat) if text] == ["Hello.", "Done.", "Bye.", "Done."]
+
+
+@pytest.mark.parametrize("keys", [["k0"], ["k0", "k2"]])
+@pytest.mark.parametrize(
+    ("kind", "guard"),
+    [
+        (LangChain, "before_model blocks"),
+        (PydanticAI, "processor blocks"),
+        (PydanticAI, "before_model_request blocks"),
+    ],
+)
+async def test_a_message_that_is_blocked_after_a_tool_takes_no_result_with_it(fastpaca, chat, world, kind, guard, keys):
+    world.turn = Turn("Pay.", [("Wait.", dict.fromkeys(keys, "Paid."))], "Done.", [], "run", None, 0)
+    world.on_payment = lambda: chat.append(user("secret1"), if_replying="queue")
+    await kind(world, guard, fastpaca).run("Pay.")
+    assert str(texts(chat)).count("Paid.") == len(keys) and texts(chat)[-1] == "Done."
+    assert "secret" not in str(texts(chat)) + world.requests.read_text()
+
+
+async def test_a_guard_around_the_run_does_not_cost_that_result_either(fastpaca, chat):
+    def block(messages):
+        if "secret" in str(messages):
+            raise PermissionError
+        return messages
+
+    async def around(ctx, *, handler):
+        return await handler()
+
+    def respond(messages, info):
+        return m.ModelResponse([m.ToolCallPart("pay") if len(messages) == 1 else m.TextPart("Done.")])
+
+    def pay() -> str:
+        for text in ("secret1", "Thanks."):
+            chat.append(user(text), if_replying="queue")
+        return "Paid."
+
+    capabilities = [FastpacaHistory(fastpaca), ProcessHistory(block), Hooks(run=around)]
+    agent = Agent(FunctionModel(respond), tools=[pay], capabilities=capabilities)
+    with pytest.raises(Refused, match="wrap_run"):
+        await agent.run("Pay.", conversation_id="chat")
+    await agent.run(conversation_id="chat")
+    assert "Paid." in str(texts(chat)) and texts(chat)[3:] == ["Thanks.", "Done."]
