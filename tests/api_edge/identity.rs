@@ -529,6 +529,24 @@ async fn a_closed_call_stays_closed_when_the_model_makes_another() {
 }
 
 #[tokio::test]
+async fn a_queued_message_joins_once_a_removal_or_a_redaction_has_closed_the_calls() {
+    let mut calls = call("I pay twice.");
+    let second = json!({"id": "d", "type": "function", "function": {"name": "pay", "arguments": "{}"}});
+    calls["tool_calls"].as_array_mut().unwrap().push(second);
+    for how in ["removal", "redaction"] {
+        let mut chat = Chat::of(json!([user("Pay."), calls, result("paid")])).await;
+        let note = json!({"event": {"role": "assistant", "parts": [{"type": "data-note", "data": 1}]}});
+        chat.client.post(&chat.id, note).await.expect(201);
+        chat.post("events", json!({"if_replying": "queue", "event": user("Well?")})).await.expect(202);
+        match how {
+            "removal" => chat.post("compact", json!({"from_seq": 3, "to_seq": 3, "replacement": []})).await,
+            _ => chat.send(Method::DELETE, "events/4", json!({})).await,
+        };
+        assert!(!chat.awaits_results().await && chat.is_due().await, "{how}");
+    }
+}
+
+#[tokio::test]
 async fn a_redacted_call_holds_no_queue_in_a_fork() {
     let mut chat = Chat::of(json!([user("Pay."), call("I pay.")])).await;
     chat.send(Method::DELETE, "events/2", json!({})).await.expect(202);

@@ -80,21 +80,24 @@ impl Action {
             }
             Action::Tombstone => Contents { closes: true, ..none },
             // An erased conversation is removed when its last fork unpins it.
-            Action::Erase | Action::Expire | Action::Redact { .. } | Action::Unpin(_) => {
-                Contents { erases: true, ..none }
-            }
+            Action::Erase | Action::Expire | Action::Unpin(_) => Contents { erases: true, ..none },
+            Action::Redact { .. } => Contents { erases: true, differs_in_protocol_16: true, ..none },
             // Erasures may wait for the file of the lost message.
             Action::GiveUpSummary { .. } => Contents { erases: true, ..none },
             Action::Rewind { to_seq, idempotency, .. } => Contents {
                 has_key: idempotency.is_some(),
                 checks_guard: true,
                 follows_copies: *to_seq > 0,
+                differs_in_protocol_16: *to_seq > 0,
                 ..none
             },
             Action::Summarise { replacement, .. } => {
-                Contents { follows_copies: replacement.is_empty(), ..none }
+                let removes = replacement.is_empty();
+                Contents { follows_copies: removes, differs_in_protocol_16: removes, ..none }
             }
-            Action::RemoveRounds { .. } => Contents { follows_copies: true, ..none },
+            Action::RemoveRounds { .. } => {
+                Contents { follows_copies: true, differs_in_protocol_16: true, ..none }
+            }
             Action::Relate(relation) => {
                 Contents { follows_copies: relation.kind == RelationKind::Removed, ..none }
             }

@@ -17,6 +17,7 @@ mod lost_summary;
 pub(crate) mod outcome;
 mod overflow;
 pub(crate) mod patch_event;
+mod pending_history;
 mod pins;
 pub(crate) mod plan;
 mod protocol_7;

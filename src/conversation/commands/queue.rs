@@ -15,9 +15,9 @@
 use super::apply::{ChangeTo, Effects};
 use super::command::{Action, Idempotency, Rules};
 use super::outcome::{Outcome, Written};
+use super::pending_history::PendingHistory;
 use super::plan::Plan;
 use super::replies::turns::begins_turn;
-use super::restore::WithFullRuns;
 use super::write::Write;
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
@@ -256,8 +256,7 @@ impl ChangeTo<'_> {
         if would_join || have_joined { Err(QueueRejection::WouldRewind.into()) } else { Ok(()) }
     }
 
-    /// Runs after every command that has changed a conversation with a queue. The store still lacks the runs
-    /// that this command has filled.
+    /// Runs after every command that has changed a conversation with a queue.
     pub(super) fn tend_queue(&mut self, effects: &mut Effects) -> Result<(), HistoryError> {
         // A restored conversation keeps the version of its backup, and a withdrawal ends no hold.
         let is_exempt = matches!(self.entry.command.action, Action::Restore(_) | Action::Withdraw { .. });
@@ -265,7 +264,7 @@ impl ChangeTo<'_> {
             return Ok(());
         }
         self.drop_appended(effects);
-        let closed_upto = self.copied_closed_calls(effects)?;
+        let closed_upto = self.newly_closed_upto(effects)?;
         self.conversation.interrupt_calls(closed_upto);
         if self.conversation.queue_state() == Some(QueueState::Due) {
             self.join(effects)?;
@@ -273,20 +272,27 @@ impl ChangeTo<'_> {
         Ok(())
     }
 
-    /// If messages wait for calls that the command has copied, those up to this seq will get no result.
-    fn copied_closed_calls(&mut self, effects: &Effects) -> Result<u64, HistoryError> {
-        let copies = match &self.entry.command.action {
-            Action::Write(write) => !write.copies.is_empty(),
-            Action::Edit(_) => self.entry.command.rules >= Rules::Protocol16,
-            action => matches!(action, Action::Switch(_)),
+    /// A command that copies calls, or takes events away, may close the calls that messages wait for. Those up
+    /// to this seq will get no result.
+    fn newly_closed_upto(&mut self, effects: &Effects) -> Result<u64, HistoryError> {
+        let checks_losses = self.entry.command.rules >= Rules::Protocol16;
+        let may_close = match &self.entry.command.action {
+            Action::Switch(_) => true,
+            Action::Write(write) => !write.copies.is_empty() || checks_losses && write.may_rewind(),
+            Action::Edit(_)
+            | Action::Rewind { .. }
+            | Action::RemoveRounds { .. }
+            | Action::Summarise { .. }
+            | Action::Redact { .. } => checks_losses,
+            _ => false,
         };
         let waits = self.conversation.queue_state() == Some(QueueState::AwaitsResults);
         // A fork rejects copies until it has all its events, but not a retry.
-        if !copies || !waits || self.conversation.unanswered().is_none() || self.conversation.lacks_records()
-        {
+        let conversation = &mut *self.conversation;
+        if !may_close || !waits || conversation.unanswered().is_none() || conversation.lacks_records() {
             return Ok(0);
         }
-        let history = WithFullRuns { piece: effects, stored: self.entry.outside };
+        let history = PendingHistory { effects, stored: self.entry.outside };
         self.closed_upto(Log { history: &history, ..self.log() })
     }
 

@@ -1,13 +1,13 @@
 //! Applies one piece of a [restored](crate::restore) conversation.
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::apply::{ApplyContext, Applying, ChangeTo, Effects};
 use super::command::Rules;
 use super::outcome::Outcome;
+use super::pending_history::PendingHistory;
 use super::rewind::RewindPlan;
 use crate::messages::message::{Location, NewMessage};
 use crate::record::annotations::{MAX_PATCHES_BYTES, Patches};
@@ -19,7 +19,7 @@ use crate::record::in_force::summaries_without;
 use crate::record::metadata;
 use crate::record::queue::QueueChange;
 use crate::record::rejection::{Rejection, Stopped};
-use crate::record::runs::{ChangeKind, ChangeRun, CompactRange, EventRun, History, HistoryError};
+use crate::record::runs::{ChangeKind, CompactRange, EventRun, HistoryError};
 use crate::record::state::Counted;
 use crate::record::unanswered::Phase;
 use crate::restore::{Recorded, Restore, RestoredKeys, RestoredSummary, RestoredVersion};
@@ -171,28 +171,6 @@ fn is_any_known(
     Ok(false)
 }
 
-/// The history of a conversation in the middle of a piece. Runs that the piece has filled are not stored yet.
-pub(super) struct WithFullRuns<'a> {
-    pub(super) piece: &'a Effects,
-    pub(super) stored: &'a dyn ApplyContext,
-}
-
-impl History for WithFullRuns<'_> {
-    fn event_run(&self, id: &ConversationId, first_seq: u64) -> Result<Arc<EventRun>, HistoryError> {
-        match self.piece.full_events.iter().find(|run| run.first_seq() == first_seq) {
-            Some(run) => Ok(Arc::new(run.clone())),
-            None => self.stored.event_run(id, first_seq),
-        }
-    }
-
-    fn change_run(&self, id: &ConversationId, number: u64) -> Result<Arc<ChangeRun>, HistoryError> {
-        match self.piece.full_changes.iter().find(|run| run.number() == number) {
-            Some(run) => Ok(Arc::new(run.clone())),
-            None => self.stored.change_run(id, number),
-        }
-    }
-}
-
 impl ChangeTo<'_> {
     fn restore(
         &mut self,
@@ -216,7 +194,7 @@ impl ChangeTo<'_> {
                 self.has_event(*of_seq)?;
                 // The location of its empty body is not needed.
                 take(1);
-                let history = WithFullRuns { piece: effects, stored: self.entry.outside };
+                let history = PendingHistory { effects, stored: self.entry.outside };
                 let original = Log { history: &history, ..self.log() }.events().get(*of_seq)?.location;
                 self.at_ms = *inserted_at_ms;
                 // Snapshots look for shared bodies only then, and the relation may come in a later piece.
@@ -248,7 +226,7 @@ impl ChangeTo<'_> {
                     && self.cut_summary(*from_seq, *to_seq).is_some() =>
             {
                 self.has_event(*to_seq)?;
-                let history = WithFullRuns { piece: effects, stored: self.entry.outside };
+                let history = PendingHistory { effects, stored: self.entry.outside };
                 let range = (*from_seq, *to_seq);
                 let summaries = summaries_without(range, Log { history: &history, ..self.log() })?;
                 self.remove_summarised(range, summaries)
@@ -271,7 +249,7 @@ impl ChangeTo<'_> {
             }
             ChangeKind::Rewound { from_seq, to_seq } => {
                 let entry = self.entry;
-                let history = WithFullRuns { piece: effects, stored: entry.outside };
+                let history = PendingHistory { effects, stored: entry.outside };
                 let counted = recorded.map_or(Counted::AlsoRewinds, |recorded| recorded.counted);
                 let upto_seq = from_seq.saturating_sub(1);
                 let rewound = RewindPlan::plan(upto_seq, counted, Log { history: &history, ..self.log() })?;
@@ -328,6 +306,8 @@ impl ChangeTo<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use proptest::collection::vec;
     use proptest::prelude::{Strategy, prop_oneof, proptest};
     use proptest::sample::select;
