@@ -19,6 +19,9 @@ const CHUNK_BYTES: usize = 100;
 /// BM25's `k1`: how soon more occurrences of a word stop raising the score. Passages are about equally long,
 /// so the score ignores their length.
 const SATURATION: f32 = 0.6;
+/// A long text has many passages, so one of them often matches by chance. Their scores are divided by this
+/// power of their number. A higher one starts to hide what is in the outputs of tools.
+const LENGTH_POWER: f32 = 0.15;
 /// What an occurrence in a neighbouring chunk counts, so that the best passage has the words in its middle.
 const NEIGHBOUR_WEIGHT: f32 = 0.8;
 /// What two words of the query add if they follow each other in the text too.
@@ -150,6 +153,9 @@ impl Query {
             for (place, count) in counts {
                 *scores.entry(*place).or_default() += weight * rarity * count / (count + SATURATION);
             }
+        }
+        for ((text, _), score) in &mut scores {
+            *score /= (chunks[*text].len() as f32 / 3.0).max(1.0).powf(LENGTH_POWER);
         }
         // Backwards, so that no text passes on what it has inherited.
         for at in (1..texts.len()).rev() {
@@ -322,6 +328,13 @@ mod tests {
         assert_eq!(ranked("blue", &[call]), [call]);
         let hits = ranked("port", &["The port is open.", "-", file, "-", call]);
         assert_eq!((hits[0], hits.last()), (call, Some(&file)));
+    }
+
+    #[test]
+    fn a_short_message_ranks_above_a_long_one_that_repeats_its_words() {
+        let long = format!("{0}Given a budget, keep to that budget. {0}", "word ".repeat(400));
+        let texts = ["My budget is 300 euros.", &long, "-"];
+        assert_eq!(ranked("budget", &texts)[0], texts[0]);
     }
 
     #[test]
