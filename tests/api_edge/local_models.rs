@@ -236,11 +236,17 @@ async fn a_billed_input_that_stands_still_is_reported() {
         support::client::Client::at(shared(), PATIENCE).metric("fastpaca_truncated_windows_total").await;
     assert!(counted >= reports.len() as f64);
 
+    // With a worse tokenizer, the stall begins while the billed input is above our count.
+    let reports = truncations(plain(), |_, sent| prompt((sent * 5 / 4).min(4_090))).await;
+    assert!(!reports.is_empty() && reports[0]["context_tokens"] == 4_096, "{reports:?}");
+
     let cached = |_, sent: u64| json!({"input_tokens": sent.min(1_500), "cache_read_input_tokens": sent.saturating_sub(1_500)});
     assert_eq!(truncations(plain(), cached).await, [""; 0], "cached tokens");
     assert_eq!(truncations(plain(), |_, _| prompt(430)).await, [""; 0], "only what was not cached");
     assert_eq!(truncations(plain(), |_, _| Value::Null).await, [""; 0], "no usage");
     assert_eq!(truncations(plain(), |_, sent| prompt(sent / 2)).await, [""; 0], "a better tokenizer");
+    let switched = |turn, sent: u64| prompt(if turn < 9 { sent * 5 / 4 } else { sent * 3 / 4 });
+    assert_eq!(truncations(plain(), switched).await, [""; 0], "a change to a better tokenizer");
 }
 
 #[tokio::test]

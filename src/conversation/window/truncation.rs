@@ -1,6 +1,6 @@
 //! Notices that a model's server cuts requests without an error, as Ollama does beyond its context size.
 //!
-//! The billed input then stands still, far below requests that keep growing. A low billed input alone proves
+//! The billed input then stands still, below requests that keep growing. A low billed input alone proves
 //! nothing, since the model may have a better tokenizer, or read fewer tokens for a file. Nor does slow
 //! growth, since the model may drop its reasoning. So the records only show a [`Stall`]. The caller confirms
 //! it if the bodies have enough text that every model reads.
@@ -19,7 +19,9 @@ use crate::record::runs::HistoryError;
 const MESSAGES_MAX: usize = 32;
 /// How many replies in a row must have been billed for less than [`BILLED_PERCENT_MAX`] of their request.
 const REPLIES_MIN: usize = 3;
-const BILLED_PERCENT_MAX: u64 = 85;
+const BILLED_PERCENT_MAX: u64 = 95;
+/// An earlier reply that was billed for more has the usage of several requests.
+const SUM_PERCENT_MIN: u64 = 160;
 /// No server has a smaller context.
 const CONTEXT_TOKENS_MIN: u64 = 1_024;
 /// The requests must have grown by this many tokens, and by this many times as much as the billed input.
@@ -67,22 +69,33 @@ struct Call {
     has_dropped_reasoning: bool,
 }
 
+impl Call {
+    /// Falls from one call to a later one if the request has grown [`GROWTH_FACTOR`] times as much as the
+    /// billed input.
+    fn lead(&self) -> i64 {
+        (GROWTH_FACTOR * self.billed) as i64 - self.sent as i64
+    }
+}
+
 /// `reserved` are the tokens of the instructions and tools.
 pub(super) fn stall(plan: &WindowPlan, log: Log<'_>, reserved: u64) -> Result<Option<Stall>, HistoryError> {
-    let calls = underbilled_calls(&plan.messages, log, reserved)?;
-    let comparable = calls.iter().rposition(|call| !call.has_dropped_reasoning);
-    let Some(calls) = comparable.map(|oldest| &calls[..=oldest]).filter(|calls| calls.len() >= REPLIES_MIN)
-    else {
-        return Ok(None);
-    };
+    let calls = newest_calls(&plan.messages, log, reserved)?;
+    // The stall begins at the call after which the requests have outgrown the billed input most.
+    let comparable =
+        calls.iter().enumerate().skip(REPLIES_MIN - 1).filter(|(_, it)| !it.has_dropped_reasoning);
+    let oldest = comparable.max_by_key(|(_, call)| call.lead());
+    let Some(calls) = oldest.map(|(oldest, _)| &calls[..=oldest]) else { return Ok(None) };
     let (newest, oldest) = (calls[0], calls[calls.len() - 1]);
     let most_billed = calls.iter().map(|call| call.billed).fold(0, u64::max);
     // Some servers report only what was not cached, which is about what a request has added.
     let is_whole_input = |pair: &[Call]| 2 * pair[0].billed > 3 * pair[0].sent.saturating_sub(pair[1].sent);
-    let billed_growth = newest.billed.saturating_sub(oldest.billed);
+    // One such step may be a change of the model.
+    let has_lagged = |pair: &&[Call]| pair[0].lead() < pair[1].lead();
+    let billed_growth = most_billed - oldest.billed;
     let is_suspect = most_billed >= CONTEXT_TOKENS_MIN
         && plan.used_tokens + reserved > most_billed
         && calls.windows(2).all(is_whole_input)
+        && calls.windows(2).filter(has_lagged).count() >= 2
         && is_stalled(billed_growth, newest.sent.saturating_sub(oldest.sent));
     let truncation = Truncation {
         sent_tokens: newest.sent,
@@ -96,12 +109,9 @@ pub(super) fn stall(plan: &WindowPlan, log: Log<'_>, reserved: u64) -> Result<Op
     }))
 }
 
-/// The newest calls, newest first, while each was billed too little and had fewer messages than the next.
-fn underbilled_calls(
-    messages: &[PlannedMessage],
-    log: Log<'_>,
-    reserved: u64,
-) -> Result<Vec<Call>, HistoryError> {
+/// The newest calls, newest first, while each had fewer messages than the next. There are fewer than
+/// [`REPLIES_MIN`] unless that many were billed too little.
+fn newest_calls(messages: &[PlannedMessage], log: Log<'_>, reserved: u64) -> Result<Vec<Call>, HistoryError> {
     let mut events = log.events();
     let mut calls = Vec::<Call>::new();
     // A reply may be several messages, of which one has the usage.
@@ -119,7 +129,8 @@ fn underbilled_calls(
         if let Some((receipt, billed)) = usage.take() {
             let (sent, billed) = (u64::from(receipt.tokens) + reserved, billed + reserved);
             let was_cut = calls.last().is_some_and(|next| { next.receipt.messages } <= { receipt.messages });
-            if was_cut || 100 * billed > BILLED_PERCENT_MAX * sent {
+            let percent_max = if calls.len() < REPLIES_MIN { BILLED_PERCENT_MAX } else { SUM_PERCENT_MIN };
+            if was_cut || 100 * billed > percent_max * sent {
                 break;
             }
             let has_dropped_reasoning = is_older_turn && !is_users;
