@@ -132,8 +132,8 @@ pub fn run(mut config: Config, stop_on_stdin_close: bool) -> ExitCode {
         });
     }
     let salvage = format!(
-        ". If files are damaged, `fastpaca salvage {} FILE` writes a backup of all that is intact \
-         (see start_failed in docs/operations.md)",
+        ". If files are damaged, `fastpaca salvage {} FILE` writes a backup of all that is intact. \
+         Give it the new path once you have moved the directory (see start_failed in docs/operations.md)",
         config.data_dir.display()
     );
     let code = runtime.block_on(serve(config, stdin_closed)).unwrap_or_else(|error| {

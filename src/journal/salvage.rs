@@ -2,7 +2,7 @@
 //!
 //! The checksum of a frame's header covers its position, so a frame proves itself: it needs neither the
 //! header of its segment, nor the rest of its batch. Batches are chained, so one that is missing altogether
-//! shows in the next one. Only a lost end leaves no trace here.
+//! shows in the next one. A lost end shows only if a file is short or missing.
 
 use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
@@ -71,21 +71,26 @@ impl Journal {
         let numbers = self.segment_files()?;
         let end = Position::new(numbers.first().copied().unwrap_or(FIRST_SEGMENT), 0);
         let mut scan = Scan { visit, chain: None, epoch: 0, gap_from: None, end };
-        for number in numbers {
+        for (position, &number) in numbers.iter().enumerate() {
+            if position > 0 && !numbers.contains(&(number - 1)) {
+                scan.gap_from.get_or_insert(Position::new(number - 1, 0));
+            }
             let file = segment_file(number);
             let bytes = readable_bytes(&*self.inner.disk, &file).during(|| format!("reading {file}"))?;
+            let mut is_short = false;
             match SegmentHeader::decode(&bytes) {
                 Ok(AnyHeader::Newer(found)) => {
                     return Err(OpenError::NewerFormat { file, found, newest: FORMAT_VERSION });
                 }
                 Ok(AnyHeader::Current(header)) => {
                     scan.follow(header.previous_chain, header.epoch);
+                    is_short = bytes.len() < header.segment_bytes as usize;
                 }
                 // No later batch can show what is missing before the first one that is found.
                 Err(_) if scan.chain.is_none() => _ = scan.gap_from.get_or_insert(scan.end),
                 Err(_) => {}
             }
-            scan.segment(number, &bytes);
+            scan.segment(number, &bytes, is_short);
         }
         scan.end_gap(None);
         Ok(scan.end)
@@ -120,7 +125,7 @@ struct Scan<'a> {
 }
 
 impl Scan<'_> {
-    fn segment(&mut self, number: u32, bytes: &Bytes) {
+    fn segment(&mut self, number: u32, bytes: &Bytes, is_short: bool) {
         let position = |offset: usize| Position::new(number, offset as u32);
         let mut at = BLOCK;
         let mut batch_end = at;
@@ -147,7 +152,9 @@ impl Scan<'_> {
                 at = at.next_multiple_of(BLOCK);
             }
         }
-        if batch_end > bytes.len().max(BLOCK) {
+        // A short file has lost only zeros if an unused block follows its last batch.
+        let is_cut = is_short && bytes.len() < batch_end.next_multiple_of(BLOCK) + BLOCK;
+        if is_cut || batch_end > bytes.len().max(BLOCK) {
             self.gap_from.get_or_insert(position(bytes.len()));
         }
     }
@@ -300,5 +307,18 @@ mod tests {
             assert_eq!(intact, spared, "{range:?}");
             assert!(is_damaged || spared == written, "{range:?}");
         }
+        fs::write(&path, whole).unwrap();
+
+        // No later batch shows what the newest segment has lost.
+        let newest = *written.last().unwrap();
+        let path = dir.path().join(segment_file(newest.segment));
+        let whole = fs::read(&path).unwrap();
+        for len in (BLOCK..newest.offset as usize).step_by(BLOCK / 4) {
+            fs::write(&path, &whole[..len]).unwrap();
+            assert!(scanned(dir.path()).1, "cut to {len} bytes");
+        }
+        fs::remove_file(&path).unwrap();
+        fs::write(dir.path().join(segment_file(newest.segment + 1)), [0; 2 * BLOCK]).unwrap();
+        assert!(scanned(dir.path()).1, "only the prepared segment is left");
     }
 }

@@ -6,7 +6,8 @@
 //! next batch goes block by block: a batch's checksum covers its position, so no other bytes can pass for
 //! one.
 //!
-//! An inspection changes no byte. Whether the node can do without what the gaps held is its owner's decision.
+//! An inspection syncs the last batch, and changes no content. Its caller decides whether the node can do
+//! without what the gaps held. `journal/salvage.rs` also reads the intact frames of damaged batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -269,8 +270,11 @@ impl Inspection {
         let readable = self.files.get(&last).map_or(0, SegmentFile::readable);
         // A short file has lost only zeros if an unused block follows its last batch.
         let is_cut = readable < file_bytes && (readable <= next.offset || rest.used_to > 0);
-        if is_cut || rest.watermark > next || self.end < options.synced_to {
+        if rest.watermark > next || self.end < options.synced_to {
             self.note_gap(last, None, Damage::LostEnd { synced: options.synced_to.max(rest.watermark) });
+        } else if is_cut {
+            let found = self.files.get(&last).map_or(0, |file| file.len);
+            self.note_gap(last, None, Damage::FileLength { expected: file_bytes, found });
         }
         if let Some(base) = self.last_batch.filter(|base| base.segment == self.end.segment) {
             let name = segment_file(base.segment);
