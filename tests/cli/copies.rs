@@ -289,6 +289,26 @@ async fn a_second_import_removes_a_message_with_its_summary() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_second_import_removes_a_message_that_has_a_new_seq_here() {
+    let dirs = [(); 2].map(|()| test_dir());
+    let [from, to] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
+    let [source, copy] = [&from, &to].map(Client::of);
+    let transfer = || fed(asking(&to, &["import"]), succeeds(&mut asking(&from, &["export", "a"])));
+    let events = ["one", "two", "secret", "four"].map(|text| json!({"role": "user", "content": text}));
+    source.post("/v1/conversations/a/events", &json!({"create": {}, "events": events})).await.expect(201);
+    transfer();
+    let edit = json!({"event": {"role": "user", "content": "mine"}});
+    copy.put("/v1/conversations/a/events/2", &edit).await.expect(200);
+    let removal = json!({"from_seq": 3, "to_seq": 3, "replacement": [], "whole_rounds": true});
+    source.post("/v1/conversations/a/compact", &removal).await.expect(200);
+    for _ in 0..2 {
+        transfer();
+        let window = copy.get("/v1/conversations/a/window").await.text;
+        assert!(window.contains("mine") && window.contains("four") && !window.contains("secret"), "{window}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_reply_that_was_stopped_before_any_output_is_not_due_after_a_restore() {
     let dirs = [(); 2].map(|()| test_dir());
     let [from, to] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());

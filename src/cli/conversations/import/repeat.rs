@@ -15,7 +15,7 @@ use super::event::digest;
 use super::log::Begun;
 use super::report::Imported;
 use crate::cli::client::{Client, ClientError, path_of};
-use crate::cli::conversations::edits::{Edit, Edits, Kind};
+use crate::cli::conversations::edits::{Edit, Edits, Kind, Range};
 use crate::cli::responses::parse;
 use crate::conversation::Gaps;
 
@@ -40,6 +40,10 @@ pub(super) struct Target<'a> {
     /// The summaries of the file that were not stored at their position, and whether it had them then.
     passed: Vec<(&'a Edit, bool)>,
     rewound: Gaps,
+    /// What the edits of the file have rewound so far.
+    rewound_in_file: Gaps,
+    /// The copies that it had, in order.
+    copies: Vec<Copies>,
     /// Somebody has rewound it here. A summary from the file could bring back what they have removed.
     has_own_rewinds: bool,
     /// Whether it was changed here after the export.
@@ -62,6 +66,8 @@ impl<'a> Target<'a> {
         let of_kind = |kind| had.edits.iter().filter(move |edit| edit.kind == kind);
         let range = |edit: &Edit| (edit.from_seq, edit.to_seq);
         let relations = had.edits.iter().filter(|edit| edit.of_seq > 0 && edit.kind != Kind::Removed);
+        let copies_of =
+            |&Edit { kind, from_seq, to_seq, of_seq, .. }: &Edit| Copies { kind, from_seq, to_seq, of_seq };
         let mut own_redactions = BTreeSet::from_iter(of_kind(Kind::Redaction).map(|edit| edit.from_seq));
         let redacted = own_redactions.clone();
         for redaction in wanted.edits.iter().filter(|edit| edit.kind == Kind::Redaction) {
@@ -77,9 +83,11 @@ impl<'a> Target<'a> {
             patched: of_kind(Kind::Metadata).map(|edit| (edit.from_seq, keys_of(edit))).collect(),
             redacted,
             removed: of_kind(Kind::Removed).map(range).collect(),
+            copies: had.edits.iter().filter(|edit| edit.is_copy()).map(copies_of).collect(),
             summaries: had.edits.into_iter().filter(Edit::is_summary).collect(),
             passed: Vec::new(),
             rewound,
+            rewound_in_file: Gaps::default(),
             has_own_rewinds,
             is_newer: begun.is_newer,
             has_own_redactions: !own_redactions.is_empty(),
@@ -149,8 +157,12 @@ impl<'a> Target<'a> {
             }
             _ => self.remove(edit).await?,
         }
+        if kind == Kind::Compaction && !edit.is_summary() && self.has_own_rewinds {
+            self.remove_own_copies(edit).await?;
+        }
         if edit.rewinds() {
             self.rewound.insert((from_seq, to_seq));
+            self.rewound_in_file.insert((from_seq, to_seq));
         }
         Ok(())
     }
@@ -224,6 +236,24 @@ impl<'a> Target<'a> {
             self.summaries.retain(|summary| !is_summarised(summary));
         }
         self.check_removal(edit, done)
+    }
+
+    /// Removes the same messages where an edit or a switch in this conversation has given them new seqs.
+    async fn remove_own_copies(&mut self, removal: &Edit) -> Result<(), ClientError> {
+        let named = (removal.from_seq..=removal.to_seq).filter(|seq| !self.rewound_in_file.contains(*seq));
+        let mut forms = BTreeSet::from_iter(named);
+        for &Copies { from_seq, to_seq, of_seq, .. } in &self.copies {
+            let originals = forms.range(of_seq..=of_seq + (to_seq - from_seq));
+            forms.extend(Vec::from_iter(originals.map(|original| from_seq + (original - of_seq))));
+        }
+        for seq in forms.split_off(&(removal.to_seq + 1)) {
+            if !self.rewound.contains(seq) {
+                self.remove(&Edit { kind: Kind::Compaction, ..Range { from_seq: seq, to_seq: seq }.into() })
+                    .await?;
+                self.rewound.insert((seq, seq));
+            }
+        }
+        Ok(())
     }
 
     /// Reports a rejected removal of events that were here before. Other errors stay errors.
