@@ -98,9 +98,14 @@ function changesSince(previous, call) {
   };
   const isRewound = ({ reasons }) => reasons.includes("taken_back");
   const cut = seqsThat((now) => now.state === "left_out" && !isRewound(now));
-  const reduced = seqsThat(
-    (now, then) => now.state === "reduced" && now.reasons.some((reason) => !then.reasons.includes(reason)),
-  );
+  const newlyReduced = (matches) =>
+    seqsThat(
+      (now, then) =>
+        now.state === "reduced" && now.reasons.some((reason) => matches(reason) && !then.reasons.includes(reason)),
+    );
+  // A thinking model loses its reasoning after every turn, which is no cut.
+  const skipped = newlyReduced((reason) => reason === "parts_skipped");
+  const reduced = newlyReduced((reason) => reason !== "parts_skipped" && reason !== "rewritten");
   const rewound = seqsThat(isRewound);
   const summaries = ({ summaries }) => summaries.map((each) => `#${range(each.from_seq, each.to_seq)}`).join(", ");
   const pause = (new Date(call.date) - new Date(previous.date)) / 1_000;
@@ -110,6 +115,7 @@ function changesSince(previous, call) {
     summaries(call) !== summaries(previous) && ["summary", `The summaries changed, to ${summaries(call) || "none"}.`],
     cut && ["cut", `A cut left out messages within ${cut}.`],
     reduced && [call.fallback ? "fallback" : "cut", `Messages within ${reduced} lost some of their content.`],
+    skipped && [null, `Some parts within ${skipped} were left out, such as earlier reasoning.`],
     call.fallback !== previous.fallback && [
       "fallback",
       call.fallback ? `After a rejection, the request was sent ${STEPS[call.fallback]}.` : "The fallback ended.",

@@ -20,7 +20,7 @@ const WHY = {
   results_cleared: "tool results were cut to a few words",
   parts_skipped: "some parts were left out, such as reasoning",
   files_replaced: "pictures or files were replaced with placeholders",
-  rewritten: "rewritten by the fallback, without reasoning and provider-specific parts",
+  rewritten: "the fallback kept its text, and dropped any reasoning and provider-specific parts",
 };
 const FATES = { whole: "in", reduced: "in part", summarised: "summarised", left_out: "left out", unknown: "unknown" };
 
