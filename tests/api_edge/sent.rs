@@ -124,6 +124,14 @@ async fn a_reply_names_what_its_request_had_whatever_happens_later() {
 }
 
 #[tokio::test]
+async fn nothing_of_an_erased_conversation_is_read() {
+    let chat = Chat::forgetful().await;
+    assert!(chat.sent(22).await.to_string().contains("gloves"));
+    chat.client.send(Method::DELETE, &format!("{}?erase=true", chat.id), json!({})).await.expect(202);
+    chat.client.get(&format!("{}/events/22/sent", chat.id)).await.expect(404);
+}
+
+#[tokio::test]
 async fn a_summary_is_the_one_that_was_sent_until_a_message_in_it_is_redacted() {
     let chat =
         Chat::new(json!("auto"), [user("Task"), counted("assistant", "Yes", 1), user(ALLERGY)].into()).await;

@@ -99,7 +99,7 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
         Action::PatchEvent(_) => Some(Step::PatchEvent),
         Action::Overflow { .. } => Some(Step::Overflow),
         Action::Restore(_) => None,
-        // Only damage leads to it: see `tests/cli/disks.rs`.
+        // Only damage leads to it, so `tests/cli/disks.rs` has its round trip.
         Action::GiveUpSummary { .. } => None,
     },
     GroupCommand::Chunks(_) => Some(Step::Reply),
@@ -309,6 +309,10 @@ impl<'a> Family<'a> {
                     .await;
                 if self.rng.below(3) == 0 {
                     send(client, Method::POST, &format!("{id}/events"), json!({"event": result(0)})).await;
+                }
+                if self.rng.below(3) == 0 {
+                    let masked = json!({"event": message("masked"), "if_replying": "proceed"});
+                    send(client, Method::PUT, &format!("{id}/events/{}", self.seq(last_seq)), masked).await;
                 }
                 let end = format!("{path}/end?writer={writer}");
                 match self.rng.below(4) {
