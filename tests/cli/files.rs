@@ -190,8 +190,8 @@ fn a_file_with_an_error_is_rejected_completely() {
     let said = desk.rejects(&APPEND, format!("\n\n{}\n\n{{\"role\"", event("a")));
     assert!(said.ends_with(" line 5: the JSON does not end on its line. Nothing was appended\n"), "{said}");
     // Without the fault, and with other white space.
-    let mended: Vec<String> = lines(1_200).iter().map(|line| line.replace("\",\"", "\", \"")).collect();
-    let said = succeeds(desk.run(&APPEND).arg(desk.file(mended.join("\r\n"))));
+    let repaired: Vec<String> = lines(1_200).iter().map(|line| line.replace("\",\"", "\", \"")).collect();
+    let said = succeeds(desk.run(&APPEND).arg(desk.file(repaired.join("\r\n"))));
     assert_eq!(said, "appended 1200 events\n");
     let expected: Vec<String> = (1..=1_200).map(|n| format!("message {n}")).collect();
     assert_eq!(desk.texts("bulk"), expected);

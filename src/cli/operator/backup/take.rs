@@ -173,7 +173,7 @@ impl<'a> Backup<'a> {
         while let Some((id, beginning)) = beginnings.try_next().await? {
             self.note_lost_groups()?;
             self.fill(Some(&id))?;
-            match self.mended(&id, Cursor::default(), beginning).await? {
+            match self.repaired(&id, Cursor::default(), beginning).await? {
                 Fetched::Excerpt(beginning) => {
                     self.keep(&beginning)?;
                     self.fetch_rest(&id, beginning.next).await?;
@@ -194,7 +194,7 @@ impl<'a> Backup<'a> {
             let goes_on = |excerpt: &Excerpt| excerpt.commands.iter().all(|command| command.after.is_some());
             let broken_off = Excerpt { id: id.to_owned(), commands: Vec::new(), next: None };
             let fetched = excerpt(self.rescue, id, from).await?;
-            let excerpt = match self.mended(id, from, fetched).await? {
+            let excerpt = match self.repaired(id, from, fetched).await? {
                 Fetched::Excerpt(excerpt) if goes_on(&excerpt) => excerpt,
                 Fetched::Excerpt(_) | Fetched::Erased => broken_off,
                 Fetched::Unreadable(why) => {
@@ -209,7 +209,7 @@ impl<'a> Backup<'a> {
     }
 
     /// If an excerpt was unreadable, offers the nodes the earlier backup's messages, and fetches it again.
-    async fn mended(&mut self, id: &str, from: Cursor, fetched: Fetched) -> Result<Fetched, String> {
+    async fn repaired(&mut self, id: &str, from: Cursor, fetched: Fetched) -> Result<Fetched, String> {
         let (Fetched::Unreadable(why), Some(earlier)) = (&fetched, &mut self.earlier) else {
             return Ok(fetched);
         };
