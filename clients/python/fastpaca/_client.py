@@ -16,9 +16,11 @@ import httpx2
 from . import _budget, _links, _server, _tokens
 from ._cache import CACHE_BYTES, Cache
 from ._conversation import AsyncConversation, Summarise
-from ._http import ATTEMPTS_MAX, Http, Refused, node_urls, path, pause, present
+from ._http import ATTEMPTS_MAX, Http, Refused, node_urls, path, patient, pause, present
 from ._pages import PAGE_MAX, full_page, list_query
+from ._reply import IDLE_SECONDS, RESTART_SECONDS
 from ._runtime import Runtime, Tasks
+from ._tool_runs import has_result
 from ._types import (
     AnthropicRequest,
     Appended,
@@ -301,8 +303,10 @@ class AsyncFastpaca(Client):
         return cast(SyncResponse, await self._write(conversation, "sync", body))
 
     async def _write(self, conversation: str, action: str, body: Json) -> Json:
-        """A write that may create the conversation."""
-        return await self._http.json("POST", path(conversation, action), body)
+        """A write that may create the conversation. A new result waits out an outage, since its tool has run."""
+        new = [body.get("event"), *body.get("events", ()), *body.get("messages", ())[-1:]]
+        with patient(IDLE_SECONDS + RESTART_SECONDS if any(map(has_result, new)) else 0):
+            return await self._http.json("POST", path(conversation, action), body)
 
     async def events(
         self, /, conversation: str, from_seq: int = 1, to_seq: int | None = None, **options: Unpack[EventsQuery]

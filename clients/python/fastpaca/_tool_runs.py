@@ -1,4 +1,4 @@
-"""Notices that a function has run tools besides calling the model. Calling it again would run them again."""
+"""Notices that tools have run: their results must be stored, and a function that has run them is not called again."""
 
 from __future__ import annotations
 
@@ -24,6 +24,23 @@ class GivenRequest:
         """Whether its list of messages, or the HTTP request that has failed, has gained a tool result."""
         given = count_results(self._messages[: self._count])
         return any(count_results(messages) > given for messages in [self._messages, *map(sent_with, errors)])
+
+
+def has_result(message: Any) -> bool:
+    """Whether a message of any format, or an SDK's object for one, has the result of a tool."""
+
+    def is_result(part: Any) -> bool:
+        is_typed = member(part, "type") in ("tool-result", "tool_result")
+        is_named = any(member(part, name) for name in ("toolResult", "functionResponse", "function_response"))
+        return is_typed or is_named or str(member(part, "state")).startswith("output-")
+
+    parts = member(message, "parts") or member(message, "content")
+    is_whole = member(message, "role") == "tool" or str(member(message, "type")).endswith("_output")
+    return is_whole or (isinstance(parts, list) and any(map(is_result, parts)))
+
+
+def member(value: Any, name: str) -> Any:
+    return value.get(name) if isinstance(value, dict) else getattr(value, name, None)
 
 
 def sent_with(error: Any) -> list[Any]:

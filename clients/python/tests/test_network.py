@@ -82,6 +82,33 @@ def test_a_server_that_never_responds_is_an_os_error(proxied, proxy):
         proxied.get("chat")
 
 
+@pytest.mark.parametrize("syncs", [False, True])
+@pytest.mark.parametrize(
+    ("format", "call", "result"),
+    [
+        (
+            "openai-chat",
+            {"tool_calls": [{"id": "c", "type": "function", "function": {"name": "pay", "arguments": "{}"}}]},
+            {"role": "tool", "tool_call_id": "c", "content": "paid"},
+        ),
+        (
+            "anthropic",
+            {"content": [{"type": "tool_use", "id": "c", "name": "pay", "input": {}}]},
+            user([{"type": "tool_result", "tool_use_id": "c", "content": "paid"}]),
+        ),
+    ],
+)
+def test_the_result_of_a_tool_waits_out_an_outage(proxied, proxy, format, call, result, syncs):
+    chat = proxied.conversation("chat", format)
+    chat.append(*(before := [user("Pay."), {"role": "assistant"} | call]))
+    attempts = itertools.count()
+    proxy.fault = lambda request: page(503) if next(attempts) < 20 else None
+    with pytest.raises(Refused, match="503"):
+        chat.append(user("Well?"))
+    chat.sync([*before, result]) if syncs else chat.append(result)
+    assert chat.messages()[-1] == result
+
+
 def test_a_wrong_key_is_not_retried(fastpaca):
     with Fastpaca(fastpaca.url, "wrong") as client, pytest.raises(Refused, match="401"):
         next(client.follow("chat"))

@@ -14,6 +14,7 @@ from .. import _reply
 from .._budget import is_models, is_note
 from .._history import History
 from .._http import ATTEMPTS_MAX, Probe, Refused, path, patient, present, probe
+from .._tool_runs import has_result
 from .._types import Appended, AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
 from . import locks
 from .chat import Chat
@@ -89,7 +90,7 @@ class Run:
 
     async def append(self, events: Sequence[Json], **options: Any) -> Appended | None:
         """Saves new messages. Tool results are saved even after a stop or an outage, since those tools have run."""
-        with patient(patience_of(self.reply) if any(map(is_tool_result, events)) else 0):
+        with patient(patience_of(self.reply) if any(map(has_result, events)) else 0):
             return await self._settle_and_append(events, options)
 
     async def _settle_and_append(self, events: Sequence[Json], options: Json) -> Appended | None:
@@ -228,10 +229,6 @@ class Run:
 def patience_of(reply: _reply.AsyncReply | None) -> float:
     """How many seconds of an outage this reply survives, or any reply by default."""
     return ((reply and reply._options.get("idle_seconds")) or _reply.IDLE_SECONDS) + _reply.RESTART_SECONDS
-
-
-def is_tool_result(event: Json) -> bool:
-    return event.get("role") == "tool" or str(event.get("type")).endswith("_output")
 
 
 def overtakes(framework: str, event: Json) -> bool:
