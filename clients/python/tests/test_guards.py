@@ -50,6 +50,21 @@ async def queue_during_a_reply(app, chat, *messages):
     assert "due_version" in await (await app.reply("Hello.")).wait()
 
 
+@pytest.mark.parametrize(("kind", "guard"), [(LangChainWithSaver, "before_model masks"), (AgentsSdk, "input blocks")])
+async def test_a_reply_without_input_speaks_again_unless_it_may_be_a_late_worker(fastpaca, chat, world, kind, guard):
+    app = kind(world, guard, fastpaca)
+    await (await app.reply("Hello.")).wait()
+    again = app.reply(None) if kind is AgentsSdk else app.store.areply(app.agent, {"messages": []}, app.config)
+    await (await again).wait()
+    assert texts(chat) == ["Hello.", "Done.", "Done."]
+
+    await queue_during_a_reply(app, chat, "Blue.")
+    for text in (None, "Thanks."):
+        await (await app.reply(text)).wait()
+        with pytest.raises(Refused, match="moved_on"):
+            await app.reply(None)
+
+
 @pytest.mark.parametrize(("kind", "guard"), BLOCKING)
 async def test_a_blocked_message_is_no_longer_due_and_the_others_get_their_reply(fastpaca, chat, world, kind, guard):
     app = kind(world, guard, fastpaca)

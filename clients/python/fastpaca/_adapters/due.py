@@ -6,13 +6,17 @@ from .._http import Refused
 from .._types import Json, ReplyOptions
 from .chat import Chat
 from .guards import is_response, last_turn, nothing_left, unguarded
-from .tool_parts import has_calls
+from .tool_parts import has_calls, has_results
+
+RECENT_EVENTS = 100
 
 
 class Due:
     """The end of a conversation, as a reply without input finds it."""
 
-    def __init__(self, framework: str, queue: Json, turn: list[Json]) -> None:
+    def __init__(self, chat: Chat, framework: str, queue: Json, turn: list[Json]) -> None:
+        self._chat = chat
+        self._framework = framework
         self._version = queue.get("version")
         # Whether a message waits that is no run's own input.
         self.is_waiting = queue.get("queue") == "due" or bool(unguarded(framework, turn))
@@ -28,12 +32,19 @@ class Due:
         except Refused as rejection:
             if rejection.code != "not_found":
                 raise
-            return cls(framework, {}, [])
-        return cls(framework, queue, await last_turn(chat))
+            return cls(chat, framework, {}, [])
+        return cls(chat, framework, queue, await last_turn(chat))
 
-    def is_late(self, options: ReplyOptions) -> bool:
-        """Whether another request has replied already. With `if_version`, the server decides that."""
-        return self.is_answered and not self.is_waiting and not options.get("if_version")
+    async def is_late(self, options: ReplyOptions) -> bool:
+        """Whether another request has replied already. With `if_version`, the server decides that.
+
+        If runs have brought all recent user messages, no workers compete: the caller wants the model to speak again.
+        """
+        if not self.is_answered or self.is_waiting or options.get("if_version"):
+            return False
+        # This includes a message that a guard has removed.
+        log = (await self._chat.read("events", order="desc", limit=RECENT_EVENTS, media="link"))["events"]
+        return any(e["role"] == "user" and self._framework not in e["metadata"] and not has_results(e) for e in log)
 
     def claim(self, options: ReplyOptions) -> ReplyOptions:
         if not self.is_waiting:
@@ -44,6 +55,6 @@ class Due:
 async def claim(chat: Chat, framework: str, options: ReplyOptions) -> ReplyOptions:
     """The options of a reply without input. Raises `moved_on` if another request has replied already."""
     due = await Due.read(chat, framework)
-    if due.is_late(options):
+    if await due.is_late(options):
         raise nothing_left(chat)
     return due.claim(options)

@@ -124,7 +124,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         self._store.run_blocking(self._check_turn(id, options))
         if has_no_input(input):
             due = self._store.run_blocking(Due.read(self._store.conversation(id), FRAMEWORK))
-            if due.is_late(options) and not (input is None and agent.checkpointer and agent.get_state(config).next):
+            is_late = self._store.run_blocking(due.is_late(options))
+            if is_late and not (input is None and agent.checkpointer and agent.get_state(config).next):
                 raise nothing_left(self._store.conversation(id))
             input, options = without_input(agent, input, due), due.claim(options)
         return self._store.reply_blocking(id, stream, options)
@@ -160,7 +161,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         if has_no_input(input):
             due = await self._store.run(Due.read(self._store.conversation(id), FRAMEWORK))
             may_resume = input is None and agent.checkpointer
-            if due.is_late(options) and not (may_resume and (await agent.aget_state(config)).next):
+            if await due.is_late(options) and not (may_resume and (await agent.aget_state(config)).next):
                 raise nothing_left(self._store.conversation(id))
             input, options = without_input(agent, input, due), due.claim(options)
         return await self._store.reply(id, stream, options)
