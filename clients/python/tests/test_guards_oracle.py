@@ -230,11 +230,13 @@ def test_guarded_words_go_no_further_than_with_the_own_store(fastpaca_server, pr
         with suppress(Refused):
             chat.erase()
     case = f"FASTPACA_SEED={seed}: {kind.__name__}, {guard}, {turns}\n{[event['parts'] for event in transcript]}"
-    hidden = own.caught - secrets(history)
+    # A change in place is in the run's result, even where LangGraph's own checkpoint misses it.
+    hidden = own.caught if guard.endswith("overwrites") else own.caught - secrets(history)
     assert not hidden & secrets(log if redacts else transcript), case
     assert not (hidden - secrets(own.requests.read_text())) & secrets(world.requests.read_text()), case
     assert set(world.paid().values()) <= {1}, case
-    results = str([event["parts"] for event in transcript if event["role"] == "tool"])
+    # A call whose result is lost gets one that says that it was interrupted.
+    results = str([e["parts"] for e in transcript if e["role"] == "tool" and "nterrupted" not in str(e["parts"])])
     assert all(f"'{key}-" in results for key in world.paid()), case
     if guard.endswith(("masks", "overwrites", "redact")):
         said = set(re.findall(r"(?:asked|queued|paid)\d+", history))
