@@ -83,12 +83,14 @@ export class App {
   bodies = [];
   ran = [];
   #jobs = [];
-  #client = new Fastpaca(fp.url, KEY);
+  #fp;
+  #client;
 
   /**
    * @param script The model's responses, or a function that returns the next one.
    * @param setup.options More options for `turn`.
    * @param setup.context The model's context size, which `turn` is told.
+   * @param setup.fp The client of another server than the usual one.
    * @param setup.client Returns the client for a request, which stands for the process that gets it.
    * @param setup.stream Replaces the usual call of `streamText`.
    * @param setup.during What happens while a tool runs.
@@ -97,7 +99,9 @@ export class App {
    */
   constructor(script, setup = {}) {
     this.setup = setup;
-    this.chat = fp.conversation(this.id, { format: "ai-sdk" });
+    this.#fp = setup.fp ?? fp;
+    this.#client = new Fastpaca(this.#fp.url, KEY);
+    this.chat = this.#fp.conversation(this.id, { format: "ai-sdk" });
     const doStream = async (call) => {
       const { prompt, abortSignal, maxOutputTokens = 0 } = call;
       const bill = billOf(call);
@@ -167,7 +171,7 @@ export class App {
 
   enqueue(text) {
     const message = { id: crypto.randomUUID(), role: "user", parts: [{ type: "text", text }] };
-    return enqueue(fp, this.#masked({ id: this.id, message }));
+    return enqueue(this.#fp, this.#masked({ id: this.id, message }));
   }
 
   async post(sent) {
@@ -201,15 +205,15 @@ export class App {
   }
 
   async stored() {
-    return (await history(fp, this.id)).messages;
+    return (await history(this.#fp, this.id)).messages;
   }
 
   /** Opens a page, as `useChat` would. The plain application takes `messages` from the last page. */
   async page({ messages: kept = [], sendsAutomatically = true, ...init } = {}) {
-    const { messages, version } = this.setup.isPlain ? { messages: copy(kept) } : await history(fp, this.id);
+    const { messages, version } = this.setup.isPlain ? { messages: copy(kept) } : await history(this.#fp, this.id);
     const fetch = async (_, { method, body }) => {
       if (page.isOffline) throw new TypeError("Failed to fetch");
-      if (method === "GET") return resume(fp, this.id, version, page.lastMessage?.id);
+      if (method === "GET") return resume(this.#fp, this.id, version, page.lastMessage?.id);
       this.bodies.push(JSON.parse(body));
       return this.post(JSON.parse(body));
     };

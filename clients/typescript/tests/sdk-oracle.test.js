@@ -1,17 +1,18 @@
 // Runs random chats twice, with the plain SDK and with Fastpaca. The model's inputs, the tools that ran and the page
 // must be equal, apart from the differences that the guide names. In a small context, the model gets a part of that
-// input, and rejects what is too large. The application has guards, its user queues messages, and Fastpaca has outages.
-// `SEEDS=100` runs more, and `FASTPACA_SEED=7` replays one.
+// input, and rejects what is too large. The application has guards, its user queues messages, Fastpaca has outages,
+// and the server and workers are killed. `SEEDS=100` runs more, and `FASTPACA_SEED=7` replays one. `OUTAGE_SECONDS=30`
+// makes outages last up to that long.
 
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { after, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Fastpaca } from "fastpaca";
 
 import { App, calls, Pause, says, texts, thinks, use, visible, words } from "./sdk-app.js";
 import * as ai from "./sdk-version.js";
-import { all, fp, KEY, picker, proxy } from "./support.js";
+import { all, freePort, KEY, node, picker, proxy, until } from "./support.js";
 
 const ACTIONS = 18;
 /** A chat begins with enough turns to fill the small context. */
@@ -23,6 +24,9 @@ const seeds = process.env.FASTPACA_SEED
   : Array.from({ length: Number(process.env.SEEDS ?? 4) }, (_, at) => at + 1);
 
 const OUTAGE_MAX_MS = 1000 * Number(process.env.OUTAGE_SECONDS ?? 0.3);
+
+const server = node({ after }, await freePort(), { FASTPACA_TOKEN_ESTIMATOR: "chars:4" });
+await server.start();
 
 /** The route masks a card in what the user says, a transform a key in what the model says, and a middleware a name. */
 const mask = (json) => json.replaceAll("CARD", "card");
@@ -61,18 +65,20 @@ async function run(t, seed, setup) {
   const forced = [];
   // Most requests reach the same process, and what another one remembers is out of date.
   let isDown = false;
-  const relay = await proxy(t, () => (isDown ? "down" : undefined));
+  const relay = await proxy(t, () => (isDown ? "down" : undefined), server.url);
   const usual = new Fastpaca(relay.url, KEY);
   const other = new Fastpaca(relay.url, KEY);
+  const nextClient = [];
   // For the choices that the plain SDK does not have.
   const pickOwn = picker(-seed);
   const duringTool = [];
   const app = new App(() => forced.shift() ?? pick(responses)(), {
     ...setup,
+    fp: new Fastpaca(server.url, KEY),
     mask,
     stream: guarded,
     during: () => duringTool.shift()?.(),
-    client: () => pickOwn([usual, usual, usual, other]),
+    client: () => nextClient.shift() ?? pickOwn([usual, usual, usual, other]),
   });
   let page = await app.page();
 
@@ -129,6 +135,20 @@ async function run(t, seed, setup) {
       );
       await actions.reload();
     },
+    /** The message waits for a tool of the page. The plain SDK gets it together with the result. */
+    async queueBehindCall() {
+      const queued = `Then pay by CARD, order ${++count}`;
+      forced.push([...words(text()), ...calls(call("pick"))], says(text()));
+      await ask();
+      await app.settled();
+      if (isPlain) page = await app.page({ messages: page.messages, sendsAutomatically: false });
+      else await app.enqueue(queued);
+      await page.answer("Yes");
+      await (isPlain ? page.ask(queued) : page.idle());
+      await app.settled();
+      assert.deepEqual(page.errors, []);
+      await actions.reload();
+    },
     /** It begins while a tool runs. */
     async outage() {
       forced.push(calls(call("look", "a")));
@@ -139,6 +159,38 @@ async function run(t, seed, setup) {
           void sleep(pickOwn([0.2, 0.5, 1]) * OUTAGE_MAX_MS).then(() => (isDown = false));
         });
       await ask();
+    },
+    async killServer() {
+      forced.push(calls(call("look", "a")));
+      let restarted;
+      if (!isPlain) duringTool.push(() => server.kill().then(() => void (restarted = server.start())));
+      await ask();
+      await restarted;
+    },
+    /** A worker is cut off while the model reads a result, and another takes the next turn. The plain SDK has an error. */
+    async killWorker() {
+      const pause = new Pause();
+      forced.push(calls(call("look", "a")), isPlain ? new Error("killed") : [pause]);
+      if (isPlain) {
+        await ask();
+        page.errors.length = 0;
+        return ask();
+      }
+      let isDead = false;
+      const link = await proxy(t, () => (isDead ? "down" : undefined), server.url);
+      nextClient.push(new Fastpaca(link.url, KEY));
+      const asked = ask();
+      await pause.reached;
+      // The page gets only what is stored. A result that waited for the model would never arrive.
+      await until(() => page.calls("output-available").length > 0);
+      isDead = true;
+      link.cut();
+      await app.chat.stop();
+      await actions.reload();
+      await ask();
+      // It runs in this process, so it ends only when it learns of the stop.
+      isDead = false;
+      await asked;
     },
     /** The plain SDK would run everything again, so only Fastpaca gets this request. */
     async repeat() {

@@ -68,12 +68,12 @@ export function model(...first) {
 }
 
 /** `fate(request)` may return "down" (an error page), "silent", "lost" (applied, but no response) or a number of bytes to pass. */
-export async function proxy(t, fate) {
+export async function proxy(t, fate, url = fp.url) {
   const server = createServer((near, response) => {
     const how = fate(near);
     if (how === "down") return response.writeHead(502).end("<html>Bad Gateway</html>");
     if (how === "silent") return;
-    const far = request(fp.url + near.url, { method: near.method, headers: near.headers }, (upstream) => {
+    const far = request(url + near.url, { method: near.method, headers: near.headers }, (upstream) => {
       if (how === "lost") return response.destroy();
       response.writeHead(upstream.statusCode, upstream.headers);
       let left = how ?? Infinity;
