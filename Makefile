@@ -66,7 +66,7 @@ bench-replies: ## Measure streaming replies beside Redis Streams and NATS JetStr
 advise-proof: ## Hold what `fastpaca advise plan` predicts beside what the server takes (5 to 10 minutes).
 	cargo bench --locked --bench advise
 
-test-container: ## Build the image on bases made here, and run it as docs/deployment.md says. Needs root, Docker, debootstrap, dnsmasq.
+test-container: ## Build the image on bases made here, and run it as docs/deployment.md says. Needs root, Docker or Podman, debootstrap, dnsmasq.
 	docker/test/container
 	FASTPACA_IMAGE=$${FASTPACA_IMAGE:-fastpaca-test} docker/test/hosts
 
