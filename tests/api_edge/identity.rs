@@ -547,6 +547,32 @@ async fn a_queued_message_joins_once_a_removal_or_a_redaction_has_closed_the_cal
 }
 
 #[tokio::test]
+async fn a_queued_message_waits_for_no_call_that_the_window_has_passed() {
+    let mut other = call("I pay again.");
+    other["tool_calls"][0]["id"] = json!("d");
+    let round = [user("Pay."), call("I pay."), other, result("paid")];
+    let queued = json!({"if_replying": "queue", "event": user("Well?")});
+    let mut chat = Chat::of(json!(round)).await;
+    chat.post("events", json!({"event": reply("Done.")})).await.expect(201);
+    chat.post("events", queued.clone()).await.expect(201);
+
+    let mut chat = Chat::of(json!(round)).await;
+    chat.post("events", queued).await.expect(202);
+    chat.post("compact", json!({"from_seq": 2, "to_seq": 2, "replacement": []})).await.expect(200);
+    assert!(!chat.awaits_results().await && chat.is_due().await);
+}
+
+#[tokio::test]
+async fn a_stale_list_does_not_bring_back_a_redacted_call() {
+    let mut chat =
+        Chat::of(json!([user("Hi."), reply("Hello."), user("Pay."), call("I pay."), result("paid")])).await;
+    chat.send(Method::DELETE, "events/4", json!({})).await.expect(202);
+    let stale = json!({"rewind": true, "messages": [user("Hi."), reply("Hello."), call("I pay.")]});
+    chat.post("sync", stale).await;
+    assert!(!chat.awaits_results().await && !chat.get("events").await.text.contains("I pay."));
+}
+
+#[tokio::test]
 async fn a_redacted_call_holds_no_queue_in_a_fork() {
     let mut chat = Chat::of(json!([user("Pay."), call("I pay.")])).await;
     chat.send(Method::DELETE, "events/2", json!({})).await.expect(202);

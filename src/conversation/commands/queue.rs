@@ -197,6 +197,7 @@ impl ChangeTo<'_> {
             if self.entry.command.rules >= Rules::Protocol16 { Checked::All } else { Checked::Newest };
         let mut upto_seq = log.closed_calls(self.conversation.version, checked)?.upto_seq;
         if checked == Checked::All {
+            upto_seq = upto_seq.max(log.passed_upto()?);
             // The changes of a fork do not name the redactions that it has inherited.
             let mut events = log.events();
             for seq in self.conversation.awaited_calls() {

@@ -106,6 +106,21 @@ impl Log<'_> {
         Ok(ClosedCalls::default())
     }
 
+    /// A window awaits no result for the calls up to this seq. They lie before the last round, or before a
+    /// result that has lost its call, which a window shows as a user message.
+    pub(crate) fn passed_upto(self) -> Result<u64, HistoryError> {
+        let transcript = self.transcript()?;
+        let Some(&(oldest, _)) = self.waiting(&transcript, Checked::All)?.last() else { return Ok(u64::MAX) };
+        let mut events = self.events();
+        let mut upto_seq = oldest - 1;
+        for seq in transcript.after(oldest) {
+            if events.get(seq)?.calls_of_results(seq).any(|call| !transcript.contains(call)) {
+                upto_seq = seq;
+            }
+        }
+        Ok(upto_seq)
+    }
+
     /// Whether the calls of the event `waiting` have had an answer that no rewind to them has taken back.
     fn is_closed(
         self,

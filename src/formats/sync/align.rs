@@ -402,7 +402,7 @@ impl<'a> Lists<'a> {
             rest.clone().filter_map(|position| Some((position, *by_id.get(&self.sent(position).id?)?))),
         );
 
-        // Without IDs, the neighbours tell. The history may have gained or lost messages before them.
+        // Without IDs, the calls or the neighbours tell. The history may have gained or lost earlier messages.
         let mut shift = 0;
         for (offset, at) in left.iter().copied().enumerate().filter(|(_, at)| self.is_redacted(*at)) {
             let is_neighbour = |position: Option<usize>, offset: Option<usize>| {
@@ -418,11 +418,12 @@ impl<'a> Lists<'a> {
             };
             let expected = (rest.start + offset).saturating_add_signed(shift);
             let near = (0..=SHIFT_MAX).flat_map(|by| [expected.saturating_sub(by), expected + by]);
-            let by_neighbour = near.filter(is_free).find(|position| {
-                is_neighbour(Some(position + 1), Some(offset + 1))
+            let nearest = near.filter(is_free).find(|position| {
+                self.sent(*position).has_call_of(self.stored(at))
+                    || is_neighbour(Some(position + 1), Some(offset + 1))
                     || is_neighbour(position.checked_sub(1), offset.checked_sub(1))
             });
-            if let Some(position) = by_neighbour.or(Some(expected).filter(is_free)) {
+            if let Some(position) = nearest.or(Some(expected).filter(is_free)) {
                 shift = position.wrapping_sub(rest.start + offset).cast_signed();
                 found.insert(position, at);
             }

@@ -32,6 +32,8 @@ pub(super) struct Gist {
     /// It has only `data-*` parts.
     pub(super) is_note: bool,
     pub(super) is_redacted: bool,
+    /// The calls of a redacted message, whose placeholder keeps their IDs.
+    redacted_calls: Vec<u64>,
     is_interrupted: bool,
     /// It has another format than the caller's.
     pub(super) is_foreign: bool,
@@ -98,6 +100,8 @@ impl Gist {
         let (message, content) = Reader::new(format.into(), 0).next(&shown).ok()?;
         let data = || stored.parts.iter().filter(|part| kind(part).starts_with("data-"));
         let is_assistant = message.speaker == Speaker::Assistant;
+        let redacted_parts = stored.parts.iter().filter(|_| stored.is_redacted).map(|part| &**part);
+        let call_id = |part: &str| Some(of_string(&string(get_field(part, "toolCallId")?)?));
         let mut gist = Gist {
             id: own_id(&stored).map(|id| of_string(&id)),
             speaker: Some(message.speaker),
@@ -111,6 +115,7 @@ impl Gist {
                 .collect(),
             is_note: !stored.is_redacted && !stored.parts.is_empty() && data().count() == stored.parts.len(),
             is_redacted: stored.is_redacted,
+            redacted_calls: redacted_parts.filter_map(call_id).collect(),
             is_interrupted: get_field(stored.metadata, "interrupted").is_some(),
             is_foreign: Original::of(body, format).is_none(),
             is_movable: is_loose && message.speaker == Speaker::System,
@@ -235,6 +240,10 @@ impl Gist {
     /// Whether it is a message of the model that has nothing to compare, as after a stop during reasoning.
     pub(super) fn is_silent_reply(&self) -> bool {
         self.speaker == Some(Speaker::Assistant) && self.pieces.is_empty() && !self.is_redacted
+    }
+
+    pub(super) fn has_call_of(&self, redacted: &Gist) -> bool {
+        self.calls().any(|call| redacted.redacted_calls.contains(&call))
     }
 
     pub(super) fn has_id_of(&self, other: &Gist) -> bool {
