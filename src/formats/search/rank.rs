@@ -33,6 +33,8 @@ const ANSWER_SHARE: f32 = 0.6;
 const FURTHER_SHARE: f32 = 0.5;
 /// The longest ending that [`stem`] removes from most words.
 const ENDING_BYTES_MAX: usize = 4;
+/// A shorter word that ends with a digit is more likely a year or an amount than an ID.
+const ID_BYTES_MIN: usize = 5;
 /// A conversation may be too short to show that these words are common.
 const COMMON: &str = "a about an and are as at be by did do does for from had has have how i in is it me my of \
                       on or our that the their this to was we were what when where which who why with you your";
@@ -52,6 +54,8 @@ pub(crate) struct Passage {
 struct Term {
     first: Finder<'static>,
     second: Option<String>,
+    /// It matches no longer ID.
+    is_whole: bool,
 }
 
 /// The terms of a query.
@@ -87,11 +91,17 @@ impl Query {
         let terms = singles
             .chain(pairs)
             .filter(|term| !term.0.is_empty() && term.1 != Some("") && seen.insert(*term));
-        let term = |(first, second): (&str, Option<&str>)| Term {
+        let terms: Vec<_> = terms.take(TERMS_MAX).collect();
+        let term = |&(first, second): &(&str, Option<&str>), is_whole| Term {
             first: Finder::new(first).into_owned(),
             second: second.map(str::to_owned),
+            is_whole,
         };
-        Query(terms.take(TERMS_MAX).map(term).collect())
+        // `order7` also finds `order71`, so such an ID counts once more where it is whole.
+        let is_id =
+            |word: &str| word.len() >= ID_BYTES_MIN && word.ends_with(|last: char| last.is_ascii_digit());
+        let ids = terms.iter().filter(|(first, second)| second.is_none() && is_id(first));
+        Query(terms.iter().map(|it| term(it, false)).chain(ids.map(|it| term(it, true))).collect())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -180,6 +190,9 @@ impl Term {
             let last = end + ending + usize::from(!is_in_word(end + ending));
             return (end..=last)
                 .any(|at| text.get(at..).is_some_and(|rest| rest.starts_with(second.as_bytes())));
+        }
+        if self.is_whole {
+            return !is_in_word(end);
         }
         let follows_escape = text[..at].ends_with(br"\n") || text[..at].ends_with(br"\t");
         let begins = at == 0 || !is_in_word(at - 1) || follows_escape;
@@ -335,6 +348,14 @@ mod tests {
         let long = format!("{0}Given a budget, keep to that budget. {0}", "word ".repeat(400));
         let texts = ["My budget is 300 euros.", &long, "-"];
         assert_eq!(ranked("budget", &texts)[0], texts[0]);
+    }
+
+    #[test]
+    fn a_whole_id_ranks_above_the_longer_ones_that_begin_with_it() {
+        let long = format!("{0}order7 was paid. {0}", "word ".repeat(400));
+        let texts = [&long, "-", "order71, order72 and order73 are open.", "-"];
+        assert!(ranked("order7", &texts)[0].contains("was paid"));
+        assert_eq!(ranked("order7", &texts[2..])[0], texts[2]);
     }
 
     #[test]
