@@ -26,6 +26,16 @@ struct Saved {
     /// Release 0.3.0 drops the field, so the time begins again after a rollback.
     #[serde(default)]
     upgrade: UpgradeNotes,
+    /// Releases before 0.5.0 drop the field.
+    #[serde(default)]
+    crc: Option<u32>,
+}
+
+impl Saved {
+    /// A wrong digit would still be JSON, and would name another cluster or an earlier start.
+    fn checksum(&self) -> serde_json::Result<u32> {
+        Ok(crc32c::crc32c(&serde_json::to_vec(&(self.incarnation, &self.membership, &self.markers))?))
+    }
 }
 
 /// What this node remembers of an upgrade that is not final yet.
@@ -58,6 +68,7 @@ impl DurableFile {
                 membership: Durable::Nothing,
                 markers: Vec::new(),
                 upgrade: UpgradeNotes::default(),
+                crc: None,
             },
             Err(error) => return Err(error),
         };
@@ -121,14 +132,15 @@ impl DurableFile {
 }
 
 fn write(path: &Path, saved: &Saved) -> io::Result<()> {
-    let bytes = serde_json::to_vec_pretty(saved).map_err(io::Error::other)?;
-    files::replace(path, &bytes)
+    let saved = Saved { crc: Some(saved.checksum()?), ..saved.clone() };
+    files::replace(path, &serde_json::to_vec_pretty(&saved)?)
 }
 
 fn decode(bytes: &[u8]) -> Result<Saved, String> {
     let saved: Saved = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
     match saved.format {
-        FORMAT => Ok(saved),
+        FORMAT if saved.crc.is_none_or(|crc| saved.checksum().ok() == Some(crc)) => Ok(saved),
+        FORMAT => Err("its checksum does not match".to_owned()),
         other => Err(format!("format {other}, this version reads {FORMAT}")),
     }
 }
@@ -169,7 +181,10 @@ mod tests {
         );
         let (file, membership) = DurableFile::open(dir.path()).unwrap();
         assert_eq!((file.incarnation(), membership, file.markers()), (2, member, third));
-        fs::write(dir.path().join(FILE), "{").unwrap();
-        assert!(DurableFile::open(dir.path()).is_err());
+        let text = fs::read_to_string(dir.path().join(FILE)).unwrap();
+        for damaged in ["{".to_owned(), text.replace(r#""incarnation": 2"#, r#""incarnation": 6"#)] {
+            fs::write(dir.path().join(FILE), damaged).unwrap();
+            assert!(DurableFile::open(dir.path()).is_err());
+        }
     }
 }
