@@ -161,6 +161,7 @@ async fn keep_this_version() {
             format!("checkpoints?keys={}", chats::LAZY_KEY),
         ];
         paths.extend(reads.map(|read| format!("/v1/conversations/{id}/{read}")));
+        paths.extend((1..=8).map(|seq| format!("/v1/conversations/{id}/events/{seq}/sent")));
     }
     let responses = File::create(kept.join("answers.jsonl.zst")).unwrap();
     let mut responses = zstd::Encoder::new(responses, 19).unwrap();

@@ -273,8 +273,8 @@ impl ChangeTo<'_> {
         Ok(())
     }
 
-    /// A command that copies calls, or takes events away, may close the calls that messages wait for. Those up
-    /// to this seq will get no result.
+    /// A command that copies calls, or takes events away, may close the calls that messages wait for. Those
+    /// up to this seq will get no result.
     fn newly_closed_upto(&mut self, effects: &Effects) -> Result<u64, HistoryError> {
         let checks_losses = self.entry.command.rules >= Rules::Protocol16;
         let may_close = match &self.entry.command.action {

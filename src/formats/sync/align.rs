@@ -402,7 +402,7 @@ impl<'a> Lists<'a> {
             rest.clone().filter_map(|position| Some((position, *by_id.get(&self.sent(position).id?)?))),
         );
 
-        // Without IDs, the calls or the neighbours tell. The history may have gained or lost earlier messages.
+        // Without IDs, the calls or the neighbours tell. Earlier messages may have come or gone.
         let mut shift = 0;
         for (offset, at) in left.iter().copied().enumerate().filter(|(_, at)| self.is_redacted(*at)) {
             let is_neighbour = |position: Option<usize>, offset: Option<usize>| {
