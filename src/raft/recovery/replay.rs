@@ -232,8 +232,9 @@ impl GroupReplay {
         let last = self.log.last().map(|id| id.index);
         if applied > last {
             let (applied, last) = (applied.unwrap_or(0), last.unwrap_or(0));
-            let why =
-                format!("group {group}: the index has applied entry {applied}, and the log ends at {last}");
+            let why = format!(
+                "group {group}: the index has applied entry {applied}, and the journal ends at {last}"
+            );
             // The journal is synced before the index, so no crash leads here. But an old index may have the
             // state of a replica that was removed since.
             return Err(if self.log.replica == 0 {

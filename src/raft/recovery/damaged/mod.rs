@@ -115,7 +115,9 @@ fn replay_covered(
     let from = intact_from.max(described.scan_from);
     inspection.replay(&**files.disk, from, &mut |frame| Ok(replay.frame(frame)?))?;
     let groups = replay.finish(None).map_err(|error| match error {
-        ReplayError::Lost(why) => AttemptError::Damaged(format!("Acknowledged writes are gone ({why})")),
+        ReplayError::Lost(why) => {
+            AttemptError::Damaged(format!("The journal has lost acknowledged writes ({why})"))
+        }
         other => other.into(),
     })?;
     groups.iter().try_for_each(|(store, _)| store.ensure_verified())?;
