@@ -167,7 +167,7 @@ def answer(turn):
     return "".join(model.REPLIES[model.FRUITS[turn % len(model.FRUITS)]]).strip()
 
 
-def check_long_chat(shop, caplog):
+def check_long_chat(shop, caplog, notes=()):
     for turn in range(TURNS):
         first = len(shop.calls)
         shop.turn(turn)
@@ -182,7 +182,12 @@ def check_long_chat(shop, caplog):
     print(f"first cut after {max(billed[:first_cut])} of {CONTEXT_TOKENS} tokens; most billed: {max(billed)}")
     assert max(billed[:first_cut]) > 0.7 * CONTEXT_TOKENS
     assert max(billed) + OUTPUT_TOKENS <= CONTEXT_TOKENS
-    assert not warnings(caplog)
+    if not notes:
+        assert not warnings(caplog)
+        return
+    assert ["omits or changes" in warning for warning in warnings(caplog)] == [True]
+    shop.chat.append({"role": "user", "content": "Thanks."})
+    assert {note["text"] for note in shop.chat.window(format=shop.format, explain=True)["notes"]} == set(notes)
 
 
 def warnings(caplog):
@@ -193,7 +198,10 @@ def warnings(caplog):
 @pytest.mark.parametrize("format", FORMATS)
 @pytest.mark.parametrize("server", ["llama.cpp", "ollama", "litellm"])
 def test_a_thinking_model_with_tools_runs_past_its_context(start, fp, caplog, server, format, streams):
-    check_long_chat(Shop(fp, start(server), format, streams), caplog)
+    # LiteLLM puts an empty message before its calls.
+    has_empty_messages = (server, format, streams) == ("litellm", "openai-responses", False)
+    notes = ["An empty message is left out."] if has_empty_messages else []
+    check_long_chat(Shop(fp, start(server), format, streams), caplog, notes)
 
 
 @pytest.mark.parametrize("server", ["llama.cpp"])
