@@ -101,7 +101,7 @@ export class Store {
       throw movedOn("the page has not seen the newest message");
   }
 
-  /** The user message that ends the transcript, if no reply to it has begun, or that has failed. This stops and rewinds nothing. */
+  /** The user message that ends the transcript, if its reply has failed or not begun. This stops and rewinds nothing. */
   private async unanswered(): Promise<Stored> {
     const { http } = this.client;
     const { id } = this.body;
