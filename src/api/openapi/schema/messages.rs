@@ -176,41 +176,30 @@ pub(crate) struct Message {
     inserted_at: String,
 }
 
-#[derive(ToSchema)]
-pub(crate) struct EventPage {
-    events: Vec<Message>,
-    /// The `cursor` of the next page. Null if a page in descending order is empty.
-    #[schema(required)]
-    next_cursor: Option<u64>,
-    has_more: bool,
-    /// Present (`true`) if the cursor belongs to a conversation that was erased. This is then the first page
-    /// of the new one.
-    reset: Option<bool>,
-    /// Present (`true`) if a search has left out messages that are only in the archive.
-    #[schema(nullable = false)]
-    trimmed: Option<bool>,
-    /// Present (`true`) if a search has left out messages that are damaged on all replicas.
-    #[schema(nullable = false)]
-    damaged: Option<bool>,
+macro_rules! page {
+    ($name:ident { $events:ident }) => {
+        #[derive(ToSchema)]
+        pub(crate) struct $name {
+            $events: Vec<Message>,
+            /// The `cursor` of the next page. Null if a page in descending order is empty.
+            #[schema(required)]
+            next_cursor: Option<u64>,
+            has_more: bool,
+            /// Present (`true`) if the cursor belongs to a conversation that was erased. This is then the
+            /// first page of the new one.
+            reset: Option<bool>,
+            /// Present (`true`) if a search has left out messages that are only in the archive.
+            #[schema(nullable = false)]
+            trimmed: Option<bool>,
+            /// Present (`true`) if a search has left out messages that are damaged on all replicas.
+            #[schema(nullable = false)]
+            damaged: Option<bool>,
+        }
+    };
 }
 
-#[derive(ToSchema)]
-pub(crate) struct MessagePage {
-    messages: Vec<Message>,
-    /// The `cursor` of the next page. Null if a page in descending order is empty.
-    #[schema(required)]
-    next_cursor: Option<u64>,
-    has_more: bool,
-    /// Present (`true`) if the cursor belongs to a conversation that was erased. This is then the first page
-    /// of the new one.
-    reset: Option<bool>,
-    /// Present (`true`) if a search has left out messages that are only in the archive.
-    #[schema(nullable = false)]
-    trimmed: Option<bool>,
-    /// Present (`true`) if a search has left out messages that are damaged on all replicas.
-    #[schema(nullable = false)]
-    damaged: Option<bool>,
-}
+page!(EventPage { events });
+page!(MessagePage { messages });
 
 #[derive(ToSchema)]
 pub(crate) struct EventTail {
