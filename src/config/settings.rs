@@ -262,9 +262,9 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "snapshot_bytes_per_second",
         default: None,
         example: "64MiB",
-        doc: "Rate at which this node sends snapshots to new, replaced and lagging nodes, in total. A \
-              higher rate lets them catch up sooner, and slows appends meanwhile. Unset: as fast as \
-              append latency allows, and at least 8 MiB.",
+        doc: "Rate at which this node sends snapshots to new, replaced and lagging nodes, in total and \
+              before compression. A higher rate lets them catch up sooner, and slows appends meanwhile. \
+              Unset: as fast as append latency allows, and at least 8 MiB.",
         field: |c| Field::SizeBound(&mut c.snapshot_bytes_per_second, MIB..=64 * GIB),
     },
     Setting {

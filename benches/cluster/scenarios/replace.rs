@@ -59,19 +59,20 @@ impl Bench {
         let watch = Watch::start(&self.crowd_of_all(&cluster))?;
         let sent_before = bulk_bytes(&cluster)?;
         let times = self.replace_node(&mut cluster, &watch)?;
-        let fetched = bulk_bytes(&cluster)? - sent_before;
+        let sent = bulk_bytes(&cluster)? - sent_before;
+        self.report.value("sent as compressed snapshots", megabytes(sent as u64));
         let journal = cluster.data_dir(0).join("journal");
-        let copied = plain_copy(&journal, self.temp_dir()?.path(), fetched as u64)?;
+        let copied = plain_copy(&journal, self.temp_dir()?.path(), self.scale.replaced_bytes)?;
         let copy = (copied, watch.now());
         let seen = watch.stop()?;
-        self.report_replacement(&times, fetched, copy, &seen);
+        self.report_replacement(&times, copy, &seen);
         let alike = cluster.wait_alike()?;
         self.report.detail("load ended: all replicas alike after", format!("{:.1} s", alike.as_secs_f64()));
         Ok(())
     }
 
     /// `copy` is the number of bytes of the plain copy, and when it ended. It began at the end of `times`.
-    fn report_replacement(&mut self, times: &Replaced, fetched: f64, copy: (f64, Moment), seen: &[History]) {
+    fn report_replacement(&mut self, times: &Replaced, copy: (f64, Moment), seen: &[History]) {
         let Replaced { killed, admitted, whole, even, end } = *times;
         let times = [("let in", admitted), ("whole", whole), ("leaders even", even)];
         for (what, at) in times {
@@ -87,7 +88,7 @@ impl Bench {
             self.report.value(what, format!("{size} in {seconds:.1} s, {speed:.0} MB/s"));
             speed
         };
-        let fed = speed("sent as snapshots", fetched, whole.seconds_since(admitted));
+        let fed = speed("messages fetched", self.scale.replaced_bytes as f64, whole.seconds_since(admitted));
         let plain = speed("a plain copy under the same load", copied, copy_end.seconds_since(end));
         for (what, from, to) in [
             ("before, three nodes", Moment(0), killed),
