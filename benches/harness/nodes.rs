@@ -5,7 +5,7 @@ use crate::load::{Endpoints, Id};
 use fastpaca::conversation::ConversationId;
 use fastpaca::shards::placement::{GROUPS, group_of};
 use serde_json::Value;
-use std::fs::Metadata;
+use std::fs::{File, Metadata};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -59,6 +59,15 @@ impl Single {
         self.process.wait_exit(START_MAX).ok_or("the server does not stop")?;
         self.node = with_settings(self.node.clone(), settings);
         self.process = self.node.start()?;
+        Ok(())
+    }
+
+    /// Removes the node's files from the kernel's page cache, which only drops pages that are synced.
+    pub(crate) fn evict_files(&self) -> Result<(), Error> {
+        rustix::fs::sync();
+        for path in support::files::files(self.dir.path()) {
+            rustix::fs::fadvise(File::open(path)?, 0, None, rustix::fs::Advice::DontNeed)?;
+        }
         Ok(())
     }
 

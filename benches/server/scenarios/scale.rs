@@ -110,19 +110,11 @@ impl Bench {
         server.process.wait_ready(START_MAX)?;
         self.report.below("ready after kill -9", begin.elapsed(), READY_AFTER_KILL_MAX, seconds);
         server.process.kill();
-        let dropped = drop_page_cache();
+        server.evict_files()?;
         let begin = Instant::now();
         server.process = server.node.start()?;
-        let cache =
-            if dropped { "the page cache dropped" } else { "the page cache warm (root could drop it)" };
-        self.report.value(&format!("ready again, {cache}"), seconds(begin.elapsed()));
+        self.report.value("ready again, with a cold page cache", seconds(begin.elapsed()));
         self.report.value("resident then", megabytes(self.settled_resident(&server)?));
         Ok(())
     }
-}
-
-/// Empties the kernel's page cache. Returns false without permission: only root may do this.
-pub(super) fn drop_page_cache() -> bool {
-    rustix::fs::sync();
-    std::fs::write("/proc/sys/vm/drop_caches", "3").is_ok()
 }

@@ -6,7 +6,6 @@ use crate::load::{APPEND, CONNECTIONS, Conversations, Endpoints, LISTED, Request
 use crate::run::{Measured, median_by};
 use crate::search::{median_ms, query_ms, search_ms};
 use crate::text::{Random, prose};
-use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use support::postgres::Postgres;
@@ -60,9 +59,7 @@ impl Bench {
 
         self.report.title("A search that finds nothing");
         server.restart(&[])?;
-        for path in support::files::files(server.dir.path()) {
-            rustix::fs::fadvise(File::open(path)?, 0, None, rustix::fs::Advice::DontNeed)?;
-        }
+        server.evict_files()?;
         let at = server.at();
         self.report.value("with a cold page cache", format_args!("{:.1} ms", search_ms(&at, 0, ABSENT, 0)?));
         at.load(append(MESSAGES), own, CONNECTIONS).requests(9 * chats).send()?;

@@ -1,6 +1,6 @@
 //! Appends and windows: rates and latencies under load.
 
-use super::{Bench, PREPARING_CONNECTIONS, scale};
+use super::{Bench, PREPARING_CONNECTIONS};
 use crate::Error;
 use crate::driver::{Extent, Response, block_on, closed_loop};
 use crate::group_commit::GroupCommit;
@@ -116,7 +116,7 @@ impl Bench {
         let loads = [&reference.at, &at].map(|at| self.timed(at, Request::Window, count, CONNECTIONS));
         let [noop, hot] = self.in_turns(loads)?;
         server.process.kill();
-        scale::drop_page_cache();
+        server.evict_files()?;
         server.process = server.node.start()?;
         let cold = server.at().load(Request::Window, 0..count, CONNECTIONS).measure()?;
 
