@@ -2,7 +2,9 @@
 
     python benches/recorded/cost.py URL GIT_DIR... [--cut-to SHARE...]
 
-Needs langchain-core. The conversations expire after ten minutes. docs/benchmarks.md has the method and the results.
+GIT_DIR is a clone of sierra-research/tau-bench, SWE-agent/SWE-agent or badlogic/pi-mono. docs/benchmarks.md has the
+method, and the results at their commits 59a200c, 3ea751c0 and 83378aad. Needs langchain-core. The conversations expire
+after ten minutes.
 """
 
 import argparse
@@ -29,7 +31,7 @@ def trajectories(git_dir: str) -> Iterator[tuple[str, list[Json]]]:
     """The name of a set, and messages in the format of OpenAI's Chat Completions."""
     git = ["git", "-C", git_dir]
     for path in subprocess.check_output([*git, "ls-tree", "-r", "--name-only", "HEAD"], text=True).splitlines():
-        if not re.search(r"^historical_trajectories/gpt-4o.*json$|\.traj$|fixtures/.*\.jsonl$", path):
+        if not re.search(r"^historical_trajectories/gpt-4o-airline\.json$|\.traj$|fixtures/.*\.jsonl$", path):
             continue
         # A partial clone may lack the largest files.
         text = subprocess.run([*git, "show", f"HEAD:{path}"], capture_output=True).stdout
@@ -162,7 +164,7 @@ def main() -> None:
     parser.add_argument("git_dirs", nargs="+")
     parser.add_argument("--cut-to", nargs="*", type=float, default=[])
     arguments = parser.parse_args()
-    policies: dict[str, Json] = {"default": {}, "auto": {"strategy": "auto"}}
+    policies: dict[str, Json] = {"last_n": {}, "auto": {"strategy": "auto"}}
     policies |= {f"auto {to}": {"strategy": "auto", "config": {"cut_to": to}} for to in arguments.cut_to}
     results: dict[str, dict[str, Counter[str]]] = defaultdict(lambda: defaultdict(Counter))
     sets: dict[str, Counter[str]] = defaultdict(Counter)
