@@ -140,7 +140,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         now: Some(1_000.0),
         minutes: 5,
         action: "raise FASTPACA_MESSAGE_CACHE_BYTES if reads miss it, then more CPU",
-        source: "uncached windows take about as long as appends",
+        source: "100 ms is over twice the p99 of uncached windows on a saturated server",
         ..DEFAULTS
     },
     Threshold {
