@@ -32,7 +32,7 @@ mod window;
 pub use codec::{CodecError, Reader};
 pub use commands::apply::{ApplyContext, Effects, apply};
 pub use commands::checkpoints::WriteCheckpoints;
-pub use commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, PROTOCOL_16, Put, Rules};
+pub use commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, PROTOCOL_17, Put, Rules};
 pub use commands::contents::Contents;
 pub use commands::copies::{CopiedRange, Copies, FromBodies};
 pub use commands::dry_run::DryRun;

@@ -14,7 +14,6 @@ use tokio::time::timeout;
 
 use super::handle::Shards;
 use super::types::errors::{ReadError, Unavailable};
-use crate::conversation::{PROTOCOL_16, Rules};
 use crate::peer::PROTOCOLS;
 
 /// Longest wait until the cluster requires a version.
@@ -69,11 +68,6 @@ impl Shards {
     /// which must not make an upgrade final.
     pub fn requires_protocol(&self, protocol: u16) -> bool {
         self.0.protocol.known.load(Ordering::Relaxed).max(PROTOCOLS.0) >= protocol
-    }
-
-    /// The newest rules that the cluster is bound to know. Until an upgrade is final, the older ones apply.
-    pub(super) fn newest_rules(&self) -> Rules {
-        if self.requires_protocol(PROTOCOL_16) { Rules::Protocol16 } else { Rules::Protocol15 }
     }
 
     /// Makes the cluster require a version, and so makes an upgrade final. Fails while a member speaks less.

@@ -13,7 +13,7 @@ use super::types::errors::{Unavailable, WriteError};
 use crate::clock::now_ms;
 use crate::conversation::{
     Action, Command, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Guard, Outcome,
-    OverdueConversations, Rejection, RestoredErasures, Trims, Watermarks, Write,
+    OverdueConversations, Rejection, RestoredErasures, Rules, Trims, Watermarks, Write,
 };
 use crate::metrics::Metrics;
 use crate::peer::PROTOCOLS;
@@ -40,7 +40,7 @@ impl Shards {
             return Err(WriteError::Draining);
         }
         // Only the encoding is kept while the command is pending, so that its bodies are in memory once.
-        let command = Command::proposed(id.clone(), now_ms(), guard, action, self.newest_rules()).encode();
+        let command = Command::proposed(id.clone(), now_ms(), guard, action).encode();
         match self.replicate(group_of(id), command.clone()).await? {
             rejected @ Outcome::Rejected(
                 Rejection::Replying { .. } | Rejection::StopFirst { .. } | Rejection::Queue(_),
@@ -113,7 +113,7 @@ impl Shards {
         if self.rejects_writes() {
             return Err(WriteError::Draining);
         }
-        self.replicate(group_of(&command.id), command.under(self.newest_rules()).encode()).await
+        self.replicate(group_of(&command.id), command.under(Rules::Protocol16).encode()).await
     }
 
     /// Replicates erasures that a restore brings along. Safe to repeat after any error.

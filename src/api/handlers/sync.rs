@@ -358,7 +358,7 @@ fn plan(
     let events = events.collect::<Result<Vec<_>, _>>()?;
     let messages = request.messages(bytes);
     let history = request.history(&messages);
-    let closed_upto = log.map_or(0, ComparedLog::closed_upto);
+    let closed_upto = log.map_or(0, |log| log.closed_upto);
     let plan = sync::plan(history, &events, closed_upto).or_else(|why| {
         // An invalid message differs from every event.
         request::check_history(history)?;

@@ -223,7 +223,7 @@ fn write(
         rebound,
         cut_to: window.cut_to,
         changed: &window.changed,
-        closed_upto: if window.has_closed_calls { u64::MAX } else { window.closed_upto },
+        closed_upto: window.closed_upto,
     };
     let mut request = if gaps.is_empty() {
         request::request(input, target).map_err(unready)?

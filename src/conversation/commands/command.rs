@@ -23,10 +23,10 @@ use crate::record::state::Counted;
 use crate::record::times::NewExpiry;
 use crate::restore::Restore;
 
-/// Every node speaks this version of the peer protocol or a newer one. It is that of release 0.4.0.
-pub const OLDEST_PROTOCOL: u16 = 15;
-/// The peer protocol of all commands, reads and calls that nodes of release 0.4.0 do not know.
-pub const PROTOCOL_16: u16 = 16;
+/// Every node speaks this version of the peer protocol or a newer one. It is that of release 0.5.0.
+pub const OLDEST_PROTOCOL: u16 = 16;
+/// The peer protocol of all commands, reads and calls that nodes of release 0.5.0 do not know.
+pub const PROTOCOL_17: u16 = 17;
 
 /// One replicated command.
 #[derive(Clone, PartialEq, Debug)]
@@ -63,16 +63,10 @@ impl Command {
         Command { id, now_ms, guard: Guard::default(), action, rules: Rules::Protocol7 }
     }
 
-    /// The command for a client's request, if the cluster knows the `newest` rules.
-    pub fn proposed(
-        id: ConversationId,
-        now_ms: u64,
-        guard: Guard,
-        mut action: Action,
-        newest: Rules,
-    ) -> Command {
+    /// The command for a client's request.
+    pub fn proposed(id: ConversationId, now_ms: u64, guard: Guard, mut action: Action) -> Command {
         action.mark_missing_receipts();
-        Command { id, now_ms, guard, action, rules: Rules::Protocol7 }.under(newest)
+        Command { id, now_ms, guard, action, rules: Rules::Protocol7 }.under(Rules::Protocol16)
     }
 
     /// Names the `newest` rules only as far as they can matter, since the older formats are shorter.
@@ -89,7 +83,7 @@ impl Command {
 
     /// The oldest version of the peer protocol whose nodes read it and apply it alike.
     pub fn required_protocol(&self) -> u16 {
-        if self.rules == Rules::Protocol16 { PROTOCOL_16 } else { self.action.required_protocol() }
+        self.action.required_protocol()
     }
 
     /// Whether the command may have another effect under [`Rules::Protocol8`].

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::command::{Action, OLDEST_PROTOCOL, PROTOCOL_16};
+use super::command::{Action, OLDEST_PROTOCOL};
 use super::replies::{EndReply, ReplyStep};
 use crate::fork::FillPart;
 use crate::messages::hints::Receipt;
@@ -248,8 +248,6 @@ impl Action {
     /// The oldest version of the peer protocol whose nodes read it and apply it alike.
     pub(crate) fn required_protocol(&self) -> u16 {
         match self {
-            Action::GiveUpSummary { .. } => PROTOCOL_16,
-            Action::Restore(piece) if piece.has_answered_queue() => PROTOCOL_16,
             // The last release knows these. A new action, or a new field of one of them, gets an arm of its
             // own above.
             Action::Put(_)
@@ -264,6 +262,7 @@ impl Action {
             | Action::Erase
             | Action::Expire
             | Action::Redact { .. }
+            | Action::GiveUpSummary { .. }
             | Action::Rewind { .. }
             | Action::Pin { .. }
             | Action::Unpin(_)

@@ -33,7 +33,6 @@ impl GroupCommand {
     /// stop at it, so it is proposed only once the cluster requires that version.
     pub fn required_protocol(&self) -> u16 {
         match self {
-            GroupCommand::Command(command, _) if command.edits_during_reply() => crate::PROTOCOL_16,
             GroupCommand::Command(command, _) => command.required_protocol(),
             GroupCommand::RestoredErasures(_)
             | GroupCommand::Watermarks(_)

@@ -20,7 +20,7 @@ use super::record::annotations::Patches;
 use super::record::checkpoints::CheckpointEntry;
 use super::record::event_ids::EventId;
 use super::record::idempotency::IdempotencyRecord;
-use super::record::queue::{QueueChange, Queued};
+use super::record::queue::Queued;
 use super::record::runs::ChangeKind;
 use super::record::times::Expiry;
 
@@ -112,11 +112,6 @@ impl Restore {
             }
             _ => &[],
         })
-    }
-
-    /// Whether the piece has a [`QueueChange::Answered`], which came with protocol 16.
-    pub(crate) fn has_answered_queue(&self) -> bool {
-        self.versions.contains(&RestoredVersion::Change(ChangeKind::Queue(QueueChange::Answered)))
     }
 
     /// Whether it lacks all that was added to the first release's pieces without a new ordinal.

@@ -45,21 +45,11 @@ pub struct ComparedLog {
     /// Messages are queued, and no reply is open. So a new user message would make them join before it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_queued: bool,
-    /// Whether all its last calls are closed. Nodes of release 0.4.0 send and read only this.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_closed_calls: bool,
     /// See [`ClosedCalls::upto_seq`](crate::conversation::ClosedCalls::upto_seq).
     #[serde(default, skip_serializing_if = "is_zero")]
     pub closed_upto: u64,
     /// Each message is a JSON object without its braces.
     pub events: Vec<Compared<Bytes>>,
-}
-
-impl ComparedLog {
-    /// The calls up to this seq must not run.
-    pub fn closed_upto(&self) -> u64 {
-        if self.has_closed_calls { u64::MAX } else { self.closed_upto }
-    }
 }
 
 impl Shards {
@@ -112,7 +102,6 @@ pub(super) async fn compared(
             version: c.version(),
             has_base: c.has_version(base),
             has_queued: !c.queued().is_empty() && c.open_replies() == 0,
-            has_closed_calls: closed_upto == u64::MAX,
             closed_upto,
             events: Vec::new(),
         };

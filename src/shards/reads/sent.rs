@@ -7,7 +7,7 @@ use super::events::without_body;
 use super::read::none;
 use super::window::look;
 use crate::conversation::{
-    Conversation, ConversationId, EventRange, Fate, Gaps, History, HistoryError, Manifest, PROTOCOL_16,
+    Conversation, ConversationId, EventRange, Fate, Gaps, History, HistoryError, Manifest,
     plan_events_without,
 };
 use crate::shards::bodies::BodyReader;
@@ -54,7 +54,6 @@ impl Shards {
         query: SentQuery,
         options: ReadOptions,
     ) -> Result<Option<SentPage>, ReadError> {
-        self.check_known(PROTOCOL_16)?;
         match self.ask(id, options, ReadRequest::Sent(query)).await? {
             Some(ReadResponse::Sent(page)) => Ok(Some(page)),
             other => none(other),

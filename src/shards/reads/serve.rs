@@ -10,7 +10,7 @@ use super::events::{changes, events, find};
 use super::fork::{bodies_from_source, fork};
 use super::sent::sent;
 use super::window::{usage, window};
-use crate::conversation::{ConversationId, Due, PROTOCOL_16};
+use crate::conversation::{ConversationId, Due};
 use crate::shards::bodies::BodyReader;
 use crate::shards::history::{backup, inventory, page};
 use crate::shards::routing::copy_wait::CopyWait;
@@ -51,9 +51,7 @@ impl Shards {
             ReadRequest::Window(ref read) => {
                 let placeholders = &self.0.placeholders;
                 let bytes_max = self.window_bytes_max();
-                // Older nodes would take a receipt with a manifest for that of a changed request.
-                let with_manifest = self.requires_protocol(PROTOCOL_16);
-                window(bodies().within(memory), placeholders, &self.0.counts, read, bytes_max, with_manifest)
+                window(bodies().within(memory), placeholders, &self.0.counts, read, bytes_max)
                     .await?
                     .map(ReadResponse::Window)
             }

@@ -44,14 +44,12 @@ pub(super) async fn window(
     counts: &Arc<CountCache>,
     WindowRead { query, sections, model, is_alias, old_reasoning }: &WindowRead,
     bytes_max: u64,
-    with_manifest: bool,
 ) -> Result<Option<Window>, ReadError> {
     let (reply_model, reasoning) =
         if *is_alias { Box::pin(resolve_alias(&bodies, query)).await? } else { (None, query.reasoning) };
     let counting = Counting::new(model.as_deref(), *old_reasoning, reply_model.as_deref());
     let names_a_call = model.is_some() || query.reserved_tokens.is_some();
-    let mut base =
-        if with_manifest { manifest_base(&bodies, query.at_version, names_a_call).await? } else { None };
+    let mut base = manifest_base(&bodies, query.at_version, names_a_call).await?;
     let is_explained = query.explain;
     let query = &WindowQuery { reasoning, explain: is_explained || base.is_some(), ..*query };
     let first = planned(&bodies, counts, counting, query, bytes_max, ChangedBy::Nothing).await?;
@@ -103,7 +101,6 @@ pub(super) async fn window(
         truncation,
         manifest,
         reply_model,
-        has_closed_calls: closed_upto == u64::MAX,
         closed_upto,
         ..fetch(bodies, plan, summaries, reduced, sections, query, bytes_max).await?
     }))
@@ -283,7 +280,6 @@ async fn fetch(
         roles: Roles::Any,
         model: Model::default(),
         changed: plan.changed,
-        has_closed_calls: false,
         closed_upto: 0,
         reset_after: Some(plan.reset_after).filter(|seq| *seq > 0),
         segments: plan.segments,

@@ -104,8 +104,7 @@ impl Shards {
         change: ChangeReply,
     ) -> Result<(ReplyInfo, bool), ReplyError> {
         let action = Action::ChangeReply(Box::new(change));
-        let command =
-            Command::proposed(id.clone(), now_ms(), Guard::default(), action, self.newest_rules()).encode();
+        let command = Command::proposed(id.clone(), now_ms(), Guard::default(), action).encode();
         replied(self.replicate(group_of(id), command).await?)
     }
 

@@ -134,9 +134,6 @@ pub struct Window {
     /// For a request: the seqs of the messages that were edited in place or lack parts, sorted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changed: Vec<u64>,
-    /// Whether all its last calls are closed. Nodes of release 0.4.0 send and read only this.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_closed_calls: bool,
     /// For a request, see [`ClosedCalls::upto_seq`](crate::conversation::ClosedCalls::upto_seq).
     #[serde(default, skip_serializing_if = "is_zero")]
     pub closed_upto: u64,
