@@ -91,7 +91,7 @@ fn keep_this_manual() {
     let mut manual = String::new();
     for (page, text) in pages() {
         let mut kept = String::new();
-        for language in ["sh", "python", "ts"] {
+        for language in ["sh", "python", "ts", "tsx"] {
             for example in examples(&text, language) {
                 let shown = example.shown.map(|(language, shown)| format!("```{language}\n{shown}```\n"));
                 writeln!(kept, "```{language}\n{}```\n{}", example.code, shown.unwrap_or_default()).unwrap();

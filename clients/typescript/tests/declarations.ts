@@ -1,4 +1,4 @@
-// Compiled but not run: the declarations of all three entry points fit their use with the SDKs, and reject mistakes.
+// Compiled but not run: the declarations of the entry points fit their use with the SDKs, and reject mistakes.
 
 import { jsonSchema, streamText, tool, ToolLoopAgent, toUIMessageStream, type UIMessageChunk } from "ai";
 import { Fastpaca, highlight, Refused, type Outcome } from "fastpaca";

@@ -5,8 +5,8 @@ import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Chat } from "@ai-sdk/react";
-import { Fastpaca } from "fastpaca";
-import { enqueue, history, resume, turn } from "fastpaca/ai-sdk";
+import { Fastpaca, Refused } from "fastpaca";
+import { enqueue, history, resume, serveChat, turn } from "fastpaca/ai-sdk";
 
 import * as ai from "./sdk-version.js";
 import { fp, KEY, until } from "./support.js";
@@ -193,6 +193,19 @@ export class App {
     });
     this.#jobs.push(done);
     return ai.createUIMessageStreamResponse({ stream: save(() => this.#stream(request)) });
+  }
+
+  /** The two routes of the guide. */
+  async routes(request) {
+    if (request.method !== "POST") return serveChat(this.#fp, this.id, request, this.setup.serve);
+    const body = await request.json();
+    this.bodies.push(body);
+    try {
+      return body.trigger === "queue-message" ? Response.json(await enqueue(this.#fp, body)) : await this.post(body);
+    } catch (error) {
+      if (!(error instanceof Refused)) throw error;
+      return new Response(error.code, { status: error.status });
+    }
   }
 
   async stop() {

@@ -2,24 +2,20 @@
 
 // Connects assistant-ui with the routes. Everything that it shows comes from Fastpaca.
 
-import { useChat } from "@ai-sdk/react";
 import { useAISDKRuntime } from "@assistant-ui/ai-sdk";
 import { AssistantRuntimeProvider } from "@assistant-ui/react";
-import { DefaultChatTransport, lastAssistantMessageIsCompleteWithApprovalResponses, type UIMessage } from "ai";
+import { isTextUIPart, lastAssistantMessageIsCompleteWithApprovalResponses, type UIMessage } from "ai";
 import type { Branches } from "fastpaca/ai-sdk";
+import { useStoredChat } from "fastpaca/react";
 import { useRouter } from "next/navigation";
-import { type ReactNode, useEffect, useState, useTransition } from "react";
+import { type ReactNode, useEffect, useState } from "react";
 
 import { eraseChat } from "@/app/actions";
 import type { Listed } from "@/lib/chats";
 import { inWords } from "@/lib/errors";
-import { Known } from "@/lib/known";
 
 import { Sidebar } from "./sidebar";
 import { Thread } from "./thread";
-
-/** How often an idle page looks for changes from other tabs. */
-const POLL_MS = 2_000;
 
 export function Assistant({
   id,
@@ -32,27 +28,25 @@ export function Assistant({
 }): ReactNode {
   const router = useRouter();
   const [loaded] = useState(stored);
-  const [known] = useState(() => new Known(stored));
-  const api = `/api/chat/${id}/stream`;
-  const chat = useChat({
+  const chat = useStoredChat({
     id,
+    stored,
     sendAutomaticallyWhen: lastAssistantMessageIsCompleteWithApprovalResponses,
-    transport: new DefaultChatTransport({
-      body: () => ({ seen: known.seen }),
-      prepareReconnectToStreamRequest: () => ({
-        api: `${api}?version=${known.tree.version}&last=${encodeURIComponent(known.tree.headId ?? "")}`,
-      }),
-    }),
+    onLoad(tree, { isChanged }): void {
+      // After a regenerate that failed, assistant-ui has dropped the earlier replies.
+      if (!isChanged && runtime.thread.export().messages.length >= tree.messages.length) return;
+      runtime.thread.importExternalState(tree);
+      router.refresh();
+    },
   });
 
-  useEffect(() => known.show(chat.messages), [known, chat.messages]);
+  // assistant-ui takes the tree of versions only from a chat that begins empty.
+  const [hasTree, setHasTree] = useState(false);
+  useEffect(() => setHasTree(true), []);
+  const messages = hasTree ? chat.messages : [];
 
   // A page that loads during a regenerate must count as running, or assistant-ui drops the earlier replies.
-  const [isRegenerating, setRegenerating] = useState(
-    loaded.messages.some(({ parentId }) => parentId === loaded.headId),
-  );
-  const { resumeStream } = chat;
-  useEffect(() => void resumeStream().finally(() => setRegenerating(false)), [resumeStream]);
+  const isRegenerating = !chat.hasCaughtUp && loaded.messages.some(({ parentId }) => parentId === loaded.headId);
   const status = isRegenerating && chat.status === "ready" ? "submitted" : chat.status;
 
   // Updates the list of chats, and the page that the browser's back button returns to.
@@ -61,19 +55,11 @@ export function Assistant({
     if (isStreaming) router.refresh();
   }, [isStreaming, router]);
 
-  // The `stop` of `useChat` only closes the connection, as a reload does.
-  const [isStopping, startStopping] = useTransition();
-  const stop = (): Promise<void> => {
-    startStopping(async () => void (await fetch(api, { method: "DELETE" })));
-    return chat.stop();
-  };
-
   const runtime = useAISDKRuntime(
     // assistant-ui would make a message of each error, and count that as a version.
-    { ...chat, status, error: undefined, stop },
+    { ...chat, messages, status, error: undefined },
     {
       messageRepository: loaded,
-      isSendDisabled: isStopping,
       adapters: {
         threadList: {
           threadId: id,
@@ -90,37 +76,18 @@ export function Assistant({
     },
   );
 
-  // Shows what other tabs have written, and follows their replies.
-  const isIdle = status === "ready" || status === "error";
-  const last = chat.messages.at(-1);
+  // The text of a rejected message returns to the composer.
+  const unsent = chat.unsent.flatMap(({ parts }) => parts.filter(isTextUIPart).map(({ text }) => text)).join("\n");
   useEffect(() => {
-    if (!isIdle) return;
-    let isWanted = true;
-    const timer = setInterval(async () => {
-      const tree = document.hidden ? undefined : await known.fetchNewer(id);
-      if (!tree || !isWanted) return;
-      // After a regenerate that failed, assistant-ui has dropped the earlier replies.
-      const lacksVersions = runtime.thread.export().messages.length < tree.messages.length;
-      if (!known.update(tree) && !lacksVersions) return;
-      // The text of a rejected message returns to the composer.
-      if (status === "error" && last?.role === "user" && !tree.messages.some(({ message }) => message.id === last.id))
-        runtime.thread.composer.setText(last.parts.map((part) => (part.type === "text" ? part.text : "")).join(""));
-      runtime.thread.importExternalState(tree);
-      router.refresh();
-      await resumeStream();
-    }, POLL_MS);
-    return () => {
-      isWanted = false;
-      clearInterval(timer);
-    };
-  }, [id, isIdle, status, last, known, runtime, router, resumeStream]);
+    if (unsent) runtime.thread.composer.setText(unsent);
+  }, [unsent, runtime]);
 
   return (
     <AssistantRuntimeProvider runtime={runtime}>
       <Sidebar />
       <Thread
         error={chat.error && inWords(chat.error)}
-        onRetry={last?.role === "user" ? () => void chat.regenerate() : undefined}
+        onRetry={chat.messages.at(-1)?.role === "user" ? () => void chat.regenerate() : undefined}
       />
     </AssistantRuntimeProvider>
   );

@@ -50,8 +50,10 @@ def page(browser, url):
 
 
 def load(page, action):
-    """The page reacts to input once it has asked for an open reply."""
-    with page.expect_response(re.compile(r"/stream\?")):
+    """The page reacts to input once it has looked for changes to its chat."""
+    known = page.url.rpartition("/")[2]
+    is_other = action != page.reload
+    with page.expect_response(lambda it: "?version=" in it.url and not (is_other and f"/{known}?" in it.url)):
         action()
 
 

@@ -17,7 +17,7 @@ export interface TurnBody {
   id: string;
   messages?: unknown[];
   message?: unknown;
-  /** That of `useChat`, or `reply-to-queue` for a request without messages, from a page or a worker. */
+  /** That of `useChat`, `reply-to-queue` from a page or a worker, or `queue-message` for a body that `enqueue` takes. */
   trigger?: string;
   messageId?: string;
   /** The IDs of all messages that the page has ever shown. They tell a page that has dropped messages from a stale one. */

@@ -123,6 +123,7 @@ export async function turn<T extends Tools | undefined = undefined>(
   const estimator = estimatorFor(nameOf(model));
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
   if (String(if_replying) === "queue") throw new TypeError("a turn cannot wait: store the message with `enqueue`");
+  if (body.trigger === "queue-message") throw invalid("the route must pass a `queue-message` to `enqueue`");
   const warn = (message: string) => client.http.warnOnce(message);
   const chat = client.conversation(body.id, { format: "ai-sdk", summarise });
   const storing = { create, if_replying, rewind, estimator, convertDataPart };

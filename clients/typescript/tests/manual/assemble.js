@@ -1,13 +1,14 @@
-// Makes a test of each page of the manual that has `ts` examples: `assemble.js REPOSITORY`, in the tests' directory.
+// Makes a test of each page of the manual that has `ts` or `tsx` examples: `assemble.js REPOSITORY`, in the tests' directory.
 //
-// Each example sees the variables of those above it. A page may have a frame here, such as `docs-guides-ai-sdk.ts`, which
-// defines what the page leaves to the reader, and checks the results. The examples take the place of its marker.
+// Each example sees the variables of those above it, and components in `tsx` also see each other. A page may have a
+// frame here, such as `docs-guides-ai-sdk.ts`, which defines what the page leaves to the reader, and checks the results.
+// The examples take the place of its marker.
 // The manuals of earlier releases, in `tests/released`, have their frames with them.
 
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 
-const EXAMPLE = /^```ts\n(.*?)^```/gms;
+const EXAMPLE = /^```(tsx?)\n(.*?)^```/gms;
 const FRAME = /^```frame\n(.*?)^```/ms;
 const IMPORT = /^import (?:type )?(?:\{([^}]*)\}|(\w+)) from "(.*)";\n/gm;
 const MARKER = "// The page's examples.\n";
@@ -28,9 +29,11 @@ function assemble(page, examples, frame) {
   const [before, after] = frame.split(MARKER);
   const code = [
     before,
-    ...examples.map((example) => `{\n${example.replace(/^export /gm, "")}`),
+    ...examples.map(
+      ([, language, code]) => (language === "ts" ? "{\n" : "") + code.replace(/^export (default )?/gm, ""),
+    ),
     after,
-    "}".repeat(examples.length),
+    "}".repeat(examples.filter(([, language]) => language === "ts").length),
   ].join("");
   return `import { test } from "node:test";\nimport "./manual/reader.js";\n${imports(code)}
 test("the examples of ${page} run", async () => {\n${code.replace(IMPORT, "")}\n});\n`;
@@ -38,11 +41,12 @@ test("the examples of ${page} run", async () => {\n${code.replace(IMPORT, "")}\n
 
 /** Writes the test of a page, unless one with the same examples exists. */
 function write(page, text, frame) {
-  const examples = [...text.matchAll(EXAMPLE)].map(([, code]) => code);
+  const examples = [...text.matchAll(EXAMPLE)];
   if (frame && examples.length === 0) throw new Error(`${page} has a frame, but no examples`);
   if (examples.length === 0 || written.has(examples.join(""))) return;
   written.add(examples.join(""));
-  writeFileSync(`manual-${nameOf(page)}.test.ts`, assemble(page, examples, frame ?? MARKER));
+  const extension = text.includes("```tsx") ? "tsx" : "ts";
+  writeFileSync(`manual-${nameOf(page)}.test.${extension}`, assemble(page, examples, frame ?? MARKER));
 }
 
 const nameOf = (page) => page.replace(".md", "").replaceAll("/", "-");

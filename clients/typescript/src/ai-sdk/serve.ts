@@ -1,0 +1,60 @@
+// The route behind `useStoredChat` for all that carries no user message: catching up, resuming and stopping.
+
+import type { Fastpaca } from "../client.js";
+import { isRefused, path, Refused } from "../http.js";
+import type { Branches } from "./branches.js";
+import { History, history, resume, stateOf } from "./page.js";
+
+/** A chat as a page loads it. */
+export type Loaded<Message> = History<Message> | Branches<Message>;
+
+export interface ServeOptions {
+  /** Reads the chat in the same way as for the page's `stored`. By default, `history`. */
+  load?: ((client: Fastpaca, id: string) => Promise<Loaded<unknown>>) | undefined;
+}
+
+/** What a page needs to catch up. */
+export interface Update<Message, Stored> {
+  /** Absent if the page's version is current. */
+  stored?: Stored;
+  queued: { queued: number; message: Message }[];
+  due?: boolean;
+  replying: boolean;
+}
+
+/** Responds to the `GET` and `DELETE` requests of `useStoredChat`. Check first that the user owns the chat. */
+export async function serveChat(
+  client: Fastpaca,
+  id: string,
+  request: Request,
+  { load = history }: ServeOptions = {},
+): Promise<Response> {
+  const query = new URL(request.url).searchParams;
+  const version = query.get("version");
+  try {
+    if (request.method === "DELETE") {
+      const outcomes = await client.conversation(id).stop().catch(ifAbsent([]));
+      return Response.json({ stopped: outcomes.length });
+    }
+    if (query.has("last")) return await resume(client, id, version, query.get("last"));
+    // A reply that ends between these reads shows as a new version.
+    const { replies } = await client.http
+      .json<{ replies: unknown[] }>("GET", path(id, "/replies"))
+      .catch(ifAbsent({ replies: [] }));
+    const { version: current, ...queue } = await stateOf(client, id).catch(ifAbsent({ version: 0, queued: [] }));
+    const stored = version === String(current) ? undefined : await load(client, id);
+    const update: Update<unknown, Loaded<unknown>> = { stored, ...queue, replying: replies.length > 0 };
+    return Response.json(update, { headers: { "cache-control": "no-store" } });
+  } catch (error) {
+    if (!(error instanceof Refused)) throw error;
+    return new Response(error.code, { status: error.status });
+  }
+}
+
+/** A chat exists only from its first message on. */
+function ifAbsent<T>(value: T): (error: unknown) => T {
+  return (error) => {
+    if (isRefused(error, "not_found")) return value;
+    throw error;
+  };
+}
