@@ -1,5 +1,6 @@
 // One conversation, with its format, settings and summariser given once.
 
+import { unlessAborted } from "./abort.js";
 import type { Fastpaca } from "./client.js";
 import { isRefused, path, randomId, segment, sleep } from "./http.js";
 import { normalised, staysApart, withInstructions } from "./instructions.js";
@@ -10,7 +11,7 @@ import { Receipts } from "./receipts.js";
 import { Caller, Recovery, reportOverflow, RetryQuery } from "./recovery.js";
 import { areRunnable, GivenRequest, watched } from "./tool-runs.js";
 import { Reply, ReplyOptions, Source } from "./reply.js";
-import { readResponse } from "./responses.js";
+import { stored, throwIfRejected } from "./responses.js";
 import { estimatorFor, splitRoom } from "./room.js";
 import { readSent, Sent } from "./sent.js";
 import { warnOfIgnored, withDefaults } from "./settings.js";
@@ -60,6 +61,11 @@ const STOP_POLL_MS = 100;
 type Spread<Messages extends object[]> = Messages &
   (Messages extends [infer First, unknown] ? NotList<First> : unknown);
 type NotList<T> = T extends readonly unknown[] ? never : unknown;
+
+export interface CompleteOptions extends RequestOptions {
+  /** Ends the wait for Fastpaca, and prevents further attempts. Pass it to the model call too. */
+  signal?: AbortSignal | null | undefined;
+}
 
 export interface StopOptions {
   /** If no reply is open, waits this long for one to begin. A browser's stop can overtake its own request. */
@@ -125,7 +131,7 @@ export class Chat {
     if (format === undefined) throw new TypeError("a sync needs a format: conversation(id, { format })");
     const send = (list: readonly object[], options: SyncOptions) =>
       this.client.sync(this.id, list, { create: this.create, estimator: this.estimator, ...options, format });
-    return this.checked(this.base.sync(messages, options, send));
+    return unlessAborted(this.checked(this.base.sync(messages, options, send)), options.signal);
   }
 
   private get estimator(): string | undefined {
@@ -170,8 +176,13 @@ export class Chat {
    * Passes the next `request` to `call`, appends the model's response that it returns, and resolves to that. If the
    * provider rejects the request, `call` gets shorter or plainer ones. So it must call the model once, and run no
    * tools. If none succeeds, this throws the provider's first error.
+   *
+   * `call` may also return the `Response` of `fetch`. A stream of OpenAI's Responses API is stored as you read its end.
    */
-  async complete<T>(call: (request: any) => T | PromiseLike<T>, options: RequestOptions = {}): Promise<T> {
+  async complete<T>(
+    call: (request: any) => T | PromiseLike<T>,
+    { signal, ...options }: CompleteOptions = {},
+  ): Promise<T> {
     const { format = this.format } = options;
     if (format === undefined) throw new TypeError("a request needs a format: conversation(id, { format })");
     // A call of the AI SDK may have many steps, and a retry would run their tools again.
@@ -184,17 +195,23 @@ export class Chat {
       try {
         const read = await this.repeatableRequest(options, recovery.query);
         ({ receipt, given } = read);
-        return await call(read.request);
+        signal?.throwIfAborted();
+        const response = await call(read.request);
+        await throwIfRejected(response);
+        return response;
       } catch (error) {
+        signal?.throwIfAborted();
         if (await recovery.shouldRetry(error, given)) return attempt();
         throw recovery.error;
       }
     };
-    const response = await attempt();
-    await recovery.succeeded();
-    const { messages, usage } = readResponse(response, format);
-    if (messages.length > 0) await this.append(messages, { format, usage, receipt });
-    return response;
+    const finish = async (response: T): Promise<T> => {
+      await recovery.succeeded();
+      return stored(response, format, async ({ messages, usage }) => {
+        if (messages.length > 0) await unlessAborted(this.append(messages, { format, usage, receipt }), signal);
+      });
+    };
+    return unlessAborted(attempt().then(finish), signal);
   }
 
   private get caller(): Caller {

@@ -1,5 +1,6 @@
 // The HTTP API, one method for each request. `conversation` returns the more convenient `Chat`.
 
+import { unlessAborted } from "./abort.js";
 import { Chat, ChatOptions } from "./chat.js";
 import { follow } from "./follow.js";
 import { Credential, eventPath, Http, isRefused, OUTLASTS_OUTAGE, path, queryString, randomId } from "./http.js";
@@ -219,9 +220,10 @@ export class Fastpaca {
     messages: readonly object[],
     options: SyncOptions & { format: Format },
   ): Promise<Synced> {
-    const { idempotency_key = randomId(), ...rest } = options;
+    const { idempotency_key = randomId(), signal, ...rest } = options;
     const patience = hasResult(messages.at(-1)) ? OUTLASTS_OUTAGE : undefined;
-    return this.http.json("POST", path(conversation, "/sync"), { ...rest, messages, idempotency_key }, { patience });
+    const body = { ...rest, messages, idempotency_key };
+    return unlessAborted(this.http.json("POST", path(conversation, "/sync"), body, { patience, signal }), signal);
   }
 
   /** The log from one seq to another, page by page. `limit` in the query bounds the total. */

@@ -85,7 +85,7 @@ export class Http {
     method: string,
     path: string,
     body?: object | string,
-    { patience, headers: given }: { patience?: Patience; headers?: object } = {},
+    { patience, headers: given, signal }: { patience?: Patience; headers?: object; signal?: AbortSignal | null } = {},
   ): Promise<T> {
     const text = typeof body === "object" ? encode(body) : body;
     const headers = { ...given, ...(text !== undefined && { "content-type": "application/json" }) };
@@ -93,6 +93,7 @@ export class Http {
     const deadline = patience && Date.now() + patience.totalMs;
     const conversation = this.urls.length > 1 && /^\/v1\/conversations\/([^/?]+)/.exec(path)?.[1];
     for (let failures = 0; ;) {
+      signal?.throwIfAborted();
       const node = (conversation ? this.leaders.choose(conversation) : undefined) ?? this.node;
       const round = 1 + Math.floor(failures / this.urls.length);
       const limit = new AbortController();

@@ -4,7 +4,7 @@ export { highlight } from "./highlight.js";
 export { Refused } from "./http.js";
 export { Reply } from "./reply.js";
 
-export type { ChatOptions, StopOptions } from "./chat.js";
+export type { ChatOptions, CompleteOptions, StopOptions } from "./chat.js";
 export type { Credential } from "./http.js";
 export type { RecallOptions } from "./recall.js";
 export type { ReplyOptions, Source } from "./reply.js";

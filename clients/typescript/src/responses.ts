@@ -1,6 +1,9 @@
-// Finds the messages in a model's whole response.
+// Finds the messages in a model's whole response, which may be the `Response` of `fetch`.
 
 import type { Format } from "./types.js";
+
+/** The events with which OpenAI's Responses API ends a stream that has output. Each has the whole response. */
+const LAST_EVENTS = ["response.completed", "response.incomplete"];
 
 interface Read {
   /** None if the provider has blocked the prompt. */
@@ -9,7 +12,7 @@ interface Read {
   usage?: object;
 }
 
-export function readResponse(response: unknown, format: Format): Read {
+function readResponse(response: unknown, format: Format): Read {
   const { content, choices, output, usage, candidates, promptFeedback, usageMetadata } = Object(response);
   if (format === "anthropic" && content) return { messages: [Object(response)] };
   if (format === "openai-chat" && choices?.length) return { messages: [choices[0].message], usage };
@@ -20,4 +23,44 @@ export function readResponse(response: unknown, format: Format): Read {
     return { messages: message?.parts?.length ? [message] : [], usage: usageMetadata };
   }
   throw new TypeError(`expected a whole response in the format ${format}. Streams need reply().`);
+}
+
+/** `fetch` reports a rejection by its status, whereas an SDK throws. */
+export async function throwIfRejected(response: unknown): Promise<void> {
+  if (response instanceof Response && !response.ok)
+    throw Object.assign(new Error(await response.clone().text()), { status: response.status, response });
+}
+
+/** Passes the model's whole response to `store`, and returns a response that is still unread. */
+export async function stored<T>(response: T, format: Format, store: (read: Read) => Promise<void>): Promise<T> {
+  const storeWhole = (whole: unknown) => store(readResponse(whole, format));
+  if (!(response instanceof Response)) await storeWhole(response);
+  else if (!response.headers.get("content-type")?.includes("event-stream"))
+    await storeWhole(await response.clone().json());
+  else if (format === "openai-responses" && response.body)
+    return new Response(storing(response.body, storeWhole), response) as T;
+  else throw new TypeError(`a stream in the format ${format} needs reply()`);
+  return response;
+}
+
+/** The reader gets the last event only once the response is stored, so no tool runs before its call is in the log. */
+function storing(body: ReadableStream<BufferSource>, store: (whole: unknown) => Promise<void>): ReadableStream {
+  let pending = "";
+  const pass = async (line: string, out: TransformStreamDefaultController<string>) => {
+    if (line.startsWith("data:") && LAST_EVENTS.some((type) => line.includes(`"${type}"`))) {
+      const { type, response } = JSON.parse(line.slice("data:".length));
+      if (LAST_EVENTS.includes(type)) await store(response);
+    }
+    out.enqueue(line);
+  };
+  const byLine = new TransformStream<string, string>({
+    async transform(text, out) {
+      const lines = text.split("\n");
+      lines[0] = pending + lines[0];
+      pending = lines.pop() ?? "";
+      for (const line of lines) await pass(`${line}\n`, out);
+    },
+    flush: (out) => pass(pending, out),
+  });
+  return body.pipeThrough(new TextDecoderStream()).pipeThrough(byLine).pipeThrough(new TextEncoderStream());
 }

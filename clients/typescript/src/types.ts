@@ -351,6 +351,8 @@ export interface SyncOptions extends Pick<
   base_count?: number | undefined;
   /** The list has only the messages that are new since `base_version`. */
   partial?: boolean | undefined;
+  /** Ends the wait during an outage. A request that is under way may still be applied. */
+  signal?: AbortSignal | null | undefined;
 }
 
 export interface Synced {

@@ -114,3 +114,23 @@ test("a request above the tokens per minute is shortened", async (t) => {
   await chat.complete((request) => (JSON.stringify(request).length > 9_000 ? Promise.reject(limit) : response));
   assert.equal((await chat.messages()).at(-1).content, "Seven");
 });
+
+test("a streamed `Response` passes unchanged, and is stored before its last event is read", async () => {
+  const chat = fp.conversation(crypto.randomUUID(), { format: "openai-responses" });
+  await chat.append(user("Hi"));
+  const output = [{ type: "message", role: "assistant", content: [{ type: "output_text", text: "Grüß dich" }] }];
+  const events = [
+    { type: "response.output_text.delta", delta: "response.completed" },
+    { type: "response.completed", response: { output } },
+  ];
+  const text = events.map((event) => `event: ${event.type}\r\ndata: ${JSON.stringify(event)}\r\n\r\n`).join("");
+  const bytes = [...new TextEncoder().encode(text)].map((byte) => Uint8Array.of(byte));
+  const headers = { "content-type": "text/event-stream" };
+  const response = await chat.complete(() => new Response(ReadableStream.from(bytes), { headers }));
+  let read = "";
+  for await (const piece of response.body.pipeThrough(new TextDecoderStream())) {
+    read += piece;
+    if (read.includes("Grüß")) assert.equal((await chat.messages()).length, 2);
+  }
+  assert.equal(read, text);
+});

@@ -1,17 +1,20 @@
 import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { setTracingDisabled, tool as agentTool } from "@openai/agents";
 import { AIMessage, createMiddleware, tool as langchainTool } from "langchain";
 import { z } from "zod";
 
-import { REPLY, requests } from "./providers.js";
+import { BILL, REPLY, requests } from "./providers.js";
 
 setTracingDisabled(true);
 process.env.LANGSMITH_TRACING = "false";
 const stock = { name: "stock", description: "How many are left" };
 const schema = z.object({ sku: z.string() });
-const langchainTools = [langchainTool(() => "7", { ...stock, schema })];
-const agentTools = [agentTool({ ...stock, parameters: schema, execute: () => "7" })];
+let duringTool = (): unknown => undefined;
+const execute = () => (duringTool(), "7");
+const langchainTools = [langchainTool(execute, { ...stock, schema })];
+const agentTools = [agentTool({ ...stock, parameters: schema, execute })];
 
 // The guards act while `isGuarding` is set.
 let isGuarding = false;
@@ -35,12 +38,16 @@ assert.deepEqual(
   requests.map(({ instructions, input }) => [instructions, input.length]),
   [1, 3, 5, 1, 3, 5].map((length) => ["Be brief.", length]),
 );
+const history = [{ type: "function_call", callId: "call_1", name: "stock", arguments: "{}" }];
 await assert.rejects(fp.conversation("agents-2", options).sync(history), { status: 400, message: /callId/ });
+const [chat, shop] = ["langchain-1", "agents-1"].map((id) => fp.conversation(id, options));
 
 // What the provider responds to the next calls, in place of a reply.
 const failures: number[] = [];
 const { fetch: send } = globalThis;
+let isDown = false;
 globalThis.fetch = async (target, init) => {
+  if (isDown && String(target).endsWith("/sync")) throw new TypeError("fetch failed");
   const status = String(target).endsWith("/responses") ? failures.shift() : undefined;
   if (status === undefined) return send(target, init);
   return Response.json({ error: { message: `Failure ${status}` } }, { status, headers: { "x-should-retry": "false" } });
@@ -51,29 +58,44 @@ for (const [handle, tell] of [
   [chat, ask],
   [shop, say],
 ] as const) {
-  // A failed run blocks nothing, and its message is gone as it is from the framework's history.
+  // A failed run blocks nothing, and its message is gone.
   for (const status of [401, 402]) {
     failures.push(status);
-    await assert.rejects(tell("FAILED"), /Failure 40/);
+    await assert.rejects(tell(handle.id, "FAILED"), /Failure 40/);
   }
-  await tell("Again");
+  await tell(handle.id, "Again");
   assert.deepEqual(wordsOf(requests.at(-1).input), ["Seven", "Seven", "Again"]);
   // A rejected request gets the fallback.
   failures.push(400);
-  await tell("Again");
+  await tell(handle.id, "Again");
   assert.deepEqual([failures, wordsOf(await handle.messages())?.length], [[], 6]);
 }
 
 isGuarding = true;
-await ask("Well?");
+await ask(chat.id, "Well?");
 assert.equal(wordsOf(await chat.messages())?.at(-1), "REDACTED");
-await assert.rejects(say("BLOCKED"), /guardrail/);
+await assert.rejects(say(shop.id, "BLOCKED"), /guardrail/);
 assert.equal(wordsOf(await shop.messages())?.length, 6);
 isGuarding = false;
 
-// A streamed run is stored with the next call.
-const streamed = await run(agent, [...history, { role: "user", content: "Again" }], { stream: true });
+// A streamed run is stored with its receipt when it ends.
+const model = new OpenAIResponsesModel(new OpenAI({ fetch: through(shop, await shop.messages()) }), "gpt-5.5");
+const streamed = await run(agent.clone({ model }), "Again", { stream: true });
 await streamed.completed;
-history = streamed.history;
-await say("Thanks");
-assert.deepEqual(wordsOf(await shop.messages())?.slice(6), ["Again", "Seven", "Seven"]);
+assert.deepEqual(wordsOf(await shop.messages())?.slice(6), ["Again", "Seven"]);
+const { status, billed_tokens } = await shop.sent((await shop.get()).last_seq);
+assert.deepEqual([status, billed_tokens], ["recorded", BILL]);
+
+// A framework that has lost its history rewinds nothing.
+const forgetful = new OpenAIResponsesModel(new OpenAI({ fetch: through(shop) }), "gpt-5.5");
+await assert.rejects(run(agent.clone({ model: forgetful }), "Who am I?"), /moved_on/);
+assert.equal(wordsOf(await shop.messages())?.length, 8);
+
+// Without the abort, the result of the tool would wait for a minute.
+for (const tell of [ask, say]) {
+  const stop = new AbortController();
+  duringTool = () => ((isDown = true), setTimeout(() => stop.abort(), 100));
+  const outcome = tell(`aborted-${tell.name}`, "Is A-19 in stock?", stop.signal).catch(({ name }) => name);
+  assert.equal(await Promise.race([outcome, sleep(30_000, "still running", { ref: false })]), "AbortError");
+  isDown = false;
+}
