@@ -451,7 +451,6 @@ class Step(Run):
             if not (undone := self._first_edited(log) or dropped):
                 return attempt > 1
             is_guarded = not dropped and (not self.is_first or undone in unseen_results(log))
-            newest = {event.get("id"): event for event in log}
             self._alone_since = None
             if self.has_begun or is_guarded:
                 if dropped and not is_reply_text(dropped):
@@ -459,28 +458,37 @@ class Step(Run):
                     raise Refused(409, {"error": "replying", "message": message})
                 return await self._mask(log)
             kept = [event for event in log if event["seq"] < undone["seq"] and not event.get("taken_back")]
-            kept_ids = {event.get("id") for event in kept}
-            redacted = {id for id, event in newest.items() if event.get("erased")}
-            # Rewound messages return only if the graph has changed to their branch, and no switch has replaced them.
-            is_switched = kept and is_copy(kept[-1]) and all(m.id != kept[-1].get("id") for m in self.messages)
-            again = [m for m in self._after(kept_ids) if m.id in newest and m.id not in redacted]
-            again = [m for m in again if (dropped and not is_switched) or not newest[m.id].get("taken_back")]
-            to_seq = kept[-1]["seq"] if kept else 0
-            saves = defaultdict(list)
-            for event in log:
-                saves[event.get("id")].append(event)
             try:
-                if again:
-                    events = [stored_again(message, saves[message.id]) for message in again]
-                    await self.append(events, format=None, rewind_to=to_seq, if_version=version)
-                else:
-                    await self.chat.rewind(to_seq, if_version=version, if_replying=self.if_replying())
+                await self._rewind(kept, self._returning(log, kept, has_dropped=bool(dropped)), version)
                 return True
             except Refused as rejection:
                 # Parallel tool calls go back at the same time.
                 if rejection.code not in ("conflict", "replying") or attempt == ATTEMPTS_MAX:
                     raise
         return True
+
+    def _returning(self, log: list[Json], kept: list[Json], *, has_dropped: bool) -> list[Json]:
+        """The events of the graph's stored messages that follow the `kept` ones."""
+        saves = defaultdict(list)
+        for event in log:
+            saves[event.get("id")].append(event)
+        # Rewound messages return only if the graph has changed to their branch, and no switch has replaced them.
+        is_switched = kept and is_copy(kept[-1]) and all(m.id != kept[-1].get("id") for m in self.messages)
+        has_changed_branch = has_dropped and not is_switched
+
+        def returns(newest: Json) -> bool:
+            return not newest.get("erased") and (has_changed_branch or not newest.get("taken_back"))
+
+        later = self._after({event.get("id") for event in kept})
+        return [stored_again(m, saves[m.id]) for m in later if m.id in saves and returns(saves[m.id][-1])]
+
+    async def _rewind(self, kept: list[Json], events: list[Json], version: int) -> None:
+        """Replaces all that follows the `kept` events."""
+        to_seq = kept[-1]["seq"] if kept else 0
+        if events:
+            await self.append(events, format=None, rewind_to=to_seq, if_version=version)
+        else:
+            await self.chat.rewind(to_seq, if_version=version, if_replying=self.if_replying())
 
     async def _mask(self, log: list[Json]) -> bool:
         """Edits the events whose messages middleware has changed. Returns whether there were any."""

@@ -53,7 +53,7 @@ from ._framework import (
 from ._loads import loaded, without_old_removals
 from ._messages import FRAMEWORK, copies, storable
 from ._roles import lay_out
-from ._run import Recorder
+from ._run import Drift, Recorder
 from ._screen import screen
 
 T = TypeVar("T")
@@ -94,12 +94,14 @@ class RunHistory(AbstractCapability[Any]):
         self._ordering = ordering
         self.chat_id = id
         self._busy = asyncio.Lock()
-        self.is_running = self._is_nested = self._is_retry = False
+        self.is_running = self._is_nested = False
         self._messages: list[m.ModelMessage] = []
         # Of the request in progress: its last message and all its parts before the hooks, and its messages after.
         self._outgoing: Outgoing | None = None
         self._expected: list[object] = []
         self._prepared: list[m.ModelMessage] | None = None
+        # After a rejection of that request: how the window for the next attempt differs.
+        self._retry: Drift | None = None
         # Digests of the queued messages that the guards have accepted.
         self._passed: set[str] = set()
         self._tool_errors: list[BaseException] = []
@@ -156,7 +158,7 @@ class RunHistory(AbstractCapability[Any]):
 
     async def _screen_joined(self, ctx: RunContext[Any], *, is_last: bool) -> bool:
         """For messages that have joined while the run's tools held no reply. Returns whether the window has changed."""
-        if not (self._unscreened(self._recorder.unguarded) and guards_of(ctx)):
+        if not (self._unscreened(self._recorder.window.events) and guards_of(ctx)):
             return False
         turn = await self._do(guards.last_turn(self._setup.store.conversation(self.chat_id)))
         if is_last and self._unscreened(turn) and any(map(wraps_run, guards_of(ctx))):
@@ -223,10 +225,10 @@ class RunHistory(AbstractCapability[Any]):
             return await handler(request_context)
         self._messages = ctx.messages
         self._prepared = None
-        self._is_retry = False
+        self._retry = None
         self._recovery = self._setup.store.conversation(self.chat_id).recovery()
         call = describe(request_context, ctx.messages)
-        self._recorder.loaded = loaded(ctx)
+        self._recorder.unsaved.loaded = loaded(ctx)
         await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
         # Otherwise a hook that raises for such a message would seem to block the results before it.
         await self._screen_joined(ctx, is_last=False)
@@ -235,14 +237,14 @@ class RunHistory(AbstractCapability[Any]):
         self._expected = copies(storable(request))
         try:
             response = await handler(request_context)
-            if self._is_retry:
+            if self._retry:
                 await self._do(self._recovery.succeeded())
             return response
         finally:
             self._outgoing = None
             # History processors and compactions replace the run's messages.
             requests = (at for at, message in enumerate(ctx.messages, 1) if isinstance(message, m.ModelRequest))
-            self._recorder.taken = max(requests, default=0)
+            self._recorder.unsaved.taken = max(requests, default=0)
 
     async def prepare_model_request(
         self, ctx: RunContext[Any], request_context: ModelRequestContext
@@ -253,41 +255,41 @@ class RunHistory(AbstractCapability[Any]):
         offered = self._recorder.offered
         offered.update(tool.name for tool in request_context.model_request_parameters.function_tools)
         if self._prepared is None:
-            is_as_seen = not self._is_retry and await self._after_hooks(ctx, request_context, self._outgoing)
-            request_context = await self._with_last_window(ctx, request_context, is_as_seen)
+            drift = self._retry or await self._after_hooks(ctx, request_context, self._outgoing)
+            request_context = await self._with_last_window(ctx, request_context, drift)
             self._prepared = request_context.messages
         request_context.messages = without_old_removals(self._prepared, offered)
-        lay_out(request_context, self._recorder.layout)
+        lay_out(request_context, self._recorder.window.layout)
         if self._setup.store.context_tokens:
             enable_cache(request_context, self._setup.store)
         return request_context
 
-    async def _after_hooks(self, ctx: RunContext[Any], request: ModelRequestContext, outgoing: Outgoing) -> bool:
+    async def _after_hooks(self, ctx: RunContext[Any], request: ModelRequestContext, outgoing: Outgoing) -> Drift:
         messages = ctx.messages
         if storable([outgoing.sent]) != outgoing.parts:
             # A hook has changed our copy in place, and means the run's history, unless a processor has replaced that.
             messages = [outgoing.sent if message is outgoing.own else message for message in messages]
         call = describe(request, request.messages)
-        is_as_seen = await self._do(self._recorder.after_hooks(messages, outgoing.request, call))
-        return not await self._screen_joined(ctx, is_last=True) and is_as_seen
+        drift = await self._do(self._recorder.after_hooks(messages, outgoing.request, call))
+        return Drift.ADDED if await self._screen_joined(ctx, is_last=True) else drift
 
     async def _with_last_window(
-        self, ctx: RunContext[Any], request: ModelRequestContext, is_as_seen: bool
+        self, ctx: RunContext[Any], request: ModelRequestContext, drift: Drift
     ) -> ModelRequestContext:
         """The window may have moved since the guards have seen it, because the input was stored or a call failed."""
         recorder = self._recorder
-        recorder.is_rewritten = storable(request.messages) != self._expected
-        if not (recorder.is_rewritten or recorder.has_unseen):
-            if not (is_as_seen and recorder.is_request_current):
+        recorder.window.is_rewritten = storable(request.messages) != self._expected
+        if not (recorder.window.is_rewritten or drift is Drift.ADDED):
+            if drift is not Drift.NONE:
                 request.messages = recorder.request(request.messages)
             return request
         window = recorder.request(ctx.messages)
         expected = copies(storable(window))
-        if not is_as_seen:
+        if drift in (Drift.CHANGED, Drift.ADDED):
             request.messages = window
             request = await run_guards(ctx, request)
         # Hooks that have changed only the new input have changed the log too.
-        recorder.is_rewritten = storable(request.messages) != expected
+        recorder.window.is_rewritten = storable(request.messages) != expected
         return request
 
     async def on_model_request_error(
@@ -295,10 +297,10 @@ class RunHistory(AbstractCapability[Any]):
     ) -> m.ModelResponse:
         if self._outgoing is None:
             raise error
-        if not await self._do(self._recorder.after_error(self._recovery, error)):
+        if not (drift := await self._do(self._recorder.after_error(self._recovery, error))):
             raise self._recovery.error
         self._prepared = None
-        self._is_retry = True
+        self._retry = drift
         raise RetryModelRequest
 
     async def wrap_tool_execute(

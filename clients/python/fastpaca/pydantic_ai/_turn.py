@@ -50,15 +50,8 @@ async def find_turn(
     """`has_answers` says whether the run was given results or approvals for deferred calls."""
     if any(message.run_id is None and ui_id(message) for message in history):
         return await browser_turn(chat, id, history)
-    if not history and has_answers:
-        turn = resumed(await since(chat, is_user), id)
-        if not (turn.open_calls or turn.answered):
-            raise moved_on(chat)
-        return turn
     if not history:
-        # Without a prompt, the run replies to the user message that the log ends with, such as a queued one.
-        last = [] if has_prompt else await since(chat, lambda _: True)
-        return resumed(last, id) if last and is_user(last[0]) else Turn([])
+        return await turn_from_log(chat, id, has_prompt, has_answers)
 
     # A stream that fails before its first token leaves an empty response, which is not stored.
     history = [
@@ -68,51 +61,69 @@ async def find_turn(
     # A trailing request without a prompt is the run's input.
     end = len(history) if has_prompt or has_answers else after_last_response(history)
     if not own:
-        if await since(chat, lambda _: True):
-            return Turn(history)
-        return Turn(history, adopted=history[:end])
+        return Turn(history, adopted=[] if await since(chat, lambda _: True) else history[:end])
 
     turn = Turn(history, adopted=history[own[-1] + 1 : end], is_repeated=own[-1] >= end)
-    position = after_last_response(history[: own[-1] + 1])
-    if position == 0:
-        # No response marks the place, so only an equal user message can be regenerated.
-        said = [prompt_parts(p) for p in history[-1].parts if isinstance(p, m.UserPromptPart) and turn.is_repeated]
+    if position := after_last_response(history[: own[-1] + 1]):
+        awaits = has_answers or (not has_prompt and bool(unanswered(history[position - 1 :])))
+        await continue_after(chat, id, turn, history[position - 1 :], awaits)
+    elif turn.is_repeated:
+        turn.replaces = await regenerated(chat, history[-1])
+    return turn
 
-        def is_same(event: Json) -> bool:
-            return is_user(event) and event["parts"] == said[-1]
 
-        later = await since(chat, is_same) if said else []
-        turn.replaces = first_finished(later, True) if later and is_same(later[0]) else None
+async def turn_from_log(chat: Chat, id: str | None, has_prompt: bool, has_answers: bool) -> Turn:
+    """For a run without a history."""
+    if has_answers:
+        turn = resumed(await since(chat, is_user), id)
+        if not (turn.open_calls or turn.answered):
+            raise moved_on(chat)
         return turn
+    # Without a prompt, the run replies to the user message that the log ends with, such as a queued one.
+    last = [] if has_prompt else await since(chat, lambda _: True)
+    return resumed(last, id) if last and is_user(last[0]) else Turn([])
 
-    response = history[position - 1]
+
+async def regenerated(chat: Chat, request: m.ModelMessage) -> Json | None:
+    """If no response marks the place of a history, only an equal user message can be regenerated."""
+    said = [prompt_parts(part) for part in request.parts if isinstance(part, m.UserPromptPart)]
+
+    def is_same(event: Json) -> bool:
+        return is_user(event) and event["parts"] == said[-1]
+
+    later = await since(chat, is_same) if said else []
+    return first_finished(later, True) if later and is_same(later[0]) else None
+
+
+async def continue_after(chat: Chat, id: str | None, turn: Turn, end: list[m.ModelMessage], awaits: bool) -> None:
+    """Compares the log with the `end` of the history, from its last response on, whose results the run `awaits`."""
+    response = end[0]
     assert isinstance(response, m.ModelResponse)
 
     def is_response(event: Json) -> bool:
         return event["role"] == "assistant" and time_of(event) == response.timestamp
 
     events = await since(chat, is_response)
-    awaits = has_answers or (not has_prompt and unanswered(history[position - 1 :]))
     if not (events and is_response(events[0])):
         if awaits:
             raise moved_on(chat)
         log.warning("%r lacks the last response of `message_history`, so the run continues the log.", chat.id)
-        return turn
+        return
     results = list(takewhile(lambda event: has_results(event) or event["role"] == "system", events[1:]))
     later = events[1 + len(results) :]
     if awaits and later:
         raise moved_on(chat)
     turn.replaces = first_finished(later, turn.is_repeated)
-    turn.feedback = feedback_on(results, history[position:])
-    if not later:
-        stored = to_messages(events, id)
-        turn.open_calls = unanswered(stored)
-        turn.answered = {call.tool_call_id for call in response.tool_calls} - turn.open_calls
-        if awaits and (missing := turn.answered & unanswered(history[position - 1 :])):
-            # An earlier attempt has run these tools.
-            parts = [p for p in stored[-1].parts if isinstance(p, m.ToolReturnPart) and p.tool_call_id in missing]
-            turn.history = [*history, m.ModelRequest(parts)]
-    return turn
+    turn.feedback = feedback_on(results, end[1:])
+    if later:
+        return
+    stored = to_messages(events, id)
+    turn.open_calls = unanswered(stored)
+    turn.answered = {call.tool_call_id for call in response.tool_calls} - turn.open_calls
+    if awaits and (missing := turn.answered & unanswered(end)):
+        # An earlier attempt has run these tools.
+        parts = [p for p in stored[-1].parts if isinstance(p, m.ToolReturnPart) and p.tool_call_id in missing]
+        turn.history = [*turn.history, m.ModelRequest(parts)]
 
 
 def feedback_on(results: list[Json], following: list[m.ModelMessage]) -> tuple[Json, m.ModelRequest] | None:
@@ -150,29 +161,13 @@ async def browser_turn(chat: Chat, id: str | None, history: list[m.ModelMessage]
             chat.id,
         )
     if turn.message_id:
-        known = [event async for event in chat.events(id=turn.message_id, include_taken_back=False)]
-        if known and not is_user(known[-1]):
-            raise moved_on(chat)
-        turn.replaces = known[-1] if known else None
+        turn.replaces = await user_message(chat, turn.message_id)
     if len(prompts) > 1:
         # Pydantic AI joins user messages that got no reply. The log has those of failed runs.
-        def is_earlier(event: Json) -> bool:
-            is_kept = not turn.replaces or event["seq"] < turn.replaces["seq"]
-            return is_kept and (is_finished(event) or event.get("id", "") == asked_id)
-
-        later = [event for event in await since(chat, is_earlier) if is_user(event) and not is_earlier(event)]
-        stored_count = len([event for event in later if not turn.replaces or event["seq"] < turn.replaces["seq"]])
-        prompts = prompts[min(stored_count, len(prompts) - 1) :]
+        prompts = prompts[min(await count_unanswered(chat, asked_id, turn.replaces), len(prompts) - 1) :]
 
     if not prompts or (results and not turn.replaces):
-        events = await since(chat, is_user)
-        found = resumed(events, id)
-        # Models reuse call IDs, so an answer must belong to the same user message and the same round.
-        waiting = found.open_calls | found.answered
-        is_same_turn = asked_id is None or (events and events[0].get("id") == asked_id)
-        sent = call_ids(history[asked or 0 : end])
-        stored = call_ids(found.history)
-        if is_same_turn and any(0 < sent.count(call) == stored.count(call) for call in waiting):
+        if found := await open_round(chat, id, asked_id, call_ids(history[asked or 0 : end])):
             turn = replace(found, message_id=turn.message_id)
         elif not prompts:
             raise moved_on(chat)
@@ -183,6 +178,37 @@ async def browser_turn(chat: Chat, id: str | None, history: list[m.ModelMessage]
     if system:
         turn.history.insert(0, m.ModelRequest(system))
     return turn
+
+
+async def user_message(chat: Chat, id: str) -> Json | None:
+    """Raises if the ID names another kind of message."""
+    known = [event async for event in chat.events(id=id, include_taken_back=False)]
+    if known and not is_user(known[-1]):
+        raise moved_on(chat)
+    return known[-1] if known else None
+
+
+async def count_unanswered(chat: Chat, asked_id: str | None, replaces: Json | None) -> int:
+    """How many user messages the log keeps after its last finished turn, or after the message `asked_id`."""
+
+    def is_kept(event: Json) -> bool:
+        return not replaces or event["seq"] < replaces["seq"]
+
+    def is_earlier(event: Json) -> bool:
+        return is_kept(event) and (is_finished(event) or event.get("id", "") == asked_id)
+
+    return sum(is_user(event) and is_kept(event) and not is_earlier(event) for event in await since(chat, is_earlier))
+
+
+async def open_round(chat: Chat, id: str | None, asked_id: str | None, sent: list[str]) -> Turn | None:
+    """The log's last turn, if it ends with the browser's round. `sent` are the IDs of its calls since `asked_id`."""
+    events = await since(chat, is_user)
+    found = resumed(events, id)
+    # Models reuse call IDs, so an answer must belong to the same user message and the same round.
+    is_same_turn = asked_id is None or (events and events[0].get("id") == asked_id)
+    stored = call_ids(found.history)
+    is_same_round = any(0 < sent.count(call) == stored.count(call) for call in found.open_calls | found.answered)
+    return found if is_same_turn and is_same_round else None
 
 
 async def has_events(chat: Chat) -> bool:

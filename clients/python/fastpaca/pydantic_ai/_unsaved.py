@@ -1,0 +1,109 @@
+"""The messages of a run of Pydantic AI that the log lacks, and the events that store them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import datetime
+from itertools import takewhile
+
+from pydantic_ai import messages as m
+
+from .._types import Json
+from ._messages import FRAMEWORK, is_input, request_events, response_event
+from ._round import Round
+from ._turn import after_last_response
+from ._window import LastWindow
+
+
+class Unsaved:
+    def __init__(self, run_id: str | None, window: LastWindow) -> None:
+        self._run_id = run_id
+        self._window = window
+        # How many of the run's messages were taken, and those of them that are not stored yet.
+        self.taken: int | None = None
+        self.messages: list[m.ModelMessage] = []
+        self.round = Round()
+        # What the run has loaded, which each event records.
+        self.loaded: Json = {}
+        self.has_prompt = False
+        self._has_response = False
+
+    @property
+    def response_end(self) -> int:
+        """The position after the last unsaved response, or 0 if there is none."""
+        return after_last_response(self.messages)
+
+    def start(self, messages: list[m.ModelMessage]) -> int:
+        """The position of the run's first own message."""
+        return next((at for at, message in enumerate(messages) if message.run_id == self._run_id), len(messages))
+
+    def take(self, messages: list[m.ModelMessage]) -> bool:
+        """Adds the run's new messages, and returns whether a response is among them."""
+        new = messages[self.start(messages) if self.taken is None else self.taken :]
+        new = [message for message in new if message.state != "suspended"]
+        self.taken = len(messages)
+        self.messages += new
+        return after_last_response(new) > 0
+
+    def pop(self, count: int | None = None) -> list[Json]:
+        """Removes the first `count` messages, or all, and returns their events."""
+        messages = self.messages[:count]
+        self.messages = self.messages[len(messages) :]
+        return self.events(messages)
+
+    def drop_stored(self, known: set[datetime]) -> None:
+        """Keeps only the parts of requests that the log lacks. It has the prompts with these timestamps."""
+        self.messages = [rest for request in self.messages if (rest := self._unstored(request, known)).parts]
+
+    def events(self, messages: Sequence[m.ModelMessage], content: list[m.UserPromptPart] | None = None) -> list[Json]:
+        """Converts the next messages to store. That opens their calls, and closes those that they answer."""
+        events: list[Json] = []
+        for message in messages:
+            if isinstance(message, m.ModelResponse):
+                events += self._response_events(message)
+                continue
+            request = message if content else self._without_stored_content(message)
+            events += request_events(request, self.round.open, content or self.tool_content(request))
+            self.round.open -= {part.tool_call_id for part in request.parts if isinstance(part, m.ToolReturnPart)}
+        for event in events:
+            event["metadata"][FRAMEWORK] |= self.loaded
+        return events
+
+    def result_events(self) -> list[Json]:
+        """The events of the results before the next response, without the other input."""
+        requests = takewhile(lambda message: isinstance(message, m.ModelRequest), self.messages)
+        return [event for event in self.events(list(requests)) if event["role"] == "tool"]
+
+    def tool_content(self, request: m.ModelRequest) -> list[m.UserPromptPart]:
+        """The `content` of each `ToolReturn`, which looks like a user prompt that follows the results."""
+        prompts = [part for part in request.parts if isinstance(part, m.UserPromptPart)]
+        if not any(isinstance(part, m.ToolReturnPart) for part in request.parts):
+            return []
+        if request.run_id is None:
+            # Pydantic AI has merged the results with the next run's prompt.
+            return prompts[:-1]
+        if request.run_id != self._run_id or self._has_response:
+            return prompts
+        # The run's first request has the caller's own input, unless it answers deferred calls.
+        return [] if self.round.resumed is None else prompts[:-1] if self.has_prompt else prompts
+
+    def _response_events(self, response: m.ModelResponse) -> list[Json]:
+        if early := self.round.early:
+            response = replace(response, parts=[part for part in response.parts if part not in early])
+        self.round = Round.of(response)
+        is_own = response.run_id == self._run_id
+        self._has_response |= is_own
+        return [response_event(response, self._window.response_receipt() if is_own else None)] if response.parts else []
+
+    def _without_stored_content(self, request: m.ModelRequest) -> m.ModelRequest:
+        stored = [part for part in self.tool_content(request) if part.content in self.round.stored_content]
+        return replace(request, parts=[part for part in request.parts if part not in stored]) if stored else request
+
+    def _unstored(self, request: m.ModelMessage, known: set[datetime]) -> m.ModelMessage:
+        assert isinstance(request, m.ModelRequest)
+        request = self._without_stored_content(request)
+        held = [p for p in request.parts if isinstance(p, m.ToolReturnPart) and p.tool_call_id in self.round.open]
+        stored = [] if held else self.tool_content(request)
+        prompts = [p for p in request.parts if is_input(p) and p.timestamp not in known and p not in stored]
+        return replace(request, parts=[*held, *prompts])

@@ -1,0 +1,74 @@
+"""The last window that a run of Pydantic AI has read, as events and as messages."""
+
+from __future__ import annotations
+
+from pydantic_ai import messages as m
+
+from .._adapters import Chat
+from .._adapters import events as shared
+from .._adapters.roles import Layout
+from .._cache import clone
+from .._receipts import Receipt, changed, receipt_of
+from .._types import Json, ModelCall
+from ._messages import arranged, converted, merged, time_of
+
+
+class LastWindow:
+    def __init__(self, chat: Chat, conversation_id: str | None) -> None:
+        self._chat = chat
+        self._id = conversation_id
+        # The model call that it is read for, and its `preamble_id`.
+        self.read_for: tuple[ModelCall, str | None] = {}, None
+        self.events: list[Json] = []
+        self.layout = Layout()
+        self.receipt: Receipt = {}
+        self._over_budget: Json | None = None
+        # The first event that the run's first write will replace. The run gets no message from there on.
+        self.replaced: Json | None = None
+        # Whether the hooks have made something else of it.
+        self.is_rewritten = False
+        # The events that were last converted, with their messages, and each of those with the clone for this run.
+        self._converted: tuple[list[Json], list[m.ModelMessage]] = [], []
+        self._clones: dict[int, tuple[m.ModelMessage, m.ModelMessage]] = {}
+
+    def use(self, window: Json) -> None:
+        self.events = self._with_times(window["messages"]) if "fallback" in window else window["messages"]
+        self._over_budget = window.get("over_budget")
+        self.receipt = receipt_of(window)
+        self.layout = Layout.of(window)
+
+    def check_budget(self) -> None:
+        self._chat.check_budget(self._over_budget)
+
+    def response_receipt(self) -> Receipt:
+        return changed(self.receipt) if self.is_rewritten else self.receipt
+
+    def added_since(self, earlier: list[Json]) -> list[Json]:
+        """The messages and summaries that are missing from an earlier window."""
+        places = {(event["seq"], event.get("to_seq")) for event in earlier}
+        return [x for x in self.events if (x["seq"], x.get("to_seq")) not in places and not shared.is_marker(x)]
+
+    def kept_events(self) -> list[Json]:
+        return [x for x in self.events if not self.replaced or (x.get("to_seq") or x["seq"]) < self.replaced["seq"]]
+
+    def kept(self) -> list[m.ModelMessage]:
+        """Other reads share these messages, so the framework may only get `clones`."""
+        if (events := self.kept_events()) != self._converted[0]:
+            self._converted = events, converted(events)
+        return self._converted[1]
+
+    def clones(self) -> list[m.ModelMessage]:
+        """A run reuses its clones until a hook changes them."""
+        old = {} if self.is_rewritten else self._clones
+        self._clones = {id(message): old.get(id(message)) or (message, clone(message)) for message in self.kept()}
+        return merged(arranged((own for _, own in self._clones.values()), self._id))
+
+    def _with_times(self, events: list[Json]) -> list[Json]:
+        """The run's unstored parts find their place by timestamps, which a rewritten event must therefore keep."""
+        times = {event["seq"]: time_of(event).isoformat() for event in self.events if "to_seq" not in event}
+        return [
+            event | {"inserted_at": times[event["seq"]]}
+            if shared.is_rewritten(event) and event["seq"] in times
+            else event
+            for event in events
+        ]

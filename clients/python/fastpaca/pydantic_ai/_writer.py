@@ -1,0 +1,206 @@
+"""Writes the events of a run of Pydantic AI, and holds the turn while its tools run."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from .._adapters import Run
+from .._adapters import events as shared
+from .._adapters.run import overtaken, overtakes
+from .._http import ATTEMPTS_MAX, Refused, present
+from .._types import Json
+from ._messages import FRAMEWORK
+from ._turn import Turn, has_failed, is_finished, is_user, moved_on
+from ._window import LastWindow
+
+# In the conversation's metadata while approved tools run. If their process dies, nothing else shows that they began.
+STARTED = "pydantic_ai_started"
+
+
+class Writer:
+    def __init__(self, run: Run, window: LastWindow) -> None:
+        self._run = run
+        self._chat = run.chat
+        self._window = window
+        self.turn = Turn([])
+        # The version on which the run's next decision rests.
+        self.version: int | None = None
+        self.has_written = False
+        self.is_claimed = False
+        # Whether the conversation has `STARTED`.
+        self._is_marked = False
+
+    async def read_version(self) -> None:
+        try:
+            self.version = (await self._chat.get())["version"]
+        except Refused as rejection:
+            if rejection.code != "not_found":
+                raise
+
+    async def read_window(self) -> None:
+        try:
+            window = await self._chat.read_window(*self._window.read_for)
+        except Refused as rejection:
+            if rejection.code != "not_found" or self.has_written:
+                raise
+            return
+        self.use_window(window)
+
+    def use_window(self, window: Json) -> None:
+        self._window.use(window)
+        if self.has_written or self.version is None:
+            self.version = window["version"]
+
+    async def write(self, events: list[Json]) -> None:
+        if not events:
+            return
+        if not self.has_written and events[0]["role"] != "tool":
+            return await self.begin_turn(events)
+        if not self.has_written:
+            # Of two requests with the same results, only one may go on.
+            await self.claim()
+        await self._append(events)
+        self._note_written()
+
+    async def write_and_release(self, events: list[Json]) -> None:
+        """In one request, if that is possible. Otherwise the turn stays claimed."""
+        if await self._run.unlock_with(events):
+            self.is_claimed = False
+        else:
+            await self.write(events)
+
+    async def write_last(self, events: list[Json]) -> None:
+        """Leaves the last response to the end of the reply, if the run has one."""
+        said = max((at for at, event in enumerate(events) if event["role"] == "assistant"), default=len(events))
+        await self.write(events[:said])
+        if events[said:] and not self._run.end_with(events[said:]):
+            try:
+                await self.write(events[said:])
+            except Refused as rejection:
+                # The server has stored the text of the stopped reply.
+                if rejection.code != "reply_ended":
+                    raise
+
+    async def begin_turn(self, events: list[Json]) -> None:
+        """The run's first write, which may replace a turn or continue one."""
+        if events and events[0]["role"] == "tool":
+            await self.claim()
+        if self.turn.message_id and events and is_user(events[-1]):
+            events[-1]["id"] = self.turn.message_id
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            try:
+                if not await self._retry(events):
+                    await self._save_input(events, self.version if attempt < ATTEMPTS_MAX else None)
+                break
+            except Refused as rejection:
+                # An equal request may have got there first.
+                if rejection.code not in ("conflict", "moved_on") or attempt == ATTEMPTS_MAX:
+                    raise
+                self.version = None
+                await self.read_window()
+        self._note_written()
+
+    async def claim(self) -> None:
+        """Holds the turn while tools run, unless the log has moved on since the run chose them."""
+        if self.is_claimed:
+            return
+        if self._run.reply is None and self.version is not None:
+            # If the log has changed, the rest finds out how.
+            with suppress(Refused):
+                await self._run.lock(self.version)
+                self.is_claimed = True
+                return
+        is_exposed = self._run.reply is None or not self.has_written
+        await self._run.lock()
+        if is_exposed and self.version is not None:
+            self._run.base = {"version": self.version, "digests": ""}
+            unseen = (await self._run.sync([]))["unseen"]
+            self._run.base = None
+            if unseen:
+                if self.has_written:
+                    await self._check_not_overtaken()
+                raise moved_on(self._chat)
+        self.is_claimed = True
+
+    async def were_started(self, called_at: str) -> bool:
+        """Whether another process has started the approved tools of the response with this timestamp."""
+        self._is_marked = bool((await self._chat.get())["metadata"].get(STARTED) == called_at)
+        return self._is_marked
+
+    async def mark_started(self, called_at: str) -> None:
+        if not self._is_marked:
+            await self._chat.update(metadata={STARTED: called_at}, touch=False)
+        self._is_marked = True
+
+    async def release(self) -> bool:
+        """Returns whether queued messages have joined the transcript."""
+        try:
+            if self._is_marked:
+                await self._chat.update(metadata={STARTED: None}, touch=False)
+        finally:
+            self.is_claimed = self._is_marked = False
+            have_joined = await self._run.unlock()
+        return have_joined
+
+    def _note_written(self) -> None:
+        self.has_written = True
+        self.version = None
+        self._window.replaced = None
+
+    async def _append(self, events: list[Json]) -> None:
+        """Without a reply, nothing keeps a user message from coming between a request and its response."""
+        version = self.version if self._run.reply is None and events[0]["role"] == "assistant" else None
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            try:
+                await self._run.append(events, **present(if_version=version if attempt < ATTEMPTS_MAX else None))
+                return
+            except Refused as rejection:
+                if rejection.code != "conflict" or version is None:
+                    raise
+            version = (await self._chat.get())["version"]
+            await self._check_not_overtaken()
+
+    async def _check_not_overtaken(self) -> None:
+        seen = max((event.get("to_seq") or event["seq"] for event in self._window.events), default=0)
+        if any([overtakes(FRAMEWORK, event) async for event in self._chat.events(seen + 1)]):
+            raise overtaken(self._chat)
+
+    async def _retry(self, events: list[Json]) -> bool:
+        """Continues the log's last turn, if it is unfinished and the run has the same user message or none."""
+        window = self._window.events
+        asked = [event for event in window if is_user(event) and "to_seq" not in event]
+        if not asked or is_finished(window[-1]) or any(not is_user(event) for event in events):
+            return False
+        question = asked[-1]
+        replaces = self.turn.replaces
+        if replaces and replaces["seq"] != question["seq"]:
+            return False
+        if events and (len(events) > 1 or not shared.says(FRAMEWORK, events[0]["content"], question)):
+            return False
+        if self.turn.message_id not in (None, question.get("id")):
+            return False
+        if self._run.if_replying() == "stop" and await self._chat.stop():
+            raise moved_on(self._chat)
+        if has_failed(last := window[-1]) and self._run.if_replying() != "proceed":
+            self.version = (await self._chat.rewind(last["seq"] - 1, if_version=self.version))["version"]
+        # Rejects the run if that turn's tools are still running, or its reply is open.
+        await self._run.lock(self.version)
+        await self._run.unlock()
+        return True
+
+    async def _save_input(self, events: list[Json], version: int | None) -> None:
+        if replaces := self.turn.replaces:
+            is_same = self.turn.message_id or self.turn.is_repeated or not replaces.get("erased")
+            if len(events) == 1 and is_user(events[0]) and is_user(replaces) and "id" in replaces and is_same:
+                # The server keeps an unchanged user message, and does not restore a redacted one.
+                await self._run.sync([events[0] | {"id": replaces["id"]}], rewind=True)
+            elif events:
+                await self._run.append(events, rewind_to=replaces["seq"] - 1, if_version=version)
+            else:
+                await self._chat.rewind(replaces["seq"] - 1, if_version=version, if_replying=self._run.if_replying())
+        elif self.version is None and not self._window.events:
+            await self._run.sync(events)
+        else:
+            await self._run.append(events, if_version=None if self.is_claimed else version)
+        if self._run.reply is not None:
+            await self._run.lock()
