@@ -1,6 +1,6 @@
 """What the manuals of 0.3.0 and 0.4.0 tell a program to do, in chats whose messages have got new seqs since.
 
-Their examples run in `test_docs.py`, but only on new chats, where the seqs have no gaps.
+Their examples run in `test_released_manuals.py`, but only on new chats, where the seqs have no gaps.
 """
 
 import pytest
