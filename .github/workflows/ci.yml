@@ -11,7 +11,8 @@ jobs:
   all:
     name: All tests
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    # A private repository's runner has two cores, on which `.ci/run` alone takes up to an hour.
+    timeout-minutes: 120
     container:
       image: rust:1-bookworm
       # The tests trace processes, mount file systems and create network namespaces.
@@ -20,6 +21,11 @@ jobs:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - uses: ./.github/actions/setup
+      # `.ci/run` skips no suite, and installs llama.cpp and Ollama with micromamba.
+      - uses: mamba-org/setup-micromamba@v2
+        with: { micromamba-version: 2.9.0-0, init-shell: none, post-cleanup: none }
+      # The lints ask git for the files. In a container, the checkout belongs to another user, which git rejects.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
 
   platforms:
