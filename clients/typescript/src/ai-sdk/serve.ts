@@ -37,12 +37,12 @@ export async function serveChat(
       return Response.json({ stopped: outcomes.length });
     }
     if (query.has("last")) return await resume(client, id, version, query.get("last"));
-    // A reply that ends between these reads shows as a new version.
+    const { version: current, ...queue } = await stateOf(client, id).catch(ifAbsent({ version: 0, queued: [] }));
+    const stored = version === String(current) ? undefined : await load(client, id);
+    // Read last, so that the page never resumes a reply that `stored` contains.
     const { replies } = await client.http
       .json<{ replies: unknown[] }>("GET", path(id, "/replies"))
       .catch(ifAbsent({ replies: [] }));
-    const { version: current, ...queue } = await stateOf(client, id).catch(ifAbsent({ version: 0, queued: [] }));
-    const stored = version === String(current) ? undefined : await load(client, id);
     const update: Update<unknown, Loaded<unknown>> = { stored, ...queue, replying: replies.length > 0 };
     return Response.json(update, { headers: { "cache-control": "no-store" } });
   } catch (error) {

@@ -63,6 +63,10 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
 
   /** The stream that is open belongs to another tab. */
   private isWatching = false;
+  /** The newest response has begun a stream. */
+  private isAccepted = false;
+  /** The open reply has reported its own failure. To resume it would repeat or clear that error. */
+  private hasReplyFailed = false;
   /** The calls that a resumed stream will repeat, as the page had them. */
   private replayed: Call[] = [];
 
@@ -93,6 +97,8 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
       onFinish: (event) => {
         this.see(event.messages);
         if (!event.isAbort && !event.isError) this.awaited.messageId = undefined;
+        // `fetch` reports a lost connection as a `TypeError`.
+        this.hasReplyFailed = event.isError && this.isAccepted && !(this.chat.error instanceof TypeError);
         this.alarm.ring();
         options().onFinish?.(event);
       },
@@ -171,7 +177,11 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
         const fields = { messages, trigger: this.isForQueue ? "reply-to-queue" : trigger, messageId };
         return { body: await this.routes.body({ ...body, ...fields, seen: [...this.seen] }) };
       },
-      fetch: (_, init = {}) => (init.method === "POST" ? this.post(init) : this.reconnect(init)),
+      fetch: async (_, init = {}) => {
+        const response = await (init.method === "POST" ? this.post(init) : this.reconnect(init));
+        this.isAccepted = response.ok;
+        return response;
+      },
     });
   }
 
@@ -220,8 +230,10 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     const { writes, chat } = this;
     const update = await this.readUpdate();
     if (update === undefined || closed.aborted || writes !== this.writes || !this.isIdle) return;
+    const calls = callsOf(chat.lastMessage);
     if (update.stored) this.show(update.stored);
     this.set({ queued: update.queued.filter(({ message }) => !this.seen.has(message.id)) });
+    this.hasReplyFailed &&= update.replying;
 
     const last = transcriptOf(this.stored)
       .filter(({ role }) => role !== "system")
@@ -229,8 +241,10 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     if (last?.id !== this.unansweredId || update.replying) this.unansweredId = undefined;
     if (update.replying) {
       this.isWatching = last === undefined || this.awaited.messageId !== last.id;
-      this.replayed = callsOf(chat.lastMessage);
-      await chat.resumeStream();
+      // The stored copy of a continued message lacks the calls of the open reply.
+      const stored = callsOf(chat.lastMessage);
+      this.replayed = chat.lastMessage?.role === "assistant" && calls.length > stored.length ? calls : stored;
+      if (!this.hasReplyFailed) await this.resume();
       this.isWatching = false;
     } else if ((update.due || this.unansweredId) && this.requestedAt !== this.stored.version) {
       // `regenerate` would drop a message of the assistant.
@@ -239,6 +253,16 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
       this.isForQueue = true;
       await chat.regenerate();
     }
+  }
+
+  /** The stream repeats its whole message. Early releases of AI SDK 6 would add it to the parts of the last message. */
+  private resume(): Promise<void> {
+    const { chat } = this;
+    const { messages } = chat;
+    chat.messages = messages.filter((message) => message !== chat.lastMessage || message.role !== "assistant");
+    const resumed = chat.resumeStream();
+    chat.messages = messages;
+    return resumed;
   }
 
   /** `undefined` during an outage, which the next attempts wait out. Any other failure is a fault of the route. */
