@@ -24,16 +24,22 @@ const name = () => location.hash.slice(1).split("/")[0];
 const chat = () => fp.conversation(`${user}/${name()}`);
 const post = (action, body, to = name()) => backend(`/chats/${to}/${action}`, body);
 
+/** An error from during an outage ends with it. */
+function onConnection(isConnected) {
+  if (isConnected && !$("offline").hidden) $("problem").textContent = "";
+  $("offline").hidden = isConnected;
+}
+
 /** Repeats a read until Fastpaca responds, as `watch` does. */
 async function patiently(read) {
   for (;;) {
     try {
       const result = await read();
-      $("offline").hidden = true;
+      onConnection(true);
       return result;
     } catch (error) {
       if (error instanceof Refused && !error.mayPass) throw error;
-      $("offline").hidden = false;
+      onConnection(false);
       await new Promise((resolve) => setTimeout(resolve, 1000));
     }
   }
@@ -56,7 +62,6 @@ async function watch(seq, found) {
   watching = new AbortController();
   $("offline").hidden = true;
   if (!name()) return;
-  const onConnection = (isConnected) => ($("offline").hidden = isConnected);
   for await (const next of chat().watch({
     branch,
     versions: true,
@@ -187,6 +192,7 @@ $("composer").onsubmit = async (event) => {
   const target = from || crypto.randomUUID();
   const title = from ? undefined : Array.from(text).slice(0, 60).join("") || "Photo";
   $("send").disabled = true;
+  $("problem").textContent = "";
   compose();
   try {
     if (sent.corrects) return await post("correction", { seq: sent.corrects, text }).then(() => branch && void watch());

@@ -65,8 +65,12 @@ def test_the_focus_survives_ratings_and_arrows_and_an_outage_is_shown(page, mode
     page.route("**/stream?*", lambda route: route.abort())
     page.keyboard.press("Enter")
     expect(page.get_by_text("The connection is lost")).to_be_visible()
+    page.route("**/messages", lambda route: route.abort())
+    send(page, "Are you there?")
+    expect(page.locator("#problem")).to_contain_text("cannot be reached")
     page.unroute_all()
     expect(page.get_by_text("The connection is lost")).to_be_hidden()
+    expect(page.locator("#problem")).to_be_empty()
     shows(page, "Pick a name", "Ben")
 
 
