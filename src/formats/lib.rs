@@ -36,6 +36,7 @@
 //! - [`files`] finds the files in them, so that links can take their place.
 //! - [`receipt`] spells which request produced a reply, and [`overflow`] reads that one was too long.
 //! - [`manifest`] spells which messages that request had.
+//! - [`steps`] reads what a reply of several calls has recorded of its last.
 //! - [`fallback`] makes plainer requests after a provider has rejected one.
 //! - [`converted`] hides the outputs of tools that the application keeps from its model.
 //! - [`edit`] says what a message keeps when it is edited in place.
@@ -71,6 +72,7 @@ pub mod reply;
 pub mod request;
 pub mod search;
 mod shape;
+pub mod steps;
 pub mod stored;
 pub mod sync;
 pub mod tokens;

@@ -147,15 +147,17 @@ impl StoredCall {
         let has_later_steps = parts.iter().filter(|part| kind(part) == "step-start").count() > 1;
         let billed_tokens = BilledInput::of(body).map(|billed| u64::from(billed.input_tokens));
         let usage = usage(metadata, extra_fields.into_iter());
-        let cached_tokens = usage
+        let of_usage = usage
             .and_then(|usage| count(usage, "cache_read_tokens").or(Usage::counts(usage).cache_read_tokens))
-            .or_else(|| FRAMEWORK_CACHE_READS.iter().find_map(|path| count(metadata, path)));
+            .or_else(|| FRAMEWORK_CACHE_READS.iter().find_map(|path| count(metadata, path)))
+            // Otherwise the usage is a sum over several calls.
+            .filter(|_| !has_later_steps);
+        let cached_tokens = count(metadata, "window.cached_tokens").or(of_usage);
         StoredCall {
             receipt: text_in(metadata).map(Cow::into_owned),
             has_later_steps,
             billed_tokens,
-            // Otherwise the usage is a sum over several calls.
-            cached_tokens: cached_tokens.filter(|_| billed_tokens.is_some() && !has_later_steps),
+            cached_tokens: cached_tokens.filter(|_| billed_tokens.is_some()),
         }
     }
 }

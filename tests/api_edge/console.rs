@@ -103,7 +103,7 @@ async fn an_operator_sees_the_cluster_a_log_its_window_and_new_events() {
     let rows: Vec<&str> = rows.as_array().unwrap().iter().filter_map(Value::as_str).collect();
     let has = |words: [&str; 2]| rows.iter().any(|row| words.iter().all(|word| row.contains(word)));
     assert!(
-        has(["1–10", "summarised"]) && has(["left out", "older than what fits into the budget"]),
+        has(["1–10", "summarised"]) && has(["left out", "cut when the window reached its budget"]),
         "{rows:?}"
     );
     let messages = page.eval("document.querySelector('.panel .messages').textContent").await.to_string();

@@ -24,12 +24,16 @@ impl Chat {
 
     /// A chat of 21 messages and a reply, whose request had no room for the allergy in message 3.
     async fn forgetful() -> Chat {
+        let chat = Chat::long().await;
+        chat.reply("").await;
+        chat
+    }
+
+    async fn long() -> Chat {
         let mut events = vec![user("I need gloves."), counted("assistant", "Any allergies?", 10)];
         events.push(counted("user", ALLERGY, 10));
         events.extend((4..=21).map(|seq| counted(["assistant", "user"][seq % 2], "More of it.", 200)));
-        let chat = Chat::new(json!("auto"), events).await;
-        chat.reply("").await;
-        chat
+        Chat::new(json!("auto"), events).await
     }
 
     async fn send(&self, method: Method, rest: &str, body: Value) -> Value {
@@ -56,6 +60,17 @@ impl Chat {
         self.client.get(&format!("{}/events/{seq}/sent", self.id)).await.expect(200).json
     }
 
+    /// Stores an AI SDK reply of two steps, whose last had room for less than its first. Returns its seq.
+    async fn reply_in_steps(&self, recorded_steps: u32) -> u64 {
+        let first = self.client.get(&format!("{}/window?model=m&budget_tokens=9000", self.id)).await.json;
+        let last = json!({"receipt": self.window("").await["receipt"], "billed_tokens": 9_000});
+        let steps = json!({"count": recorded_steps, "span": 1, "tokens": [[4_000, 512], [9_000, null]], "last": last});
+        let window = json!({"receipt": first["receipt"], "billed_tokens": 4_000, "cached_tokens": 512, "steps": steps});
+        let step = [json!({"type": "step-start"}), json!({"type": "text", "text": "Hm"})];
+        let parts = json!([step[0], step[1], step[0], step[1]]);
+        self.append(json!({"role": "assistant", "parts": parts, "metadata": {"window": window}})).await
+    }
+
     /// Reports that a request was rejected with this status. Returns the query for the next one.
     async fn reject(&self, status: u16, error: &str) -> String {
         let report = json!({"receipt": self.window("").await["receipt"], "status": status, "error": error});
@@ -75,6 +90,10 @@ fn reply_with(receipt: &Value) -> Value {
 fn picture() -> Value {
     let url = format!("data:image/png;base64,{PNG}");
     json!({"role": "user", "content": [{"type": "text", "text": "My label"}, {"type": "image_url", "image_url": {"url": url}}]})
+}
+
+fn shows(selector: &str, text: &str) -> String {
+    format!("document.querySelector({selector:?})?.innerText.includes({text:?})")
 }
 
 /// Such as `1-1 whole`, or `2-9 left_out over_budget`.
@@ -226,13 +245,30 @@ async fn the_read_says_what_it_does_not_know() {
 }
 
 #[tokio::test]
-async fn a_guests_copy_has_no_manifest() {
-    let chat = Chat::forgetful().await;
+async fn the_last_step_of_a_reply_is_read_while_its_record_is_current() {
+    let chat = Chat::long().await;
+    let (current, outdated) = (chat.reply_in_steps(2).await, chat.reply_in_steps(1).await);
+    for (seq, step, expected) in [
+        (current, "first", json!(["first_step_only", 4_000, 512, false])),
+        (current, "last", json!(["recorded", 9_000, null, true])),
+        (outdated, "last", json!(["first_step_only", 4_000, 512, false])),
+    ] {
+        let sent = chat.client.get(&format!("{}/events/{seq}/sent?step={step}", chat.id)).await.json;
+        let is_cut = !sent.to_string().contains(ALLERGY);
+        assert_eq!(json!([sent["status"], sent["billed_tokens"], sent["cached_tokens"], is_cut]), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_guests_copy_has_no_manifest_and_no_record_of_steps() {
+    let chat = Chat::long().await;
+    chat.reply_in_steps(2).await;
     let guest = Chat { client: chat.client.clone(), id: fresh("guest") };
     let shared = json!({"id": chat.id, "at_version": 22, "see": "all"});
     guest.client.put(&guest.id, json!({"fork_of": shared})).await.expect(201);
     let log = guest.client.get(&format!("{}/events", guest.id)).await.text;
     assert!(log.contains("receipt") && !log.contains("gpt-4o"), "{log}");
+    assert!(!log.contains("steps") && !log.contains("cached_tokens"), "{log}");
     assert_eq!(guest.sent(22).await["status"], "unknown");
 }
 
@@ -244,14 +280,11 @@ async fn the_console_says_why_a_word_did_not_reach_the_model() {
     chat.reply("").await;
     chat.append(user("And?")).await;
     chat.reply(&chat.reject(403, "Cannot fetch the image").await).await;
-    let shows = |selector: &str, text: &str| {
-        format!("document.querySelector({selector:?})?.innerText.includes({text:?})")
-    };
 
     page.go(&format!("http://{}/console#/conversations/{}", chat.client.address, chat.id)).await;
     page.click(".message:nth-child(22) a", "What was sent").await;
     page.until(&shows(".card", "reply #22")).await;
-    for (word, verdict) in [("LATEX", "left out (older than what fits"), ("gloves", "Yes, it reached")] {
+    for (word, verdict) in [("LATEX", "left out (cut when the window"), ("gloves", "Yes, it reached")] {
         page.eval(&format!("document.querySelector('[name=word]').value = {word:?}")).await;
         page.click("form button", "Find").await;
         page.until(&shows(".found", verdict)).await;
@@ -259,6 +292,8 @@ async fn the_console_says_why_a_word_did_not_reach_the_model() {
     page.click(".call:nth-child(3):has([data-mark=fallback])", "").await;
     page.until(&shows(".changes", "After a rejection")).await;
     page.until(&shows(".message:has(img)", "replaced with placeholders")).await;
+    page.until(&shows(".found", "Yes, it reached")).await;
+    assert_eq!(page.eval("document.querySelectorAll('.call[tabindex=\"0\"]').length").await, 1);
     fits_a_phone(&mut page).await;
     assert_eq!(page.complaints, [""; 0]);
 
@@ -270,4 +305,29 @@ async fn the_console_says_why_a_word_did_not_reach_the_model() {
     page.click("form button", "Draw").await;
     page.until(&format!("{} && !document.querySelector('.problem')", shows(".panel", "no request to make")))
         .await;
+}
+
+#[tokio::test]
+async fn the_console_answers_for_the_last_step_and_pages_through_older_calls() {
+    let Some(mut page) = Browser::open().await else { return };
+    let chat = Chat::long().await;
+    chat.reply_in_steps(2).await;
+    let receipt = chat.window("").await["receipt"].take();
+    let mut later = vec![user("And?"); 500];
+    later.push(reply_with(&receipt));
+    chat.send(Method::POST, "events", json!({"events": later})).await;
+
+    page.go(&format!("http://{}/console#/conversations/{}/0/sent", chat.client.address, chat.id)).await;
+    page.click("button", "Older calls").await;
+    page.until(&shows(".card", "the last step of reply #22")).await;
+    page.until("document.querySelector('button.call').title.includes('9,000 tokens, cached share unknown')")
+        .await;
+    page.until("document.querySelectorAll('.call[role=img]').length === 2").await;
+    page.eval("document.querySelector('[name=word]').value = 'latex'").await;
+    page.click("form button", "Find").await;
+    page.until(&shows(".found", "No, it did not reach")).await;
+    page.click("button", "Show the first step").await;
+    page.until(&shows(".found", "It reached the first of 2 steps")).await;
+    fits_a_phone(&mut page).await;
+    assert_eq!(page.complaints, [""; 0]);
 }

@@ -621,21 +621,26 @@ class AsyncConversation(Generic[Request]):
         self._client._cache.forget(self.id)
         return await self._event_request("DELETE", event)
 
-    async def sent(self, reply: int | str) -> Json:
-        """Which messages a reply's model was sent, and why not the others. Name the reply by its seq or its ID."""
-        sent = await self._event_request("GET", reply, "sent")
+    async def sent(self, reply: int | str, *, step: Literal["first", "last"] | None = None) -> Json:
+        """Which messages a reply's model was sent, and why not the others. Name the reply by its seq or its ID.
+
+        `step` chooses among the steps of an AI SDK reply. By default, it is the first.
+        """
+        sent = await self._event_request("GET", reply, "sent", step=step)
         while (cursor := sent.pop("next_cursor")) is not None:
-            page = await self._http.json("GET", path(self.id, "events", sent["seq"], "sent"), cursor=cursor)
+            page = await self._http.json("GET", path(self.id, "events", sent["seq"], "sent"), cursor=cursor, step=step)
             sent["events"] += page["events"]
             sent["removed"] += page["removed"]
             sent["next_cursor"] = page["next_cursor"]
         return sent
 
-    async def _event_request(self, method: str, event: int | str, *rest: str, body: Json | None = None) -> Json:
+    async def _event_request(
+        self, method: str, event: int | str, *rest: str, body: Json | None = None, **query: Any
+    ) -> Json:
         """In a path, the server takes digits for a seq, so such an ID goes into the query."""
         if isinstance(event, str) and (event.isdigit() or event in ("by-id", ".", "..")):
-            return await self._http.json(method, path(self.id, "events", "by-id", *rest), body, id=event)
-        return await self._http.json(method, path(self.id, "events", event, *rest), body)
+            return await self._http.json(method, path(self.id, "events", "by-id", *rest), body, id=event, **query)
+        return await self._http.json(method, path(self.id, "events", event, *rest), body, **query)
 
     async def delete(self) -> None:
         """Makes the conversation read-only. To remove its data, `erase` it."""

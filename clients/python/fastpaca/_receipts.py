@@ -31,14 +31,17 @@ def receipt_of(window: Json) -> Receipt:
     return present(receipt=window.get("receipt"), reserved_tokens=window.get("reserved_tokens"))
 
 
-def with_receipt(event: Json, receipt: Receipt | None, input_tokens: int | None) -> Json:
+def with_receipt(
+    event: Json, receipt: Receipt | None, input_tokens: int | None, cached_tokens: int | None = None
+) -> Json:
     """Also adds the bill of a described call, unless it is 0: frameworks report that if the provider sent no usage.
 
     Pass 0 also if the provider has run tools itself, because its usage is then the sum of several requests.
     """
     if not receipt:
         return event
-    bill = {"billed_tokens": input_tokens} if input_tokens and "reserved_tokens" in receipt else {}
+    is_billed = input_tokens and "reserved_tokens" in receipt
+    bill = present(billed_tokens=input_tokens, cached_tokens=cached_tokens) if is_billed else {}
     return with_window(event, **receipt, **bill)
 
 

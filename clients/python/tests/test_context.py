@@ -184,6 +184,7 @@ def test_a_long_conversation_fits_keeps_its_task_and_extends_its_prefix(fastpaca
         stated = reply["metadata"]["window"]
         billed = sum(usage.get(f"{kind}input_tokens", 0) for kind in ("", "cache_read_", "cache_creation_"))
         assert (billed or stated["billed_tokens"]) == call.prompt.tokens and stated["reserved_tokens"] > 800
+        assert stated.get("cached_tokens", chat.sent(reply["seq"])["cached_tokens"]) == call.outcome.cache_read
     assert (chat.get()["policy"]["strategy"], chat.get()["token_budget"]) == ("auto", CONTEXT)
 
 

@@ -13,7 +13,7 @@ import { areRunnable, GivenRequest, watched } from "./tool-runs.js";
 import { Reply, ReplyOptions, Source } from "./reply.js";
 import { stored, throwIfRejected } from "./responses.js";
 import { estimatorFor, splitRoom } from "./room.js";
-import { readSent, Sent } from "./sent.js";
+import { readSent, Sent, SentOptions } from "./sent.js";
 import { warnOfIgnored, withDefaults } from "./settings.js";
 import { Summarise, summariseByPlan } from "./summaries.js";
 import { ChatSynced, ChatSyncOptions, SyncBase } from "./sync.js";
@@ -434,8 +434,8 @@ export class Chat {
   }
 
   /** Which messages a reply's model was sent, and why not the others. Name the reply by its seq or its ID. */
-  sent(reply: number | string): Promise<Sent> {
-    return readSent(this.client.http, this.id, reply);
+  sent(reply: number | string, options: SentOptions = {}): Promise<Sent> {
+    return readSent(this.client.http, this.id, reply, options);
   }
 
   /** What a page shows, again after each change. Ends when the conversation is deleted or erased. */

@@ -203,10 +203,10 @@ export function path(conversation: string, rest = "", query: object = {}): strin
 }
 
 /** The server reads digits in a path as a seq, so such an ID goes into the query. */
-export function eventPath(conversation: string, event: number | string, rest = ""): string {
+export function eventPath(conversation: string, event: number | string, rest = "", query: object = {}): string {
   return typeof event === "string" && /^([+-]?\d+|by-id)$/.test(event)
-    ? path(conversation, `/events/by-id${rest}`, { id: event })
-    : path(conversation, `/events/${segment(String(event))}${rest}`);
+    ? path(conversation, `/events/by-id${rest}`, { ...query, id: event })
+    : path(conversation, `/events/${segment(String(event))}${rest}`, query);
 }
 
 export function segment(id: string): string {

@@ -8,7 +8,7 @@ export type { ChatOptions, CompleteOptions, StopOptions } from "./chat.js";
 export type { Credential } from "./http.js";
 export type { RecallOptions } from "./recall.js";
 export type { ReplyOptions, Source } from "./reply.js";
-export type { Sent, SentRange } from "./sent.js";
+export type { Sent, SentOptions, SentRange } from "./sent.js";
 export type { Summarise } from "./summaries.js";
 export type { Base, ChatSynced, ChatSyncOptions } from "./sync.js";
 export type { TokenOptions } from "./token.js";

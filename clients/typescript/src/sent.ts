@@ -35,12 +35,17 @@ export interface Sent {
   removed: number[];
 }
 
+export interface SentOptions {
+  /** Which step of an AI SDK reply to read. By default, the first. */
+  step?: "first" | "last" | undefined;
+}
+
 type Page = Sent & { next_cursor: number | null };
 
-export async function readSent(http: Http, id: string, reply: number | string): Promise<Sent> {
-  const { next_cursor, ...sent } = await http.json<Page>("GET", eventPath(id, reply, "/sent"));
+export async function readSent(http: Http, id: string, reply: number | string, { step }: SentOptions): Promise<Sent> {
+  const { next_cursor, ...sent } = await http.json<Page>("GET", eventPath(id, reply, "/sent", { step }));
   for (let cursor = next_cursor; cursor !== null;) {
-    const page: Page = await http.json("GET", path(id, `/events/${sent.seq}/sent`, { cursor }));
+    const page: Page = await http.json("GET", path(id, `/events/${sent.seq}/sent`, { cursor, step }));
     sent.events.push(...page.events);
     sent.removed.push(...page.removed);
     cursor = page.next_cursor;

@@ -56,7 +56,10 @@ export class Pause {
 async function* play(parts, signal, bill) {
   for (const part of parts) {
     if (part instanceof Pause) await part.wait(signal);
-    else yield part.usage ? { ...part, usage: { ...part.usage, inputTokens: { total: bill } } } : part;
+    else
+      yield part.usage
+        ? { ...part, usage: { ...part.usage, inputTokens: { total: bill, cacheRead: bill >> 1 } } }
+        : part;
   }
 }
 

@@ -1,68 +1,137 @@
 // The tab "Sent": a chart of the model calls around one reply, and below it what that reply was sent.
 
+import { MARKS, chart, figures } from "./chart.js";
 import { conversationPath, getLocal } from "./client.js";
 import { h, problem } from "./dom.js";
 import { count, dateOf, range, seconds } from "./format.js";
-import { sentView } from "./sent.js";
+import { searchForm } from "./search.js";
+import { fates, overview } from "./sent.js";
+import { stepsOf } from "./steps.js";
 import { STEPS } from "./window.js";
 
-/** Each call in the chart takes one request. */
+/** Each call in the chart takes one request, or two if it has several steps. */
 const CALLS_MAX = 60;
 /** How many events are searched for calls, and how many of them follow the reply that was asked for. */
 const EVENTS_MAX = 500;
 const EVENTS_AFTER = 40;
 /** How long most providers keep a prompt in their cache. */
 const CACHE_SECONDS = 300;
-const INPUTS = { cached: "from the cache", billed: "other billed input", estimated: "estimate" };
-const MARKS = { cut: "cut", summary: "summary", fallback: "fallback", setup: "other model, instructions or tools" };
 
-export async function callsView({ root, id, seq, signal }) {
-  const read = (at, params) => getLocal(conversationPath(id, `/events/${at}/sent`), signal, params);
-  const chart = h("div");
-  const detail = h("div");
-  root.append(chart, detail);
+export async function callsView({ root, id, seq, signal, load }) {
+  const get = (rest, params) => getLocal(conversationPath(id, rest), signal, params);
+  const [top, card, bottom] = [h("div"), h("div"), h("div")];
+  const search = searchForm(id, signal);
+  root.append(top, card, search.element, bottom);
+  const fail = (place) => (error) => signal.aborted || place.replaceChildren(problem(error));
   let calls = [];
+  let press = () => {};
   let chosen;
-  async function choose(at) {
-    chosen = at;
+
+  /** Shows a reply: its last step if that is recorded, unless `wantsFirst`. */
+  async function choose(at, wantsFirst = false) {
+    const choice = (chosen = {});
     const call = calls.find(({ seqs }) => seqs.includes(at));
-    for (const bar of chart.querySelectorAll(".call"))
-      bar.setAttribute("aria-pressed", String(Number(bar.dataset.seq) === call?.seq));
+    press(calls.indexOf(call));
     history.replaceState(null, "", `#/conversations/${encodeURIComponent(id)}/${at}/sent`);
-    try {
-      const sent = await read(at);
-      while (sent.next_cursor !== null) {
-        const { events, removed, next_cursor } = await read(at, { cursor: sent.next_cursor });
-        Object.assign(sent, {
-          events: [...sent.events, ...events],
-          removed: [...sent.removed, ...removed],
-          next_cursor,
-        });
-      }
-      if (chosen === at) detail.replaceChildren(sentView(id, sent, call?.changes, signal));
-    } catch (error) {
-      if (!signal.aborted) detail.replaceChildren(problem(error));
-    }
+    const reply = await get(`/events/${at}`);
+    const steps = stepsOf(reply);
+    const isLast = Boolean(steps.hasLast) && !wantsFirst;
+    const sent = await readSent((params) => get(`/events/${at}/sent`, { ...params, step: isLast ? "last" : null }));
+    if (chosen !== choice) return;
+    const isLater = isLast && steps.count > 1;
+    const about = {
+      step: steps.count > 1 && (isLast ? "the last step" : "the first step"),
+      since: isLater ? "the first step" : "the previous call",
+      changes: isLater ? (call?.seq === at ? call.ownChanges : undefined) : call?.changes,
+    };
+    const onclick = () => choose(at, isLast).then(() => card.querySelector("button")?.focus(), fail(card));
+    const other = h("button", { type: "button", onclick }, `Show the ${isLast ? "first" : "last"} step`);
+    const parts = [stepsChart(at, steps), steps.count > 1 && steps.hasLast && h("p", {}, other)];
+    card.replaceChildren(...parts.filter(Boolean), overview(id, sent, about));
+    search.show({ sent, reply, isLast });
+    bottom.replaceChildren(...fates(sent));
   }
-  try {
-    const { events } = await getLocal(conversationPath(id, "/events"), signal, {
-      order: "desc",
-      limit: EVENTS_MAX,
-      to_seq: seq > 0 ? seq + EVENTS_AFTER : null,
-      versions: true,
-      media: "link",
-    });
-    const responses = responsesOf(events.reverse()).slice(-CALLS_MAX);
-    calls = await Promise.all(responses.map(async (each) => ({ ...each, ...(await read(each.seq, { limit: 0 })) })));
-    calls.forEach((call, at) => (call.changes = at > 0 ? changesSince(calls[at - 1], call) : undefined));
-    chart.append(
-      calls.length > 0 ? draw(calls, choose) : h("p", { class: "muted" }, "No recent reply has stored its receipt."),
+
+  /** Draws the calls at one end of a range of seqs, and shows the reply `at`, or else the newest of them. */
+  async function draw(bounds, at) {
+    const isBackwards = bounds.from_seq === undefined;
+    const query = { order: isBackwards ? "desc" : "asc", limit: EVENTS_MAX, versions: true, media: "link" };
+    const [{ events }, { last_seq }] = await Promise.all([get("/events", { ...query, ...bounds }), load()]);
+    const all = responsesOf(isBackwards ? events.reverse() : events);
+    const responses = isBackwards ? all.slice(-CALLS_MAX) : all.slice(0, CALLS_MAX);
+    calls = await Promise.all(responses.map((each) => readCall(each, get)));
+    calls.forEach((call, at) => (call.changes = at > 0 ? changesSince(calls[at - 1].last, call.first) : undefined));
+
+    const isCut = all.length > responses.length;
+    const from = (isCut && isBackwards ? calls[0].seqs[0] : events[0]?.seq) ?? 1;
+    const to = (isCut && !isBackwards ? calls.at(-1).seqs.at(-1) : events.at(-1)?.seq) ?? last_seq;
+    const pager = (name, bounds) => {
+      const focus = () => top.querySelector("[aria-pressed=true], button")?.focus();
+      return h("button", { type: "button", onclick: () => draw(bounds).then(focus, fail(top)) }, name);
+    };
+    const drawn =
+      calls.length > 0 &&
+      chart("The input of each reply.", calls.map(barOf), (at) => choose(calls[at].seq).catch(fail(card)));
+    press = drawn.press ?? (() => {});
+    top.replaceChildren(
+      drawn.element ?? h("p", { class: "muted" }, `No reply within #${range(from, to)} has stored its receipt.`),
+      h(
+        "p",
+        { class: "row" },
+        from > 1 && pager("Older calls", { to_seq: from - 1 }),
+        to < last_seq && pager("Newer calls", { from_seq: to + 1 }),
+      ),
     );
-    if (seq > 0 || calls.length > 0) await choose(seq > 0 ? seq : calls.at(-1).seq);
-    chart.querySelector("[aria-pressed=true]")?.scrollIntoView({ block: "nearest", inline: "center" });
-  } catch (error) {
-    if (!signal.aborted) chart.replaceChildren(problem(error));
+    if (at ?? calls.at(-1)) await choose(at ?? calls.at(-1).seq).catch(fail(card));
+    top.querySelector("[aria-pressed=true]")?.scrollIntoView({ block: "nearest", inline: "center" });
   }
+  await (seq > 0 ? draw({ to_seq: seq + EVENTS_AFTER }, seq) : draw({})).catch(fail(top));
+}
+
+async function readSent(read) {
+  const sent = await read({});
+  while (sent.next_cursor !== null) {
+    const { events, removed, next_cursor } = await read({ cursor: sent.next_cursor });
+    Object.assign(sent, { events: [...sent.events, ...events], removed: [...sent.removed, ...removed], next_cursor });
+  }
+  return sent;
+}
+
+/** A response with its `first` and `last` request, without their messages. `last` is absent if it is not recorded. */
+async function readCall(response, get) {
+  const { seq, steps, date } = response;
+  const read = async (step) => ({ ...(await get(`/events/${seq}/sent`, { limit: 0, step })), date });
+  const first = await read(null);
+  if (steps.count === 1) return { ...response, first, last: first };
+  const last = steps.hasLast ? await read("last") : undefined;
+  const ownChanges = last && changesSince(first, last);
+  if (steps.wholeSteps < steps.count - 1)
+    ownChanges?.push([null, "Earlier steps of this reply may have been shortened or left out."]);
+  return { ...response, first, last, ownChanges };
+}
+
+/** A reply of several steps is as high as its highest. */
+function barOf({ seq, steps, first, last, changes = [], ownChanges = [] }) {
+  const marks = new Set([...changes, ...ownChanges].map(([mark]) => mark).filter(Boolean));
+  if (first.fallback || last?.fallback) marks.add("fallback");
+  const ofFirst = { billed: first.billed_tokens, cached: first.cached_tokens, estimated: first.input_tokens };
+  const [highest] = steps.entries.filter(({ billed }) => billed !== null).sort((a, b) => b.billed - a.billed);
+  const input = steps.count > 1 && highest ? highest : { ...ofFirst, mayBeHigher: steps.count > 1 };
+  const which = highest ? "the highest with " : "of which only the first is recorded, with ";
+  const text = (steps.count > 1 ? `${count(steps.count)} steps, ${which}` : "") + figures(input);
+  const label = [`Reply #${seq}: ${text}`, ...[...marks].map((mark) => MARKS[mark])].join(", ");
+  return { ...input, name: `#${count(seq)}`, label, marks: steps.count > 1 ? ["steps", ...marks] : [...marks] };
+}
+
+function stepsChart(seq, { count: all, entries }) {
+  if (all === 1 || entries.length === 0) return null;
+  const bars = entries.map((entry) => ({
+    ...entry,
+    name: `step ${range(entry.from, entry.to)}`,
+    label: `${entry.from < entry.to ? "The highest of steps" : "Step"} ${range(entry.from, entry.to)}: ${figures(entry)}`,
+  }));
+  const grouped = entries[0].to > 1 ? ` Each bar is the highest of ${count(entries[0].to)} steps.` : "";
+  return chart(`The input of the ${count(all)} steps of reply #${seq}.${grouped}`, bars).element;
 }
 
 /** One entry for each call. Its response may be several messages, and edits may have copied them. */
@@ -71,19 +140,24 @@ function responsesOf(events) {
   for (const event of events) {
     const receipt = event.metadata?.window?.receipt;
     if (typeof receipt !== "string") continue;
+    const steps = stepsOf(event);
     const same = responses.findLast(
       (other) =>
-        other.receipt === receipt && (receipt.includes(":") || other.seqs.includes(event.copy_of ?? event.seq - 1)),
+        other.receipt === receipt &&
+        (steps.entries.length === 0 || other.id === event.id) &&
+        (receipt.includes(":") || other.seqs.includes(event.copy_of ?? event.seq - 1)),
     );
-    if (same) same.seqs.push(event.seq);
-    else responses.push({ seq: event.seq, seqs: [event.seq], receipt, date: dateOf(event) });
+    same?.seqs.push(event.seq);
+    // An approval continues an AI SDK message under a new seq.
+    if (same && steps.count > same.steps.count) Object.assign(same, { seq: event.seq, steps });
+    if (!same) responses.push({ id: event.id, seq: event.seq, seqs: [event.seq], receipt, steps, date: dateOf(event) });
   }
   return responses;
 }
 
 /** What can have made a call miss the cache, as pairs of a mark and a sentence. Undefined if it is not known. */
 function changesSince(previous, call) {
-  if (previous.ranges.length === 0 || call.ranges.length === 0) return undefined;
+  if (previous === undefined || previous.ranges.length === 0 || call.ranges.length === 0) return undefined;
   const isSent = ({ state }) => state === "whole" || state === "reduced";
   /** The seqs that were sent before, and whose ranges `has` now holds for. */
   const seqsThat = (has) => {
@@ -124,65 +198,4 @@ function changesSince(previous, call) {
     pause > CACHE_SECONDS && [null, `${seconds(pause)} passed, so the provider's cache may have expired.`],
   ];
   return changes.filter(Boolean);
-}
-
-function draw(calls, choose) {
-  const inputOf = (call) => call.billed_tokens ?? call.input_tokens ?? 0;
-  const most = Math.max(1, ...calls.map(inputOf));
-  const bar = (call) => {
-    const marks = new Set((call.changes ?? []).map(([mark]) => mark).filter(Boolean));
-    if (call.fallback) marks.add("fallback");
-    const cached = Math.min(call.cached_tokens ?? 0, inputOf(call));
-    const piece = (kind, tokens) => {
-      const element = h("span", { "data-input": kind });
-      element.style.blockSize = `${(100 * tokens) / most}%`;
-      return element;
-    };
-    const label = [
-      `Reply #${call.seq}: ${count(inputOf(call) || null)} tokens${call.billed_tokens === null ? " (estimate)" : ""}`,
-      call.cached_tokens !== null && `${count(cached)} cached`,
-      ...[...marks].map((mark) => MARKS[mark]),
-    ]
-      .filter(Boolean)
-      .join(", ");
-    return h(
-      "button",
-      {
-        type: "button",
-        class: "call",
-        "data-seq": call.seq,
-        title: label,
-        "aria-label": label,
-        onclick: () => choose(call.seq),
-      },
-      h(
-        "span",
-        { class: "column" },
-        piece(call.billed_tokens === null ? "estimated" : "billed", inputOf(call) - cached),
-        piece("cached", cached),
-      ),
-      h(
-        "span",
-        { class: "marks" },
-        [...marks].map((mark) => h("span", { "data-mark": mark })),
-      ),
-    );
-  };
-  const key = (props, name) => h("li", {}, h("span", props), ` ${name}`);
-  return h(
-    "figure",
-    {},
-    h(
-      "figcaption",
-      {},
-      `The input of each call, for replies #${range(calls[0].seq, calls.at(-1).seq)}. The highest is ${count(most)} tokens.`,
-    ),
-    h("div", { class: "calls" }, calls.map(bar)),
-    h(
-      "ul",
-      { class: "keys" },
-      Object.entries(INPUTS).map(([kind, name]) => key({ class: "swatch", "data-input": kind }, name)),
-      Object.entries(MARKS).map(([mark, name]) => key({ "data-mark": mark }, name)),
-    ),
-  );
 }

@@ -18,8 +18,8 @@ const FORMATS = ["openai-chat", "openai-responses", "anthropic", "gemini", "bedr
 
 export const REASONS = {
   over_limit: "older than the newest messages that the policy keeps",
-  over_max_tokens: "older than what fits into the policy's max_tokens",
-  over_budget: "older than what fits into the budget",
+  over_max_tokens: "cut when the window reached the policy's max_tokens, or its maximum number of messages",
+  over_budget: "cut when the window reached its budget, or its maximum number of messages",
   exceeds_budget: "larger than the budget, alone or with its turn or tool round",
   message_skipped: "nothing of it is for a model: empty, of skipped kinds, or an interrupted call",
   parts_skipped: "some of its parts are not for a model, the rest is in",

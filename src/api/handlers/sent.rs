@@ -21,6 +21,7 @@ use crate::api::wire::viewed::Viewer;
 use crate::conversation::{ConversationId, Fate, Gaps, Reductions};
 use crate::formats::manifest::{Recorded, StoredCall};
 use crate::formats::receipt::RequestReceipt;
+use crate::formats::steps::last_call;
 use crate::shards::{EventsQuery, ReadOptions, SentPage, SentQuery, SentSummary, WindowMessage};
 
 /// A response may be several messages, of which one has the usage. It is looked for this far on each side.
@@ -104,6 +105,7 @@ pub(crate) struct SentRequest {
     cursor: u64,
     limit: usize,
     links: bool,
+    wants_last_step: bool,
     options: ReadOptions,
 }
 
@@ -113,6 +115,7 @@ impl FromQuery for SentRequest {
             cursor: params.number("cursor", 0..=u64::MAX)?.unwrap_or(0),
             limit: params.number("limit", 0..=PAGE_MAX)?.unwrap_or(PAGE_MAX),
             links: params.wants_links()?,
+            wants_last_step: params.choice("step", &[("first", false), ("last", true)])?.unwrap_or(false),
             options: ReadOptions::from_query(params)?,
         })
     }
@@ -123,10 +126,15 @@ pub(crate) async fn read(
     name: EventName,
     Id(id): Id,
     _: AcceptsJson,
-    Params(SentRequest { cursor, limit, links, options }): Params<SentRequest>,
+    Params(SentRequest { cursor, limit, links, wants_last_step, options }): Params<SentRequest>,
 ) -> Result<Response, ApiError> {
     let (reply, version) = named(&scope, &id, name, options, false).await?;
-    let call = call_of(&scope, &id, reply.seq, &reply.body, version).await?;
+    let last = last_call(&reply.body);
+    let has_last = last.is_some();
+    let call = match last.filter(|_| wants_last_step) {
+        Some(last) => last,
+        None => call_of(&scope, &id, reply.seq, &reply.body, version).await?,
+    };
     let StoredCall { billed_tokens, cached_tokens, .. } = call;
     let mut sent = Sent { seq: reply.seq, billed_tokens, cached_tokens, ..Sent::default() };
     let receipt = call.receipt.as_deref().unwrap_or_default();
@@ -169,6 +177,8 @@ pub(crate) async fn read(
             "incomplete",
             "The receipt had no room for all ranges, or the log no longer has one of its summaries.",
         )
+    } else if call.has_later_steps && has_last {
+        ("first_step_only", "This is the first request of the reply. `step=last` reads its last one.")
     } else if call.has_later_steps {
         ("first_step_only", "This is the first request of the reply. Its later steps are not recorded.")
     } else {
@@ -185,6 +195,11 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .seq(dialect.event())
         .query("cursor", Kind::Number, "The `next_cursor` of the previous page.")
         .query("limit", Kind::Within(0, PAGE_MAX as u32), "Most `events`. 1,000 by default.")
+        .query(
+            "step",
+            Kind::OneOf(&["first", "last"]),
+            "Which step of an AI SDK reply. The first by default.",
+        )
         .media()
         .freshness()
         .responds(200, "What was sent, and what was left out.", body::<Sent>())

@@ -14,6 +14,7 @@ use crate::formats::event_id::id_digest;
 use crate::formats::json::fields_of;
 use crate::formats::manifest::without_manifest;
 use crate::formats::redacted::placeholder_for_lost;
+use crate::formats::steps::without_records;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::{BodyReader, next_batch};
 use crate::shards::{ChangePage, EventPage, EventsQuery, FoundEvent, ReadError, Selection, StoredEvent};
@@ -48,7 +49,8 @@ pub(super) async fn events(
 /// that it has replaced or removed must not return. Nor does it tell what a reply was sent.
 pub(super) fn fill(event: &mut StoredEvent, body: Bytes, selection: Option<Selection>) {
     let is_shared = matches!(selection, Some(Selection::SharedVersion(_)));
-    let body = if is_shared { without_manifest(&body).map_or(body, Bytes::from) } else { body };
+    let removals = [without_manifest, without_records].into_iter().filter(|_| is_shared);
+    let body = removals.fold(body, |body, without| without(&body).map_or(body, Bytes::from));
     event.body = match event.patch.take_if(|_| is_shared) {
         Some(patch) => without_keys(&String::from_utf8_lossy(&body), &String::from_utf8_lossy(&patch)).into(),
         None => body,

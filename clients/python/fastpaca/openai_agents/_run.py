@@ -128,6 +128,7 @@ class AgentRun(RunHooks[Any]):
         # The last response's receipt, and its bill until its first item is saved.
         self._receipt: Receipt = {}
         self._billed_tokens = 0
+        self._cached_tokens: int | None = None
         self._reasoning_ids = self._config.get("reasoning_item_id_policy")
 
     @asynccontextmanager
@@ -306,7 +307,7 @@ class AgentRun(RunHooks[Any]):
         items = [item | {"metadata": AWAITS_MODEL} if awaits_model and is_result(item) else item for item in items]
         for at, item in enumerate(items):
             if is_models(item):
-                items[at] = with_receipt(item, self._receipt, self._billed_tokens)
+                items[at] = with_receipt(item, self._receipt, self._billed_tokens, self._cached_tokens)
                 self._billed_tokens = 0
         if items:
             # Every caller is a task of its own, so the variable needs no reset.
@@ -410,6 +411,9 @@ class AgentRun(RunHooks[Any]):
         self._receipt = self._input.receipt(self._sent or [])
         self._sent = None
         self._billed_tokens = 0 if any(map(is_hosted, self._before_tools)) else response.usage.input_tokens
+        # The SDK reports 0 for a figure that the provider omits. The Responses API, which has IDs, never omits it.
+        cached_tokens = response.usage.input_tokens_details.cached_tokens
+        self._cached_tokens = cached_tokens if cached_tokens or response.response_id else None
         for item in self._before_tools:
             if item.get("type") == "reasoning" and self._reasoning_ids == "omit":
                 item.pop("id", None)

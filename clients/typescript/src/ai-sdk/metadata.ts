@@ -1,19 +1,31 @@
 // The fields of `metadata.window` steer the server's windows. A page neither sets nor sees them.
 
 import { withoutModelOutput } from "./outputs.js";
+import type { StoredSteps } from "./record.js";
 import type { Chunk } from "./stream.js";
 
 export interface WindowFields {
   receipt?: string;
   billed_tokens?: number;
+  cached_tokens?: number;
   reserved_tokens?: number;
+  steps?: StoredSteps;
   /** The model behind an alias, as its response has named it. */
   model_id?: string;
   /** The reply is to a queued message. Only this package reads it. */
   from_queue?: true;
 }
 
-const FIELDS = ["pinned", "receipt", "billed_tokens", "reserved_tokens", "model_id", "from_queue"];
+const FIELDS = [
+  "pinned",
+  "receipt",
+  "billed_tokens",
+  "cached_tokens",
+  "reserved_tokens",
+  "steps",
+  "model_id",
+  "from_queue",
+];
 
 /** `undefined` if nothing else is left. */
 export function withoutWindow(metadata: any): any {
@@ -33,8 +45,9 @@ export async function* withWindow(
 ): AsyncGenerator<Chunk> {
   let written = "{}";
   for await (const chunk of chunks) {
-    const window = fieldsBefore(chunk);
-    if (chunk.type !== "start" && JSON.stringify(window) !== written) {
+    // Deltas are most of the chunks, and change none of the fields.
+    const window = chunk.type.endsWith("-delta") ? undefined : fieldsBefore(chunk);
+    if (window && chunk.type !== "start" && JSON.stringify(window) !== written) {
       written = JSON.stringify(window);
       yield { type: "message-metadata", messageMetadata: { window } };
     }

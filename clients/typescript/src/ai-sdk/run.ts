@@ -7,15 +7,17 @@ import type { Fastpaca } from "../client.js";
 import { isFinal, isRefused, OUTLASTS_OUTAGE, path } from "../http.js";
 import { marked } from "../instructions.js";
 import { digest } from "../json.js";
-import { changed } from "../receipts.js";
+import { CHANGED, changed } from "../receipts.js";
 import { Attempt, firstQuery, Recovery } from "../recovery.js";
 import type { NextRequest, RequestOptions, Room } from "../types.js";
 import { withBreakpoints } from "./breakpoints.js";
 import { checkSteps } from "./check.js";
 import type { WindowFields } from "./metadata.js";
 import { withRecovery } from "./model.js";
+import { converting } from "./outputs.js";
 import { plainerForms, withJoinedUserMessages } from "./plain.js";
 import type { Sent } from "./receipt.js";
+import { billed, cached, StepRequest } from "./record.js";
 import { Prompt, promptOf, shortenedUserMessages } from "./request.js";
 import { Call, contentOf, roomOf } from "./room.js";
 import { inCallOrder, resolved, Step } from "./sdk.js";
@@ -55,6 +57,10 @@ export interface RunContext {
 export type Added = [before: ModelMessage[], after: ModelMessage[]];
 
 export class Run {
+  /** One for each step that has begun. */
+  readonly requests: StepRequest[] = [];
+  /** How many steps, from the first on, may have lost something in `tail`. */
+  private reducedSteps = 0;
   /** The instructions as the application gave them, and as they were last sent. */
   private instructions: { given?: Step["instructions"]; sent?: Step["instructions"] } = {};
   /** The messages of this run as they were last sent, and their count. */
@@ -96,7 +102,9 @@ export class Run {
   get sent(): Sent {
     // Only the first request was made from the log alone, so only its bill can be compared.
     const billed_tokens = this.first.reserved_tokens === undefined ? undefined : billed(this.results[0]);
-    const first = billed_tokens ? { ...this.first, billed_tokens } : { receipt: this.first.receipt };
+    const first = billed_tokens
+      ? { ...this.first, billed_tokens, cached_tokens: cached(this.results[0]) }
+      : { receipt: this.first.receipt };
     // In a later request, the reply will not follow what the application has put after the window.
     return {
       first: { ...first, model_id: this.servedBy },
@@ -108,6 +116,8 @@ export class Run {
   }
 
   async prepare(step: Step): Promise<object | undefined> {
+    const at = this.results.length;
+    this.requests[at] = { receipt: CHANGED, wholeSteps: 0, ...converting(this.tools), result: () => this.results[at] };
     const fresh = this.take(step);
     // Earlier steps were checked before, and a cut may have dropped them since.
     if (this.added) checkSteps(fresh, this.results.slice(this.checked));
@@ -161,6 +171,8 @@ export class Run {
     const { window, tail } = this;
     if (this.results.length === 0)
       this.first = { receipt: window.receipt, reserved_tokens: this.hasTail ? undefined : window.reserved_tokens };
+    const wholeSteps = this.results.length - this.reducedSteps;
+    Object.assign(this.requests[this.results.length], { receipt: window.receipt, wholeSteps });
     // Some models accept only one system message, so their summaries go into the instructions.
     const joined = window.roles && instructions ? promptOf(window, instructions) : undefined;
     const system = joined?.system ?? (instructions && marked("ai-sdk", instructions, window.instructions_breakpoint));
@@ -279,6 +291,7 @@ export class Run {
       this.window = this.rejected?.window ?? this.window;
       this.retry = this.rejected?.retry ?? this.retry;
       this.tail = { ...this.tail, messages };
+      this.reducedSteps = this.results.length;
       this.isPlain = true;
       this.hasChanged = true;
       yield this.prompt(instructions);
@@ -320,6 +333,11 @@ export class Run {
       this.tail.tokens > left
         ? await shortenTo(left, this.tail.messages, (part) => this.count(part))
         : this.tail.messages;
+    if (messages !== this.tail.messages) {
+      const newest = this.tail.messages.filter(({ role }) => role === "assistant").at(-1);
+      const isNewestWhole = newest !== undefined && messages.includes(newest);
+      this.reducedSteps = Math.max(this.reducedSteps, this.results.length - Number(isNewestWhole));
+    }
     this.tail = { ...this.tail, messages, tokens: await this.count(messages) };
   }
 
@@ -355,9 +373,4 @@ export class Run {
       messages.length * MESSAGE_TOKENS
     );
   }
-}
-
-/** The input of a step's request. With tools that the provider runs, the bill is for several requests. */
-function billed(step?: Step["steps"][number]): number | undefined {
-  return step?.content.some((part) => Object(part).providerExecuted) ? undefined : step?.usage.inputTokens || undefined;
 }

@@ -7,8 +7,11 @@ import { isRefused } from "../http.js";
 import { normalised, staysApart } from "../instructions.js";
 import { copy, digest, isEqual } from "../json.js";
 import { RECALL_TOOL } from "../recall.js";
+import { CHANGED } from "../receipts.js";
 import type { NextRequest, Room } from "../types.js";
+import { converting } from "./outputs.js";
 import type { Sent } from "./receipt.js";
+import type { StepRequest } from "./record.js";
 import { Prompt, promptOf } from "./request.js";
 import { Call, roomOf } from "./room.js";
 import { Added, Run, RunContext } from "./run.js";
@@ -29,6 +32,8 @@ type Started = Call & { messages?: ModelMessage[]; headers?: Record<string, stri
 export interface Calls {
   prompt: Prompt & Callbacks;
   sentBefore(chunk: Chunk): Sent;
+  /** Describes the step that the reply's stream has just begun, counted from 0. */
+  requestOf(step: number): StepRequest;
   /** That of the reply's last step. Summaries are planned for it. */
   room: Room;
   tools?: Tools;
@@ -51,6 +56,7 @@ export async function unfitted(
   return {
     prompt: { ...(moved || prompt), ...callbacks },
     sentBefore: () => sentWith(window, call),
+    requestOf: () => unseen(call),
     room: {},
     tools: call.tools,
   };
@@ -58,6 +64,11 @@ export async function unfitted(
 
 function sentWith({ receipt, fallback, request }: NextRequest, { tools }: Call): Sent {
   return { first: { receipt }, fallback: fallback && receipt, messages: request.messages, tools, hasChanged: false };
+}
+
+/** The application may have changed the messages of a step that our `prepareStep` has not prepared. */
+function unseen({ tools }: Call): StepRequest {
+  return { wholeSteps: 0, ...converting(tools) };
 }
 
 export class Steps implements Calls {
@@ -123,6 +134,13 @@ export class Steps implements Calls {
     const [run, second] = this.streams;
     if (run === undefined) return sentWith(this.window, this.context.options);
     return second ? { ...run.sent, hasChanged: true } : run.sent;
+  }
+
+  requestOf(step: number): StepRequest {
+    const [run, second] = this.streams;
+    // Nothing tells which of two calls the step belongs to.
+    if (second) return { receipt: CHANGED, wholeSteps: 0 };
+    return run?.requests[step] ?? unseen(this.context.options);
   }
 
   /** The calls that may write to the reply. */

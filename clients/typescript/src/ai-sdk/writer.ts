@@ -8,6 +8,7 @@ import { forPage, WindowFields, withWindow } from "./metadata.js";
 import { withModelOutputs } from "./outputs.js";
 import { closesCall, Pace } from "./pace.js";
 import { MessageReceipt } from "./receipt.js";
+import { StepRecord } from "./record.js";
 import { isKnownChunk } from "./sdk.js";
 import type { Calls } from "./steps.js";
 import { Chunk, drain, framed, withoutAutoSend, written } from "./stream.js";
@@ -71,8 +72,13 @@ export class Writer {
     });
     const sentBefore = (chunk: Chunk) => this.steps.sentBefore(chunk);
     const receipt = new MessageReceipt(sentBefore, this.continued);
+    const record = new StepRecord((step) => this.steps.requestOf(step), this.continued);
     const converted = withModelOutputs(chunks, (chunk) => sentBefore(chunk).tools, this.continued);
-    return withWindow(converted, (chunk) => ({ ...this.fields, ...receipt.fieldsBefore(chunk) }));
+    return withWindow(converted, (chunk) => ({
+      ...this.fields,
+      ...receipt.fieldsBefore(chunk),
+      steps: record.before(chunk),
+    }));
   }
 
   save<C extends Chunk>(reply: Reply<Chunk>, stream: Streamed<C>): ReadableStream<C> {
