@@ -65,12 +65,8 @@ def test_the_focus_survives_ratings_and_arrows_and_an_outage_is_shown(page, mode
     page.route("**/stream?*", lambda route: route.abort())
     page.keyboard.press("Enter")
     expect(page.get_by_text("The connection is lost")).to_be_visible()
-    page.route("**/messages", lambda route: route.abort())
-    send(page, "Are you there?")
-    expect(page.locator("#problem")).to_contain_text("cannot be reached")
     page.unroute_all()
     expect(page.get_by_text("The connection is lost")).to_be_hidden()
-    expect(page.locator("#problem")).to_be_empty()
     shows(page, "Pick a name", "Ben")
 
 
@@ -267,6 +263,18 @@ def test_a_page_that_loads_during_an_outage_fills_afterwards(page, model):
     shows(page, "Hello", "Hi")
     expect(page.locator("#chats a, h1")).to_have_text(["A fine title"] * 2)
     expect(page.locator("#offline")).to_be_hidden()
+
+
+def test_the_error_of_an_outage_ends_with_it(browser, backend):
+    with browser.new_page() as page:
+        page.route(re.compile("/v1/|/messages"), lambda route: route.abort())
+        page.goto(backend)
+        expect(page.locator("#offline")).to_be_visible()
+        send(page, "Hello")
+        expect(page.locator("#problem")).to_contain_text("cannot be reached")
+        page.unroute_all()
+        expect(page.locator("#problem")).to_be_empty()
+        expect(page.get_by_label("Message")).to_have_value("Hello")
 
 
 def test_a_message_that_cannot_be_stored_stays_in_the_composer(browser, model, tmp_path):
