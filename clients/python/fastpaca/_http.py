@@ -6,7 +6,6 @@ import contextvars
 import json
 import logging
 import random
-import time
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass
@@ -17,10 +16,11 @@ import httpx2
 
 from ._formats import encode
 from ._leaders import Leaders
+from ._outage import ATTEMPTS_MAX as ATTEMPTS_MAX
+from ._outage import Retries
 from ._runtime import Runtime
 from ._types import Json
 
-ATTEMPTS_MAX = 6
 # The server pings every 30 seconds, so a stream that is silent for longer is broken.
 SILENCE_MAX = 75
 # With several nodes, one that accepts no connection within this time is skipped.
@@ -57,6 +57,10 @@ class Refused(Exception):
     def is_transient(self) -> bool:
         """Whether the same request may succeed later. 502 and 504 come from proxies."""
         return self.status in (429, 502, 503, 504)
+
+    def may_pass(self) -> bool:
+        """The older name of `is_transient`."""
+        return self.is_transient()
 
 
 class Unreachable(ConnectionError):
@@ -143,8 +147,7 @@ class Http:
         long_poll = float(query.get("wait") or 0)
         failover = min(timeout, FAILOVER_SECONDS + len(content or b"") / BYTES_PER_SECOND)
         attempt = 1
-        patience = max(patience, least_patience.get())
-        deadline = time.monotonic() + patience
+        retries = Retries(max(patience, least_patience.get()))
         conversation = path.split("/")[3] if path.startswith("/v1/conversations/") else ""
         if (asking := probe.get()) and asking.reply and path.startswith(f"{asking.path}/"):
             headers["fastpaca-reply"] = asking.reply
@@ -153,9 +156,11 @@ class Http:
             wait = 0.0
             # Each round tries every node once.
             rounds, tried = divmod(attempt, len(self.urls))
-            limit = (failover if attempt < len(self.urls) else timeout) + long_poll
+            limit = retries.timeout(failover if attempt < len(self.urls) else timeout) + long_poll
             try:
                 response = await self._open(method, url + path, query, headers, limit, content)
+                if method != "GET":
+                    retries.note_written()
                 if conversation and len(self.urls) > 1:
                     self._leaders.learn(url, conversation, response.headers)
                 if asking:
@@ -165,7 +170,7 @@ class Http:
                 if isinstance(error, Refused) and not error.is_transient():
                     raise
                 self.leave(url, error)
-                if rounds >= ATTEMPTS_MAX and time.monotonic() >= deadline:
+                if retries.gives_up(rounds):
                     if isinstance(error, Refused):
                         raise
                     raise Unreachable(f"no response from Fastpaca at {', '.join(self.urls)}: {error!r}") from error
@@ -173,7 +178,7 @@ class Http:
                     wait = error.retry_after
             if tried == 0 or self._leaders.choose(self.urls, conversation) == url:
                 # A writer must notice soon that its node is back.
-                await self.runtime.sleep(max(wait, min(pause(rounds), 1) if patience else pause(rounds)))
+                await self.runtime.sleep(max(wait, min(pause(rounds), 1) if retries.is_patient else pause(rounds)))
             attempt += 1
 
     def leave(self, url: str, error: Exception) -> None:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from ._formats import AutomaticCalls, encode, encode_chunk
 from ._http import Refused, Unreachable, log, path, present
+from ._outage import Outage
 from ._receipts import Receipt, Requests
 from ._recovery import Recovery, is_output
 from ._types import Json, Outcome, ReplyOptions
@@ -62,6 +63,7 @@ class AsyncReply:
         self._http = chat._http
         self._format = format
         self._options = options
+        self._outage = Outage()
         self._changed = self._http.runtime.signal()
         # The first `_taken` of these are stored or done.
         self._queue: list[Chunk | Step] = []
@@ -219,16 +221,8 @@ class AsyncReply:
 
     async def _write(self, cancel_reading: Callable[[], object]) -> None:
         try:
-            try:
-                await self._send()
-            except BaseException as error:
-                if isinstance(error, Unreachable) or self._writer is None:
-                    raise
-                if not has_ended(error):
-                    # The server would keep the reply open, and reject every user message meanwhile.
-                    self._error = error
-            if self._writer is not None and not self._outcome:
-                self._outcome = await self._end()
+            with self._outage.shared():
+                await self._send_and_end()
         except BaseException as error:
             self._error = error
         finally:
@@ -244,6 +238,18 @@ class AsyncReply:
         if self._error is not None and self._writer is not None:
             # The caller may never ask.
             log.warning("The reply %r in %r failed: %r", self.id, self._chat.id, self._error)
+
+    async def _send_and_end(self) -> None:
+        try:
+            await self._send()
+        except BaseException as error:
+            if isinstance(error, Unreachable) or self._writer is None:
+                raise
+            if not has_ended(error):
+                # The server would keep the reply open, and reject every user message meanwhile.
+                self._error = error
+        if self._writer is not None and not self._outcome:
+            self._outcome = await self._end()
 
     async def _send(self) -> None:
         """Takes the queue until the stream has ended."""

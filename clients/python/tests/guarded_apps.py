@@ -37,7 +37,11 @@ class App:
         self.hook, _, self.action = guard.partition(" ")
         self.fp = fp
         self.id = id
-        self.build(options | {"token_budget": 100_000})
+        self.build({"token_budget": 100_000, "guard_errors": [BlockedError]} | options)
+
+    def others(self):
+        """Hooks that come before the guard."""
+        return []
 
     def finds(self, value):
         self.world.on_guard()
@@ -82,7 +86,7 @@ class LangChain(App):
 
         self.store = self.fp and FastpacaMiddleware(self.fp, **options)
         saver = (FastpacaSaver(self.store) if self.has_saver else None) if self.fp else InMemorySaver()
-        middleware = [*[self.store] * bool(self.fp), self.middleware()]
+        middleware = [*[self.store] * bool(self.fp), *self.others(), self.middleware()]
         self.agent = create_agent(Model(script=[], inputs=[]), [world.pay], middleware=middleware, checkpointer=saver)
         self.config = {"configurable": {"thread_id": self.id}}
 
@@ -96,7 +100,7 @@ class LangChain(App):
             if self.action == "overwrites":
                 new[0].content = self.guard(new[0].text)
                 return None
-            return {"messages": [message.model_copy(update={"content": self.guard(message.text)}) for message in new]}
+            return {"messages": [each.model_copy(update={"content": self.guard(each.content)}) for each in new]}
 
         async def on_result(request, handler):
             result = await handler(request)
@@ -162,7 +166,7 @@ class PydanticAI(App):
 
         self.store = self.fp and FastpacaHistory(self.fp, **options)
         self.history = []
-        capabilities = [self.capability(), *[self.store] * bool(self.fp)]
+        capabilities = [*self.others(), self.capability(), *[self.store] * bool(self.fp)]
         self.agent = pydantic_ai.Agent(FunctionModel(stream_function=stream), tools=[pay], capabilities=capabilities)
 
     def guarded(self, message):

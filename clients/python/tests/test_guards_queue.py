@@ -1,17 +1,20 @@
 """A blocked or redacted message takes nothing else with it."""
 
+import asyncio
+import threading
+
 import pytest
 import test_guards
 from fastpaca import Refused
 from fastpaca.pydantic_ai import FastpacaHistory
-from guarded_apps import LangChain, LangChainWithSaver, PydanticAI
+from guarded_apps import AgentsSdk, LangChain, LangChainWithSaver, PydanticAI
 from langchain_shop import Shop
 from langgraph.checkpoint.memory import InMemorySaver
 from pydantic_ai import Agent
 from pydantic_ai import messages as m
 from pydantic_ai.capabilities import Hooks, ProcessHistory
 from pydantic_ai.models.function import FunctionModel
-from support import user
+from support import assistant, user
 from test_guards import BLOCKING, queue_during_a_reply, texts
 from test_guards_oracle import Turn
 
@@ -90,3 +93,69 @@ async def test_a_guard_around_the_run_does_not_cost_that_result_either(fastpaca,
         await agent.run("Pay.", conversation_id="chat")
     await agent.run(conversation_id="chat")
     assert "Paid." in str(texts(chat)) and texts(chat)[3:] == ["Thanks.", "Done."]
+
+
+async def hold_a_reply(app, **options):
+    """Starts a reply without input, whose model waits until the result's second item is called."""
+    gate = threading.Event()
+    has_begun = threading.Event()
+
+    def wait():
+        app.world.on_model = lambda: None
+        has_begun.set()
+        gate.wait(30)
+
+    app.world.on_model = wait
+    # The model blocks its event loop.
+    running = asyncio.create_task(asyncio.to_thread(asyncio.run, answer(app, **options)))
+    await asyncio.to_thread(has_begun.wait, 30)
+    return running, gate.set
+
+
+async def answer(app, **options):
+    return await (await app.reply(None, **options)).wait()
+
+
+@pytest.mark.parametrize("if_replying", ["stop", "proceed"])
+@pytest.mark.parametrize(("kind", "guard"), BLOCKING)
+async def test_a_reply_without_input_obeys_if_replying_unless_it_is_to_a_queued_message(
+    fastpaca, chat, world, kind, guard, if_replying
+):
+    chat.append(user("Hello."))
+    first, release = await hold_a_reply(kind(world, guard, fastpaca), if_replying=if_replying)
+    app = kind(world, guard, fastpaca)
+    second = await answer(app, if_replying=if_replying)
+    release()
+    assert ((await first)["status"], second["status"]) == (
+        "stopped" if if_replying == "stop" else "completed",
+        "completed",
+    )
+
+    await queue_during_a_reply(app, chat, "Blue.")
+    first, release = await hold_a_reply(kind(world, guard, fastpaca), if_replying=if_replying)
+    with pytest.raises(Refused, match="replying"):
+        await answer(app, if_replying=if_replying)
+    release()
+    assert (await first)["status"] == "completed"
+    with pytest.raises(Refused, match="moved_on"):
+        await answer(app, if_replying=if_replying)
+
+
+@pytest.mark.parametrize(("kind", "guard"), [(LangChain, "after_model masks"), (AgentsSdk, "input blocks")])
+async def test_the_model_speaks_again_after_an_import_or_an_edit(fastpaca, chat, world, kind, guard):
+    async def speak():
+        again = app.reply(None) if kind is AgentsSdk else app.store.areply(app.agent, {"messages": []}, app.config)
+        await (await again).wait()
+
+    app = kind(world, guard, fastpaca)
+    chat.append(user("Imported."), assistant("Yes."))
+    await speak()
+    await app.run("Blue.")
+    chat.edit(4, user("Red."))
+    await speak()
+    assert texts(chat) == ["Imported.", "Yes.", "Done.", "Red.", "Done.", "Done."]
+
+    chat.append(user("Well?"))
+    await speak()
+    with pytest.raises(Refused, match="moved_on"):
+        await speak()

@@ -341,8 +341,8 @@ def test_storage_grows_with_the_steps_and_a_warm_worker_reads_only_what_is_new(f
     assert 0 < len(proxy.received) < 5_000
 
 
-def test_a_turn_with_a_tool_takes_at_most_nineteen_requests(fastpaca, proxy, monkeypatch):
-    """The writes of each of its five tasks take one, unless they arrive during another request."""
+def test_a_turn_with_a_tool_takes_at_most_21_requests(fastpaca, proxy, monkeypatch):
+    """The writes of each of its six tasks take one, unless they arrive during another request."""
     monkeypatch.setattr("fastpaca._reply.HEARTBEAT_SECONDS", 20)
     shop = Agent(fastpaca)
     requests = []
@@ -352,7 +352,7 @@ def test_a_turn_with_a_tool_takes_at_most_nineteen_requests(fastpaca, proxy, mon
         requests.clear()
         shop.will(calls("look_up", first_id=turn), f"Reply {turn}.")
         shop.agent.invoke({"messages": [f"Question {turn}."]}, shop.config, durability="sync")
-    assert len(requests) <= 19, requests
+    assert len(requests) <= 21, requests
     data = stored(fastpaca)
     assert b"Question" not in data and b"Reply 1" not in data
 

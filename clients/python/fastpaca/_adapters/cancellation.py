@@ -9,6 +9,8 @@ from typing import Any, TypeVar
 
 import anyio
 
+from .._outage import noting_cancellation
+
 T = TypeVar("T")
 
 
@@ -24,7 +26,8 @@ async def to_the_end(work: Awaitable[T], lock: AbstractAsyncContextManager[Any] 
 
     task = asyncio.ensure_future(step())
     try:
-        return await asyncio.shield(task)
+        with noting_cancellation():
+            return await asyncio.shield(task)
     except asyncio.CancelledError:
         # Otherwise AnyIO would repeat its cancellation in every turn of the event loop.
         with anyio.CancelScope(shield=True):

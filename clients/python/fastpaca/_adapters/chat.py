@@ -23,8 +23,9 @@ from .family import needs_opening
 class Chat(AsyncConversation[Any]):
     """Adds what only adapters need, so that they use no private attribute of the client."""
 
-    # The adapter's option `redact_guarded`.
+    # The adapter's options. `guard_errors` also has the framework's own classes.
     redacts_guarded = False
+    guard_errors: tuple[type[Exception], ...] = ()
 
     @property
     def settings(self) -> Settings:

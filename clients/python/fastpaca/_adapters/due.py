@@ -1,11 +1,22 @@
-"""Gives the turn to exactly one of the replies that are asked for without input, as for a queued message."""
+"""Gives the turn to exactly one of the replies that are asked for without input, as for a queued message.
+
+`if_replying="stop"` or `"proceed"` asks for a second reply, and is obeyed unless the reply is to a queued message.
+"""
 
 from __future__ import annotations
 
+import itertools
+import uuid
+from typing import cast
+
+from .._budget import is_note
 from .._http import Refused
 from .._types import Json, ReplyOptions
 from .chat import Chat
+from .events import text_of
 from .guards import is_response, last_turn, nothing_left, unguarded
+from .run import TO_QUEUE
+from .store import NamedReply
 from .tool_parts import has_calls, has_results
 
 RECENT_EVENTS = 100
@@ -14,47 +25,89 @@ RECENT_EVENTS = 100
 class Due:
     """The end of a conversation, as a reply without input finds it."""
 
-    def __init__(self, chat: Chat, framework: str, queue: Json, turn: list[Json]) -> None:
+    def __init__(self, chat: Chat, framework: str, options: ReplyOptions) -> None:
         self._chat = chat
         self._framework = framework
-        self._version = queue.get("version")
-        # Whether a message waits that is no run's own input.
-        self.is_waiting = queue.get("queue") == "due" or bool(unguarded(framework, turn))
-        # Whether the transcript ends with a finished reply.
-        last = turn[-1] if turn and is_response(turn[-1]) else None
-        self.is_answered = bool(last and not has_calls(last) and "interrupted" not in last["metadata"])
+        self._options = options
+        self._version: int | None = None
+        self._turn: list[Json] = []
+        # Whether a reply to a queued message is due, and whether one has begun.
+        self._is_due = self._has_begun = False
 
     @classmethod
-    async def read(cls, chat: Chat, framework: str) -> Due:
-        # The version is read first, so that the reply's condition fails if anything is appended from then on.
+    async def read(cls, chat: Chat, framework: str, options: ReplyOptions) -> Due:
+        due = cls(chat, framework, options)
         try:
-            queue = await chat.read("queue")
+            await due._read()
         except Refused as rejection:
             if rejection.code != "not_found":
                 raise
-            return cls(chat, framework, {}, [])
-        return cls(chat, framework, queue, await last_turn(chat))
+        return due
 
-    async def is_late(self, options: ReplyOptions) -> bool:
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a message waits that is no run's own input."""
+        return self._is_due or bool(unguarded(self._framework, self._turn))
+
+    async def is_late(self) -> bool:
         """Whether another request has replied already. With `if_version`, the server decides that.
 
-        If runs have brought all recent user messages, no workers compete: the caller wants the model to speak again.
+        If no reply was to a message from outside a run, no workers compete: the caller wants the model to speak again.
         """
-        if not self.is_answered or self.is_waiting or options.get("if_version"):
+        last = self._turn[-1] if self._turn and is_response(self._turn[-1]) else None
+        is_answered = last and not has_calls(last) and "interrupted" not in last["metadata"]
+        if not (last and is_answered) or self.is_waiting or self._options.get("if_version"):
             return False
-        # This includes a message that a guard has removed.
-        log = (await self._chat.read("events", order="desc", limit=RECENT_EVENTS, media="link"))["events"]
-        return any(e["role"] == "user" and self._framework not in e["metadata"] and not has_results(e) for e in log)
+        if self._asks_for_second():
+            return self._has_begun or "from_queue" in last["metadata"].get("window", {})
+        log = await self._chat.read("events", order="desc", limit=RECENT_EVENTS, media="link", versions=True)
+        return has_answered_outsider(self._framework, log["events"][::-1])
 
-    def claim(self, options: ReplyOptions) -> ReplyOptions:
-        if not self.is_waiting:
-            return options
-        return options | {"if_version": options.get("if_version") or self._version, "if_replying": "reject"}
+    def claim(self) -> NamedReply:
+        options = cast(NamedReply, dict(self._options))
+        is_to_queue = self._is_due or self._has_begun
+        if is_to_queue:
+            options["id"] = f"{TO_QUEUE}{uuid.uuid4()}"
+        if self.is_waiting and (is_to_queue or not self._asks_for_second()):
+            options |= {"if_version": options.get("if_version") or self._version, "if_replying": "reject"}
+        return options
+
+    def _asks_for_second(self) -> bool:
+        return self._options.get("if_replying") in ("stop", "proceed")
+
+    async def _read(self) -> None:
+        # The version is read first, so that the reply's condition fails if anything is appended from then on.
+        queue = await self._chat.read("queue")
+        self._version = queue["version"]
+        self._is_due = queue.get("queue") == "due"
+        if self._asks_for_second() and not self._is_due:
+            replies = await self._chat.read("replies")
+            ids = [reply["id"] for reply in (*replies["replies"], replies.get("last")) if reply]
+            self._has_begun = any(id.startswith(TO_QUEUE) for id in ids)
+        self._turn = await last_turn(self._chat)
 
 
-async def claim(chat: Chat, framework: str, options: ReplyOptions) -> ReplyOptions:
+def has_answered_outsider(framework: str, log: list[Json]) -> bool:
+    """Whether a run has replied to a user message that no run has brought, or a guard has removed such a message.
+
+    The response to an imported or an edited message was there before, so it counts as no run's.
+    """
+    is_awaited = False
+    for event, following in itertools.zip_longest(log, log[1:]):
+        is_new = "copy_of" not in event
+        if event["role"] == "user" and not (has_results(event) or is_note(event)):
+            is_awaited |= is_new and framework not in event["metadata"]
+        elif is_awaited and is_response(event):
+            if is_new and event["metadata"].keys() & {"reply", framework}:
+                return True
+            # The Agents SDK stores reasoning, text and calls apart, and marks only the last item of a run.
+            is_awaited = not text_of(event["parts"]) or has_calls(event) or bool(following and has_calls(following))
+    return is_awaited
+
+
+async def claim(chat: Chat, framework: str, options: ReplyOptions) -> NamedReply:
     """The options of a reply without input. Raises `moved_on` if another request has replied already."""
-    due = await Due.read(chat, framework)
-    if await due.is_late(options):
+    due = await Due.read(chat, framework, options)
+    if await due.is_late():
         raise nothing_left(chat)
-    return due.claim(options)
+    return due.claim()

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 from .._budget import is_marker as is_marker
 from .._cache import derived
 from .._types import Json
+from .files import files_of
 from .tool_parts import parts_of, steps
 
 T = TypeVar("T")
@@ -21,7 +22,8 @@ JsonPath = list[str | int]
 
 # Strings of this length are stored only in the parts, and not again in the original.
 SHARED_LENGTH_MIN = 100
-FILES = ("file", "file-data", "file-url", "image-data", "image-url")
+# What a read says about an event's place in the log.
+LOG_FIELDS = ("seq", "inserted_at", "token_count", "taken_back", "copy_of", "versions", "next_versions")
 SORTED = json.JSONEncoder(sort_keys=True)
 URL_SAFE = str.maketrans("+/", "-_")
 
@@ -41,24 +43,9 @@ def is_rewritten(message: Json) -> bool:
     return bool(message["metadata"].get("window", {}).get("fallback"))
 
 
-def files_of(parts: list[Json]) -> list[Json]:
-    """The files among the parts of a message or of a result, as `file` makes them."""
-    files = []
-    for part in parts:
-        data = part.get("data") or part.get("url")
-        if part["type"] in FILES and isinstance(data, str) and "mediaType" in part:
-            files.append(file(data.partition(",")[2] if data.startswith("data:") else data, part["mediaType"]))
-    return files
-
-
 def result_files(message: Json, call: str | None) -> list[Json]:
     outputs = (part["output"] for part in message["parts"] if part.get("toolCallId") == call and "output" in part)
     return [found for output in outputs if output["type"] == "content" for found in files_of(output["value"])]
-
-
-def is_url(file: Json) -> bool:
-    """Base64 has no colon."""
-    return ":" in file["data"]
 
 
 def has_reasoning(message: Json) -> bool:
@@ -142,11 +129,6 @@ def text(words: str, type: str = "text") -> Json:
 def attachment() -> Json:
     """Stands for content that has no part, such as a file in a provider's store. Windows leave out empty messages."""
     return text("[attachment]")
-
-
-def file(data: str, media_type: str) -> Json:
-    """`data` is base64 or a URL."""
-    return {"type": "file", "data": data, "mediaType": media_type}
 
 
 def tool_call(id: str, name: str, input: Any) -> Json:

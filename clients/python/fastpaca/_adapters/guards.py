@@ -1,70 +1,88 @@
 """Makes the transcript follow a guard that meets a text only after it was stored.
 
-That is a tool's result, which must not wait, or a user message that no run has brought, such as a queued one. The log
-keeps the original, because a trimmer or a faulty hook looks like a guard. Only `redact_guarded` destroys it.
+That is a tool's result, which must not wait, or a user message that no run has brought, such as a queued one. Neither
+reaches a model until the hooks have passed it. `trials.py` finds out what they object to, and this module edits or
+removes that. The log keeps the original, unless `redact_guarded` is set and the verdict is certain.
 """
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Sequence
+import uuid
+from collections.abc import Iterable, Sequence
 from contextlib import aclosing
+from typing import Any, NamedTuple
 
 from .._budget import is_note
-from .._http import Refused, log, patient
-from .._types import Format, Json
+from .._http import Refused, Unreachable, log, patient
+from .._outage import Outage
+from .._types import EditOptions, Format, Json
 from .chat import Chat
 from .run import overtakes, patience_of
 from .tool_parts import has_results
 
 WITHHELD = "The tool has run, but a guard has withheld its result."
+# In LangChain's metadata of a response: a hook has given it in the model's place, so messages before it still wait.
+BY_HOOK = "by_hook"
 
-# A user message in the log, and the parts that the guards have changed it to. `None` if they have blocked it.
-Verdict = tuple[Json, list[Json] | None]
+
+class Stop(NamedTuple):
+    """Hooks have ended a run before its model: with an error, or with the messages in `refusal`, or with neither."""
+
+    error: Exception | None = None
+    refusal: Sequence[Any] = ()
+
+
+class Verdict(NamedTuple):
+    seq: int
+    # What replaces the event. `None` removes it.
+    edit: Json | None
+    format: Format | None = None
+    # How the hooks have blocked its text. `None` if they have masked it.
+    stop: Stop | None = None
+    # Whether that text is this run's, or one that this run replies to.
+    is_own: bool = True
 
 
 def unguarded(framework: str, events: Sequence[Json]) -> list[Json]:
     """The user messages that no model has replied to, and that no run of this framework has stored."""
-    turn = list(itertools.takewhile(lambda event: not is_response(event), reversed(events)))
-    return [e for e in reversed(turn) if overtakes(framework, e) and "to_seq" not in e and not has_results(e)]
+    return [e for e in unseen(events) if overtakes(framework, e) and "to_seq" not in e and not has_results(e)]
+
+
+def unseen(events: Sequence[Json]) -> list[Json]:
+    """The events after the last response of a model."""
+    return list(itertools.takewhile(lambda event: not is_from_model(event), reversed(events)))[::-1]
 
 
 async def last_turn(chat: Chat) -> list[Json]:
-    """The transcript from its last response on. A window may have shortened these events."""
+    """The transcript from the last response of a model on. A window may have shortened these events."""
     turn: list[Json] = []
     async with aclosing(chat.events(order="desc", include_taken_back=False, limit=8)) as events:
         async for event in events:
             turn.insert(0, event)
-            if is_response(event):
+            if is_from_model(event):
                 break
     return turn
-
-
-def blocks_all(verdicts: Sequence[Verdict], events: Sequence[Json]) -> bool:
-    return 0 < len(events) == sum(parts is None for _, parts in verdicts)
 
 
 def is_response(event: Json) -> bool:
     return event["role"] in ("assistant", "model") and not is_note(event)
 
 
-async def carry_out(chat: Chat, verdicts: Sequence[Verdict], format: Format = "ai-sdk") -> None:
+def is_from_model(event: Json) -> bool:
+    return is_response(event) and not event["metadata"].get("langchain", {}).get(BY_HOOK)
+
+
+async def carry_out(chat: Chat, verdicts: Iterable[Verdict]) -> None:
     # An edit gives the later messages new seqs.
-    for event, parts in reversed(verdicts):
-        if parts is not None:
-            await mask(chat, event["seq"], {"role": "user", "content": parts}, format)
-            continue
+    for verdict in sorted(verdicts, key=lambda verdict: -verdict.seq):
         with patient(patience_of(None)):
-            await chat.remove(event["seq"])
-            log.warning("A guard has blocked event %d of %r, so it was removed.", event["seq"], chat.id)
-            await handle_original(chat, event["seq"])
-
-
-async def mask(chat: Chat, seq: int, masked: Json, format: Format | None = "ai-sdk", *, is_own: bool = True) -> None:
-    """Edits an event to what a guard has left. `is_own`: its text is the input or the output of this run."""
-    with patient(patience_of(None)):
-        await edit(chat, seq, masked, format)
-        await handle_original(chat, seq, is_own)
+            if verdict.edit is not None:
+                await edit(chat, verdict.seq, verdict.edit, verdict.format)
+            else:
+                await chat.remove(verdict.seq)
+                log.warning("A guard has blocked event %d of %r, so it was removed.", verdict.seq, chat.id)
+            await handle_original(chat, verdict)
 
 
 async def edit(chat: Chat, seq: int, event: Json, format: Format | None = "ai-sdk") -> None:
@@ -73,18 +91,40 @@ async def edit(chat: Chat, seq: int, event: Json, format: Format | None = "ai-sd
     except Refused as rejection:
         if rejection.code != "replying":
             raise
-        # Only now, since servers up to release 0.4.0 reject this value.
-        await chat.edit(seq, event, format=format, if_replying="proceed")
+        await edit_during_reply(chat, seq, event, format)
 
 
-async def handle_original(chat: Chat, seq: int, is_own: bool = True) -> None:
-    if chat.redacts_guarded and is_own:
-        await chat.redact(seq)
+async def edit_during_reply(chat: Chat, seq: int, event: Json, format: Format | None) -> None:
+    """Servers up to release 0.4.0 reject `proceed`, and so does a cluster until its upgrade from there is final."""
+    options: EditOptions = {"format": format, "if_replying": "proceed", "idempotency_key": str(uuid.uuid4())}
+    try:
+        # One attempt, since a held upgrade is answered like an outage.
+        with Outage(is_ending=True).shared():
+            await chat.edit(seq, event, **options)
         return
-    advice = "To redact such text, pass redact_guarded=True." if is_own else "It is from an earlier run: redact it."
-    log.warning(
-        "The log of %r keeps the text that a guard has changed or blocked, as event %d. %s", chat.id, seq, advice
-    )
+    except (Refused, Unreachable) as error:
+        if "speaks protocol" in str(error):
+            log.warning("The reply in %r is stopped, so that a guard can edit event %d: %s", chat.id, seq, error)
+            options = {"format": format, "if_replying": "stop"}
+        elif isinstance(error, Refused) and not error.is_transient():
+            raise
+    await chat.edit(seq, event, **options)
+
+
+async def handle_original(chat: Chat, verdict: Verdict) -> None:
+    error = verdict.stop and verdict.stop.error
+    if not verdict.is_own:
+        advice = "It is from an earlier run: redact it."
+    elif not chat.redacts_guarded:
+        advice = "To redact such text, pass redact_guarded=True."
+    elif error and not isinstance(error, chat.guard_errors):
+        # A hook that crashes on this text looks the same as a guard.
+        advice = f"If {type(error).__name__} is a guard's verdict, list that class in guard_errors."
+    else:
+        await chat.redact(verdict.seq)
+        return
+    message = "The log of %r keeps the text that a guard has changed or blocked, as event %d. %s"
+    log.warning(message, chat.id, verdict.seq, advice)
 
 
 def nothing_left(chat: Chat) -> Refused:

@@ -21,6 +21,8 @@ from .._cache import clone, derived
 from .._receipts import with_receipt
 from .._types import Json
 from . import events as shared
+from .files import file, files_of, is_url
+from .run import overtakes
 
 FRAMEWORK = "langchain"
 # The key in a reply's `response_metadata` that has its `Mark`.
@@ -28,6 +30,8 @@ MARK = "fastpaca"
 # In a mark and next to an original: the digest of the message's parts before any guard. A guard may change a message
 # in place after a checkpoint has saved it, and that outdated form is no edit.
 UNGUARDED = "unguarded"
+# How the ID begins of a message that is the input of a run that was given none. Such a message is not stored.
+NO_INPUT = "fastpaca-no-input"
 # Where models keep what they must get back during a tool round: Claude directly and on Bedrock, and Gemini.
 REASONING_BLOCKS = ("thinking", "redacted_thinking", "reasoning_content")
 SIGNATURES = "__gemini_function_call_thought_signatures__"
@@ -79,7 +83,7 @@ def to_parts(message: BaseMessage) -> list[Json]:
             parts.append(shared.text(block.get("reasoning", ""), "reasoning"))
         elif data := block.get("base64") or block.get("url"):
             media_type = block.get("mime_type") or ("image/*" if block["type"] == "image" else "application/pdf")
-            parts.append(shared.file(urls.get(data) or data, media_type))
+            parts.append(file(urls.get(data) or data, media_type))
     if isinstance(message, ToolMessage):
         return [shared.tool_result(message.tool_call_id, message.name or "tool", parts, message.status == "error")]
     if isinstance(message, AIMessage):
@@ -98,6 +102,16 @@ def jsonable(value: Any) -> Any:
 def original(event: Json) -> BaseMessage | None:
     kept = shared.original(FRAMEWORK, event)
     return messages_from_dict([kept])[0] if kept else None
+
+
+def as_input(event: Json) -> BaseMessage | None:
+    """A user message that no run has brought, as the graph's state has it during the run that replies to it."""
+    messages = from_events([event]) if overtakes(FRAMEWORK, event | {"taken_back": False}) else []
+    return messages[0].model_copy(update={"id": input_id(event)}) if messages else None
+
+
+def input_id(event: Json) -> str:
+    return f"{NO_INPUT}-{event['seq']}"
 
 
 def from_events(events: list[Json]) -> list[BaseMessage]:
@@ -125,17 +139,17 @@ def from_event(event: Json, role: str, parts: list[Json]) -> list[BaseMessage]:
             # Its ID keeps a shortened result at its position among those of its round.
             content = content_of(part["text"], part["files"])
             messages.append(ToolMessage(content, id=id, tool_call_id=call, name=part["toolName"], status=status))
-    if content := content_of(words, shared.files_of(parts)):
+    if content := content_of(words, files_of(parts)):
         messages.append(SystemMessage(content) if role == "system" else HumanMessage(content, id=id))
     return messages
 
 
 def content_of(words: str, files: list[Json]) -> str | list[Any]:
     blocks = [shared.text(words)] if words else []
-    for file in files:
-        kind = file["mediaType"].partition("/")[0]
-        block = {"type": kind if kind in ("image", "audio", "video") else "file", "mime_type": file["mediaType"]}
-        blocks.append(block | {"url" if shared.is_url(file) else "base64": file["data"]})
+    for each in files:
+        kind = each["mediaType"].partition("/")[0]
+        block = {"type": kind if kind in ("image", "audio", "video") else "file", "mime_type": each["mediaType"]}
+        blocks.append(block | {"url" if is_url(each) else "base64": each["data"]})
     return blocks if files else words
 
 

@@ -9,8 +9,10 @@ from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from .._http import Refused, path, present
+from .. import _outage
+from .._http import Refused, Unreachable, path, present
 from .._reply import AsyncReply
+from .._tool_runs import has_result
 from .._types import Format, Json, ReplyOptions
 from .chat import Chat
 
@@ -19,6 +21,7 @@ INSTANCE = uuid.uuid4().hex[:12]
 
 async def lock(chat: Chat, options: ReplyOptions, prefix: str = "") -> AsyncReply:
     reply = AsyncReply(chat, f"{prefix}{uuid.uuid4()}", "text", options)
+    reply._outage = _outage.current.get() or reply._outage
     await reply._begin()
     chat._http.runtime.spawn(reply._write(lambda: None))
     return reply
@@ -26,7 +29,8 @@ async def lock(chat: Chat, options: ReplyOptions, prefix: str = "") -> AsyncRepl
 
 async def unlock(reply: AsyncReply) -> None:
     reply._end_of_stream()
-    with suppress(Refused):
+    # The server ends the lock by itself then. An error here would hide the run's own, or its cancellation.
+    with suppress(Refused, Unreachable):
         await reply._wait()
 
 
@@ -38,7 +42,8 @@ async def unlock_with(reply: AsyncReply, events: list[Json], format: Format | No
         reply._outcome = await reply._request("POST", "end", body, writer=reply._writer)
         reply._end_of_stream()
 
-    with suppress(Refused):
+    # A lock gives up before a result does. If this request was applied, the result's ID makes its append a retry.
+    with suppress(Refused, *[Unreachable] * any(map(has_result, events))):
         await reply._http.runtime.wait(reply._step(end))
     return reply._outcome["version"] if reply._outcome.get("status") == "completed" else None
 

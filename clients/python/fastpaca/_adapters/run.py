@@ -7,19 +7,22 @@ saved, the reply discards the text, so it is stored once. The last message is st
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
 from .. import _reply
-from .._budget import is_models, is_note
+from .._budget import is_models, is_note, with_window
 from .._history import History
 from .._http import ATTEMPTS_MAX, Probe, Refused, path, patient, present, probe
+from .._outage import saving_results
 from .._tool_runs import has_result
 from .._types import Appended, AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
 from . import locks
 from .chat import Chat
 
 EVENTS_MAX = 1_000
+# How the ID of a reply to a queued message begins. Once that reply has begun, nothing else shows that it was queued.
+TO_QUEUE = "due-"
 
 
 class Run:
@@ -88,6 +91,10 @@ class Run:
         await self._begin(synced["version"])
         return synced
 
+    def saving_results(self) -> AbstractContextManager[None]:
+        """Surrounds the writes of finished tools, which outlast an outage even if the run is cancelled."""
+        return saving_results(patience_of(self.reply))
+
     async def append(self, events: Sequence[Json], **options: Any) -> Appended | None:
         """Saves new messages. Tool results are saved even after a stop or an outage, since those tools have run."""
         with patient(patience_of(self.reply) if any(map(has_result, events)) else 0):
@@ -125,7 +132,8 @@ class Run:
         """
         if self.reply is None or self.reply._writer is None or self.reply._has_ended or self._is_lock:
             return False
-        self.reply._final = list(events)
+        is_to_queue = self.reply.id.startswith(TO_QUEUE)
+        self.reply._final = [with_window(event, from_queue=True) if is_to_queue else event for event in events]
         self.reply._final_format = self._format
         return True
 

@@ -8,7 +8,8 @@ import copy
 import functools
 import os
 import uuid
-from collections.abc import Callable
+import weakref
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar, cast
 
@@ -17,6 +18,7 @@ from .._budget import policy_of, split
 from .._client import AsyncFastpaca
 from .._conversation import Summarise
 from .._http import Refused, patient
+from .._outage import Outage
 from .._reply import IDLE_SECONDS, AsyncReply, current
 from .._runtime import Threads, Work, finish, running_loop
 from .._types import ConversationOptions, ReplyOptions
@@ -31,6 +33,10 @@ THREADS_MAX = 64
 NEEDS_BLOCKING = "blocking calls need a Fastpaca client instead of an AsyncFastpaca"
 
 
+class NamedReply(ReplyOptions, total=False):
+    id: str
+
+
 class Store:
     """`prefix` goes before the framework's own IDs. A checkpointer on its own keeps no messages."""
 
@@ -43,6 +49,7 @@ class Store:
         *,
         keeps_messages: bool = True,
         redact_guarded: bool = False,
+        guard_errors: Iterable[type[Exception]] = (),
     ) -> None:
         strategy = policy_of(options).get("strategy")
         if strategy in ("skip_parts", "strip_tool_results"):
@@ -53,8 +60,10 @@ class Store:
         self._options = options
         self._summarise = summarise
         self._redact_guarded = redact_guarded
+        self.guard_errors = tuple(guard_errors)
         self._blocks = isinstance(client, Fastpaca)
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._outages = weakref.WeakValueDictionary[str, Outage]()
         self.cache_bytes = self.client._cache.bytes_max
         # Without it, the budget covers only the messages, and no call is described or billed.
         self.context_tokens = options.get("context_tokens")
@@ -65,7 +74,12 @@ class Store:
     def conversation(self, id: str) -> Chat:
         chat = Chat(self.client, id, None, self._summarise, self._options)
         chat.redacts_guarded = self._redact_guarded
+        chat.guard_errors = self.guard_errors
         return chat
+
+    def outage(self, id: str) -> Outage:
+        """For the hooks and the checkpointer of a LangGraph run, which have only its conversation in common."""
+        return self._outages.setdefault(id, Outage())
 
     def is_claude(self, model: str) -> bool:
         """Whether the framework's model is Claude. If its name is an alias, only the application's options say so."""
@@ -148,6 +162,7 @@ def threads(process: int) -> ThreadPoolExecutor:
 
 
 async def start_reply(client: AsyncFastpaca, id: str, run: Callable[[], Any], options: ReplyOptions) -> AsyncReply:
-    reply = AsyncReply(client.conversation(id), str(uuid.uuid4()), "text", options)
+    named = cast(NamedReply, dict(options))
+    reply = AsyncReply(client.conversation(id), named.pop("id", str(uuid.uuid4())), "text", named)
     await reply._start(run, begins_later=True)
     return reply

@@ -7,12 +7,19 @@ agent.invoke({"messages": ["Hello"]}, {"configurable": {"thread_id": "chat-1"}})
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from typing import Annotated, Any, TypeVar
 
-from langchain.agents.middleware import AgentMiddleware, AgentState, ExtendedModelResponse, ModelRequest, ModelResponse
-from langchain.agents.middleware.types import PrivateStateAttr
+from langchain.agents.middleware import (
+    AgentMiddleware,
+    AgentState,
+    ExtendedModelResponse,
+    ModelRequest,
+    ModelResponse,
+    PIIDetectionError,
+)
+from langchain.agents.middleware.types import PrivateStateAttr, hook_config
 from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, SystemMessage
 from langchain_core.runnables import RunnableConfig, ensure_config
 from langchain_core.tools import BaseTool, StructuredTool
@@ -32,6 +39,7 @@ from .._adapters.guards import nothing_left
 from .._adapters.langchain_messages import (
     FRAMEWORK,
     MARK,
+    NO_INPUT,
     base_of,
     call_ids,
     from_events,
@@ -44,7 +52,7 @@ from .._adapters.roles import Layout
 from .._adapters.store import store_of
 from .._budget import is_note
 from .._receipts import changed, receipt_of
-from .._runtime import Work
+from .._runtime import Work, finish
 from .._types import ConversationOptions, ReplyOptions
 from . import _framework
 from ._call import as_requested, describe, repaired_state, shape_of, unsafe_steps, with_cache
@@ -53,12 +61,13 @@ from ._guards import Screen
 from ._output import Output
 from ._parallel import alone
 from ._roles import Messages
-from ._step import NO_INPUT, Mark, Step, listed
+from ._step import Mark, Step, has_input, is_by_hook, listed
 from ._tools import ToolCall, ToolResult, calling
 
 __all__ = ["FastpacaMiddleware"]
 
 T = TypeVar("T")
+START_HOOKS = ("before_agent", "abefore_agent")
 RESPONSE_FIELDS = {field.name for field in dataclasses.fields(ModelResponse)}
 
 
@@ -76,9 +85,11 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     List it first: it then stores messages after other middleware has guarded them, and that middleware gets the window.
     A run's `conversation_metadata`, next to its `thread_id`, is merged into the conversation's metadata.
     With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
+    If a guard blocks with an exception of its own, that needs its class in `guard_errors`.
     """
 
     state_schema = State
+    _has_own_start = False
 
     def __init__(
         self,
@@ -87,10 +98,22 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         summarise: Summarise | None = None,
         prefix: str = "",
         redact_guarded: bool = False,
+        guard_errors: Sequence[type[Exception]] = (),
         **settings: Unpack[ConversationOptions],
     ) -> None:
         _framework.check()
-        self._store = Store(client, summarise, settings, prefix, redact_guarded=redact_guarded)
+        errors: list[type[Exception]] = [PIIDetectionError, *guard_errors]
+        self._store = Store(client, summarise, settings, prefix, redact_guarded=redact_guarded, guard_errors=errors)
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        """If a subclass has a `before_agent` of its own, every run must call that, whether it blocks or not."""
+        super().__init_subclass__(**options)
+        others = [vars(each) for each in cls.__mro__ if each is not FastpacaMiddleware]
+        hooks = {name: next(each[name] for each in others if name in each) for name in START_HOOKS}
+        if any(hook is not getattr(AgentMiddleware, name) for name, hook in hooks.items()):
+            cls._has_own_start = True
+            for name, hook in hooks.items():
+                setattr(cls, name, hook)
 
     def reply(
         self,
@@ -123,11 +146,11 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
         self._store.run_blocking(self._check_turn(id, options))
         if has_no_input(input):
-            due = self._store.run_blocking(Due.read(self._store.conversation(id), FRAMEWORK))
-            is_late = self._store.run_blocking(due.is_late(options))
+            due = self._store.run_blocking(Due.read(self._store.conversation(id), FRAMEWORK, options))
+            is_late = self._store.run_blocking(due.is_late())
             if is_late and not (input is None and agent.checkpointer and agent.get_state(config).next):
                 raise nothing_left(self._store.conversation(id))
-            input, options = without_input(agent, input, due), due.claim(options)
+            input, options = without_input(agent, input, due), due.claim()
         return self._store.reply_blocking(id, stream, options)
 
     async def areply(
@@ -159,11 +182,11 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
         await self._store.run(self._check_turn(id, options))
         if has_no_input(input):
-            due = await self._store.run(Due.read(self._store.conversation(id), FRAMEWORK))
+            due = await self._store.run(Due.read(self._store.conversation(id), FRAMEWORK, options))
             may_resume = input is None and agent.checkpointer
-            if await due.is_late(options) and not (may_resume and (await agent.aget_state(config)).next):
+            if await self._store.run(due.is_late()) and not (may_resume and (await agent.aget_state(config)).next):
                 raise nothing_left(self._store.conversation(id))
-            input, options = without_input(agent, input, due), due.claim(options)
+            input, options = without_input(agent, input, due), due.claim()
         return await self._store.reply(id, stream, options)
 
     def messages(self, thread_id: object) -> list[BaseMessage]:
@@ -191,16 +214,39 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             coroutine=arecall,
         )
 
+    @hook_config(can_jump_to=["end"])
+    def before_agent(self, state: State, runtime: Runtime[Any]) -> Json | None:
+        """Makes a message that no run has brought the input of a run that has none, once the guards have passed it."""
+        if not (step := self._start(state, runtime)):
+            return None
+        start = Start(step, state, blocks=True)
+        with self._storing(step):
+            if not self._store.run_blocking(start.begin()):
+                return None
+            finish(start.screen.run())
+            return self._store.run_blocking(start.end())
+
+    @hook_config(can_jump_to=["end"])
+    async def abefore_agent(self, state: State, runtime: Runtime[Any]) -> Json | None:
+        if not (step := self._start(state, runtime)):
+            return None
+        start = Start(step, state, blocks=False)
+        with self._storing(step):
+            if not await self._store.run(start.begin()):
+                return None
+            await start.screen.run()
+            return await self._store.run(start.end())
+
     def wrap_model_call(
         self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], ModelResponse[Any]]
     ) -> ModelResponse[Any] | ExtendedModelResponse[Any]:
         if not (step := self._step(repaired_state(request), request.runtime)):
             return handler(request)
-        call = Call(step, request, self._store)
+        call = Call(step, request, self._store, blocks=True)
         run = self._store.run_blocking
-        with alone(step.chat.id, step.messages):
+        with self._storing(step):
             if run(call.begin()):
-                call.screen.run()
+                finish(call.screen.run())
                 if refusal := run(call.after_guards()):
                     return run(call.end(refusal))
             attempt: ModelRequest[Any] | None = run(call.first())
@@ -219,11 +265,11 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     ) -> ModelResponse[Any] | ExtendedModelResponse[Any]:
         if not (step := self._step(repaired_state(request), request.runtime)):
             return await handler(request)
-        call = Call(step, request, self._store)
+        call = Call(step, request, self._store, blocks=False)
         run = self._store.run
-        with alone(step.chat.id, step.messages):
+        with self._storing(step):
             if await run(call.begin()):
-                await call.screen.arun()
+                await call.screen.run()
                 if refusal := await run(call.after_guards()):
                     return await run(call.end(refusal))
             attempt: ModelRequest[Any] | None = await run(call.first())
@@ -242,7 +288,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             return handler(request)
         call = ToolCall(step, request)
         run = self._store.run_blocking
-        with alone(step.chat.id, step.messages):
+        with self._storing(step):
             try:
                 if (stored := run(call.begin())) is not None:
                     return stored
@@ -273,7 +319,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                     raise
                 return await to_the_end(run(call.save(result)))
 
-        with alone(step.chat.id, step.messages):
+        with self._storing(step):
             try:
                 if (stored := await to_the_end(run(call.begin()))) is not None:
                     return stored
@@ -283,28 +329,35 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 await to_the_end(run(call.end()))
 
     def after_agent(self, state: State, runtime: Runtime[Any]) -> None:
-        """A run that ends before its first model call still replies to queued messages, so they meet the guards."""
         if step := self._step(state, runtime):
-            with alone(step.chat.id, step.messages, is_end=True):
-                screen = Screen(step, state)
-                if step.is_first and self._store.run_blocking(screen.find()):
-                    screen.run()
-                    self._store.run_blocking(screen.carry_out())
-                self._store.run_blocking(step.save_end())
+            with self._storing(step, is_end=True):
+                self._store.run_blocking(save_end(step, state))
 
     async def aafter_agent(self, state: State, runtime: Runtime[Any]) -> None:
         if step := self._step(state, runtime):
-            with alone(step.chat.id, step.messages, is_end=True):
-                screen = Screen(step, state)
-                if step.is_first and await self._store.run(screen.find()):
-                    await screen.arun()
-                    await self._store.run(screen.carry_out())
-                await self._store.run(step.save_end())
+            with self._storing(step, is_end=True):
+                await self._store.run(save_end(step, state))
 
     def _id(self, thread: object) -> str:
         if thread is None:
             raise ValueError("name the conversation, as in invoke(..., {'configurable': {'thread_id': 'chat-1'}})")
         return f"{self._store.prefix}{thread}"
+
+    @contextmanager
+    def _storing(self, step: Step, *, is_end: bool = False) -> Iterator[None]:
+        """Surrounds each hook that stores messages."""
+        with alone(step.chat.id, step.messages, is_end=is_end), self._store.outage(step.chat.id).shared():
+            yield
+
+    def _start(self, state: State, runtime: Runtime[Any]) -> Step | None:
+        """The first step of a run without input, if the agent has guards."""
+        if self._has_own_start:
+            return None
+        _framework.discount_step()
+        is_due = not has_input(state["messages"]) and _framework.hooks("before_agent", "before_model")
+        if not (step := self._step(state, runtime) if is_due else None):
+            _framework.hide_step()
+        return step
 
     def _step(self, state: Mapping[str, Any], runtime: Any) -> Step | None:
         """`None` in a subagent."""
@@ -349,10 +402,42 @@ def without_input(agent: Pregel[Any, Any, Any, Any], input: Any, due: Due) -> An
     return (input or {}) | {"messages": [] if agent.checkpointer else [HumanMessage("", id=NO_INPUT)]}
 
 
+async def save_end(step: Step, state: State) -> None:
+    """A hook that responds in the model's place, as at a limit, may have kept later guards from a waiting message."""
+    step.leaves_waiting = any(map(is_by_hook, step.messages[-1:])) and await Screen(step, state, blocks=False).find()
+    await step.save_end()
+
+
+class Start:
+    """The beginning of a run without input."""
+
+    def __init__(self, step: Step, state: State, *, blocks: bool) -> None:
+        self._step = step
+        self.screen = Screen(step, state, blocks=blocks)
+
+    async def begin(self) -> bool:
+        """Returns whether `screen` has to run."""
+        if not await self.screen.find():
+            _framework.hide_step()
+            return False
+        # This takes the turn, before an edit changes the version by which one of several workers gets it.
+        self._step.calls_model = True
+        await self._step.save()
+        await self.screen.read_history()
+        return True
+
+    async def end(self) -> Json:
+        """The update of the graph's state."""
+        if refusal := await self.screen.carry_out():
+            return {"messages": refusal, "jump_to": "end"}
+        _framework.hide_step()
+        return {"messages": await self.screen.newest()}
+
+
 class Call:
     """One call of the model."""
 
-    def __init__(self, step: Step, request: ModelRequest[Any], store: Store) -> None:
+    def __init__(self, step: Step, request: ModelRequest[Any], store: Store, *, blocks: bool) -> None:
         self._step = step
         self._request = request
         self._store = store
@@ -361,7 +446,7 @@ class Call:
         self._described = describe(request, self._system, store.context_tokens)
         self.recovery = step.chat.recovery()
         self.output = Output()
-        self.screen = Screen(step, request.state)
+        self.screen = Screen(step, request.state, blocks=blocks)
         self._window: Json = {}
         self._receipt: str | None = None
         self._mark: Mark = {}
@@ -371,20 +456,17 @@ class Call:
     async def begin(self) -> bool:
         """Saves the graph's messages, and reads the window. Returns whether `screen` has to run."""
         self._window = await self._save_and_read()
-        return await self.screen.find(self._window["messages"])
+        if is_due := await self.screen.find(self._window["messages"]):
+            await self.screen.read_history(self._window)
+        return is_due
 
     async def after_guards(self) -> ModelResponse[Any] | None:
-        """If they have left nothing to reply to, raises their error, or returns their own response."""
-        await self.screen.carry_out()
+        """If no model may be called, raises the guards' error, or returns their own response."""
+        refusal = await self.screen.carry_out()
         self._window = await self._read()
         self._step.base = {"version": self._window["version"], "digests": ""}
-        has_input = any(message.type != "ai" for message in self._step.messages[-1:])
-        if has_input or not self.screen.blocks_all:
-            return None
-        if self.screen.error or not self.screen.refusal:
-            raise self.screen.error or nothing_left(self._step.chat)
         self._mark = self._step.mark(self._window["messages"])
-        return ModelResponse(self.screen.refusal)
+        return ModelResponse(refusal) if refusal else None
 
     async def first(self) -> ModelRequest[Any]:
         return await self._with(self._window)

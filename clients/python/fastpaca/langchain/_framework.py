@@ -13,6 +13,7 @@ from langchain_core.outputs import ChatGeneration, ChatResult
 from langchain_core.runnables import Runnable, ensure_config
 from langchain_core.tools import BaseTool, StructuredTool
 from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.constants import TAG_HIDDEN
 from langgraph.graph import START, MessagesState, StateGraph
 from langsmith import tracing_context
 
@@ -34,13 +35,33 @@ def checkpointer() -> object:
     return ensure_config().get("configurable", {}).get(CONFIG_KEY_CHECKPOINTER)
 
 
-def hooks(kind: str) -> list[Runnable[Any, Any]]:
-    """The hooks of this kind, such as `before_model`, of the agent whose node is running, in their order."""
+def current_run() -> Any:
+    """LangGraph's loop for the agent whose node is running."""
     try:
-        nodes = ensure_config()["configurable"]["__pregel_call"].keywords["schedule_task"].__self__.nodes
+        return ensure_config()["configurable"]["__pregel_call"].keywords["schedule_task"].__self__
     except (AttributeError, KeyError) as error:
         raise RuntimeError(unsupported(PACKAGES, "it cannot pass a queued message through the guards")) from error
-    return [node.bound for name, node in nodes.items() if name.endswith(f".{kind}")]
+
+
+def hooks(*kinds: str) -> list[Runnable[Any, Any]]:
+    """The application's hooks of these kinds, such as `before_model`, in the order in which the agent calls them."""
+    nodes = current_run().nodes
+    found = [node.bound for kind in kinds for name, node in nodes.items() if name.endswith(f".{kind}")]
+    return [hook for hook in found if getattr(hook.func, "__module__", None) != "fastpaca.langchain"]
+
+
+def discount_step() -> None:
+    """Keeps the node that is running from counting towards the run's `recursion_limit`."""
+    current_run().stop += 1
+
+
+def hide_step() -> None:
+    """Keeps the node that is running out of the stream of updates, where programs expect the model's first."""
+    run = current_run()
+    # These streams have reported the task's start, so they need its end.
+    if not (run.stream and {"tasks", "debug"} & set(run.stream.modes)):
+        for task in run.tasks.values():
+            task.config["tags"] = [*task.config.get("tags", ()), TAG_HIDDEN]
 
 
 class Position(NamedTuple):
@@ -129,6 +150,7 @@ async def probe_hooks(model: BaseChatModel) -> None:
             assume(checkpointer() is saver, "a run reveals its checkpointer")
             assume(list(here.steps) == [""] and here.task_in("").startswith("agent:"), "a run reveals its parent")
             assume(len(hooks("before_model")) == 1, "a run reveals its guards")
+            assume(all(hasattr(current_run(), name) for name in ("stop", "stream", "tasks")), "a run reveals its steps")
             messages = request.messages if "tool" in steps else [HumanMessage("window")]
             return await handler(request.override(messages=messages))
 

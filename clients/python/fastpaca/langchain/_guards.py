@@ -1,142 +1,195 @@
-"""Passes what the graph's state lacks through the agent's `before_agent` and `before_model` hooks, which see only that.
+"""Tries what the graph's state lacks on the agent's `before_agent` and `before_model` hooks, which see only that state.
 
-These are queued messages, and the last results of a run that has failed. Each message gets a state of its own. So a
-guard that checks only the first or the last one meets them all, and no checkpoint has a text that a guard would hide.
+These are the user messages that no run has brought, and the last results of a run that has failed. The trials use a
+copy of the state, so no checkpoint has a text that a guard would hide.
 """
 
 from __future__ import annotations
 
-import itertools
+import weakref
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import Any
 
-from langchain_core.messages import AIMessage, BaseMessage
+from langchain_core.messages import BaseMessage, HumanMessage
 from langchain_core.runnables import Runnable, RunnableConfig, RunnableLambda
 from langgraph.constants import TAG_NOSTREAM
 from langgraph.errors import GraphBubbleUp
 from langgraph.graph import add_messages
 from langgraph.types import Command, Overwrite
 
-from .._adapters import guards
-from .._adapters.langchain_messages import FRAMEWORK, from_events, role_of, to_parts
-from .._types import Json
-from ._framework import hooks
+from .._adapters import guards, trials
+from .._adapters.guards import Stop, Verdict
+from .._adapters.langchain_messages import (
+    FRAMEWORK,
+    NO_INPUT,
+    as_input,
+    from_events,
+    input_id,
+    is_instruction,
+    role_of,
+    to_parts,
+)
+from .._cache import clone
+from .._types import Format, Json
+from . import _framework
 from ._step import Step, is_edited, masked
 
 # A guard may ask a model, whose text is not the agent's.
 HIDDEN: RunnableConfig = {"tags": [TAG_NOSTREAM]}
 State = dict[str, Any]
 
-
-class Check(NamedTuple):
-    """A user message, or a response and its results."""
-
-    events: list[Json]
-    hooks: list[Runnable[Any, Any]]
+# For each run: the identities of the messages, and the IDs of the results, that its hooks have passed.
+passed_in: weakref.WeakKeyDictionary[object, set[str]] = weakref.WeakKeyDictionary()
 
 
 class Screen:
-    """For one step of a run. Call `find`, then `run` or `arun`, then `carry_out`."""
+    """For one step of a run. If `find` returns true, call `read_history`, `run` and `carry_out`."""
 
-    def __init__(self, step: Step, state: Mapping[str, Any]) -> None:
+    format: Format = "ai-sdk"
+
+    def __init__(self, step: Step, state: Mapping[str, Any], *, blocks: bool) -> None:
         self._step = step
         self._state = state
-        self._checks: list[Check] = []
-        self._verdicts: list[guards.Verdict] = []
-        self._results: list[tuple[Json, BaseMessage]] = []
-        # How the guards have blocked the last of the blocked messages: with an error, or with messages of their own.
-        self.error: Exception | None = None
-        self.refusal: list[BaseMessage] = []
+        self._blocks = blocks
+        self._waiting: list[Json] = []
+        self._results: list[Json] = []
+        self._window: list[Json] = []
+        self._result_verdicts: list[Verdict] = []
+        self._found = trials.Findings()
 
     @property
-    def blocks_all(self) -> bool:
-        return guards.blocks_all(self._verdicts, [c.events[0] for c in self._checks if c.events[-1]["role"] != "tool"])
+    def _passed(self) -> set[str]:
+        return passed_in.setdefault(_framework.current_run(), set())
 
     async def find(self, window: list[Json] | None = None) -> bool:
-        """Whether anything has to pass the guards."""
-        if window is not None and not (guards.unguarded(FRAMEWORK, window) or self._lost_round(window)):
+        """Whether anything has yet to pass the guards. A `window` may show without a request that nothing has."""
+        if window is not None and not (self._unpassed(window) or self._lost_results(window)):
             return False
-        if not (input_hooks := hooks("before_agent") + hooks("before_model")):
+        if not _framework.hooks("before_agent", "before_model"):
             return False
         turn = await guards.last_turn(self._step.chat)
-        self._checks = [Check([event], input_hooks) for event in guards.unguarded(FRAMEWORK, turn)]
-        if round := self._lost_round(turn):
-            self._checks.append(Check(round, hooks("before_model")))
-        return bool(self._checks)
+        self._waiting = self._unpassed(turn)
+        self._results = self._lost_results(turn)
+        return bool(self._waiting or self._results)
 
-    def run(self) -> None:
-        for check in self._checks:
-            state = self._state_for(check)
-            try:
-                for hook in check.hooks:
-                    state = state if has_ended(state) else updated(state, hidden(hook).invoke(state, HIDDEN))
-            except Exception as error:
-                self._block(check, error)
-            else:
-                self._judge(check, state)
+    async def read_history(self, window: Json | None = None) -> None:
+        """The window, with the whole texts of the results."""
+        whole = {event["seq"]: event for event in self._results}
+        events = (window or await self._step.chat.guess_window())["messages"]
+        self._window = [event if "to_seq" in event else whole.get(event["seq"], event) for event in events]
 
-    async def arun(self) -> None:
-        for check in self._checks:
-            state = self._state_for(check)
-            try:
-                for hook in check.hooks:
-                    state = state if has_ended(state) else updated(state, await hidden(hook).ainvoke(state, HIDDEN))
-            except Exception as error:
-                self._block(check, error)
-            else:
-                self._judge(check, state)
+    async def run(self) -> None:
+        """With `blocks`, it never suspends."""
+        if self._results and (stop := await self._try_results()):
+            self._found.undecided = stop
+        elif self._waiting:
+            waiting = [(event, from_events([event])) for event in self._waiting]
+            said = [message for message in from_events(self._window) if role_of(message) == "user"]
+            self._found = await trials.try_messages(self, self._history(), waiting, said, HumanMessage(trials.GREETING))
 
-    async def carry_out(self) -> None:
-        await guards.carry_out(self._step.chat, self._verdicts)
-        for event, message in reversed(self._results):
-            await guards.mask(self._step.chat, event["seq"], masked(event, message))
+    async def carry_out(self) -> list[BaseMessage]:
+        """If no model may be called, raises the hooks' error, or returns their own response."""
+        await guards.carry_out(self._step.chat, [*self._result_verdicts, *self._found.verdicts])
+        self._passed.update(self._found.passed)
+        if not (stop := self._found.stop(self._step.has_input)):
+            return []
+        if stop.error or not stop.refusal:
+            raise stop.error or guards.nothing_left(self._step.chat)
+        return list(stop.refusal)
 
-    def _lost_round(self, events: list[Json]) -> list[Json]:
-        """The last response and its results, if no model has seen these, and the graph lacks them."""
-        turn = list(itertools.takewhile(lambda event: not guards.is_response(event), reversed(events)))
-        results = [event for event in reversed(turn) if event["role"] == "tool" and FRAMEWORK in event["metadata"]]
+    async def newest(self) -> list[BaseMessage]:
+        """The newest message that has passed, as the input of a run that has none."""
+        waiting = guards.unguarded(FRAMEWORK, await guards.last_turn(self._step.chat))
+        passed = [as_input(event) for event in waiting if trials.identity(event["parts"]) in self._passed]
+        messages = list(filter(None, passed))[-1:]
+        if any(message.id == NO_INPUT for message in self._step.given):
+            return [message.model_copy(update={"id": NO_INPUT}) for message in messages]
+        return messages
+
+    async def ask(self, history: list[BaseMessage], message: BaseMessage) -> BaseMessage | Stop:
+        history = history if self._step.has_history else []
+        own = message.model_copy(update={"id": f"{NO_INPUT}-trial"})
+        left = await self._try([*history, own], "before_agent", "before_model")
+        if isinstance(left, Stop):
+            return left
+        said = [each for each in left if role_of(each) == "user"]
+        old = list(map(to_parts, history))
+        candidates = [each for each in said if each.id == own.id] or [m for m in said if to_parts(m) not in old]
+        found = trials.counterpart(message.text, candidates, lambda each: each.text)
+        return found.model_copy(update={"id": None}) if found else Stop()
+
+    def parts(self, message: BaseMessage) -> list[Json]:
+        return to_parts(message)
+
+    def _unpassed(self, events: list[Json]) -> list[Json]:
+        if not (waiting := guards.unguarded(FRAMEWORK, events)):
+            return []
+        # A run that was paused or has failed has its input in the state, which had passed before it got there.
+        ids = set(map(input_id, waiting))
+        self._passed.update(trials.identity(to_parts(message)) for message in self._step.given if message.id in ids)
+        return trials.unpassed(waiting, self._passed)
+
+    def _lost_results(self, events: list[Json]) -> list[Json]:
+        """The results that no model has seen, and that the graph lacks."""
+        results = [e for e in guards.unseen(events) if e["role"] == "tool" and FRAMEWORK in e["metadata"] and "id" in e]
         if not (results and self._step.is_first):
             return []
-        ids = {message.id for message in self._step.messages}
-        lost = [event for event in results if event.get("id") not in ids]
-        return [*events[-len(turn) - 1 : -len(turn)], *lost] if lost else []
+        known = {*(message.id for message in self._step.messages), *self._passed}
+        return [event for event in results if event["id"] not in known]
 
-    def _state_for(self, check: Check) -> State:
-        return updated({**self._state, "messages": [], "jump_to": None}, {"messages": from_events(check.events)})
+    def _history(self) -> list[BaseMessage]:
+        """What the hooks get before a run's input. The window may have more, which they never see in a real run."""
+        messages = [message for message in self._step.given if not is_instruction(message)]
+        end = max((at for at, message in enumerate(messages, 1) if role_of(message) != "user"), default=0)
+        return messages[:end] if self._step.has_history else []
 
-    def _judge(self, check: Check, state: State) -> None:
-        if check.events[-1]["role"] == "tool":
-            left = {message.id: message for message in state["messages"]}
-            results = (event for event in check.events if event["role"] == "tool" and event["id"] in left)
-            self._results = [(event, left[event["id"]]) for event in results if is_edited(event, left[event["id"]])]
-            return
-        given = [to_parts(message) for message in from_events(check.events)]
-        said = [to_parts(message) for message in state["messages"] if role_of(message) == "user"]
-        if has_ended(state) or (given and not said):
-            self._block(check, None)
-            self.refusal = [message for message in state["messages"] if isinstance(message, AIMessage)]
-        elif given and given[0] not in said:
-            self._verdicts.append((check.events[0], said[0]))
-
-    def _block(self, check: Check, error: Exception | None) -> None:
-        if isinstance(error, GraphBubbleUp):
-            raise error
-        if check.events[-1]["role"] != "tool":
-            self._verdicts.append((check.events[0], None))
-            self.error = error
-            return
+    async def _try_results(self) -> Stop | None:
+        """Returns a stop that no result is the cause of."""
+        events = [event for event in self._window if event["seq"] <= self._results[-1]["seq"]]
+        asked = max((at for at, event in enumerate(events) if event["role"] == "user"), default=0)
+        history = updated({"messages": clone(self._history())}, {"messages": from_events(events[asked:])})["messages"]
+        ids = [event["id"] for event in self._results]
         notice = {"content": guards.WITHHELD, "artifact": None}
-        left = {message.id: message.model_copy(update=notice) for message in from_events(check.events)}
-        self._results = [(e, left[e["id"]]) for e in check.events if e["role"] == "tool" and e["id"] in left]
+
+        async def ask(withheld: set[str]) -> list[BaseMessage] | Stop:
+            messages = [each.model_copy(update=notice) if each.id in withheld else each for each in history]
+            return await self._try(messages, "before_model")
+
+        blocked: dict[str, Stop] = {}
+        if isinstance(left := await ask(set()), Stop) and (blocked := await trials.blocked_results(ids, ask)):
+            # Other hooks may mask the results that are left.
+            left = await ask(set(blocked)) if len(blocked) < len(ids) else []
+        if isinstance(left, Stop):
+            return left
+        withheld = [each.model_copy(update=notice) for each in history if each.id in blocked]
+        results = {each.id: each for each in [*left, *withheld]}
+        for event in self._results:
+            if (result := results.get(event["id"])) and is_edited(event, result):
+                verdict = Verdict(event["seq"], masked(event, result), self.format, blocked.get(event["id"]))
+                self._result_verdicts.append(verdict)
+        self._passed.update(ids)
+        return None
+
+    async def _try(self, messages: list[BaseMessage], *kinds: str) -> list[BaseMessage] | Stop:
+        messages = clone([*filter(is_instruction, self._step.given), *messages])
+        state = updated({**self._state, "messages": [], "jump_to": None}, {"messages": messages})
+        given = {message.id for message in state["messages"]}
+        try:
+            for hook in map(hidden, _framework.hooks(*kinds)):
+                result = hook.invoke(state, HIDDEN) if self._blocks else await hook.ainvoke(state, HIDDEN)
+                state = updated(state, result)
+                if state["jump_to"] == "end":
+                    return Stop(refusal=[m for m in state["messages"] if m.type == "ai" and m.id not in given])
+        except GraphBubbleUp:
+            raise
+        except Exception as error:
+            return Stop(error)
+        return list(state["messages"])
 
 
 def hidden(hook: Runnable[Any, Any]) -> Runnable[Any, Any]:
     """A node passes its config on only if something around it makes that the current one."""
     return RunnableLambda(hook.invoke, afunc=hook.ainvoke)
-
-
-def has_ended(state: State) -> bool:
-    return bool(state["jump_to"] == "end")
 
 
 def updated(state: State, result: Any) -> State:

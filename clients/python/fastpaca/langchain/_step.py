@@ -24,6 +24,7 @@ from .._adapters import events as shared
 from .._adapters.langchain_messages import (
     FRAMEWORK,
     MARK,
+    NO_INPUT,
     UNGUARDED,
     call_ids,
     from_event,
@@ -45,10 +46,6 @@ from ._framework import is_summary
 given: weakref.WeakValueDictionary[str | None, BaseMessage] = weakref.WeakValueDictionary()
 # In a message of `FastpacaMiddleware.messages`, this key of `response_metadata[MARK]` has the `Mark` of its own event.
 LISTED = "listed"
-# The ID of the empty message with which a run without input begins. It is not stored.
-NO_INPUT = "fastpaca-no-input"
-# What a read says about an event's place in the log.
-LOG_FIELDS = ("seq", "inserted_at", "token_count", "taken_back", "copy_of", "versions", "next_versions")
 
 
 class Mark(TypedDict, total=False):
@@ -102,6 +99,17 @@ class Step(Run):
         # Whether the model is called next, and the IDs of the messages that a user message has overtaken.
         self.calls_model = False
         self._outdated: set[str | None] = set()
+        # Whether the run ends although a message has yet to pass the guards.
+        self.leaves_waiting = False
+
+    @property
+    def has_input(self) -> bool:
+        return has_input(self.messages)
+
+    @property
+    def has_history(self) -> bool:
+        """Whether the graph's state begins a run with the earlier turns."""
+        return self._has_checkpointer or (self.is_first and any(message.type == "ai" for message in self.messages))
 
     async def discard_text(self, text: str = "") -> None:
         # LangGraph streams a node's text before it starts the next node, so none is still to arrive.
@@ -154,7 +162,7 @@ class Step(Run):
         raise Refused(409, {"error": "moved_on", "message": message})
 
     async def save_end(self) -> None:
-        if version := await self.save_response(is_end=True):
+        if not self.leaves_waiting and (version := await self.save_response(is_end=True)):
             self.chat.note_finished(version, self._identity(len(self.messages)))
         else:
             await self.save(is_end=True)
@@ -386,6 +394,13 @@ class Step(Run):
             # No model has got this input, so a guard has blocked it.
             new = new[max((at + 1 for at, message in enumerate(new) if role_of(message) == "user"), default=0) :]
         events = [to_event(message) for message in new]
+        # What follows the input before a model is called comes from a hook.
+        if self.leaves_waiting or (self.is_first and self.calls_model):
+            for event, message in zip(reversed(events), reversed(new), strict=True):
+                if role_of(message) == "user":
+                    break
+                if is_by_hook(message):
+                    event["metadata"][FRAMEWORK][guards.BY_HOOK] = True
         if is_end and events:
             events[-1]["metadata"][FRAMEWORK]["ends_turn"] = True
         self.base = {"version": version, "digests": ""}
@@ -400,8 +415,8 @@ class Step(Run):
         if self.reply is not None and events and all(event["role"] == "tool" for event in events):
             # Otherwise the results, as of a rejected call, would let queued messages join before the reply begins.
             await self.lock()
-        has_input = any(event["role"] == "user" for event in events)
-        await self.sync(events, alone_since=self._alone_since if has_input else None)
+        is_input = any(event["role"] == "user" for event in events)
+        await self.sync(events, alone_since=self._alone_since if is_input else None)
 
     def _first_edited(self, log: list[Json]) -> Json | None:
         by_id = {message.id: message for message in self.messages if message.id}
@@ -497,8 +512,8 @@ class Step(Run):
         edited = [event for event in edited if not is_switched_from(by_id[event["id"]], event, log)]
         turn = itertools.takewhile(lambda event: not ends_turn(event), reversed(transcript(log)))
         own = unseen_results(log) if self.is_first else list(turn)
-        for event in reversed(edited):
-            await guards.mask(self.chat, event["seq"], masked(event, by_id[event["id"]]), is_own=event in own)
+        verdicts = [guards.Verdict(e["seq"], masked(e, by_id[e["id"]]), "ai-sdk", is_own=e in own) for e in edited]
+        await guards.carry_out(self.chat, verdicts)
         return bool(edited)
 
     async def _create(self) -> int:
@@ -528,7 +543,17 @@ def listed(conversation: str, events: list[Json]) -> list[BaseMessage]:
 
 
 def is_stored(message: BaseMessage) -> bool:
-    return not is_instruction(message) and not is_summary(message) and message.id != NO_INPUT
+    return not is_instruction(message) and not is_summary(message) and not str(message.id).startswith(NO_INPUT)
+
+
+def has_input(messages: Sequence[BaseMessage]) -> bool:
+    """Whether the graph's messages end with one that awaits a response."""
+    return any(message.type != "ai" for message in itertools.islice(filter(is_stored, reversed(messages)), 1))
+
+
+def is_by_hook(message: BaseMessage) -> bool:
+    """Whether it is a response without the receipt of a model call."""
+    return message.type == "ai" and "window" not in message.response_metadata.get(MARK, {})
 
 
 def with_ids(messages: list[BaseMessage], seed: str) -> list[BaseMessage]:
@@ -590,7 +615,7 @@ def stored_again(message: BaseMessage, saves: list[Json]) -> Json:
     form = shared.digest(to_parts(message))
     is_guarded = form == saves[-1]["metadata"].get(FRAMEWORK, {}).get(UNGUARDED)
     if is_guarded or (not shared.is_whole(FRAMEWORK, saves[-1]) and (not own or form in own)):
-        return {name: value for name, value in saves[-1].items() if name not in LOG_FIELDS}
+        return {name: value for name, value in saves[-1].items() if name not in shared.LOG_FIELDS}
     event = to_event(message)
     return {"parts": event.pop("content"), "sent_format": "ai-sdk", "sent_as": "content", **event}
 

@@ -23,6 +23,7 @@ from .._adapters.langchain_messages import FRAMEWORK, call_ids, jsonable, origin
 from .._adapters.locks import Claim, unlock_with
 from .._adapters.tool_parts import parts_of
 from .._http import Refused, log, present
+from .._outage import noting_cancellation
 from .._types import Json
 from ._output import Output
 from ._step import Step
@@ -108,7 +109,7 @@ class ToolCall:
     def running(self) -> Iterator[None]:
         token = calling.set(self._step.chat.id)
         try:
-            with self._output.watching():
+            with self._output.watching(), noting_cancellation():
                 yield
         finally:
             calling.reset(token)
@@ -117,7 +118,8 @@ class ToolCall:
         for message in messages_of(result):
             if isinstance(message, ToolMessage) and message.tool_call_id == self._call["id"]:
                 message.id = self._id
-                await self._append(message, {} if result is message else {COMMAND: self._serialised(result)})
+                with self._step.saving_results():
+                    await self._append(message, {} if result is message else {COMMAND: self._serialised(result)})
                 break
         await self._step.check()
         return result
@@ -127,9 +129,9 @@ class ToolCall:
         results = [message for message in messages_of(self._output.results) if isinstance(message, ToolMessage)]
         has_finished = any(each.tool_call_id == self._call["id"] and each.status == "success" for each in results)
         if has_finished and not isinstance(error, GraphBubbleUp):
-            await self._append(
-                ToolMessage(WITHHELD, id=self._id, tool_call_id=self._call["id"], name=self._call["name"]), {}
-            )
+            notice = ToolMessage(WITHHELD, id=self._id, tool_call_id=self._call["id"], name=self._call["name"])
+            with self._step.saving_results():
+                await self._append(notice, {})
 
     async def _append(self, message: ToolMessage, kept: Json) -> None:
         """The tool has run, so a result that is too large is stored with less, rather than not at all."""

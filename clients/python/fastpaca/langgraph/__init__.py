@@ -10,6 +10,7 @@ import builtins
 import sys
 import threading
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any
 
 from langchain_core.messages import BaseMessage
@@ -31,11 +32,11 @@ from .. import AsyncFastpaca, Fastpaca, Refused
 from .._adapters import Store
 from .._adapters.run import patience_of
 from .._adapters.store import store_of
-from .._http import patient
+from .._outage import saving_results
 from .._runtime import Work
 from .._types import ConversationOptions
 from . import _framework
-from ._framework import Transcript, TranscriptRef, encrypts, root_checkpoint
+from ._framework import ERROR, Transcript, TranscriptRef, encrypts, root_checkpoint
 from ._thread import Place, Thread, config_of
 
 if TYPE_CHECKING:
@@ -193,9 +194,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         id = f"{self._store.prefix}{thread_id}"
         with self._lock:
             threads = self._threads
-            thread = (
-                threads.pop(id) if id in threads else Thread(self._store.conversation(id), self._store.keeps_messages)
-            )
+            store = self._store
+            thread = threads.pop(id, None) or Thread(store.conversation(id), store.keeps_messages, store.outage(id))
             threads[id] = thread
             size = sum(each.bytes for each in threads.values())
             while len(threads) > 1 and (size > self._store.cache_bytes or len(threads) > CACHED_THREADS):
@@ -206,11 +206,14 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         conversations = self._store.client.conversations(prefix=self._store.prefix)
         return [conversation["id"].removeprefix(self._store.prefix) async for conversation in conversations]
 
-    def _get(self, config: RunnableConfig, refresh: bool = True) -> Work[CheckpointTuple | None]:
+    async def _get(self, config: RunnableConfig, refresh: bool = True) -> CheckpointTuple | None:
         thread_id, namespace, id = place_of(config)
-        return self._thread(thread_id).get(
-            self.serde, thread_id, namespace, id, root_checkpoint(config), refresh=refresh
-        )
+        thread = self._thread(thread_id)
+        found = await thread.get(self.serde, thread_id, namespace, id, root_checkpoint(config), refresh=refresh)
+        if refresh and not namespace and thread.outage.is_ending:
+            # Each run begins with this read.
+            thread.outage.end()
+        return found
 
     async def _select(
         self,
@@ -243,8 +246,9 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         saved = config_of(thread_id, namespace, checkpoint["id"])
         merged = config["configurable"].get("conversation_metadata") or {}
         # Any checkpoint but that of the input may be the only record of finished tasks.
-        with patient(0 if metadata.get("source") == "input" else patience_of(None)):
-            if await self._thread(thread_id).put(self.serde, namespace, parent, checkpoint, metadata, versions, merged):
+        thread = self._thread(thread_id)
+        with writing(thread, has_results=metadata.get("source") != "input"):
+            if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged):
                 await self._report_pause(saved)
         return saved
 
@@ -252,9 +256,10 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task: str, path: str
     ) -> None:
         thread_id, namespace, id = place_of(config)
-        # The task has finished, and would run again without its writes.
-        with patient(patience_of(None)):
-            if await self._thread(thread_id).put_writes(self.serde, (namespace, str(id)), writes, task, path):
+        thread = self._thread(thread_id)
+        # A task that has finished would run again without its writes.
+        with writing(thread, has_results=all(channel != ERROR for channel, _ in writes)):
+            if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path):
                 await self._report_pause(config)
 
     async def _report_pause(self, config: RunnableConfig) -> None:
@@ -303,6 +308,12 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     async def _copy(self, source: str, target: str) -> None:
         if source != target and (entries := await self._thread(source).export(self.serde)):
             await self._thread(target).add(self.serde, entries)
+
+
+@contextmanager
+def writing(thread: Thread, *, has_results: bool) -> Iterator[None]:
+    with thread.outage.shared(), saving_results(patience_of(None)) if has_results else nullcontext():
+        yield
 
 
 def place_of(config: RunnableConfig) -> tuple[Any, str, str | None]:

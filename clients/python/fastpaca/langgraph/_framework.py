@@ -18,13 +18,13 @@ from langsmith import tracing_context
 
 from .._adapters.versions import assume, importing, verify
 
-__all__ = ["INTERRUPT", "DeltaSnapshot", "Transcript", "TranscriptEntry", "TranscriptRef", "TranscriptWrite"]
+__all__ = ["ERROR", "INTERRUPT", "DeltaSnapshot", "Transcript", "TranscriptEntry", "TranscriptRef", "TranscriptWrite"]
 
 PACKAGES = ("langgraph", "langgraph-checkpoint")
 
 with importing(PACKAGES):
     from langgraph.channels.delta import DeltaChannel
-    from langgraph.checkpoint.serde.types import INTERRUPT
+    from langgraph.checkpoint.serde.types import ERROR, INTERRUPT
     from langgraph.checkpoint.serde.types import _DeltaSnapshot as DeltaSnapshot
 
     if TYPE_CHECKING or any("Transcript" in name for name in vars(types)):

@@ -23,6 +23,7 @@ from langgraph.checkpoint.serde.base import SerializerProtocol
 
 from .._adapters import Chat
 from .._http import ATTEMPTS_MAX, Refused, present
+from .._outage import Outage
 from ._entries import HEAD_KEY, CheckpointDetail, Entries, Entry, Incomplete, Kind, Node, Stale, WritesDetail, new_key
 from ._framework import (
     INTERRUPT,
@@ -115,7 +116,8 @@ class Saved:
 class Thread:
     """Runs one operation at a time, because each relies on what the earlier ones have stored."""
 
-    def __init__(self, chat: Chat, refers: bool) -> None:
+    def __init__(self, chat: Chat, refers: bool, outage: Outage) -> None:
+        self.outage = outage
         self._chat = chat
         self._refers = refers
         self._lock = threading.Lock()

@@ -19,7 +19,7 @@ from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, System
 from langgraph.checkpoint.serde.base import SerializerProtocol
 from langgraph.types import Overwrite, Send
 
-from .._adapters.langchain_messages import MARK, base_of, original
+from .._adapters.langchain_messages import MARK, as_input, base_of, input_id, original
 from .._adapters.run import EVENTS_MAX
 from .._cache import clone, derived
 from .._http import Refused
@@ -90,7 +90,7 @@ class Known:
     # By key: the messages that are still copies, and input that no message has yet.
     copies: dict[str, Message] = field(default_factory=dict)
     inputs: dict[str, Any] = field(default_factory=dict)
-    # By seq. `None` if the event is redacted, or is not from the middleware.
+    # By seq. `None` if the event is redacted, or is neither from the middleware nor a user message.
     events: dict[int, BaseMessage | None] = field(default_factory=dict)
     seqs: dict[str, list[int]] = field(default_factory=dict)
     redacted: dict[str, int] = field(default_factory=dict)
@@ -368,13 +368,15 @@ class Values:
 
     def _note_event(self, event: Json) -> None:
         known = self._known
-        message = known.events[event["seq"]] = derived(event, original)
+        message = known.events[event["seq"]] = derived(event, original) or derived(event, as_input)
         if message is not None and message.id:
             known.seqs.setdefault(message.id, []).append(event["seq"])
             known.by_content.setdefault(hash_of(message.content), message)
             self._entries.bytes += 1_000 + len(str(message.content))
-        if event.get("erased") and "id" in event:
-            known.redacted[event["id"]] = event["seq"]
+        if event.get("erased"):
+            known.redacted[input_id(event)] = event["seq"]
+            if "id" in event:
+                known.redacted[event["id"]] = event["seq"]
 
     async def load(self, roots: Iterable[Node], *, only_messages: bool = False) -> None:
         """Reads what `decode` needs for these nodes, and learns which messages and lists they have."""

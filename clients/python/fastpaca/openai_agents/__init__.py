@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, TypedDict, cast
 
 from agents import (
     Agent,
     FunctionTool,
+    InputGuardrailTripwireTriggered,
     RunConfig,
     RunContextWrapper,
     RunErrorHandlers,
@@ -84,6 +85,7 @@ class FastpacaSession(SessionABC):
 
     With `context_tokens`, each model call fits that size, including its instructions, tools and output.
     With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
+    If a guard blocks with an exception of its own, that needs its class in `guard_errors`.
 
     Do not wrap it in `OpenAIResponsesCompactionSession`, which would erase the log. Pass `summarise` instead.
     """
@@ -98,12 +100,14 @@ class FastpacaSession(SessionABC):
         summarise: Summarise | None = None,
         session_settings: SessionSettings | Json | None = None,
         redact_guarded: bool = False,
+        guard_errors: Sequence[type[Exception]] = (),
         **settings: Unpack[ConversationOptions],
     ) -> None:
         _framework.check()
         self.session_id = session_id
         self.session_settings = SessionSettings().resolve(session_settings)
-        self._store = Store(client, summarise, settings, redact_guarded=redact_guarded)
+        errors: list[type[Exception]] = [InputGuardrailTripwireTriggered, *guard_errors]
+        self._store = Store(client, summarise, settings, redact_guarded=redact_guarded, guard_errors=errors)
         self._log = SessionLog(self._store, session_id)
 
     async def run(self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]) -> RunResult:

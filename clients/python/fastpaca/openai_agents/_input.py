@@ -22,8 +22,9 @@ from agents import SessionSettings
 from agents.run import CallModelData, ModelInputData
 
 from .._adapters import Run
-from .._adapters.events import is_marker, is_rewritten
+from .._adapters.events import is_marker, is_rewritten, text_of
 from .._adapters.roles import Layout
+from .._adapters.trials import counterpart
 from .._cache import clone
 from .._http import Probe
 from .._receipts import Receipt, changed, receipt_of
@@ -32,11 +33,12 @@ from .._types import Json, ModelCall
 from . import _items as convert
 from ._call import describe
 from ._framework import replayed
-from ._items import fingerprint, identity, is_result
+from ._items import fingerprint, identity, is_result, is_user, parts_of
 from ._log import SessionLog, View
 from ._roles import laid_out, with_summaries
 
 T = TypeVar("T")
+Combine = Callable[[list[Json], list[Json]], list[Json] | Awaitable[list[Json]]]
 
 # The metadata of a result that the model must read before its turn is finished. Other results may be a final output.
 AWAITS_MODEL = {"openai_agents": {"awaits_model": True}}
@@ -44,6 +46,18 @@ AWAITS_MODEL = {"openai_agents": {"awaits_model": True}}
 
 async def resolved(value: T | Awaitable[T]) -> T:
     return cast(T, await value if inspect.isawaitable(value) else value)
+
+
+async def combined_with(combine: Combine | None, history: list[Json], message: Json) -> tuple[list[Json], Json | None]:
+    """The input of a run that brings this user message, and the item in it that the message has become."""
+    old = list(history)
+    own = clone(message)
+    items = [*history, own] if combine is None else await resolved(combine(history, [own]))
+    if any(item is own for item in items):
+        return items, own
+    # Nothing identifies a message that the callback has copied.
+    added = [item for item in items if is_user(item) and (item == message or item not in old)]
+    return items, counterpart(text_of(parts_of(message)), added[::-1], lambda item: text_of(parts_of(item)))
 
 
 class Input:
@@ -63,10 +77,12 @@ class Input:
         self.wrapped = {name: unwrapped(config, name) for name in self.callbacks()}
         self._combine = self.wrapped["session_input_callback"]
         self._filter = self.wrapped["call_model_input_filter"]
-        self._limit = (settings or SessionSettings()).resolve(config.get("session_settings")).limit
+        self.limit = (settings or SessionSettings()).resolve(config.get("session_settings")).limit
         self._has_history = False
         # Whether the SDK has an input to save.
         self.is_new = False
+        # Whether the guards have passed a user message that no run has brought.
+        self.has_waiting = False
         # The run's history and input.
         self._view = View()
         self._new = list[Json]()
@@ -101,10 +117,14 @@ class Input:
         self._has_history = True
         stored = list(history)
         await self.log.store.run(self._chat.inline_files(new))
-        if self._combine is not None:
-            combined: list[Json] = await resolved(self._combine(history, new))
+        if self._combine is not None and is_own and self.has_waiting and not new and any(map(is_user, history[-1:])):
+            # The callback gets the newest message as its input. The log has what it makes of that, from the trial.
+            items, left = await combined_with(self._combine, history[:-1], history[-1])
+            combined = [history[-1] if item is left else item for item in items]
+        elif self._combine is not None:
+            combined = await resolved(self._combine(history, new))
         else:
-            combined = (history if self._limit is None else cut_cleanly(history, self._limit)) + new
+            combined = (history if self.limit is None else cut_cleanly(history, self.limit)) + new
         if not isinstance(combined, list):
             return combined  # The SDK explains the mistake.
         old = set(map(id, stored))
@@ -130,7 +150,7 @@ class Input:
     def is_plain(self, new: list[Json]) -> bool:
         """Whether `combine` would only join the history and this input, if the last turn has finished."""
         is_said = all(isinstance(item, dict) and item.get("role") == "user" for item in new)
-        return self._combine is None and self._limit is None and is_said and "/files/" not in str(new)
+        return self._combine is None and self.limit is None and is_said and "/files/" not in str(new)
 
     def begin(self, new: list[Json]) -> None:
         """Takes the place of `combine` for a plain input."""
@@ -241,7 +261,7 @@ class Input:
             return items
         self._shown = self._replayed(self._shown)
         new = list(map(fingerprint, unsaved))
-        if call and self._combine is None and self._limit is None and self._is_unfiltered(items, new):
+        if call and self._combine is None and self.limit is None and self._is_unfiltered(items, new):
             fitted = self._shown + unsaved
         else:
             if not self._has_history:

@@ -10,7 +10,8 @@ from itertools import pairwise
 from typing import cast
 
 from .._adapters import Chat
-from .._adapters.events import files_of, is_rewritten, is_url, text_of
+from .._adapters.events import is_rewritten, text_of
+from .._adapters.files import files_of, is_url
 from .._adapters.run import EVENTS_MAX
 from .._adapters.tool_parts import has_calls, has_results
 from .._budget import is_models, is_note, with_metadata
@@ -74,6 +75,15 @@ def to_event(item: Json) -> Json:
 
 def message_item(role: str, text: str) -> Json:
     return {"role": role, "content": text}
+
+
+def is_user(item: Json) -> bool:
+    return item.get("role") == "user"
+
+
+def parts_of(message: Json) -> list[Json]:
+    content = message["content"]
+    return [{"type": "input_text", "text": content}] if isinstance(content, str) else list(content)
 
 
 def is_opaque(event: Json) -> bool:
@@ -151,7 +161,8 @@ def rewritten_items(event: Json) -> list[Json]:
 
 def content_of(parts: list[Json]) -> str | list[Json]:
     # A file in the provider's store has kept its own shape.
-    files = [*map(file_content, files_of(parts)), *(part for part in parts if part["type"] in CONTENT_TYPES)]
+    own = [part for part in parts if part["type"] in CONTENT_TYPES]
+    files = [*map(file_content, files_of([part for part in parts if part not in own])), *own]
     words = text_of(parts)
     return [*([{"type": "input_text", "text": words}] if words else []), *files] if files else words
 

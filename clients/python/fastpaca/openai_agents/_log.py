@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import contextvars
 import sys
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 
 from .._adapters import Run, Store
 from .._adapters import events as shared
 from .._adapters.roles import Layout
-from .._budget import is_models, is_note
+from .._budget import is_models, is_note, with_metadata
 from .._http import Refused, log
 from .._types import Json
 from . import _items as convert
@@ -54,12 +55,16 @@ class SessionLog:
         waiting = run.last_events
         is_last = bool(items) and items[-1].get("role") == "assistant" and items[-1].get("type") == "message"
         is_last = is_last and not any(convert.call_id(item) or item.get("role") == "user" for item in items)
+        if is_last:
+            # A response without this key was imported.
+            items = [*items[:-1], with_metadata(items[-1], **{convert.FRAMEWORK: {"ends_turn": True}})]
         if is_last and run.end_with(waiting + items):
             return
         if is_last and is_final.get() and (version := await run.unlock_with(items)):
             self.chat.finished_at = version
         elif waiting or items:
-            appended = await run.append(waiting + list(map(convert.to_event, items))) or {}
+            with run.saving_results() if any(map(convert.is_result, items)) else nullcontext():
+                appended = await run.append(waiting + list(map(convert.to_event, items))) or {}
             known = self._last_seq
             self._last_seq = appended.get("last_seq")
             before = (self._last_seq or 0) - len(items)

@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from concurrent.futures import Future, InvalidStateError
 from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from agents import (
     Agent,
@@ -38,7 +38,9 @@ from .._adapters import Run, guards
 from .._adapters.events import digest
 from .._budget import is_models
 from .._http import Refused, Unreachable
+from .._outage import Outage
 from .._receipts import Receipt, with_receipt
+from .._runtime import Work
 from .._types import Json
 from ._call import has_recovery, model_name, run_settings
 from ._framework import HOOKS, await_session_mutation, paused_agent, paused_reasoning_ids, paused_response, result_item
@@ -50,6 +52,7 @@ from ._log import SessionLog, is_final, saving
 if TYPE_CHECKING:
     from . import FastpacaSession
 
+T = TypeVar("T")
 RunInput = str | list[TResponseInputItem] | RunState[Any]
 OnResult = Callable[[RunResultStreaming], object]
 
@@ -92,7 +95,7 @@ class AgentRun(RunHooks[Any]):
         self._session = session
         self._log = log
         self._chat = log.chat
-        self._call = log.store.run
+        self._outage = Outage()
         self._metadata = metadata
         self._hooks: RunHooks[Any] = options.get("hooks") or RunHooks()
         for name in HOOKS:
@@ -103,7 +106,7 @@ class AgentRun(RunHooks[Any]):
         self._input = Input(log, session.session_settings, self._config, self._save)
         guardrails = agent.input_guardrails + (self._config.get("input_guardrails") or [])
         combine = self._input.wrapped["session_input_callback"]
-        self._screen = Screen(log, agent, options.get("context"), guardrails, combine)
+        self._screen = Screen(log, agent, options.get("context"), guardrails, combine, self._input.limit)
         changes = self._input.callbacks()
         if log.store.context_tokens:
             settings = changes["model_settings"] = run_settings(agent, self._config, log.store, self._recover)
@@ -139,7 +142,8 @@ class AgentRun(RunHooks[Any]):
         current.set(self)
         try:
             if await await_session_mutation(self._begin(input)):
-                await self._screen.run(has_input=bool(input))
+                new = ItemHelpers.input_to_new_input_list(cast(Any, input))
+                self._input.has_waiting = await self._screen.run(cast(list[Json], new))
             yield
         except OutputGuardrailTripwireTriggered:
             await await_session_mutation(self._withhold(dict.fromkeys(self._unchecked, guards.WITHHELD)))
@@ -157,10 +161,17 @@ class AgentRun(RunHooks[Any]):
             if error is self._reported and (first := self._input.first_error(error)) is not error:
                 raise first from first.__cause__
             raise
+        except BaseException:
+            self._outage.is_ending = True
+            raise
         finally:
             self.is_running = False
             self._mark_started(False)
             await await_session_mutation(self._end())
+
+    async def _call(self, work: Work[T]) -> T:
+        with self._outage.shared():
+            return await self._log.store.run(work)
 
     async def _recover(self, error: Exception) -> bool:
         """An agent that is a tool inherits the retry policy, but calls its model between the run's own calls."""
@@ -296,9 +307,11 @@ class AgentRun(RunHooks[Any]):
             del self._unchecked[call]
 
         async def withhold() -> None:
-            for event in reversed(await guards.last_turn(self._chat)):
+            verdicts = []
+            for event in await guards.last_turn(self._chat):
                 if (call := call_id(item := to_item(event, {}))) in outputs and is_result(item):
-                    await guards.mask(self._chat, event["seq"], item | {"output": outputs[call]}, None)
+                    verdicts.append(guards.Verdict(event["seq"], item | {"output": outputs[call]}))
+            await guards.carry_out(self._chat, verdicts)
 
         if outputs:
             await self._call(withhold())
@@ -313,7 +326,8 @@ class AgentRun(RunHooks[Any]):
             # Every caller is a task of its own, so the variable needs no reset.
             saving.set(self._run)
             is_final.set(bool(self._before_tools))
-            await self._session.add_items(cast(list[TResponseInputItem], items))
+            with self._outage.shared():
+                await self._session.add_items(cast(list[TResponseInputItem], items))
 
     @asynccontextmanager
     async def streamed(self, agent: Agent[Any], input: RunInput) -> AsyncIterator[RunResultStreaming]:
@@ -323,6 +337,7 @@ class AgentRun(RunHooks[Any]):
                 yield result
             finally:
                 if (task := result.run_loop_task) is not None and not task.done():
+                    self._outage.is_ending = True
                     result.cancel()
                     await asyncio.wait([task])
 
@@ -363,7 +378,8 @@ class AgentRun(RunHooks[Any]):
     # The SDK's `Session`.
 
     async def get_items(self, limit: int | None = None) -> list[TResponseInputItem]:
-        items = await self._session.get_items(limit)
+        with self._outage.shared():
+            items = await self._session.get_items(limit)
         if self._plain_input is not None:
             self._input.begin(self._plain_input)
             self._plain_input = None

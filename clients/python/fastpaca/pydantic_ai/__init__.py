@@ -74,6 +74,7 @@ class FastpacaHistory(AbstractCapability[Any]):
     With `context_tokens`, each model request fits that size, including its instructions, tools and output.
     What `conversation_metadata` returns for a run is merged into its conversation's metadata.
     With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
+    If a guard blocks with an exception of its own, that needs its class in `guard_errors`.
     """
 
     def __init__(
@@ -83,11 +84,14 @@ class FastpacaHistory(AbstractCapability[Any]):
         summarise: Summarise | None = None,
         prefix: str = "",
         redact_guarded: bool = False,
+        guard_errors: Sequence[type[Exception]] = (),
         conversation_metadata: Callable[[RunContext[Any]], Mapping[str, Any] | None] | None = None,
         **settings: Unpack[ConversationOptions],
     ) -> None:
         _framework.check()
-        self._store = Store(client, summarise, settings, prefix, redact_guarded=redact_guarded)
+        self._store = Store(
+            client, summarise, settings, prefix, redact_guarded=redact_guarded, guard_errors=guard_errors
+        )
         self._setup = Setup(self._store, conversation_metadata)
         self._is_bound = False
 
@@ -207,7 +211,8 @@ class FastpacaHistory(AbstractCapability[Any]):
                                 await handled
             except Exception as error:
                 # Pieces of the blocked text may have arrived after the run's own hooks have discarded it.
-                if _framework.is_from_guard(error) and reply.has_unsaved_text:
+                is_blocked = _framework.is_blocked_by(error, _framework.source_of(error), self._store.guard_errors)
+                if is_blocked and reply.has_unsaved_text:
                     with suppress(Refused):
                         await self._store.run(reply.discard_text())
                 raise

@@ -6,7 +6,7 @@ the hooks have seen that in earlier runs.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 
@@ -56,26 +56,29 @@ class Changes:
         events = await since(self._chat, lambda event: event["role"] == "assistant" and time_of(event) <= oldest)
         stored = in_call_order([(event, message) for event in events if (message := own_message(event))])
         new = {id(old): changed[key] for key, old in pieces([message for _, message in stored]) if key in changed}
-        has_edited = False
-        for event, message in sorted(stored, key=lambda pair: -pair[0]["seq"]):
+        verdicts = []
+        for event, message in stored:
             if (masked := with_pieces(message, new)) is not message:
                 # Results and prompts are new to the hooks, even if an earlier run has stored them.
                 is_own = message.run_id == self._run_id or isinstance(message, m.ModelRequest)
-                await guards.mask(self._chat, event["seq"], edit_of(event, masked), is_own=is_own)
-                has_edited = True
+                verdicts.append(guards.Verdict(event["seq"], edit_of(event, masked), "ai-sdk", is_own=is_own))
+        await guards.carry_out(self._chat, verdicts)
         for key, piece in changed.items():
             self._known[key].add(form(piece))
-        return has_edited
+        return bool(verdicts)
 
-    async def withhold_results(self) -> None:
-        """Replaces the results of the last round, which a guard has blocked. The calls stay answered."""
-        for event in reversed(await guards.last_turn(self._chat)):
+    async def withhold(self, blocked: Mapping[str, guards.Stop]) -> None:
+        """Replaces the results of these calls of the last round by a notice. The calls stay answered."""
+        verdicts = []
+        for event in guards.unseen(await guards.last_turn(self._chat)) if blocked else ():
             message = own_message(event)
-            if message and isinstance(result := message.parts[0], m.ToolReturnPart) and result.outcome != "interrupted":
+            if not (message and isinstance(result := message.parts[0], m.ToolReturnPart)):
+                continue
+            if (stop := blocked.get(result.tool_call_id)) and result.outcome != "interrupted":
                 notice = m.ToolReturnPart(result.tool_name, guards.WITHHELD, result.tool_call_id)
-                await guards.mask(
-                    self._chat, event["seq"], edit_of(event, m.ModelRequest([notice], run_id=message.run_id))
-                )
+                edit = edit_of(event, m.ModelRequest([notice], run_id=message.run_id))
+                verdicts.append(guards.Verdict(event["seq"], edit, "ai-sdk", stop))
+        await guards.carry_out(self._chat, verdicts)
 
     def _recent(self, messages: Sequence[m.ModelMessage]) -> Sequence[m.ModelMessage]:
         for at in reversed(range(len(messages))):

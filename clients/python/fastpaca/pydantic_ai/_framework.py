@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import traceback
 from collections.abc import AsyncIterator, Sequence
+from enum import Enum, auto
 from typing import Any
 
 from pydantic_ai import Agent, RetryModelRequest, RunContext, ToolDefinition, UserPromptNode
@@ -46,8 +47,22 @@ RUN_KINDS = {
 }
 # An error that comes from these packages is no guard's, unless a capability of the framework has raised it.
 NOT_GUARDS = ("fastpaca", "pydantic_ai", "pydantic_graph", "asyncio", "anyio")
-# The hooks that get a tool's result before a model does.
-RESULT_HOOKS = {"process_history", "before_model_request", "wrap_model_request", "wrap_run_event_stream"}
+# What these modules call only reads the run: the body of `async with`, or an `event_stream_handler`.
+READ_BY = ("pydantic_ai.agent", "pydantic_ai.run", "pydantic_ai.result")
+# These functions call the other handlers of events.
+HANDLED_BY = {"on_event", "_run_handler"}
+
+
+class Source(Enum):
+    """Where the error that has ended a run comes from."""
+
+    # A provider, a tool, a limit, or the framework's own checks.
+    RUN = auto()
+    # A cancellation, or code that only reads the run, such as a send to a browser.
+    READER = auto()
+    # A wrapper of the event stream. Unlike other hooks, it cannot be asked again.
+    STREAM = auto()
+    HOOK = auto()
 
 
 def check() -> None:
@@ -99,27 +114,36 @@ def wraps_run(capability: AbstractCapability[Any]) -> bool:
     return hook not in (AbstractCapability.wrap_run, WrapperCapability.wrap_run)
 
 
-def is_from_guard(error: BaseException) -> bool:
-    """Whether the application's code has raised it, as opposed to a provider, a limit or a cancellation.
+def source_of(error: BaseException) -> Source:
+    """No hook tells these apart: a provider's error, a guard's and a reader's all interrupt a stream."""
+    if not isinstance(error, Exception):
+        return Source.READER
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    modules = [str(frame.f_globals.get("__name__")) for frame in frames]
+    if not frames or any(name.startswith("pydantic_ai.models") for name in modules):
+        return Source.RUN
+    # The innermost frame of the framework has called the code that has raised the error, or has raised it itself.
+    callers = [frame for frame, name in zip(frames, modules, strict=True) if package_of(name) == "pydantic_ai"]
+    if not callers or (callers[-1] is not frames[-1] and callers[-1].f_globals["__name__"].startswith(READ_BY)):
+        return Source.READER
+    if any(frame.f_code.co_name in HANDLED_BY for frame in callers):
+        return Source.READER
+    is_own = package_of(modules[-1]) in NOT_GUARDS and not modules[-1].startswith("pydantic_ai.capabilities")
+    if is_own or hasattr(error, "exceptions"):
+        return Source.RUN
+    return Source.STREAM if callers[-1].f_code.co_name == "wrap_run_event_stream" else Source.HOOK
 
-    No hook tells them apart: a provider's error and a guard's both interrupt a stream.
-    """
-    modules = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__)]
-    if not isinstance(error, Exception) or hasattr(error, "exceptions") or not modules:
-        return False
-    is_raised_by_hook = package_of(modules[-1]) not in NOT_GUARDS or modules[-1].startswith("pydantic_ai.capabilities")
-    return is_raised_by_hook and not any(module.startswith("pydantic_ai.models") for module in modules)
 
-
-def has_met_results(error: BaseException) -> bool:
-    return any(frame.f_code.co_name in RESULT_HOOKS for frame, _ in traceback.walk_tb(error.__traceback__))
+def is_blocked_by(error: BaseException, source: Source, guard_errors: tuple[type[Exception], ...]) -> bool:
+    """Whether the error keeps the run's last response from being stored: its guards have not passed that."""
+    return source in (Source.HOOK, Source.STREAM) or (source is Source.READER and isinstance(error, guard_errors))
 
 
 def has_blocked_result(error: Exception) -> bool:
     """Whether a guard has raised it after the tool had returned."""
     frames = traceback.walk_tb(error.__traceback__)
     is_after_tool = any(frame.f_code.co_name == "after_tool_execute" for frame, _ in frames)
-    return is_after_tool and package_of(type(error).__module__) != "pydantic_ai" and is_from_guard(error)
+    return is_after_tool and package_of(type(error).__module__) != "pydantic_ai" and source_of(error) is Source.HOOK
 
 
 def package_of(module: str) -> str:
@@ -278,4 +302,4 @@ async def probe_errors() -> None:
             async for _ in events:
                 pass
     except ValueError as error:
-        assume(not is_from_guard(error), "it can tell a provider's error from a guard's")
+        assume(source_of(error) is Source.RUN, "it can tell a provider's error from a guard's")

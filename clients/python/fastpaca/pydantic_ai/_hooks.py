@@ -31,30 +31,30 @@ from pydantic_ai.capabilities import (
 )
 from pydantic_ai.models import ModelRequestContext
 
-from .._adapters import Run, Store, guards
-from .._adapters import events as shared
+from .._adapters import Chat, Run, Store, guards
 from .._adapters.cancellation import to_the_end
 from .._http import Refused, log
+from .._outage import Outage
 from .._recovery import Recovery
 from .._runtime import Work
-from .._types import Json
 from ._call import describe, enable_cache
 from ._framework import (
+    Source,
     guards_of,
     has_blocked_result,
     has_processors,
-    is_from_guard,
     result_request,
     run_guards,
+    source_of,
     stated_media_type,
     ui_id,
-    wraps_run,
 )
 from ._loads import loaded, without_old_removals
 from ._messages import FRAMEWORK, copies, storable
 from ._roles import lay_out
 from ._run import Drift, Recorder
-from ._screen import screen
+from ._screen import RESPONSES, Screen, Trial, drop_repeats, follow_verdicts
+from ._turn import after_last_response
 
 T = TypeVar("T")
 
@@ -86,6 +86,7 @@ class Outgoing(NamedTuple):
 class RunHistory(AbstractCapability[Any]):
     """The hooks of one run."""
 
+    _chat: Chat
     _recorder: Recorder
     _recovery: Recovery
 
@@ -102,8 +103,8 @@ class RunHistory(AbstractCapability[Any]):
         self._prepared: list[m.ModelMessage] | None = None
         # After a rejection of that request: how the window for the next attempt differs.
         self._retry: Drift | None = None
-        # Digests of the queued messages that the guards have accepted.
-        self._passed: set[str] = set()
+        self._screen = Screen()
+        self._outage = Outage()
         self._tool_errors: list[BaseException] = []
 
     def get_ordering(self) -> CapabilityOrdering:
@@ -120,7 +121,8 @@ class RunHistory(AbstractCapability[Any]):
             self._is_nested = True
             return await handler()
         metadata = self._setup.metadata and self._setup.metadata(ctx)
-        run = Run(self._setup.store.conversation(self.chat_id), metadata=metadata or None)
+        self._chat = self._setup.store.conversation(self.chat_id)
+        run = Run(self._chat, metadata=metadata or None)
         self._recorder = Recorder(run, ctx.run_id, ctx.conversation_id)
         self.is_running = True
         self._setup.runs[run_key(ctx)] = self
@@ -141,47 +143,60 @@ class RunHistory(AbstractCapability[Any]):
     async def close(self, error: BaseException | None = None) -> None:
         if self.is_running:
             self.is_running = False
-            is_blocked = error is not None and error not in self._tool_errors and is_from_guard(error)
-            await self._do(self._recorder.close(self._messages, error, is_blocked))
+            source = Source.RUN if error is None or error in self._tool_errors else source_of(error)
+            self._outage.is_ending |= error is not None and source is Source.READER
+            await self._do(self._recorder.close(self._messages, error, source))
 
     async def _screen_before_run(self, ctx: RunContext[Any], run: Run) -> None:
         chat = run.chat
-        if not (guards_of(ctx) and self._unscreened(turn := await self._do(guards.last_turn(chat)))):
+        if not (guards_of(ctx) and self._screen.unpassed(turn := await self._do(guards.last_turn(chat)))):
             return
         if ctx.prompt is None and run.is_conditional:
             # An edit changes the version, by which one of several workers gets the turn.
             await self._do(run.lock())
-        verdicts, error = await self._screen(ctx, turn, is_in_run=False)
-        await self._do(guards.carry_out(chat, verdicts))
-        if ctx.prompt is None and not ctx.messages and guards.blocks_all(verdicts, guards.unguarded(FRAMEWORK, turn)):
-            raise error or guards.nothing_left(chat)
+        window = (await self._do(chat.guess_window()))["messages"]
+        found = await self._screen.before_run(ctx, window, turn)
+        await self._do(guards.carry_out(chat, found.verdicts))
+        if found.undecided:
+            # The hooks may need the run's own settings, so its first request repeats the trial.
+            found = await self._screen.admit(ctx, window, await self._do(guards.last_turn(chat)))
+            await self._do(guards.carry_out(chat, found.verdicts))
+        if stop := found.stop(has_input=ctx.prompt is not None or bool(ctx.messages)):
+            raise stop.error or guards.nothing_left(chat)
 
-    async def _screen_joined(self, ctx: RunContext[Any], *, is_last: bool) -> bool:
-        """For messages that have joined while the run's tools held no reply. Returns whether the window has changed."""
-        if not (self._unscreened(self._recorder.window.events) and guards_of(ctx)):
+    async def _screen_in_request(self, ctx: RunContext[Any], request: ModelRequestContext) -> bool:
+        """Mostly for messages that have joined while tools held no reply. Returns whether the window has changed."""
+        window = self._recorder.window.events
+        if not (self._screen.unpassed(window) and guards_of(ctx)):
             return False
-        turn = await self._do(guards.last_turn(self._setup.store.conversation(self.chat_id)))
-        if is_last and self._unscreened(turn) and any(map(wraps_run, guards_of(ctx))):
+        turn = await self._do(guards.last_turn(self._chat))
+        found = await self._screen.in_request(ctx, request, window, turn)
+        stop = None
+        if found.verdicts:
+            await self._do(self._recorder.after_screen(found.verdicts))
+            before, after = (guards.unguarded(FRAMEWORK, events) for events in (turn, self._recorder.window.events))
+            stop = follow_verdicts(ctx.messages[-1], before, after, found)
+        if found.undecided:
+            await self._screen_results(ctx, request)
+        if stop := found.undecided or stop:
+            raise stop.error or guards.nothing_left(self._chat)
+        return bool(found.verdicts)
+
+    async def _screen_results(self, ctx: RunContext[Any], request: ModelRequestContext) -> None:
+        """After a hook has failed. The results that are the cause are withheld when the run ends."""
+        trial = Trial(ctx, around_request=guards_of(ctx), request=request)
+        recorder = self._recorder
+        recorder.blocked = await trial.of_results(recorder.request(ctx.messages), recorder.window.kept())
+
+    async def _check_admitted(self, ctx: RunContext[Any]) -> None:
+        if not self._screen.unadmitted(ctx, self._recorder.window.events):
+            return
+        # The window may have shortened a message that has passed.
+        if self._screen.unadmitted(ctx, await self._do(guards.last_turn(self._chat))):
             message = (
                 f"a message has joined {self.chat_id!r} that `wrap_run` has not seen. Run the agent again without input"
             )
             raise Refused(409, {"error": "moved_on", "message": message})
-        if verdicts := (await self._screen(ctx, turn, is_in_run=True))[0]:
-            await self._do(self._recorder.after_screen(verdicts))
-        return bool(verdicts)
-
-    async def _screen(
-        self, ctx: RunContext[Any], turn: list[Json], *, is_in_run: bool
-    ) -> tuple[list[guards.Verdict], Exception | None]:
-        events = self._unscreened(turn)
-        verdicts, error = await screen(guards_of(ctx), ctx, events, is_in_run)
-        changed = {event["seq"]: parts for event, parts in verdicts}
-        if not (is_in_run and any(map(wraps_run, guards_of(ctx)))):
-            self._passed.update(shared.digest(changed.get(event["seq"], event["parts"])) for event in events)
-        return verdicts, error
-
-    def _unscreened(self, events: list[Json]) -> list[Json]:
-        return [e for e in guards.unguarded(FRAMEWORK, events) if shared.digest(e["parts"]) not in self._passed]
 
     async def before_node_run(self, ctx: RunContext[Any], *, node: AgentNode[Any]) -> AgentNode[Any]:
         if not (self.is_running and isinstance(node, UserPromptNode)):
@@ -230,8 +245,7 @@ class RunHistory(AbstractCapability[Any]):
         call = describe(request_context, ctx.messages)
         self._recorder.unsaved.loaded = loaded(ctx)
         await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
-        # Otherwise a hook that raises for such a message would seem to block the results before it.
-        await self._screen_joined(ctx, is_last=False)
+        await self._screen_in_request(ctx, request_context)
         request_context.messages = request = self._recorder.request(ctx.messages)
         self._outgoing = Outgoing(ctx.messages[-1], request[-1], storable(request[-1:]), list(request))
         self._expected = copies(storable(request))
@@ -240,11 +254,14 @@ class RunHistory(AbstractCapability[Any]):
             if self._retry:
                 await self._do(self._recovery.succeeded())
             return response
+        except Exception as error:
+            is_before_model = not (self._prepared or self._retry or isinstance(error, RESPONSES))
+            if is_before_model and source_of(error) is Source.HOOK:
+                await self._screen_results(ctx, request_context)
+            raise
         finally:
             self._outgoing = None
-            # History processors and compactions replace the run's messages.
-            requests = (at for at, message in enumerate(ctx.messages, 1) if isinstance(message, m.ModelRequest))
-            self._recorder.unsaved.taken = max(requests, default=0)
+            self._recorder.unsaved.skip_sent(ctx.messages)
 
     async def prepare_model_request(
         self, ctx: RunContext[Any], request_context: ModelRequestContext
@@ -266,12 +283,21 @@ class RunHistory(AbstractCapability[Any]):
 
     async def _after_hooks(self, ctx: RunContext[Any], request: ModelRequestContext, outgoing: Outgoing) -> Drift:
         messages = ctx.messages
+        self._drop_repeats([*request.messages, *messages[after_last_response(messages) :]])
         if storable([outgoing.sent]) != outgoing.parts:
             # A hook has changed our copy in place, and means the run's history, unless a processor has replaced that.
             messages = [outgoing.sent if message is outgoing.own else message for message in messages]
         call = describe(request, request.messages)
         drift = await self._do(self._recorder.after_hooks(messages, outgoing.request, call))
-        return Drift.ADDED if await self._screen_joined(ctx, is_last=True) else drift
+        # `run_stream` runs tools before this request ends.
+        self._recorder.unsaved.skip_sent(ctx.messages)
+        has_changed = await self._screen_in_request(ctx, request)
+        await self._check_admitted(ctx)
+        return Drift.ADDED if has_changed else drift
+
+    def _drop_repeats(self, messages: list[m.ModelMessage]) -> None:
+        waiting = guards.unguarded(FRAMEWORK, self._recorder.window.events)
+        drop_repeats(messages, waiting, has_prompt=not self._recorder.turn.is_repeated)
 
     async def _with_last_window(
         self, ctx: RunContext[Any], request: ModelRequestContext, drift: Drift
@@ -288,6 +314,7 @@ class RunHistory(AbstractCapability[Any]):
         if drift in (Drift.CHANGED, Drift.ADDED):
             request.messages = window
             request = await run_guards(ctx, request)
+            self._drop_repeats(request.messages)
         # Hooks that have changed only the new input have changed the log too.
         recorder.window.is_rewritten = storable(request.messages) != expected
         return request
@@ -345,7 +372,8 @@ class RunHistory(AbstractCapability[Any]):
 
     async def _do(self, work: Work[T]) -> T:
         """Runs one step of the recorder at a time, and to its end even if the run is cancelled."""
-        return await to_the_end(self._setup.store.run(work), self._busy)
+        with self._outage.shared():
+            return await to_the_end(self._setup.store.run(work), self._busy)
 
 
 def run_key(ctx: RunContext[Any]) -> object:

@@ -13,6 +13,7 @@ from typing import Any, TypeGuard
 from pydantic_ai import messages as m
 
 from .._adapters import events as shared
+from .._adapters.files import file, files_of, is_url
 from .._cache import clone
 from .._receipts import Receipt, with_receipt
 from .._types import Json
@@ -105,9 +106,9 @@ def content_parts(content: Sequence[object]) -> Iterator[Json]:
         if isinstance(item, str):
             yield shared.text(item)
         elif isinstance(item, m.BinaryContent):
-            yield shared.file(item.base64, item.media_type)
+            yield file(item.base64, item.media_type)
         elif isinstance(item, m.FileUrl):
-            yield shared.file(item.url, "image/*" if isinstance(item, m.ImageUrl) else "application/octet-stream")
+            yield file(item.url, "image/*" if isinstance(item, m.ImageUrl) else "application/octet-stream")
         elif (words := getattr(item, "content", None)) is not None:
             yield shared.text(str(words))
 
@@ -185,7 +186,7 @@ def rebuilt(role: str, parts: list[Json], event: Json) -> m.ModelMessage:
         state: m.ModelResponseState = "interrupted" if event["metadata"].get("interrupted") else "complete"
         return m.ModelResponse(said, timestamp=time, state=state)
     request: list[m.ModelRequestPart] = []
-    files = shared.files_of(parts)
+    files = files_of(parts)
     for part in parts:
         if part["type"] == "tool-result":
             content = [part["text"], *map(file_content, part["files"])] if part["files"] else part["text"]
@@ -199,12 +200,14 @@ def rebuilt(role: str, parts: list[Json], event: Json) -> m.ModelMessage:
     return m.ModelRequest(request)
 
 
-def file_content(file: Json) -> m.UserContent:
-    media_type = file["mediaType"]
-    if not shared.is_url(file):
-        return m.BinaryContent(base64.b64decode(file["data"]), media_type=media_type)
+def file_content(part: Json) -> m.UserContent:
+    media_type = part["mediaType"]
+    if not is_url(part):
+        return m.BinaryContent(base64.b64decode(part["data"]), media_type=media_type)
     kinds: dict[str, Any] = {"image": m.ImageUrl, "audio": m.AudioUrl, "video": m.VideoUrl}
-    content: m.UserContent = kinds.get(media_type.partition("/")[0], m.DocumentUrl)(file["data"])
+    # Pydantic AI would guess the type from the URL, and raise if that has no extension.
+    stated = None if media_type.endswith("*") or media_type == "application/octet-stream" else media_type
+    content: m.UserContent = kinds.get(media_type.partition("/")[0], m.DocumentUrl)(part["data"], media_type=stated)
     return content
 
 

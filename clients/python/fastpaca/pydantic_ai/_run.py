@@ -20,7 +20,7 @@ from .._http import Refused
 from .._recovery import Recovery
 from .._types import Json, ModelCall
 from ._changes import Changes, edit_of
-from ._framework import has_met_results
+from ._framework import Source, is_blocked_by
 from ._loads import last_loaded, load_parts, preamble_id
 from ._messages import (
     FRAMEWORK,
@@ -28,13 +28,15 @@ from ._messages import (
     is_data,
     is_input,
     lost_state,
+    merged,
     prompt_parts,
     response_event,
     storable,
+    time_of,
     timestamps,
     with_unstored,
 )
-from ._turn import ENDS_RUN, Turn, after_last_response, find_turn, is_user
+from ._turn import ENDS_RUN, Turn, after_last_response, find_turn, is_finished, is_user
 from ._unsaved import Unsaved
 from ._window import LastWindow
 from ._writer import Writer
@@ -71,6 +73,8 @@ class Recorder:
         # Whether the log has results that no request's hooks have accepted.
         self._has_new_results = False
         self._is_read_ahead = False
+        # The calls whose results the hooks of a request have objected to.
+        self.blocked: dict[str, guards.Stop] = {}
         # Why no further tool may start.
         self._failure: Exception | None = None
 
@@ -151,7 +155,8 @@ class Recorder:
         round = self.unsaved.round
         round.stored_content += [part.content for part in content]
         self._has_new_results = True
-        await (self._writer.write_and_release if round.ends_with(call) else self._writer.write)(events)
+        with self._run.saving_results():
+            await (self._writer.write_and_release if round.ends_with(call) else self._writer.write)(events)
 
     async def before_hooks(self, messages: list[m.ModelMessage], holds_results: bool, call: ModelCall) -> None:
         """Stores what a request's hooks need not see first, and reads the window."""
@@ -213,6 +218,10 @@ class Recorder:
         """The window, followed by the input that is not stored yet."""
         self._changes.note(kept := self.window.clones(), are_stored=True)
         request = with_unstored([*kept, *self.unsaved.messages], messages)
+        if self._ends_with_unseen_results():
+            # Hooks that check only the newest message must also meet the results of a failed run.
+            start = after_last_response(request)
+            request[start:] = merged(request[start:])
         if isinstance(last := messages[-1], m.ModelResponse):
             # The provider has suspended this response, and continues it now.
             return [*request, last]
@@ -221,8 +230,8 @@ class Recorder:
             return [*request[:-1], replace(last, parts=[*outgoing.parts, *lost])]
         return [*request, replace(last, parts=lost)]
 
-    async def close(self, messages: list[m.ModelMessage], error: BaseException | None, is_blocked: bool) -> None:
-        """Stores what is left when the run ends, however it ends. `is_blocked`: a guard has raised the error."""
+    async def close(self, messages: list[m.ModelMessage], error: BaseException | None, source: Source) -> None:
+        """Stores what is left when the run ends, however it ends."""
         writer = self._writer
         has_begun = self.unsaved.take(messages) or writer.has_written or writer.is_claimed
         try:
@@ -231,14 +240,21 @@ class Recorder:
                     writer.version = None
                 await writer.write_last(self._final_events())
             elif has_begun and self._failure is None:
-                await writer.write_last(await self._interrupted(isinstance(error, Exception), is_blocked))
+                is_blocked = is_blocked_by(error, source, self._chat.guard_errors)
+                await writer.write_last(await self._interrupted(is_blocked or source is Source.RUN, is_blocked))
                 await self._changes.store(messages)
-                if is_blocked and self._has_new_results and has_met_results(error):
-                    await self._changes.withhold_results()
+                if is_blocked and source is not Source.HOOK and self._has_new_results and isinstance(error, Exception):
+                    # Code that reads events cannot be asked which result it has met.
+                    self.blocked = {call.tool_call_id: guards.Stop(error) for call in self.unsaved.round.calls}
+            await self._changes.withhold(self.blocked)
         finally:
             # The tools of a cancelled run are cancelled only after this.
             self._failure = RuntimeError("the run has ended")
             await writer.release()
+
+    def _ends_with_unseen_results(self) -> bool:
+        results = [event for event in guards.unseen(self.window.kept_events()) if event["role"] == "tool"]
+        return bool(results) and not is_finished(results[-1])
 
     def _describe(self, call: ModelCall, messages: list[m.ModelMessage]) -> bool:
         """Has the next window read for this call. Returns whether the last one was read for another."""
@@ -286,7 +302,10 @@ class Recorder:
         if isinstance(request, m.ModelRequest):
             content = self.unsaved.tool_content(request)
             prompts = [p for p in request.parts if isinstance(p, m.UserPromptPart) and p not in content]
-            asked = next((prompt_parts(p) for p in reversed(prompts) if p.timestamp != FROM_LOG), None)
+            # A message of another writer has come from the log, where its parts may have another format.
+            foreign = set(map(time_of, guards.unguarded(FRAMEWORK, self.window.events)))
+            newest = next((p for p in reversed(prompts) if p.timestamp != FROM_LOG), None)
+            asked = prompt_parts(newest) if newest and newest.timestamp not in foreign else None
             # Results before a prompt are the end of a history, which the log overrides.
             calls = [p.tool_call_id for p in request.parts if isinstance(p, m.ToolReturnPart) and not prompts]
             await self._chat.check_turn(FRAMEWORK, self.window.events, asked, calls)

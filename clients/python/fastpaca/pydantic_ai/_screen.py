@@ -1,15 +1,17 @@
-"""Passes queued messages through the agent's own capabilities, each as if it were the prompt of a run.
+"""Tries the user messages that no run has brought, and results at which a hook has failed, on an agent's capabilities.
 
-In the real run, a guard that checks `ctx.prompt` or the newest message would miss them. The hooks stop where the model
+In the real run, a guard that checks `ctx.prompt` or the newest message would miss them. A trial ends where the model
 would be called.
 """
 
 from __future__ import annotations
 
+import copy
 import functools
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from datetime import timedelta
 from typing import Any, NoReturn, cast
 
 from pydantic_ai import ModelRetry, RunContext, SkipModelRequest
@@ -17,78 +19,215 @@ from pydantic_ai import messages as m
 from pydantic_ai.capabilities import AbstractCapability
 from pydantic_ai.models import ModelRequestContext, ModelRequestParameters
 
-from .._adapters.guards import Verdict
-from .._types import Json
-from ._framework import is_from_guard, processes_history
-from ._messages import prompt_parts, to_messages
+from .._adapters import guards, trials
+from .._adapters.events import text_of
+from .._adapters.guards import Stop
+from .._cache import clone
+from .._types import Format, Json
+from ._framework import guards_of, processes_history, wraps_run
+from ._messages import FRAMEWORK, merged, prompt_parts, time_of, to_messages
+from ._turn import after_last_response
 
-Guards = Sequence[AbstractCapability[Any]]
+Guard = AbstractCapability[Any]
+# With these, a hook responds in the model's place. The prompt stays in the history, so the other hooks still get it.
+RESPONSES = (SkipModelRequest, ModelRetry)
 
 
 class Passed(BaseException):
     """No `Exception`, which a wrapper might take for a failed request, and retry."""
 
 
-async def screen(
-    guards: Guards, ctx: RunContext[Any], events: list[Json], is_in_run: bool
-) -> tuple[list[Verdict], Exception | None]:
-    """What the guards change or block, and the last error with which one has blocked. A run skips `wrap_run`."""
-    verdicts: list[Verdict] = []
-    blocked_by = None
-    for event in events:
-        messages = to_messages([event], ctx.conversation_id)
-        if not (given := prompts_of(messages)):
-            continue
-        parts = prompt_parts(given[0])
-        own = replace(ctx, prompt=given[0].content, messages=messages, run_step=1)
+@dataclass
+class Trial:
+    """The hooks that a text has to pass."""
+
+    ctx: RunContext[Any]
+    # The capabilities whose `wrap_run`, whose `before_run`, and whose hooks around a request are called.
+    around_run: Sequence[Guard] = ()
+    before_run: Sequence[Guard] = ()
+    around_request: Sequence[Guard] = ()
+    # Before the run's first request, only the agent's own settings are known.
+    request: ModelRequestContext | None = None
+    format: Format = "ai-sdk"
+
+    async def of_messages(self, window: list[Json], events: list[Json]) -> trials.Findings:
+        if not events:
+            return trials.Findings()
+        id = self.ctx.conversation_id
+        history = to_messages([event for event in window if event["seq"] < events[0]["seq"]], id)
+        waiting = [(event, to_messages([event], id)) for event in events]
+        prompts = prompts_of([*history, *(message for _, messages in waiting for message in messages)])
+        said = [asking(content) for content in (*(prompt.content for prompt in prompts), self.ctx.prompt) if content]
+        return await trials.try_messages(self, history, waiting, said, asking(trials.GREETING))
+
+    async def of_results(self, request: list[m.ModelMessage], window: list[m.ModelMessage]) -> dict[str, Stop]:
+        """The calls whose results are why the hooks have failed at this request."""
+        start = after_last_response(request)
+        parts = [part for message in request[start:] for part in message.parts]
+        results: dict[str, Any] = {part.tool_call_id: part for part in parts if isinstance(part, m.ToolReturnPart)}
+        # A stored result is followed by the `content` of its tool.
+        stored: dict[str, Sequence[Any]] = {
+            part.tool_call_id: x.parts[1:] for x in window for part in x.parts if isinstance(part, m.ToolReturnPart)
+        }
+
+        async def ask(withheld: set[str]) -> Stop | None:
+            shown = [replace(part, content=guards.WITHHELD) if id in withheld else part for id, part in results.items()]
+            content = [part for id in results if id not in withheld for part in stored.get(id, ())]
+            last = replace(cast(m.ModelRequest, request[-1]), parts=[*shown, *content])
+            return await self._stop(replace(self.ctx, messages=clone([*request[:start], last])))
+
+        return await trials.blocked_results(list(results), ask)
+
+    async def ask(self, history: list[m.ModelMessage], message: m.ModelMessage) -> m.ModelMessage | Stop:
+        given = prompts_of([message])[0]
+        # The timestamp identifies a prompt, but the messages of one append have the same.
+        own = replace(given, timestamp=given.timestamp + timedelta(microseconds=1))
+        messages = clone([*merged(history), m.ModelRequest([own])])
+        ctx = replace(self.ctx, prompt=given.content, messages=messages, run_step=1)
+        if stop := await self._stop(ctx):
+            return stop
+        left = prompts_of(ctx.messages)
+        same = [part for part in left if part.timestamp == own.timestamp]
+        found = trials.counterpart(words(given), same or without_known(left, prompts_of(history)), words)
+        return m.ModelRequest([replace(found, timestamp=given.timestamp)]) if found else Stop()
+
+    def parts(self, message: m.ModelMessage) -> list[Json]:
+        return prompt_parts(prompts_of([message])[0])
+
+    async def _stop(self, ctx: RunContext[Any]) -> Stop | None:
+        handler: Callable[[], Any] = functools.partial(self._run, ctx)
+        for guard in reversed(self.around_run):
+            handler = through(functools.partial(guard.wrap_run, ctx), handler)
         try:
-            # A guard that responds in the model's place leaves the prompt in the history, and does so again in the run.
-            with suppress(Passed, SkipModelRequest, ModelRetry):
-                await run_hooks(guards, own, is_in_run)
+            with suppress(Passed):
+                await handler()
         except Exception as error:
-            if not is_from_guard(error):
-                raise
-            blocked_by = error
-            messages.clear()
-        left = list(map(prompt_parts, prompts_of(messages)))
-        if parts not in left:
-            verdicts.append((event, left[-1] if left else None))
-    return verdicts, blocked_by
+            return Stop(error)
+        return None
+
+    async def _run(self, ctx: RunContext[Any]) -> None:
+        for guard in self.before_run:
+            await guard.before_run(ctx)
+        handler: Callable[..., Any] = functools.partial(self._before_request, ctx)
+        for guard in reversed(self.around_request):
+            handler = through(functools.partial(wrap_request, guard, ctx), handler)
+        settings = getattr(ctx.agent, "model_settings", None)
+        request = self.request or ModelRequestContext(
+            model=cast(Any, ctx.model),
+            messages=[],
+            model_settings=None if callable(settings) else settings,
+            model_request_parameters=ModelRequestParameters(),
+        )
+        # A hook may change the settings in place.
+        await handler(replace(request, messages=list(ctx.messages), model_settings=copy.copy(request.model_settings)))
+
+    async def _before_request(self, ctx: RunContext[Any], request: ModelRequestContext) -> NoReturn:
+        for guard in filter(processes_history, self.around_request):
+            with suppress(*RESPONSES):
+                ctx.messages[:] = await guard.process_history(ctx, list(request.messages))
+                request.messages = list(ctx.messages)
+        for guard in self.around_request:
+            with suppress(*RESPONSES):
+                request = await guard.before_model_request(ctx, request)
+        raise Passed
+
+
+class Screen:
+    """For one run. It remembers which messages have passed, so that each hook gets each of them once."""
+
+    def __init__(self) -> None:
+        self._passed: set[str] = set()
+        # Those that `wrap_run` has passed. It cannot be called again while the run is inside it.
+        self._admitted: set[str] = set()
+
+    def unpassed(self, events: list[Json]) -> list[Json]:
+        return trials.unpassed(guards.unguarded(FRAMEWORK, events), self._passed)
+
+    def unadmitted(self, ctx: RunContext[Any], events: list[Json]) -> list[Json]:
+        waiting = trials.unpassed(guards.unguarded(FRAMEWORK, events), self._admitted)
+        return waiting if waiting and any(map(wraps_run, guards_of(ctx))) else []
+
+    async def before_run(self, ctx: RunContext[Any], window: list[Json], turn: list[Json]) -> trials.Findings:
+        hooks = guards_of(ctx)
+        found = await Trial(ctx, hooks, hooks, hooks).of_messages(window, self.unpassed(turn))
+        self._passed |= found.passed
+        self._admitted |= found.passed
+        return found
+
+    async def admit(self, ctx: RunContext[Any], window: list[Json], turn: list[Json]) -> trials.Findings:
+        """Tries `wrap_run` alone, and leaves the other hooks to the first request."""
+        found = await Trial(ctx, around_run=guards_of(ctx)).of_messages(window, self.unadmitted(ctx, turn))
+        self._admitted |= found.passed
+        return found
+
+    async def in_request(
+        self, ctx: RunContext[Any], request: ModelRequestContext, window: list[Json], turn: list[Json]
+    ) -> trials.Findings:
+        hooks = guards_of(ctx)
+        is_admitted = not self.unadmitted(ctx, turn)
+        found = await Trial(ctx, (), hooks, hooks, request).of_messages(window, self.unpassed(turn))
+        self._passed |= found.passed
+        self._admitted |= found.passed if is_admitted else set()
+        return found
+
+
+def through(wrapper: Callable[..., Any], inner: Callable[..., Any]) -> Callable[..., Any]:
+    """Calls `inner` even if the wrapper responds in its place."""
+
+    async def call(*arguments: Any) -> None:
+        with suppress(*RESPONSES):
+            await wrapper(*arguments, handler=inner)
+        await inner(*arguments)
+
+    return call
+
+
+def wrap_request(guard: Guard, ctx: RunContext[Any], request: ModelRequestContext, handler: Any) -> Any:
+    return guard.wrap_model_request(ctx, request_context=request, handler=handler)
+
+
+def drop_repeats(messages: Sequence[m.ModelMessage], waiting: list[Json], has_prompt: bool) -> None:
+    """Takes out of the waiting messages what the real hooks have added although their trial had added it."""
+    texts = [text_of(event["parts"]) for event in waiting]
+    times = set(map(time_of, waiting))
+    for part in prompts_of(messages[after_last_response(messages) :]) if waiting else ():
+        if part.timestamp in times or not has_prompt:
+            left = words(part)
+            stored = max((text for text in texts if text in left), key=len, default="")
+            if (once := trials.without_repeats(stored, left)) != left:
+                files = [item for item in part.content if not isinstance(item, str)]
+                part.content = [once, *files] if files else once
+
+
+def follow_verdicts(
+    request: m.ModelMessage, before: list[Json], after: list[Json], found: trials.Findings
+) -> Stop | None:
+    """Updates the request of a run whose prompt is one of the waiting messages. Returns a stop if that is blocked."""
+    removed = {verdict.seq: verdict.stop for verdict in found.verdicts if verdict.edit is None}
+    for part in prompts_of([request])[-1:]:
+        if own := next((event for event in reversed(before) if time_of(event) == part.timestamp), None):
+            if own["seq"] in removed:
+                return removed[own["seq"]]
+            position = [event for event in before if event["seq"] not in removed].index(own)
+            for stored in prompts_of(to_messages(after[position : position + 1], None)):
+                part.content = stored.content
+                part.timestamp = stored.timestamp
+    return None
+
+
+def without_known(prompts: list[m.UserPromptPart], known: list[m.UserPromptPart]) -> list[m.UserPromptPart]:
+    times = {part.timestamp for part in known}
+    contents = [part.content for part in known]
+    return [part for part in prompts if part.timestamp not in times and part.content not in contents]
+
+
+def asking(content: str | Sequence[m.UserContent]) -> m.ModelMessage:
+    return m.ModelRequest([m.UserPromptPart(content)])
+
+
+def words(prompt: m.UserPromptPart) -> str:
+    return text_of(prompt_parts(prompt))
 
 
 def prompts_of(messages: Sequence[m.ModelMessage]) -> list[m.UserPromptPart]:
     return [part for message in messages for part in message.parts if isinstance(part, m.UserPromptPart)]
-
-
-async def run_hooks(guards: Guards, ctx: RunContext[Any], is_in_run: bool) -> None:
-    async def before_request(request_context: ModelRequestContext) -> NoReturn:
-        for guard in filter(processes_history, guards):
-            ctx.messages[:] = await guard.process_history(ctx, list(request_context.messages))
-            request_context.messages = list(ctx.messages)
-        for guard in guards:
-            request_context = await guard.before_model_request(ctx, request_context)
-        raise Passed
-
-    def wrapped(guard: AbstractCapability[Any], inner: Any, request: ModelRequestContext) -> Any:
-        return guard.wrap_model_request(ctx, request_context=request, handler=inner)
-
-    async def run() -> NoReturn:
-        handler: Any = before_request
-        for guard in guards:
-            await guard.before_run(ctx)
-        for guard in reversed(guards):
-            handler = functools.partial(wrapped, guard, handler)
-        await handler(
-            ModelRequestContext(
-                model=cast(Any, ctx.model),
-                messages=list(ctx.messages),
-                model_settings=None,
-                model_request_parameters=ModelRequestParameters(),
-            )
-        )
-        raise Passed
-
-    handler: Any = run
-    for guard in [] if is_in_run else reversed(guards):
-        handler = functools.partial(guard.wrap_run, ctx, handler=handler)
-    await handler()

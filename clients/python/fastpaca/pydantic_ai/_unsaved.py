@@ -46,6 +46,10 @@ class Unsaved:
         self.messages += new
         return after_last_response(new) > 0
 
+    def skip_sent(self, messages: list[m.ModelMessage]) -> None:
+        """Counts all up to the last request as taken. History processors and compactions replace the run's messages."""
+        self.taken = max((at for at, each in enumerate(messages, 1) if isinstance(each, m.ModelRequest)), default=0)
+
     def pop(self, count: int | None = None) -> list[Json]:
         """Removes the first `count` messages, or all, and returns their events."""
         messages = self.messages[:count]

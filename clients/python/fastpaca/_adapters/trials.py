@@ -1,0 +1,155 @@
+"""Finds out what an agent's hooks object to, by asking them.
+
+An error is not a verdict: a lookup may time out, or a limit may be reached. So if the hooks stop at a text, they get a
+stand-in, and then the text again. Only "stop, pass, stop" shows that the text is the cause.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Protocol, TypeVar
+
+from .._types import Format, Json
+from .events import LOG_FIELDS, digest, text, text_of
+from .files import files_of
+from .guards import Stop, Verdict
+from .tool_parts import TEXTS
+
+T = TypeVar("T")
+
+# The stand-in for a user message if the conversation has no other that passes.
+GREETING = "Hello"
+
+
+class Hooks(Protocol[T]):
+    """A framework's hooks before a model call. `T` is that framework's message."""
+
+    # That of the `parts`.
+    format: Format
+
+    async def ask(self, history: list[T], message: T) -> T | Stop:
+        """What they leave of a user message that is the input of a run."""
+
+    def parts(self, message: T) -> list[Json]: ...
+
+
+@dataclass
+class Findings:
+    verdicts: list[Verdict] = field(default_factory=list)
+    # The `identity` of each message that may reach a model, after its verdict.
+    passed: set[str] = field(default_factory=set)
+    # A stop that no text is the cause of. The messages from there on still wait, so no model may be called.
+    undecided: Stop | None = None
+
+    def stop(self, has_input: bool) -> Stop | None:
+        """Why the run must end. Without input, it also ends if the hooks have blocked every message."""
+        is_all_blocked = self.verdicts and not (has_input or self.passed)
+        return self.undecided or (self.verdicts[-1].stop if is_all_blocked else None)
+
+
+def identity(parts: list[Json]) -> str:
+    """Stays the same if an edit of an earlier message gives this one a new seq."""
+    return digest([text_of(parts), files_of(parts)])
+
+
+def unpassed(events: Iterable[Json], passed: Collection[str]) -> list[Json]:
+    return [event for event in events if identity(event["parts"]) not in passed]
+
+
+async def try_messages(
+    hooks: Hooks[T], history: list[T], waiting: Sequence[tuple[Json, Sequence[T]]], said: Sequence[T], greeting: T
+) -> Findings:
+    """Tries each waiting event's message after the `history` and the messages that have passed.
+
+    `said` are the conversation's user messages, including the waiting ones and the run's own.
+    """
+    found = Findings()
+    history = list(history)
+    for event, messages in waiting:
+        if not messages:
+            # The model gets nothing of it either.
+            found.passed.add(identity(event["parts"]))
+            continue
+        given = hooks.parts(messages[0])
+        left = await hooks.ask(history, messages[0])
+        if isinstance(left, Stop):
+            others = [other for other in said if hooks.parts(other) != given]
+            if not (stop := await stop_again(hooks, history, messages[0], [*others[-1:], greeting])):
+                found.undecided = left
+                break
+            found.verdicts.append(Verdict(event["seq"], None, stop=stop))
+            continue
+        history.append(left)
+        edit = edit_of(event, given, hooks.parts(left), hooks.format)
+        found.verdicts += [Verdict(event["seq"], edit)] if edit else []
+        found.passed.add(identity((edit or event)["parts"]))
+    return found
+
+
+async def stop_again(hooks: Hooks[T], history: list[T], message: T, stand_ins: Sequence[T]) -> Stop | None:
+    """The hooks' second stop at a message, after they have passed a stand-in."""
+    for stand_in in stand_ins:
+        if not isinstance(await hooks.ask(history, stand_in), Stop):
+            left = await hooks.ask(history, message)
+            return left if isinstance(left, Stop) else None
+    return None
+
+
+async def blocked_results(results: Sequence[str], ask: Callable[[set[str]], Awaitable[object]]) -> dict[str, Stop]:
+    """After the hooks have stopped at a round: the results that are the cause.
+
+    `ask` passes the round through the hooks, with a notice in place of the given results.
+    """
+    blocked: dict[str, Stop] = {}
+    if results and not isinstance(await ask(set(results)), Stop):
+        for at, result in enumerate(results):
+            if isinstance(left := await ask({*blocked, *results[at + 1 :]}), Stop):
+                blocked[result] = left
+    return blocked
+
+
+def edit_of(event: Json, given: list[Json], left: list[Json], format: Format) -> Json | None:
+    """The stored form of an event after the hooks' changes, or `None` if there are none. Its metadata stays."""
+    stored = {name: value for name, value in event.items() if name not in (*LOG_FIELDS, "metadata")}
+    if [part for part in given if part["type"] not in TEXTS] != [part for part in left if part["type"] not in TEXTS]:
+        return stored | {"parts": left, "sent_format": format, "sent_as": "content"}
+    words = without_repeats(text_of(given), text_of(left))
+    return stored | {"parts": with_text(event["parts"], words)} if words != text_of(given) else None
+
+
+def with_text(parts: list[Json], words: str) -> list[Json]:
+    """Spreads the text over the text parts, which the hooks have got as one. Each keeps its number of lines."""
+    places = [at for at, part in enumerate(parts) if part["type"] in TEXTS]
+    if not places:
+        return [text(words), *parts]
+    changed = list(parts)
+    lines = words.split("\n")
+    for at in places:
+        count = len(lines) if at == places[-1] else parts[at]["text"].count("\n") + 1
+        changed[at] = parts[at] | {"text": "\n".join(lines[:count])}
+        lines = lines[count:]
+    # Providers reject an empty part.
+    return [part for part in changed if part.get("text") != ""] or changed[:1]
+
+
+def without_repeats(given: str, left: str) -> str:
+    """Drops a prefix or a suffix that the text had already: its hook has met a message that it has changed before."""
+    before, found, after = left.partition(given) if given else ("", "", "")
+    if not found:
+        return left
+    # A prefix may have the time in it.
+    own, prefix, suffix = (re.sub(r"\d+", "0", each) for each in (given, before, after))
+    return ("" if own.startswith(prefix) else before) + given + ("" if own.endswith(suffix) else after)
+
+
+def counterpart(given: str, left: Sequence[T], words: Callable[[T], str]) -> T | None:
+    """What the hooks have made of a text, among messages that they may also have added: the most similar one."""
+
+    def similarity(message: T) -> tuple[int, float]:
+        shared = set(given.split()) & set(words(message).split())
+        return len(shared), difflib.SequenceMatcher(None, given, words(message)).quick_ratio()
+
+    return max(left, key=similarity, default=None)

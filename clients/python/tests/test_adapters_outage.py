@@ -1,0 +1,137 @@
+"""One outage costs a run one wait, and only results are retried after that."""
+
+import asyncio
+import time
+from contextlib import suppress
+from typing import TypedDict
+
+import pytest
+import test_guards
+from fastpaca import ATTEMPTS_MAX, Refused
+from fastpaca.langgraph import FastpacaSaver
+from guarded_apps import APPS, LangChainWithSaver, PydanticAI
+from langgraph.graph import START, StateGraph
+from support import until
+from test_guards import texts
+from test_guards_oracle import UNAVAILABLE, Turn
+
+pytestmark = pytest.mark.asyncio
+chat = test_guards.chat
+world = test_guards.world
+# How long results are retried here.
+PATIENCE = 1.5
+
+
+@pytest.fixture(autouse=True)
+def short_patience(monkeypatch):
+    # `IDLE_SECONDS` is also the server's timeout, so it stays.
+    for module in ("_reply", "_client"):
+        monkeypatch.setattr(f"fastpaca.{module}.RESTART_SECONDS", PATIENCE - 30)
+    monkeypatch.setattr("fastpaca._http.pause", lambda attempt: 0.05)
+
+
+@pytest.fixture
+def client(async_fastpaca, proxy):
+    async_fastpaca.url = proxy.url
+    return async_fastpaca
+
+
+class Away:
+    """The proxy's fault. It rejects writes, and records when."""
+
+    def __init__(self):
+        self.times = []
+        self.is_on = False
+
+    def begin(self):
+        self.is_on = True
+
+    def __call__(self, request):
+        if self.is_on and not request.startswith("GET"):
+            self.times.append(time.monotonic())
+            return UNAVAILABLE
+
+    def attempts_after(self, seconds):
+        return sum(at > self.times[0] + seconds for at in self.times)
+
+
+def paying(world):
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "Card secret1"})], "Done.", [], "run", None, 0)
+
+
+async def test_the_saver_waits_once_for_all_steps_and_the_next_run_waits_again(client, proxy):
+    class State(TypedDict):
+        count: int
+
+    def step(state):
+        if state["count"] == 1:
+            away.begin()
+        return {"count": state["count"] + 1}
+
+    builder = StateGraph(State).add_sequence([(f"step{at}", step) for at in range(6)]).add_edge(START, "step0")
+    graph = builder.compile(FastpacaSaver(client))
+    for _ in range(2):
+        away = proxy.fault = Away()
+        began = time.monotonic()
+        with pytest.raises(Refused):
+            await graph.ainvoke({"count": 0}, {"configurable": {"thread_id": "chat"}})
+        # Each of six steps has a checkpoint and its task's writes.
+        assert time.monotonic() - began >= PATIENCE and away.attempts_after(PATIENCE) <= 14
+
+
+@pytest.mark.parametrize("kind", APPS)
+async def test_the_writes_after_a_result_that_has_given_up_get_one_attempt(client, proxy, world, kind):
+    away = proxy.fault = Away()
+    paying(world)
+    world.on_payment = away.begin
+    began = time.monotonic()
+    with pytest.raises(Refused):
+        await kind(world, kind.GUARDS[0], client).run("Pay.")
+    assert time.monotonic() - began >= PATIENCE and away.attempts_after(PATIENCE) <= ATTEMPTS_MAX
+
+
+@pytest.mark.parametrize("kind", APPS)
+async def test_a_cancelled_run_still_waits_for_the_server_with_its_result(client, proxy, chat, world, kind):
+    away = proxy.fault = Away()
+    paying(world)
+    world.on_payment = away.begin
+    running = asyncio.create_task(kind(world, kind.GUARDS[0], client).run("Pay."))
+    for count in (2, 2 + ATTEMPTS_MAX):
+        while len(away.times) < count:
+            await asyncio.sleep(0.01)
+        running.cancel()
+    away.is_on = False
+    with suppress(asyncio.CancelledError, Refused):
+        await running
+    # LangGraph does not wait for its tasks after a second cancellation.
+    await asyncio.to_thread(until, lambda: "Card secret1" in str(texts(chat)))
+
+
+@pytest.mark.parametrize("kind", [LangChainWithSaver, *APPS[2:]])
+async def test_a_cancelled_run_without_a_result_does_not_wait(client, proxy, world, kind):
+    async def pay(key: str) -> str:
+        """Pays."""
+        # The saver has stored the finished tasks by then.
+        await asyncio.sleep(0.3)
+        away.begin()
+        running.cancel()
+        await asyncio.Event().wait()
+
+    away = proxy.fault = Away()
+    paying(world)
+    world.pay = pay
+    running = asyncio.create_task(kind(world, kind.GUARDS[0], client).run("Pay."))
+    with pytest.raises((asyncio.CancelledError, Refused)):
+        await running
+    assert len(away.times) <= 4
+
+
+async def test_a_held_upgrade_stops_the_reply_instead_of_leaving_a_masked_result(client, proxy, chat, world):
+    body = b'{"error": "unavailable", "message": "n1 speaks protocol 15: upgrade it, or finish the upgrade"}'
+    held = b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: %d\r\nconnection: close\r\n\r\n%s" % (len(body), body)
+    # The second attempt at the edit is the one with `proceed`.
+    responses = iter([None, held])
+    proxy.fault = lambda request: next(responses, None) if request.startswith("PUT") and "/events/" in request else None
+    paying(world)
+    outcome = await (await PydanticAI(world, "processor masks", client).reply("Pay.")).wait()
+    assert outcome["status"] == "stopped" and "Card ***" in str(texts(chat)) and "secret" not in str(texts(chat))
