@@ -1,0 +1,9 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { publicNames, releasedNames } from "./public-names.js";
+
+test("the package keeps every public name that a release has had", () => {
+  const names = publicNames("node_modules/fastpaca");
+  const missing = releasedNames().filter((name) => !names.has(name));
+  assert.deepEqual(missing, []);
+});
