@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec,
 
 from ._client import AsyncFastpaca, Client
 from ._conversation import AsyncConversation, Request, Summarise
+from ._ids import Id
 from ._reply import AsyncReply
 from ._runtime import Threads, Work, finish
 from ._types import AnthropicRequest, ChatRequest, ConversationOptions, Format, RequestOptions, ResponsesRequest
@@ -129,7 +130,7 @@ class Conversation(Generic[Request]):
         """
         return finish(self._inner.complete(call, instructions, **options))
 
-    def fork(self, id: str, at_seq: int | None = None) -> Conversation[Request]:
+    def fork(self, id: Id, at_seq: int | None = None) -> Conversation[Request]:
         """Creates the conversation `id` from the first `at_seq` events of this one, or from all."""
         return Conversation(finish(self._inner.fork(id, at_seq)))
 
@@ -149,7 +150,7 @@ class Fastpaca(Client):
     @overload
     def conversation(
         self,
-        id: str,
+        id: Id,
         format: Literal["openai-chat"],
         summarise: Summarise | None = None,
         **options: Unpack[ConversationOptions],
@@ -157,7 +158,7 @@ class Fastpaca(Client):
     @overload
     def conversation(
         self,
-        id: str,
+        id: Id,
         format: Literal["anthropic"],
         summarise: Summarise | None = None,
         **options: Unpack[ConversationOptions],
@@ -165,7 +166,7 @@ class Fastpaca(Client):
     @overload
     def conversation(
         self,
-        id: str,
+        id: Id,
         format: Literal["openai-responses"],
         summarise: Summarise | None = None,
         **options: Unpack[ConversationOptions],
@@ -173,14 +174,14 @@ class Fastpaca(Client):
     @overload
     def conversation(
         self,
-        id: str,
+        id: Id,
         format: Format | None = None,
         summarise: Summarise | None = None,
         **options: Unpack[ConversationOptions],
     ) -> Conversation[Any]: ...
     def conversation(
         self,
-        id: str,
+        id: Id,
         format: Format | None = None,
         summarise: Summarise | None = None,
         **options: Unpack[ConversationOptions],
@@ -188,6 +189,7 @@ class Fastpaca(Client):
         """A handle for one conversation. Sends nothing: the first append creates it, with the given settings.
 
         With `context_tokens`, the whole request fits that size, and the policy defaults to `auto`.
+        With `owned_by`, a new conversation gets this metadata, and one that lacks it raises `not_owner`.
         `summarise` passes a prompt to your model and returns the text. It runs in the background when needed.
         """
         return Conversation(self._inner.conversation(id, format, summarise, **options))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import sys
+import threading
 import time
 import uuid
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
@@ -17,6 +18,7 @@ from . import _budget, _links, _server, _tokens
 from ._cache import CACHE_BYTES, Cache
 from ._conversation import AsyncConversation, Summarise
 from ._http import ATTEMPTS_MAX, Http, Refused, node_urls, path, patient, pause, present
+from ._ids import Id, conversation_id
 from ._pages import PAGE_MAX, full_page, list_query
 from ._reply import IDLE_SECONDS, RESTART_SECONDS
 from ._runtime import Runtime, Tasks
@@ -46,6 +48,8 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 Self = TypeVar("Self", bound="Client")
+# Tells an argument that was not passed from one that is `None`.
+OMITTED: Any = object()
 
 
 class Client:
@@ -77,12 +81,11 @@ class Client:
             key = os.environ.get("FASTPACA_API_KEY", "").split(",")[0].strip()
         self.key = key or None
         self.key_name = key_name
-        self._trust_env = trust_env
-        self._http = Http(type(self)._runtime(trust_env), url, key, timeout)
+        self._http = Http(type(self)._runtime(trust_env), url, key, timeout, trust_env)
         self._cache = Cache(cache_bytes)
         self._summarising: dict[str, object] = {}
         # Set once an event loop has ended before its summary, as with one `asyncio.run` for each job.
-        self._waits_for_summaries = False
+        self._waits_for_summaries = threading.Event()
         self._checked: set[bytes] = set()
         self._server: _server.Server | None = None
 
@@ -101,7 +104,7 @@ class Client:
 
     def __getstate__(self) -> Json:
         """Process pools and job queues pickle their arguments. A copy has its own connections."""
-        arguments: Json = {"key": self.key or "", "key_name": self.key_name, "trust_env": self._trust_env}
+        arguments: Json = {"key": self.key or "", "key_name": self.key_name, "trust_env": self._http.trust_env}
         arguments["cache_bytes"] = self._cache.bytes_max
         return {"url": self._http.urls, "timeout": self.timeout, "headers": self.headers, **arguments}
 
@@ -140,15 +143,15 @@ class Client:
         self,
         user: str,
         *,
-        conversation: str | None = None,
+        conversation: Id | None = None,
         prefix: str | None = None,
         see: Literal["text", "messages", "all"] = "text",
         metadata: Sequence[str] = (),
         stop: bool = False,
         seconds: int = 600,
         follow_seconds: int | None = None,
-        at_version: int | None = None,
-        fingerprint: str | None = None,
+        at_version: int | None = OMITTED,
+        fingerprint: str | None = OMITTED,
     ) -> str:
         """Signs a token that lets a browser read one conversation, or all with a prefix. Sends nothing.
 
@@ -159,21 +162,25 @@ class Client:
             raise ValueError("tokens are signed with a named key: pass its secret as `key`, and its `key_name`")
         if (conversation is None) == (prefix is None):
             raise ValueError("a token needs either `conversation` or `prefix`")
-        if at_version is not None and conversation is None:
+        share = {"at_version": at_version, "fingerprint": fingerprint}
+        if empty := " and ".join(f"`{name}`" for name, value in share.items() if value in (None, "")):
+            risk = "Without both claims, a token may show messages that were not shared."
+            self._http.warn_once(empty, f"token() got no value for {empty}. {risk}")
+        share = present(**{name: value for name, value in share.items() if value is not OMITTED})
+        if "at_version" in share and conversation is None:
             raise ValueError("a share token needs `conversation`")
         now = int(time.time())
         claims = present(
-            aud="fastpaca" if at_version is None else "fastpaca-share",
+            aud="fastpaca-share" if "at_version" in share else "fastpaca",
             sub=str(user),
             exp=now + seconds,
-            conversation=conversation,
+            conversation=None if conversation is None else conversation_id(conversation),
             prefix=prefix,
             see=see,
             metadata=[metadata] if isinstance(metadata, str) else list(metadata),
             stop=stop,
             follow_until=None if follow_seconds is None else now + follow_seconds,
-            at_version=at_version,
-            fingerprint=fingerprint,
+            **share,
         )
         return _tokens.sign(claims, self.key_name, self.key)
 
@@ -190,7 +197,7 @@ class AsyncFastpaca(Client):
     @overload
     def conversation(
         self,
-        id: str,
+        id: Id,
         format: Literal["openai-chat"],
         summarise: Summarise | None = None,
         **options: Unpack[ConversationOptions],
@@ -198,7 +205,7 @@ class AsyncFastpaca(Client):
     @overload
     def conversation(
         self,
-        id: str,
+        id: Id,
         format: Literal["anthropic"],
         summarise: Summarise | None = None,
         **options: Unpack[ConversationOptions],
@@ -206,7 +213,7 @@ class AsyncFastpaca(Client):
     @overload
     def conversation(
         self,
-        id: str,
+        id: Id,
         format: Literal["openai-responses"],
         summarise: Summarise | None = None,
         **options: Unpack[ConversationOptions],
@@ -214,14 +221,14 @@ class AsyncFastpaca(Client):
     @overload
     def conversation(
         self,
-        id: str,
+        id: Id,
         format: Format | None = None,
         summarise: Summarise | None = None,
         **options: Unpack[ConversationOptions],
     ) -> AsyncConversation[Any]: ...
     def conversation(
         self,
-        id: str,
+        id: Id,
         format: Format | None = None,
         summarise: Summarise | None = None,
         **options: Unpack[ConversationOptions],
@@ -229,6 +236,7 @@ class AsyncFastpaca(Client):
         """A handle for one conversation. Sends nothing: the first append creates it, with the given settings.
 
         With `context_tokens`, the whole request fits that size, and the policy defaults to `auto`.
+        With `owned_by`, a new conversation gets this metadata, and one that lacks it raises `not_owner`.
         `summarise` passes a prompt to your model and returns the text. It runs in the background when needed.
         """
         return AsyncConversation(self, id, format, summarise, options)
@@ -260,11 +268,11 @@ class AsyncFastpaca(Client):
         query = list_query(options) | {"q": q}
         return cast(FoundConversations, await full_page(self._http, "/v1/conversations", "conversations", query))
 
-    async def put(self, /, conversation: str, **settings: Unpack[PutOptions]) -> Json:
+    async def put(self, /, conversation: Id, **settings: Unpack[PutOptions]) -> Json:
         """Creates a conversation, or changes its settings."""
         return await self._http.json("PUT", path(conversation), dict(settings))
 
-    async def create(self, /, conversation: str, **settings: Unpack[PutOptions]) -> Json:
+    async def create(self, /, conversation: Id, **settings: Unpack[PutOptions]) -> Json:
         """Creates a conversation unless it exists, and returns it either way. So only one user becomes its owner."""
         try:
             response = await self._http.exchange("PUT", path(conversation), dict(settings), {}, {"if-none-match": "*"})
@@ -274,14 +282,14 @@ class AsyncFastpaca(Client):
                 raise
         return await self.get(conversation)
 
-    async def get(self, conversation: str) -> Json:
+    async def get(self, conversation: Id) -> Json:
         """A conversation's settings, metadata and state."""
         return await self._http.json("GET", path(conversation))
 
     async def append(
         self,
         /,
-        conversation: str,
+        conversation: Id,
         event: Any,
         idempotency_key: str | None = None,
         if_version: int | None = None,
@@ -297,19 +305,19 @@ class AsyncFastpaca(Client):
         body["events" if isinstance(event, list) else "event"] = event
         return cast(Appended, await self._write(conversation, "events", body))
 
-    async def sync(self, /, conversation: str, messages: Sequence[Any], **options: Unpack[SyncOptions]) -> SyncResponse:
+    async def sync(self, /, conversation: Id, messages: Sequence[Any], **options: Unpack[SyncOptions]) -> SyncResponse:
         """Makes the transcript end with these messages. A conversation's `sync` sends only what is new."""
         body = {"idempotency_key": str(uuid.uuid4())} | present(messages=list(messages), **options)
         return cast(SyncResponse, await self._write(conversation, "sync", body))
 
-    async def _write(self, conversation: str, action: str, body: Json) -> Json:
+    async def _write(self, conversation: Id, action: str, body: Json) -> Json:
         """A write that may create the conversation. A new result waits out an outage, since its tool has run."""
         new = [body.get("event"), *body.get("events", ()), *body.get("messages", ())[-1:]]
         with patient(IDLE_SECONDS + RESTART_SECONDS if any(map(has_result, new)) else 0):
             return await self._http.json("POST", path(conversation, action), body)
 
     async def events(
-        self, /, conversation: str, from_seq: int = 1, to_seq: int | None = None, **options: Unpack[EventsQuery]
+        self, /, conversation: Id, from_seq: int = 1, to_seq: int | None = None, **options: Unpack[EventsQuery]
     ) -> AsyncGenerator[Json, None]:
         """The log from one seq to another, read page by page."""
         query: Json = {**options, "from_seq": None if from_seq == 1 else from_seq, "to_seq": to_seq}
@@ -327,21 +335,21 @@ class AsyncFastpaca(Client):
         """The file of a link from `media="link"`, or of its `file_url`."""
         return (await _links.download(self._http, link))[0]
 
-    async def window(self, /, conversation: str, **options: Unpack[WindowOptions]) -> Json:
+    async def window(self, /, conversation: Id, **options: Unpack[WindowOptions]) -> Json:
         """The messages that fit the budget. With `format`, its `request` is the next request for that provider.
 
         Options that describe the model call, such as `context_tokens` and `tools`, make the whole call fit.
         """
         return await self._read_for_call(conversation, "window", *_budget.split(options))
 
-    async def _read_for_call(self, conversation: str, resource: str, call: ModelCall, query: Json) -> Json:
+    async def _read_for_call(self, conversation: Id, resource: str, call: ModelCall, query: Json) -> Json:
         read = await self._http.json("POST" if call else "GET", path(conversation, resource), {**call} or None, **query)
         if read and (truncation := read.get("truncation")):
             self._http.warn_once("truncation", _budget.TRUNCATED.format(**truncation))
         return read
 
     async def compact(
-        self, conversation: str, summarise: Callable[[list[Json]], str | Awaitable[str]], keep: int = 20
+        self, conversation: Id, summarise: Callable[[list[Json]], str | Awaitable[str]], keep: int = 20
     ) -> None:
         """Replaces all but the newest `keep` events with a summary, if the window needs compaction.
 
@@ -371,22 +379,22 @@ class AsyncFastpaca(Client):
                 if rejection.code not in ("invalid_range", "stale_summary") or attempt == ATTEMPTS_MAX:
                     raise
 
-    async def rewind(self, /, conversation: str, to_seq: int, **options: Unpack[RewindOptions]) -> Json:
+    async def rewind(self, /, conversation: Id, to_seq: int, **options: Unpack[RewindOptions]) -> Json:
         """Rewinds every event after `to_seq`. A negative number rewinds that many events."""
         body = {"to_seq": to_seq, "idempotency_key": str(uuid.uuid4())} | present(**options)
         return await self._http.json("POST", path(conversation, "rewind"), body)
 
-    async def delete(self, conversation: str) -> None:
+    async def delete(self, conversation: Id) -> None:
         """Makes a conversation read-only. To remove its data, `erase` it."""
         await self._http.json("DELETE", path(conversation))
 
-    async def erase(self, conversation: str) -> Json:
+    async def erase(self, conversation: Id) -> Json:
         """Erases a conversation. For ten minutes, appends to its ID are rejected with `409 erased`."""
-        self._cache.forget(conversation)
+        self._cache.forget(conversation_id(conversation))
         return await self._http.json("DELETE", path(conversation), erase=True)
 
     async def follow(
-        self, /, conversation: str, cursor: int | None = None, *, pings: bool = False, **query: Unpack[FollowQuery]
+        self, /, conversation: Id, cursor: int | None = None, *, pings: bool = False, **query: Unpack[FollowQuery]
     ) -> AsyncGenerator[Json, None]:
         """The frames after the version `cursor`, or from now, until the conversation is deleted or erased.
 
@@ -428,6 +436,12 @@ class AsyncFastpaca(Client):
         await self._http.runtime.close()
         if self._server is not None:
             await self._http.runtime.call(self._server.release, self._http)
+
+    def _with_http(self, http: Http) -> AsyncFastpaca:
+        """A client that shares all other state with this one."""
+        client = object.__new__(type(self))
+        vars(client).update(vars(self), _http=http)
+        return client
 
     async def __aenter__(self) -> AsyncFastpaca:
         return self

@@ -15,11 +15,14 @@ from . import _budget, _instructions, _recall, _reply
 from ._budget import is_note
 from ._formats import encode, read_response, sdk_arguments
 from ._history import History
-from ._http import ATTEMPTS_MAX, Refused, Unreachable, log, path, present
+from ._http import ATTEMPTS_MAX, Http, Refused, Unreachable, log, path, present
+from ._ids import Id, conversation_id
+from ._owner import OwnedHttp, owner_of, with_owner
 from ._pages import full_page
 from ._receipts import Requests, receipt_of
 from ._recovery import Recovery, report_overflow, smaller_summary_input
 from ._reply import AsyncReply
+from ._runtime import Threads, finish
 from ._tool_runs import GivenRequest
 from ._types import (
     Appended,
@@ -87,21 +90,26 @@ class AsyncConversation(Generic[Request]):
     def __init__(
         self,
         client: AsyncFastpaca,
-        id: str,
+        id: Id,
         format: Format | None,
         summarise: Summarise | None,
         options: ConversationOptions,
     ) -> None:
-        self.id = id
+        self.id = conversation_id(id)
         self.format = format
-        self._client = client
-        self._http = client._http
         self._summarise = summarise
         self._options = options
         self._limits, given = _budget.split(options)
         self._cache_ttl = given.pop("cache_ttl", None)
         self._family = given.pop("family", None)
         self._falls_back: bool = given.pop("fallback", True)
+        self._root = self._client = client
+        self._owned: OwnedHttp | None = None
+        if "owned_by" in given:
+            self._owned = OwnedHttp(client._http, self.id, owner_of(given.pop("owned_by")))
+            self._client = client._with_http(cast(Http, self._owned))
+            given = with_owner(given, self._owned.owner)
+        self._http = self._client._http
         self._settings = cast(Settings, {**_budget.default_settings(self._limits), **given})
         # The model call of the last window, for which summaries are planned.
         self._call = self._limits
@@ -359,7 +367,7 @@ class AsyncConversation(Generic[Request]):
             del client._summarising[self.id]
             job.set_result(None)
             if is_cancelled:
-                client._waits_for_summaries = True
+                client._waits_for_summaries.set()
                 advice = "Reads now wait for summaries. Close the client before its loop ends, or use a blocking one."
                 self._http.warn_once("cancelled", f"The event loop ended before a summary was written. {advice}")
 
@@ -367,7 +375,7 @@ class AsyncConversation(Generic[Request]):
         job.set_running_or_notify_cancel()
         # In the caller's context, a framework would take the summary for output of the current run.
         contextvars.Context().run(self._http.runtime.spawn, self._summarise_in_background(call), on_end=end)
-        if client._waits_for_summaries:
+        if client._waits_for_summaries.is_set():
             await self._http.runtime.wait(job)
 
     async def report_overflow(self, error: object = None) -> bool:
@@ -580,15 +588,19 @@ class AsyncConversation(Generic[Request]):
         body = present(from_seq=seq, to_seq=seq, replacement=[], whole_rounds=True, if_version=if_version)
         return await self._http.json("POST", path(self.id, "compact"), body)
 
-    async def continue_shared(self, /, source: str, **claims: Unpack[SharedOptions]) -> Json:
+    async def continue_shared(self, /, source: Id, **claims: Unpack[SharedOptions]) -> Json:
         """Creates this conversation from the messages of `source` that a share token with these claims shows."""
-        return await self._http.json("PUT", path(self.id), {**self._settings, "fork_of": {"id": source, **claims}})
+        fork_of = {"id": conversation_id(source), **claims}
+        return await self._http.json("PUT", path(self.id), {**self._settings, "fork_of": fork_of})
 
-    async def fork(self, id: str, at_seq: int | None = None) -> AsyncConversation[Request]:
+    async def fork(self, id: Id, at_seq: int | None = None) -> AsyncConversation[Request]:
         """Creates the conversation `id` from the first `at_seq` events of this one, or from all."""
+        fork = AsyncConversation[Request](self._root, id, self.format, self._summarise, self._options)
+        if self._owned:
+            await self._owned.check()
         at_seq = (await self.get())["last_seq"] if at_seq is None else at_seq
-        await self._client.put(id, fork_of={"id": self.id, "at_seq": at_seq})
-        return AsyncConversation(self._client, id, self.format, self._summarise, self._options)
+        await fork._client.put(id, fork_of={"id": self.id, "at_seq": at_seq})
+        return fork
 
     async def get(self) -> Json:
         """The conversation's settings, metadata and state."""
@@ -652,6 +664,10 @@ class AsyncConversation(Generic[Request]):
 
     def token(self, user: str, **claims: Unpack[TokenOptions]) -> str:
         """Signs a token that lets a browser read this conversation. See `Fastpaca.token` for `claims`."""
+        if self._owned and not self._owned.is_checked:
+            if not isinstance(self._http.runtime, Threads):
+                raise RuntimeError("token() cannot wait for the check of `owned_by`: first await the handle's get()")
+            finish(self._owned.check(self._settings))
         return self._client.token(user, conversation=self.id, **claims)
 
 

@@ -7,8 +7,11 @@ import json
 import re
 from collections.abc import Mapping
 from datetime import datetime
+from decimal import Decimal
 from typing import Any, Generic, TypeVar
+from uuid import UUID
 
+from ._ids import is_nan
 from ._types import Format, Json
 
 T = TypeVar("T")
@@ -17,12 +20,18 @@ T = TypeVar("T")
 ANTHROPIC_HELPER_EVENTS = {"text", "citation", "thinking", "signature", "input_json", "compaction"}
 HELPER_FIELDS = {"snapshot", "sdk_http_response", "automatic_function_calling_history"}
 SDK_PACKAGES = {"openai", "anthropic", "google", "litellm", "mistralai", "ollama"}
+# JSON lacks these numbers. NaN stands for a missing value.
+NOT_FINITE = {"NaN": None, "Infinity": "Infinity", "-Infinity": "-Infinity"}
 # In JSON: an escaped backslash, a surrogate pair, or half of one.
 ESCAPE = re.compile(r"\\\\|\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)")
 
 
 def encode(value: Any) -> bytes:
-    text = json.dumps(value, default=plain, separators=(",", ":"), allow_nan=False)
+    try:
+        text = json.dumps(value, default=plain, separators=(",", ":"), allow_nan=False)
+    except ValueError:
+        loose = json.dumps(value, default=plain)
+        text = json.dumps(json.loads(loose, parse_constant=NOT_FINITE.get), separators=(",", ":"))
     if "\\ud" in text:
         # The server rejects half a character, such as an undecodable byte of a file's name.
         text = ESCAPE.sub(lambda escape: "\\ufffd" if escape[1] else escape[0], text)
@@ -41,6 +50,13 @@ def plain(value: Any, exclude: set[str] | None = None) -> Any:
         return value.model_dump(mode="json", by_alias=True, exclude_unset=is_sdks, exclude=exclude, warnings=False)
     if isinstance(value, bytes | bytearray):
         return base64.b64encode(value).decode()
+    if is_nan(value):
+        return None
+    if isinstance(value, UUID | Decimal):
+        return str(value)
+    if hasattr(value, "tolist"):
+        # NumPy's numbers and arrays.
+        return value.tolist()
     if isinstance(value, datetime):
         return value.astimezone().isoformat()
     if isinstance(value, Mapping):

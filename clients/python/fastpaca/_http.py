@@ -6,15 +6,18 @@ import contextvars
 import json
 import logging
 import random
+import re
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
+from urllib.request import getproxies, proxy_bypass
 
 import httpx2
 
 from ._formats import encode
+from ._ids import Id, conversation_id
 from ._leaders import Leaders
 from ._outage import ATTEMPTS_MAX as ATTEMPTS_MAX
 from ._outage import Retries
@@ -31,6 +34,8 @@ PING_SECONDS = 5
 BYTES_PER_SECOND = 1_000_000
 # Bounds the memory that remembers which warnings were logged.
 WARNINGS_MAX = 100
+# The response to a write has one of these numbers, unless `is_confirmed` says otherwise.
+CONFIRMATIONS = ("version", "next", "erasure")
 
 log = logging.getLogger("fastpaca")
 
@@ -96,9 +101,11 @@ def pause(attempt: int) -> float:
     return min(5, 0.1 * 2.0 ** min(attempt, 6)) * random.uniform(0.5, 1)
 
 
-def path(conversation: str, *rest: str | int) -> str:
+def path(conversation: Id, *rest: str | int) -> str:
+    if conversation == "":
+        raise Refused(400, {"error": "invalid_id", "message": "a conversation ID must not be empty"})
     # Dots are escaped too, or the segments `.` and `..` would lead to another resource.
-    segments = (quote(str(segment), safe="") for segment in (conversation, *rest))
+    segments = (quote(str(segment), safe="") for segment in (conversation_id(conversation), *rest))
     return "/v1/conversations/" + "/".join(s if s.strip(".") else s.replace(".", "%2E") for s in segments)
 
 
@@ -113,9 +120,27 @@ def node_urls(given: str | Sequence[str]) -> list[str]:
     return [(url if "://" in url else f"http://{url}").rstrip("/") for url in urls]
 
 
+def without_password(url: object) -> str:
+    return re.sub(r"(?<=//)[^/]*@", "", str(url))
+
+
+def is_confirmed(method: str, path: str, status: int, body: Json) -> bool:
+    """Whether a successful response is Fastpaca's. A gateway or another service may also respond with `200`."""
+    resource = path.split("/", 4)[4:]
+    if method == "GET" or resource in (["window"], ["compaction"], ["recovery"]):
+        return True
+    if resource == ["checkpoints"]:
+        return "cursor" in body
+    is_deleted = method == "DELETE" and not resource and status == 204
+    return is_deleted or any(type(body.get(name)) is int for name in CONFIRMATIONS)
+
+
 class Http:
-    def __init__(self, runtime: Runtime, url: str | Sequence[str], key: str | None, timeout: float) -> None:
+    def __init__(
+        self, runtime: Runtime, url: str | Sequence[str], key: str | None, timeout: float, trust_env: bool = True
+    ) -> None:
         self.runtime = runtime
+        self.trust_env = trust_env
         self.timeout = timeout
         # Requests go to the first one until it fails, unless another one leads their conversation.
         self.urls = node_urls(url)
@@ -165,7 +190,9 @@ class Http:
                     self._leaders.learn(url, conversation, response.headers)
                 if asking:
                     asking.is_open = response.headers.get("fastpaca-reply-status") == "open"
-                return await (self._file if is_file else self._read)(response), attempt
+                if is_file:
+                    return await self._file(response), attempt
+                return await self._read(method, path, response), attempt
             except (Refused, httpx2.TransportError) as error:
                 if isinstance(error, Refused) and not error.is_transient():
                     raise
@@ -173,7 +200,8 @@ class Http:
                 if retries.gives_up(rounds):
                     if isinstance(error, Refused):
                         raise
-                    raise Unreachable(f"no response from Fastpaca at {', '.join(self.urls)}: {error!r}") from error
+                    urls = ", ".join(map(without_password, self.urls))
+                    raise Unreachable(f"no response from Fastpaca at {urls}: {error!r}{self._proxy(url)}") from error
                 if isinstance(error, Refused):
                     wait = error.retry_after
             if tried == 0 or self._leaders.choose(self.urls, conversation) == url:
@@ -201,7 +229,7 @@ class Http:
             query["ping_seconds"] = PING_SECONDS
         response = await self._open("GET", url, query, {"accept": "text/event-stream"}, silence)
         if response.status_code == 204:
-            await self._read(response)
+            await self._file(response)
             raise EOFError
         async with aclosing(self._events(response)) as events:
             async for fields in events:
@@ -246,8 +274,12 @@ class Http:
         if ignored := response.headers.get("fastpaca-ignored"):
             self.warn_once(ignored, f"Fastpaca ignored unknown fields or parameters: {ignored}")
         if not response.is_success:
+            content, _ = await self._file(response)
+            body = parsed(content) or {}
+            if not (isinstance(body.get("error"), str) and "message" in body):
+                body = {"error": "invalid_response", **body, "message": self._foreign(response, content)}
             wait = response.headers.get("retry-after", "")
-            raise Refused(response.status_code, await self._read(response), float(wait) if wait.isdecimal() else 0)
+            raise Refused(response.status_code, body, float(wait) if wait.isdecimal() else 0)
         return response
 
     async def _file(self, response: httpx2.Response) -> tuple[bytes, str]:
@@ -255,16 +287,38 @@ class Http:
         content = b"".join([piece async for piece in self.runtime.body(response)])
         return content, response.headers.get("content-type", "").partition(";")[0]
 
-    async def _read(self, response: httpx2.Response) -> Json:
+    async def _read(self, method: str, path: str, response: httpx2.Response) -> Json:
         content, _ = await self._file(response)
-        try:
-            body = json.loads(content or b"{}")
-        except ValueError:
-            body = None
-        if isinstance(body, dict):
-            return body
-        # Probably the page of a proxy.
-        body = {"error": "invalid_response", "message": content[:200].decode(errors="replace")}
-        if response.is_success:
-            raise Refused(response.status_code, body)
+        body = {} if response.status_code == 204 else parsed(content)
+        if body is None or not is_confirmed(method, path, response.status_code, body):
+            message = self._foreign(response, content)
+            raise Refused(response.status_code, {"error": "invalid_response", "message": message})
         return body
+
+    def _foreign(self, response: httpx2.Response, content: bytes) -> str:
+        """Describes a response that is not Fastpaca's, such as the page of a proxy."""
+        url = str(response.url).partition("?")[0]
+        if response.has_redirect_location:
+            target = without_password(response.headers["location"])
+            what = f"redirects to {target}. Writes follow no redirect, so give the client the new URL"
+        else:
+            what = f"did not respond as Fastpaca does: {content[:200].decode(errors='replace')!r}"
+        return f"{without_password(url)} {what}{self._proxy(url)}"
+
+    def _proxy(self, url: str) -> str:
+        """The end of an error message: empty, unless the environment has a proxy for this URL."""
+        target = urlsplit(without_password(url))
+        proxies = getproxies() if self.trust_env else {}
+        proxy = proxies.get(target.scheme) or proxies.get("all")
+        if not proxy or proxy_bypass(target.netloc):
+            return ""
+        advice = f"To bypass it, add {target.hostname} to NO_PROXY, or pass trust_env=False"
+        return f". The request was sent to the proxy {proxy.rpartition('@')[2]}. {advice}"
+
+
+def parsed(content: bytes) -> Json | None:
+    try:
+        body = json.loads(content)
+    except ValueError:
+        return None
+    return body if isinstance(body, dict) else None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from typing import Any
+from uuid import UUID
 
 from ._http import Http
 from ._types import Json
@@ -27,6 +28,8 @@ def list_query(options: Mapping[str, Any]) -> Json:
 
 
 def filter_text(value: object) -> str:
+    if isinstance(value, UUID):
+        return str(value)
     return value if isinstance(value, str) else json.dumps(value, separators=(",", ":"))
 
 

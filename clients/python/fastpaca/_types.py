@@ -55,6 +55,8 @@ class ConversationOptions(Settings, ModelLimits, total=False):
     family: str | None
     # False: a rejected model call is retried only if its request was too long.
     fallback: bool
+    # Metadata that a new conversation gets, and that an existing one must have.
+    owned_by: Mapping[str, Any]
 
 
 class PutOptions(Settings, total=False):

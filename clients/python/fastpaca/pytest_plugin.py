@@ -6,10 +6,12 @@ All tests share one server, and what a test leaves behind is erased after it.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
 from . import AsyncFastpaca, Fastpaca, Json, Refused
+from ._http import Http
 
 
 @pytest.fixture(scope="session")
@@ -25,7 +27,7 @@ def fastpaca(fastpaca_server: Fastpaca, _fastpaca_erased: set[str]) -> Iterator[
     with Fastpaca(
         fastpaca_server.url, fastpaca_server.key, key_name=fastpaca_server.key_name, trust_env=False
     ) as client:
-        reuse_ids(client._inner, _fastpaca_erased)
+        client._http = ReusingHttp(client, _fastpaca_erased)
         yield client
 
 
@@ -33,34 +35,36 @@ def fastpaca(fastpaca_server: Fastpaca, _fastpaca_erased: set[str]) -> Iterator[
 def async_fastpaca(fastpaca_server: Fastpaca, _fastpaca_erased: set[str]) -> AsyncFastpaca:
     """An asynchronous client of the same server. Close it to wait for its background work."""
     client = AsyncFastpaca(fastpaca_server.url, fastpaca_server.key, key_name=fastpaca_server.key_name, trust_env=False)
-    reuse_ids(client, _fastpaca_erased)
+    client._http = ReusingHttp(client, _fastpaca_erased)
     return client
 
 
 @pytest.fixture
 def _fastpaca_erased(fastpaca_server: Fastpaca) -> Iterator[set[str]]:
-    """The IDs that the current test has erased. Erases all others after it."""
+    """The paths of the conversations that the current test has erased. Erases all others after it."""
     yield set()
     for conversation in list(fastpaca_server.conversations()):
         fastpaca_server.erase(conversation["id"])
 
 
-def reuse_ids(client: AsyncFastpaca, erased: set[str]) -> None:
+class ReusingHttp(Http):
     """Lets writes create the IDs of earlier tests again. IDs that this test erases are rejected, as in production."""
-    write = client._write
-    erase = client.erase
 
-    async def write_again(conversation: str, action: str, body: Json) -> Json:
+    def __init__(self, client: Fastpaca | AsyncFastpaca, erased: set[str]) -> None:
+        vars(self).update(vars(client._http))
+        self._erased = erased
+
+    async def exchange(
+        self, method: str, path: str, body: Json | bytes | None, query: Json, *more: Any, **options: Any
+    ) -> tuple[Any, int]:
+        conversation = "/".join(path.split("/")[:4])
+        if query.get("erase"):
+            self._erased.add(conversation)
         try:
-            return await write(conversation, action, body)
+            return await super().exchange(method, path, body, query, *more, **options)
         except Refused as rejection:
-            if rejection.code != "erased" or conversation in erased:
+            create = body.get("create") if isinstance(body, dict) else None
+            if rejection.code != "erased" or conversation in self._erased or create is None:
                 raise
-        await client.put(conversation, **body["create"])
-        return await write(conversation, action, body)
-
-    async def erase_for_good(conversation: str) -> Json:
-        erased.add(conversation)
-        return await erase(conversation)
-
-    vars(client).update(_write=write_again, erase=erase_for_good)
+        await self.json("PUT", conversation, create)
+        return await super().exchange(method, path, body, query, *more, **options)

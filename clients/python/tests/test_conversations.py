@@ -2,6 +2,7 @@ import base64
 import logging
 import subprocess
 import sys
+from decimal import Decimal
 
 import httpx2
 import pytest
@@ -151,3 +152,13 @@ def test_the_names_that_both_packages_share(fp):
     with pytest.raises(Refused) as rejection:
         fp.append("a", user("Hello."), if_version=7)
     assert rejection.value.details == {"expected_version": 7, "current_version": fp.get("a")["version"]}
+
+
+def test_numbers_that_json_lacks_are_stored(fastpaca):
+    class Int64:
+        def tolist(self):
+            return 7
+
+    chat = fastpaca.conversation("chat")
+    chat.note("row", [float("nan"), float("-inf"), Decimal("0.10"), Int64(), "NaN"])
+    assert next(chat.events())["parts"][0]["data"] == [None, "-Infinity", "0.10", 7, "NaN"]

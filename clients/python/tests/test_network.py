@@ -76,6 +76,31 @@ def test_error_pages_are_retried_or_reported(proxied, proxy):
         assert pickle.loads(pickle.dumps(rejection.value)).status == status
 
 
+def test_a_write_fails_unless_fastpaca_confirms_it(proxied, proxy):
+    getattr(proxied, "inner", proxied).url = proxy.url.replace("//", "//ana:secret@")
+    for status, body in ((200, ""), (200, '{"ok":true}'), (204, ""), (301, ""), (404, "{}")):
+        head = f"HTTP/1.1 {status} Oops\r\nlocation: https://ana:secret@moved/\r\nconnection: close\r\n"
+        response = f"{head}content-length: {len(body)}\r\n\r\n{body}".encode()
+        proxy.fault = lambda request, response=response: response
+        with pytest.raises(Refused, match=f"invalid_response: {proxy.url}/v1/conversations/chat/events ") as rejection:
+            proxied.append("chat", user("Hello"))
+        assert "secret" not in str(rejection.value) and ("https://moved/" in str(rejection.value)) == (status == 301)
+    proxy.fault = lambda request: 0
+    with pytest.raises(OSError, match=f"at {proxy.url}:"):
+        proxied.get("chat")
+
+
+def test_an_error_names_the_proxy_that_was_used(fastpaca, proxy, monkeypatch):
+    monkeypatch.setattr("fastpaca._http.pause", lambda attempt: 0)
+    proxy.shutdown()
+    proxy.server_close()
+    monkeypatch.setenv("http_proxy", proxy.url.replace("//", "//ana:secret@"))
+    monkeypatch.setenv("no_proxy", "example.org")
+    with Fastpaca(fastpaca.url, fastpaca.key) as client, pytest.raises(OSError) as error:
+        client.get("chat")
+    assert f"the proxy {proxy.url.removeprefix('http://')}. To bypass it, add 127.0.0.1 to NO_PROXY" in str(error.value)
+
+
 def test_a_server_that_never_responds_is_an_os_error(proxied, proxy):
     proxy.fault = lambda request: 0
     with pytest.raises(OSError, match=proxy.url):

@@ -3,9 +3,11 @@
 import { unlessAborted } from "./abort.js";
 import type { Fastpaca } from "./client.js";
 import { isRefused, path, randomId, segment, sleep } from "./http.js";
+import { conversationId, Id } from "./ids.js";
 import { normalised, staysApart, withInstructions } from "./instructions.js";
 import { digest } from "./json.js";
 import { isFromModel } from "./metadata.js";
+import { Owner, OwnerOptions } from "./owner.js";
 import { recall, RecallOptions, recallToolFor } from "./recall.js";
 import { Receipts } from "./receipts.js";
 import { Caller, Recovery, reportOverflow, RetryQuery } from "./recovery.js";
@@ -76,7 +78,7 @@ export interface StopOptions {
  * The settings apply when the conversation is created. If it has others, a warning is logged: `update` changes them.
  * The room applies to every read. With `context_tokens`, the default policy is `auto`, and the default budget is that size.
  */
-export interface ChatOptions extends Settings, Room, Pick<RequestOptions, "cache_ttl"> {
+export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestOptions, "cache_ttl"> {
   /** The format of the messages that you append, and of the requests that you get. */
   format?: Format | undefined;
   /** Called in the background whenever a window says that a summary is due. */
@@ -86,6 +88,10 @@ export interface ChatOptions extends Settings, Room, Pick<RequestOptions, "cache
 }
 
 export class Chat {
+  readonly id: string;
+  /** It checks the owner, unlike `root`. */
+  private readonly client: Fastpaca;
+  private readonly owner?: Owner;
   private readonly format?: Format;
   private readonly summariser?: Summarise;
   private readonly cacheTtl?: RequestOptions["cache_ttl"];
@@ -98,13 +104,16 @@ export class Chat {
 
   /** @internal */
   constructor(
-    private readonly client: Fastpaca,
-    readonly id: string,
+    private readonly root: Fastpaca,
+    id: Id,
     private readonly options: ChatOptions,
   ) {
-    const [room, { fallback, ...rest }] = splitRoom(options);
+    this.id = conversationId(id);
+    this.owner = Owner.of(root, id, options);
+    this.client = this.owner?.client ?? root;
+    const [room, { fallback, owned_by, ...rest }] = splitRoom(options);
     ({ format: this.format, summarise: this.summariser, cache_ttl: this.cacheTtl, ...this.settings } = rest);
-    this.create = withDefaults(this.settings, room.context_tokens);
+    this.create = withDefaults(this.owner?.addTo(this.settings) ?? this.settings, room.context_tokens);
     this.room = this.roomWith({});
   }
 
@@ -474,14 +483,16 @@ export class Chat {
   }
 
   /** Creates this conversation from the messages of `source` that a share token with these claims shows. */
-  continueShared(source: string, claims: SharedOptions): Promise<Conversation> {
-    return this.client.put(this.id, { ...this.create, fork_of: { ...claims, id: source } });
+  async continueShared(source: Id, claims: SharedOptions): Promise<Conversation> {
+    return this.client.put(this.id, { ...this.create, fork_of: { ...claims, id: conversationId(source) } });
   }
 
   /** Copies the first `atSeq` events, or all, to a new conversation. */
-  async fork(id: string, atSeq?: number): Promise<Chat> {
-    await this.client.fork(this.id, id, atSeq);
-    return new Chat(this.client, id, this.options);
+  async fork(id: Id, atSeq?: number): Promise<Chat> {
+    const fork = new Chat(this.root, id, this.options);
+    await this.owner?.check();
+    await fork.client.fork(this.id, id, atSeq ?? (await this.get()).last_seq);
+    return fork;
   }
 
   get(): Promise<Conversation> {
@@ -517,8 +528,9 @@ export class Chat {
   }
 
   /** Signs a token with which a browser can read this conversation. */
-  token(user: string, options: TokenOptions = {}): Promise<string> {
-    return this.client.token(user, { ...options, conversation: this.id });
+  async token(user: string, options: TokenOptions = {}): Promise<string> {
+    await this.owner?.check(this.create);
+    return this.root.token(user, { ...options, conversation: this.id });
   }
 }
 

@@ -3,13 +3,15 @@
 import { unlessAborted } from "./abort.js";
 import { Chat, ChatOptions } from "./chat.js";
 import { follow } from "./follow.js";
+import { variable, withoutPassword } from "./foreign.js";
 import { Credential, eventPath, Http, isRefused, OUTLASTS_OUTAGE, path, queryString, randomId } from "./http.js";
+import { conversationId, Id } from "./ids.js";
 import { withUrls } from "./links.js";
 import { hasResult, withMetadata } from "./metadata.js";
 import { Recent } from "./recent.js";
 import { readFor } from "./room.js";
 import { STALE_MAX } from "./summaries.js";
-import { Scope, sign, TOKEN_OPTIONS, TokenOptions } from "./token.js";
+import { emptyClaims, Scope, sign, TOKEN_OPTIONS, TokenOptions } from "./token.js";
 import type {
   Appended,
   AppendOptions,
@@ -45,18 +47,19 @@ import type {
 
 const PAGE_MAX = 1_000;
 
-/** Browsers have no environment. */
-function variable(name: string): string | undefined {
-  return (globalThis as { process?: { env?: Record<string, string> } }).process?.env?.[name] || undefined;
-}
-
 function nodeUrls(given: string | readonly string[]): string[] {
   const listed = (typeof given === "string" ? given.split(",") : given).map((url) => url.trim()).filter(Boolean);
   // A page may name a path of its own origin, or "" for the origin itself.
   if (listed.length === 0 && given !== "") throw new TypeError("the list of URLs is empty");
   const wrong = listed.find((url) => !/^(https?:\/\/|\/)/i.test(url));
-  if (wrong) throw new TypeError(`"${wrong}" must begin with http:// or https://`);
+  if (wrong) throw new TypeError(`"${withoutPassword(wrong)}" must begin with http:// or https://`);
   return given === "" ? [""] : listed.map((url) => url.replace(/\/+$/, ""));
+}
+
+/** A query omits `undefined`, so the filter would select everybody's conversations. */
+function filterValue(key: string, value: unknown): unknown {
+  if ([value].flat().includes(undefined)) throw new TypeError(`the filter for the metadata "${key}" is undefined`);
+  return value;
 }
 
 export class Fastpaca {
@@ -96,23 +99,23 @@ export class Fastpaca {
   }
 
   /** A handle for one conversation. Sends nothing: the first append creates it. */
-  conversation(id: string, options: ChatOptions = {}): Chat {
+  conversation(id: Id, options: ChatOptions = {}): Chat {
     return new Chat(this, id, options);
   }
 
   /** Creates a conversation, or changes its settings. */
-  async put(conversation: string, settings: PutOptions = {}): Promise<Conversation> {
+  async put(conversation: Id, settings: PutOptions = {}): Promise<Conversation> {
     return this.http.json("PUT", path(conversation), settings);
   }
 
   /** Creates a conversation unless it exists, and returns it either way. So of two users, only one becomes its owner. */
-  async create(conversation: string, settings: Omit<PutOptions, "if_version"> = {}): Promise<Conversation> {
+  async create(conversation: Id, settings: Omit<PutOptions, "if_version"> = {}): Promise<Conversation> {
     return this.http
       .json<Conversation>("PUT", path(conversation), settings, { headers: { "if-none-match": "*" } })
       .catch((error) => (isRefused(error, "precondition_failed") ? this.get(conversation) : Promise.reject(error)));
   }
 
-  async get(conversation: string): Promise<Conversation> {
+  async get(conversation: Id): Promise<Conversation> {
     return this.http.json("GET", path(conversation));
   }
 
@@ -166,7 +169,8 @@ export class Fastpaca {
     ...query
   }: Omit<ListOptions, "max_results"> = {}): Promise<ConversationPage> {
     const named = (prefix: string, filter: object) =>
-      Object.fromEntries(Object.entries(filter).map(([key, value]) => [prefix + key, value]));
+      Object.fromEntries(Object.entries(filter).map(([key, value]) => [prefix + key, filterValue(key, value)]));
+    if (query.prefix === null) throw new TypeError("`prefix` must be a text, not null");
     const filters = [
       named("metadata.", metadata),
       named("metadata.", metadata_contains),
@@ -177,7 +181,7 @@ export class Fastpaca {
 
   /** Merges keys into the metadata; `null` removes one. `touch: false` keeps the conversation's position in lists. */
   async patchMetadata(
-    conversation: string,
+    conversation: Id,
     metadata: Metadata,
     options: { touch?: boolean } = {},
   ): Promise<{ version: number; metadata: Metadata }> {
@@ -185,19 +189,15 @@ export class Fastpaca {
   }
 
   /** Merges keys into the metadata of a message, named by its seq or its ID; `null` removes one. */
-  async patchEvent(conversation: string, event: number | string, metadata: Metadata): Promise<Patched> {
+  async patchEvent(conversation: Id, event: number | string, metadata: Metadata): Promise<Patched> {
     return this.http.json("PATCH", eventPath(conversation, event, "/metadata"), { metadata });
   }
 
   /** Appends a message as an SDK has it, or a list of them, exactly once. A string as `options` is the idempotency key. */
-  append(
-    conversation: string,
-    event: NewEvent | object | object[],
-    options?: string | AppendOptions,
-  ): Promise<Appended>;
-  append(conversation: string, event: NewEvent | object | object[], options: QueueOptions): Promise<Appended | Queued>;
+  append(conversation: Id, event: NewEvent | object | object[], options?: string | AppendOptions): Promise<Appended>;
+  append(conversation: Id, event: NewEvent | object | object[], options: QueueOptions): Promise<Appended | Queued>;
   async append(
-    conversation: string,
+    conversation: Id,
     event: NewEvent | object | object[],
     options: string | AppendOptions | QueueOptions = {},
   ): Promise<Appended | Queued> {
@@ -216,7 +216,7 @@ export class Fastpaca {
 
   /** Makes the transcript end with a list of messages, atomically. `Chat.sync` sends less. */
   async sync(
-    conversation: string,
+    conversation: Id,
     messages: readonly object[],
     options: SyncOptions & { format: Format },
   ): Promise<Synced> {
@@ -228,7 +228,7 @@ export class Fastpaca {
 
   /** The log from one seq to another, page by page. `limit` in the query bounds the total. */
   async *events<Event = LogEvent>(
-    conversation: string,
+    conversation: Id,
     fromSeq = 1,
     toSeq?: number,
     query: EventsOptions = {},
@@ -239,7 +239,7 @@ export class Fastpaca {
 
   /** @internal */
   async *eventPages<Event>(
-    conversation: string,
+    conversation: Id,
     fromSeq: number,
     toSeq: number | undefined,
     query: EventsOptions,
@@ -262,10 +262,10 @@ export class Fastpaca {
     }
   }
 
-  window(conversation: string, query: RequestOptions & { format: Format }): Promise<NextRequest>;
-  window(conversation: string, query?: WindowOptions): Promise<Window>;
-  async window(conversation: string, query: RequestOptions = {}): Promise<Window | NextRequest> {
-    const window = await readFor<Window | NextRequest>(this.http, conversation, "/window", query);
+  window(conversation: Id, query: RequestOptions & { format: Format }): Promise<NextRequest>;
+  window(conversation: Id, query?: WindowOptions): Promise<Window>;
+  async window(conversation: Id, query: RequestOptions = {}): Promise<Window | NextRequest> {
+    const window = await readFor<Window | NextRequest>(this.http, conversationId(conversation), "/window", query);
     if (window.omitted && !query.explain) {
       this.http.warnOnce("a window left out or changed parts of messages. Read it with explain=true to see which.");
     }
@@ -280,7 +280,7 @@ export class Fastpaca {
    * Replaces all but the newest `keep` events with a summary, if the window needs compaction. `summarise` gets
    * the current summaries and the events after them. `Chat.summarise` lets the server choose the range instead.
    */
-  async compact(conversation: string, summarise: (events: LogEvent[]) => Promise<string>, keep = 20): Promise<void> {
+  async compact(conversation: Id, summarise: (events: LogEvent[]) => Promise<string>, keep = 20): Promise<void> {
     for (let stale = 0; ; stale++) {
       const window = await this.window(conversation);
       if (!window.needs_compaction) return;
@@ -309,23 +309,18 @@ export class Fastpaca {
   }
 
   /** Rewinds every event after `toSeq`. A negative number rewinds that many of the newest. */
-  async rewind(conversation: string, toSeq: number, options: RewindOptions = {}): Promise<Rewound> {
+  async rewind(conversation: Id, toSeq: number, options: RewindOptions = {}): Promise<Rewound> {
     const { idempotency_key = randomId(), ...rest } = options;
     return this.http.json("POST", path(conversation, "/rewind"), { ...rest, to_seq: toSeq, idempotency_key });
   }
 
   /** Makes the branch through an event the transcript. */
-  async switch(conversation: string, toSeq: number, options: SwitchOptions = {}): Promise<Switched> {
+  async switch(conversation: Id, toSeq: number, options: SwitchOptions = {}): Promise<Switched> {
     return this.http.json("POST", path(conversation, "/switch"), { ...options, to_seq: toSeq });
   }
 
   /** Replaces one message, named by its seq or its ID. The later ones stay, under new seqs. */
-  async edit(
-    conversation: string,
-    event: number | string,
-    message: object,
-    options: EditOptions = {},
-  ): Promise<Edited> {
+  async edit(conversation: Id, event: number | string, message: object, options: EditOptions = {}): Promise<Edited> {
     const { idempotency_key = randomId(), ...rest } = options;
     return this.http.json("PUT", eventPath(conversation, event), {
       ...rest,
@@ -336,7 +331,7 @@ export class Fastpaca {
 
   /** Takes one message out of the transcript, named by its seq or its ID. A call and its results go together. */
   async remove(
-    conversation: string,
+    conversation: Id,
     event: number | string,
     options: { if_version?: number } = {},
   ): Promise<{ version: number }> {
@@ -354,34 +349,36 @@ export class Fastpaca {
   }
 
   /** Creates the conversation `id` from the first `atSeq` events of another, or from all. */
-  async fork(conversation: string, id: string, atSeq?: number): Promise<Conversation> {
-    return this.put(id, { fork_of: { id: conversation, at_seq: atSeq ?? (await this.get(conversation)).last_seq } });
+  async fork(conversation: Id, id: Id, atSeq?: number): Promise<Conversation> {
+    const target = conversationId(id);
+    const at_seq = atSeq ?? (await this.get(conversation)).last_seq;
+    return this.put(target, { fork_of: { id: conversationId(conversation), at_seq } });
   }
 
   /**
    * The frames after `cursor` (the last version processed; by default, from now), until the conversation is
    * deleted or erased. Reconnects automatically. After `gap` and `reset`, read the log again.
    */
-  follow(conversation: string, cursor?: number, options: FollowOptions = {}): AsyncGenerator<Frame> {
-    return follow(this.http, conversation, cursor, options);
+  follow(conversation: Id, cursor?: number, options: FollowOptions = {}): AsyncGenerator<Frame> {
+    return follow(this.http, conversationId(conversation), cursor, options);
   }
 
   /** Redacts one event, named by its seq or its message ID. */
   async redact(
-    conversation: string,
+    conversation: Id,
     event: number | string,
   ): Promise<{ erasure: number; version: number; summaries: { from_seq: number; to_seq: number }[] }> {
-    this.recent.forget(conversation);
+    this.recent.forget(conversationId(conversation));
     return this.http.json("DELETE", eventPath(conversation, event));
   }
 
   /** Makes a conversation read-only. `erase` removes its data. */
-  async delete(conversation: string): Promise<void> {
+  async delete(conversation: Id): Promise<void> {
     await this.http.json("DELETE", path(conversation));
   }
 
-  async erase(conversation: string): Promise<{ erasure: number }> {
-    this.recent.forget(conversation);
+  async erase(conversation: Id): Promise<{ erasure: number }> {
+    this.recent.forget(conversationId(conversation));
     return this.http.json("DELETE", path(conversation, "", { erase: true }));
   }
 
@@ -392,6 +389,11 @@ export class Fastpaca {
     }
     const unknown = Object.entries(options).filter(([name]) => !TOKEN_OPTIONS.includes(name));
     this.http.warnOfUnknown("token", Object.fromEntries(unknown));
+    const empty = emptyClaims(options).join(" and ");
+    if (empty)
+      this.http.warnOnce(
+        `token got no value for ${empty}. Without both claims, a token may show messages that were not shared.`,
+      );
     return sign(this.#keyName, this.#key, user, options);
   }
 

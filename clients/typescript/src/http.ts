@@ -1,6 +1,15 @@
 // Requests with credentials, timeouts, retries and failover. Every request of this package is safe to send twice.
 
-import { encode } from "./json.js";
+import {
+  basicAuthorization,
+  describeForeign,
+  fetchWithMethod,
+  isConfirmed,
+  proxyAdvice,
+  withoutPassword,
+} from "./foreign.js";
+import { conversationId, Id } from "./ids.js";
+import { encode, parsed } from "./json.js";
 import { Leaders } from "./leaders.js";
 
 /** A round is one attempt at each node. */
@@ -62,12 +71,16 @@ export class Http {
   private token?: Promise<string>;
   private readonly warned = new Set<string>();
   private readonly leaders: Leaders;
+  private readonly urls: string[];
+  private readonly basic: (string | undefined)[];
 
   constructor(
-    private readonly urls: string[],
+    urls: string[],
     private readonly credential?: Credential,
     private readonly publicUrl?: string,
   ) {
+    this.urls = urls.map(withoutPassword);
+    this.basic = urls.map(basicAuthorization);
     this.leaders = new Leaders(urls.length);
   }
 
@@ -102,9 +115,10 @@ export class Http {
       try {
         const response = await this.open(path, { method, headers, body: text, signal: limit.signal }, node);
         if (conversation) this.leaders.learn(node, conversation, response.headers);
-        return response.status === 204 ? (undefined as T) : await response.json();
+        return await confirmed(method, this.urls[node], path, response);
       } catch (error) {
-        if (isFinal(error)) throw error;
+        // Another node may not be behind the gateway that has responded.
+        if (isFinal(error) && !(this.canFailOver && isRefused(error, "invalid_response"))) throw error;
         const pauseMs = this.failOver(node, ++failures, error);
         if (deadline ? Date.now() > deadline : failures === ROUNDS_MAX * this.urls.length) throw error;
         await sleep(deadline ? Math.min(pauseMs, URGENT_PAUSE_MAX_MS) : pauseMs);
@@ -127,14 +141,19 @@ export class Http {
   /** A successful response with its body unread. Retries only to renew an expired token. */
   async open(path: string, init: RequestInit, node = this.node, mayRenew = true): Promise<Response> {
     const token = this.authenticate();
-    const authorization = token && { authorization: `Bearer ${await token}` };
-    const response = await fetch(this.urls[node] + path, { ...init, headers: { ...init.headers, ...authorization } });
+    const authorization = token ? `Bearer ${await token}` : this.basic[node];
+    const url = this.urls[node] + path;
+    const headers = { ...init.headers, ...(authorization && { authorization }) };
+    const response = await fetchWithMethod(url, { ...init, headers }).catch((error) => {
+      if (error instanceof TypeError) error.message += proxyAdvice(url);
+      throw error;
+    });
     const ignored = response.headers.get("fastpaca-ignored");
     if (ignored?.split(",").some((name) => !OPTIONAL.includes(name.trim())))
       this.warnOnce(`the server ignored these unknown names: ${ignored}`);
     if (response.ok) return response;
 
-    const rejection = await readRejection(response);
+    const rejection = await readRejection(url, response);
     if (response.status !== 401 || !mayRenew || typeof this.credential !== "function") throw rejection;
     // Requests that fail together share one new token.
     if (this.token === token) this.forgetToken();
@@ -167,12 +186,21 @@ export class Http {
   }
 }
 
-async function readRejection(response: Response): Promise<Refused> {
+async function confirmed(method: string, url: string, path: string, response: Response): Promise<any> {
+  const text = await response.text();
+  // JSON that ends early comes from a lost connection, so that error is retried.
+  const body = /^\s*\{/.test(text) ? JSON.parse(text) : undefined;
+  if (isConfirmed(method, path, response.status, body)) return body;
+  throw new Refused(response.status, "invalid_response", describeForeign(url + path, response, text));
+}
+
+async function readRejection(url: string, response: Response): Promise<Refused> {
   const retryAfterMs = 1000 * Number(response.headers.get("retry-after")) || 0;
-  // A proxy's error page is not JSON.
-  const { error, message, ...details } = Object(await response.json().catch(() => ({})));
+  const text = await response.text().catch(() => "");
+  const { error, message, ...details } = Object(parsed(text));
   const code = typeof error === "string" ? error : "http_error";
-  return new Refused(response.status, code, message ?? response.statusText, retryAfterMs, details);
+  const said = code === error && message !== undefined ? message : describeForeign(url, response, text);
+  return new Refused(response.status, code, said, retryAfterMs, details);
 }
 
 export function isFinal(error: unknown): boolean {
@@ -198,12 +226,12 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   });
 }
 
-export function path(conversation: string, rest = "", query: object = {}): string {
-  return `/v1/conversations/${segment(conversation)}${rest}${queryString(query)}`;
+export function path(conversation: Id, rest = "", query: object = {}): string {
+  return `/v1/conversations/${segment(conversationId(conversation))}${rest}${queryString(query)}`;
 }
 
 /** The server reads digits in a path as a seq, so such an ID goes into the query. */
-export function eventPath(conversation: string, event: number | string, rest = "", query: object = {}): string {
+export function eventPath(conversation: Id, event: number | string, rest = "", query: object = {}): string {
   return typeof event === "string" && /^([+-]?\d+|by-id)$/.test(event)
     ? path(conversation, `/events/by-id${rest}`, { ...query, id: event })
     : path(conversation, `/events/${segment(String(event))}${rest}`, query);

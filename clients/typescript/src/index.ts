@@ -6,6 +6,8 @@ export { Reply } from "./reply.js";
 
 export type { ChatOptions, CompleteOptions, StopOptions } from "./chat.js";
 export type { Credential } from "./http.js";
+export type { Id } from "./ids.js";
+export type { OwnerOptions } from "./owner.js";
 export type { RecallOptions } from "./recall.js";
 export type { ReplyOptions, Source } from "./reply.js";
 export type { Sent, SentOptions, SentRange } from "./sent.js";

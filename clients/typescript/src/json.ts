@@ -28,6 +28,15 @@ export function encode(value: unknown, mend = (_name: string, text: string) => t
     : json;
 }
 
+/** `undefined` if the text is not JSON. */
+export function parsed(json: string): unknown {
+  try {
+    return JSON.parse(json);
+  } catch {
+    return undefined;
+  }
+}
+
 /** Encodes the chunks of one stream. A character that is split between two deltas moves into the second. */
 export function chunkEncoder(): (chunk: unknown) => string {
   const halves = new Map<string, string>();

@@ -1,6 +1,7 @@
 // The tool with which a model reads what has left its window. The application names the conversation; the model cannot.
 
 import { Http, path } from "./http.js";
+import { parsed } from "./json.js";
 import type { Format } from "./types.js";
 
 /** The server knows this name: placeholders point to the tool, and the tool skips its own results. */
@@ -38,14 +39,6 @@ export async function recall(http: Http, id: string, input: unknown, options: Re
     converted: options.converted?.join(",") || undefined,
   };
   return (await http.json<{ text: string }>("GET", path(id, "/recall", given))).text;
-}
-
-function parsed(json: string): unknown {
-  try {
-    return JSON.parse(json);
-  } catch {
-    return undefined;
-  }
 }
 
 /** An entry of the format's list of tools. Only the AI SDK runs its tools itself. */

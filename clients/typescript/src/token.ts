@@ -1,5 +1,6 @@
 // Signs browser tokens: JSON Web Tokens with HS256.
 
+import { conversationId, Id } from "./ids.js";
 import { base64 } from "./json.js";
 
 export interface TokenOptions {
@@ -19,7 +20,7 @@ export interface TokenOptions {
   fingerprint?: string | undefined;
 }
 
-export type Scope = { conversation: string } | { prefix: string };
+export type Scope = { conversation: Id } | { prefix: string };
 
 export const TOKEN_OPTIONS = [
   "conversation",
@@ -36,6 +37,11 @@ export const TOKEN_OPTIONS = [
 const utf8 = (text: string) => new TextEncoder().encode(text);
 const base64url = (bytes: Uint8Array) => base64(bytes).replace(/=/g, "").replace(/\+/g, "-").replace(/\//g, "_");
 
+/** The claims of a share token that were passed without a value. */
+export function emptyClaims(options: TokenOptions): string[] {
+  return (["at_version", "fingerprint"] as const).filter((name) => name in options && (options[name] ?? "") === "");
+}
+
 export async function sign(
   keyName: string,
   secret: string,
@@ -43,10 +49,19 @@ export async function sign(
   options: TokenOptions & Scope,
 ): Promise<string> {
   const { seconds = 600, follow_seconds, ...claims } = options;
+  const { conversation: id, prefix } = claims as { conversation?: Id; prefix?: string };
+  const conversation = id == null && prefix != null ? undefined : conversationId(id);
   const after = (seconds: number) => Math.floor(Date.now() / 1000 + seconds);
   const header = { alg: "HS256", typ: "JWT", kid: keyName };
   const aud = claims.at_version === undefined ? "fastpaca" : "fastpaca-share";
-  const payload = { ...claims, aud, sub, exp: after(seconds), follow_until: follow_seconds && after(follow_seconds) };
+  const payload = {
+    ...claims,
+    conversation,
+    aud,
+    sub,
+    exp: after(seconds),
+    follow_until: follow_seconds && after(follow_seconds),
+  };
   const signed = [header, payload].map((part) => base64url(utf8(JSON.stringify(part)))).join(".");
   const key = await crypto.subtle.importKey("raw", utf8(secret), { name: "HMAC", hash: "SHA-256" }, false, ["sign"]);
   return `${signed}.${base64url(new Uint8Array(await crypto.subtle.sign("HMAC", key, utf8(signed))))}`;

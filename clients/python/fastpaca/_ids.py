@@ -1,0 +1,37 @@
+"""Turns the application's IDs into text. A missing value must not become an ID that all users share."""
+
+from __future__ import annotations
+
+import inspect
+import math
+from typing import Any
+from uuid import UUID
+
+# Other keys of a database, such as an `ObjectId`, work too.
+Id = str | int | UUID
+
+
+def conversation_id(value: object, prefix: str = "") -> str:
+    # An empty ID is rejected later, but the prefix alone would be a valid one.
+    if is_missing(value) or (prefix and value == ""):
+        raise TypeError(f"a conversation ID must be a text, a number or a UUID, not {value!r:.80}")
+    return prefix + str(value)
+
+
+def id_prefix(value: object) -> str:
+    if is_missing(value):
+        raise TypeError(f"`prefix` must be a text, not {value!r:.80}")
+    return str(value)
+
+
+def is_missing(value: object) -> bool:
+    """Also true for a function that was not called, and for a result that was not awaited."""
+    if type(value) is str:
+        return False
+    is_pending = inspect.isroutine(value) or inspect.isawaitable(value)
+    return value is None or isinstance(value, bool) or is_pending or is_nan(value)
+
+
+def is_nan(value: Any) -> bool:
+    """Whether it is one of the missing values of pandas."""
+    return math.isnan(value) if isinstance(value, float) else type(value).__name__ in ("NAType", "NaTType")

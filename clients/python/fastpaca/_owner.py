@@ -1,0 +1,104 @@
+"""The option `owned_by`: metadata that a new conversation gets, and that an existing one must have.
+
+A handle with this option sends every request through `OwnedHttp`, so no method or adapter can skip the check.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import aclosing
+from typing import Any
+
+from ._formats import encode
+from ._http import Http, Refused, path
+from ._ids import is_missing
+from ._types import Json
+
+
+def owner_of(given: object) -> Json:
+    """The option as JSON. An empty value would match the conversations of everybody who lacks one."""
+    if not isinstance(given, Mapping) or is_empty(given):
+        raise ValueError("`owned_by` needs metadata without missing or empty values, such as {'user': '42'}")
+    owner: Json = json.loads(encode(given))
+    return owner
+
+
+def is_empty(value: object) -> bool:
+    if isinstance(value, Mapping):
+        value = list(value.values())
+    if isinstance(value, list | tuple):
+        return not value or any(map(is_empty, value))
+    return (is_missing(value) and not isinstance(value, bool)) or value == ""
+
+
+def with_owner(settings: Mapping[str, Any], owner: Json) -> Json:
+    return {**settings, "metadata": {**(settings.get("metadata") or {}), **owner}}
+
+
+class OwnedHttp:
+    """Stands in for `Http`, and checks the owner before its first request."""
+
+    def __init__(self, http: Http, id: str, owner: Json) -> None:
+        self._http = http
+        self._id = id
+        self.owner = owner
+        self.is_checked = False
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(object.__getattribute__(self, "_http"), name)
+
+    async def check(self, create: Mapping[str, Any] | None = None) -> None:
+        """Raises `not_owner`. A missing conversation is created with the settings `create`, or raises `not_found`."""
+        if self.is_checked:
+            return
+        try:
+            metadata = (await self._http.json("GET", path(self._id)))["metadata"]
+        except Refused as rejection:
+            if rejection.code != "not_found" or create is None:
+                raise
+            return await self._create(create)
+        found = {key: metadata.get(key) for key in self.owner}
+        # As JSON, since Python takes `True` for 1.
+        if json.dumps(found, sort_keys=True) != json.dumps(self.owner, sort_keys=True):
+            raise Refused(403, {"error": "not_owner", "message": f"{self._id!r} has another owner than `owned_by`"})
+        self.is_checked = True
+
+    async def _create(self, settings: Mapping[str, Any]) -> None:
+        """Creates it empty, as another user may be first. A `PUT` would also bring back one that was just erased."""
+        body = {"format": "openai-chat", "messages": [], "create": with_owner(settings, self.owner)}
+        if (await self._http.json("POST", path(self._id, "sync"), body)).get("created"):
+            self.is_checked = True
+        await self.check()
+
+    async def json(self, method: str, path: str, body: Json | bytes | None = None, **query: Any) -> Any:
+        return (await self.exchange(method, path, body, query))[0]
+
+    async def exchange(
+        self,
+        method: str,
+        url: str,
+        body: Json | bytes | None,
+        query: Json,
+        headers: dict[str, str] | None = None,
+        **options: Any,
+    ) -> tuple[Any, int]:
+        is_own = url == path(self._id)
+        try:
+            await self.check(body.get("create") if isinstance(body, dict) else None)
+        except Refused as rejection:
+            if not (rejection.code == "not_found" and is_own and method == "PUT"):
+                raise
+            # A fork creates the conversation by itself, unless another user is first.
+            headers = headers or {"if-none-match": "*"}
+        response = await self._http.exchange(method, url, body, query, headers, **options)
+        if is_own and method == "DELETE":
+            # Somebody else may use the ID next.
+            self.is_checked = False
+        return response
+
+    async def server_sent_events(self, url: str, **query: Any) -> AsyncGenerator[dict[bytes, bytes], None]:
+        await self.check()
+        async with aclosing(self._http.server_sent_events(url, **query)) as events:
+            async for fields in events:
+                yield fields

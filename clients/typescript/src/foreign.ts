@@ -1,0 +1,81 @@
+// Tells the responses of Fastpaca from those of gateways and proxies, and says where a request really went.
+
+/** The response to a write has one of these numbers, unless `isConfirmed` says otherwise. */
+const CONFIRMATIONS = ["version", "next", "erasure"];
+const REDIRECTS_MAX = 20;
+
+/** Browsers have no environment. */
+export function variable(name: string): string | undefined {
+  return (globalThis as { process?: { env?: Record<string, string> } }).process?.env?.[name] || undefined;
+}
+
+/** Whether a successful response is Fastpaca's. A gateway or another service may also respond with `200`. */
+export function isConfirmed(method: string, path: string, status: number, body: unknown): boolean {
+  const resource = path.split("?")[0].split("/").slice(4).join("/");
+  if (status === 204) return method === "DELETE" ? resource === "" : method === "GET" || resource === "compaction";
+  if (typeof body !== "object" || body === null) return false;
+  if (method === "GET" || ["window", "compaction", "recovery"].includes(resource)) return true;
+  return CONFIRMATIONS.some((name) => typeof Object(body)[name] === "number");
+}
+
+/** Like `fetch`, but returns a redirect that would turn a write into a `GET`. */
+export async function fetchWithMethod(url: string, init: RequestInit, left = REDIRECTS_MAX): Promise<Response> {
+  const { method = "GET" } = init;
+  if (method === "GET") return fetch(url, init);
+  const response = await fetch(url, { ...init, redirect: "manual" });
+  // A browser hides the status and the target, so only `isConfirmed` protects it.
+  if (response.type === "opaqueredirect") return fetch(url, init);
+  const location = response.headers.get("location");
+  const keepsMethod = [307, 308, ...(method === "POST" ? [] : [301, 302])].includes(response.status);
+  if (!keepsMethod || location === null || left === 0) return response;
+  await response.body?.cancel();
+  const target = new URL(location, url);
+  const headers = new Headers(init.headers);
+  if (target.origin !== new URL(url).origin) headers.delete("authorization");
+  return fetchWithMethod(withoutPassword(target.href), { ...init, headers }, left - 1);
+}
+
+/** Describes a response that is not Fastpaca's, such as the page of a proxy. */
+export function describeForeign(url: string, response: Response, text: string): string {
+  const location = response.status >= 300 && response.status < 400 && response.headers.get("location");
+  const what = location
+    ? `redirects to ${withoutPassword(location)}, which would turn a write into a read. Give the client the new URL`
+    : `did not respond as Fastpaca does: ${JSON.stringify(text.slice(0, 200) || response.statusText)}`;
+  return `${withoutPassword(response.url || url).split("?")[0]} ${what}${proxyAdvice(url)}`;
+}
+
+/** The end of an error message: empty, unless `fetch` takes a proxy for this URL from the environment. */
+export function proxyAdvice(url: string): string {
+  const either = (name: string) => variable(name) ?? variable(name.toUpperCase());
+  const isEnabled =
+    variable("NODE_USE_ENV_PROXY") === "1" ||
+    variable("NODE_OPTIONS")?.includes("--use-env-proxy") ||
+    ["Bun", "Deno"].some((runtime) => runtime in globalThis);
+  if (!isEnabled || url.startsWith("/")) return "";
+  const { protocol, host, hostname } = new URL(url);
+  const proxy = either(protocol.replace(":", "_proxy"));
+  const excludes = (entry: string) =>
+    entry === "*" || [host, hostname].some((name) => `.${name}`.endsWith(entry.replace(/^\*?\.?/, ".")));
+  if (
+    !proxy ||
+    either("no_proxy")
+      ?.split(/[\s,]+/)
+      .some(excludes)
+  )
+    return "";
+  return `. The request was sent to the proxy ${proxy.split("@").at(-1)}. To bypass it, add ${hostname} to NO_PROXY`;
+}
+
+export function withoutPassword(url: string): string {
+  return url.replace(/(^|\/\/)[^/]*@/, "$1");
+}
+
+/** The `authorization` header for the user and password in a URL. `fetch` rejects such a URL, and quotes it. */
+export function basicAuthorization(url: string): string | undefined {
+  if (withoutPassword(url) === url) return undefined;
+  const { username, password } = new URL(url);
+  const bytes = `${username}:${password}`.replace(/%([\da-f]{2})/gi, (_, hex) =>
+    String.fromCharCode(parseInt(hex, 16)),
+  );
+  return `Basic ${btoa(bytes)}`;
+}

@@ -1,0 +1,16 @@
+// Turns the application's IDs into text. A missing value must not become an ID that all users share.
+
+/** Other keys of a database, such as an `ObjectId`, work too. */
+export type Id = string | number | bigint;
+
+export function conversationId(id: unknown): string {
+  if (isMissing(id))
+    throw new TypeError(`a conversation ID must be a text or a number, not ${String(id).slice(0, 80)}`);
+  return String(id);
+}
+
+/** Also true for a function that was not called, and for a promise or another object that has no text of its own. */
+export function isMissing(value: unknown): boolean {
+  if (typeof value === "object") return value === null || String(value).startsWith("[object ");
+  return !["string", "number", "bigint"].includes(typeof value) || Number.isNaN(value);
+}

@@ -1,0 +1,97 @@
+// The option `owned_by`: metadata that a new conversation gets, and that an existing one must have. With it, every
+// request passes through `Owner`, so no method or adapter can skip the check.
+
+import type { Fastpaca } from "./client.js";
+import { Http, isRefused, path, Refused } from "./http.js";
+import { Id, isMissing } from "./ids.js";
+import { encode, isEqual } from "./json.js";
+import type { Conversation, Metadata, Settings } from "./types.js";
+
+export interface OwnerOptions {
+  /** Metadata that a new conversation gets. One that exists without these values throws `not_owner`. */
+  owned_by?: Metadata;
+}
+
+/** Checks the owner of one conversation before its first request. */
+export class Owner {
+  /** The given client, but with the check. */
+  readonly client: Fastpaca;
+  private readonly metadata: Metadata;
+  private readonly http: Http;
+  private readonly path: string;
+  private isChecked = false;
+
+  /** `undefined` without the option. An option that is present but `undefined` is an error. */
+  static of(client: Fastpaca, id: Id, options: OwnerOptions): Owner | undefined {
+    return "owned_by" in options ? new Owner(client, id, options.owned_by) : undefined;
+  }
+
+  private constructor(client: Fastpaca, id: Id, given: unknown) {
+    // An empty value would match the conversations of everybody who lacks one.
+    if (typeof given !== "object" || Array.isArray(given) || isEmpty(given))
+      throw new TypeError('`owned_by` needs metadata without missing or empty values, such as { user: "42" }');
+    this.metadata = JSON.parse(encode(given));
+    this.http = client.http;
+    this.path = path(id);
+    const json: Http["json"] = (...request) => this.json(...request);
+    const open: Http["open"] = (...request) => this.check().then(() => this.http.open(...request));
+    this.client = replacing(client, { http: replacing(this.http, { json, open }) });
+  }
+
+  /** The settings of a new conversation. */
+  addTo(settings: Settings): Settings {
+    return { ...settings, metadata: { ...settings.metadata, ...this.metadata } };
+  }
+
+  /** Throws `not_owner`. A missing conversation is created with the settings `create`, or throws `not_found`. */
+  async check(create?: Settings): Promise<void> {
+    if (this.isChecked) return;
+    const conversation = await this.http
+      .json<Conversation>("GET", this.path)
+      .catch((error) => (create && isRefused(error, "not_found") ? undefined : Promise.reject(error)));
+    if (conversation === undefined) return this.create({ ...create });
+    if (!Object.entries(this.metadata).every(([key, value]) => isEqual(value, conversation.metadata[key])))
+      throw new Refused(403, "not_owner", `"${conversation.id}" has another owner than \`owned_by\``);
+    this.isChecked = true;
+  }
+
+  /** Creates it empty, as another user may be first. A `PUT` would also bring back one that was just erased. */
+  private async create(settings: Settings): Promise<void> {
+    const body = { format: "openai-chat", messages: [], create: this.addTo(settings) };
+    const { created } = await this.http.json<{ created?: true }>("POST", `${this.path}/sync`, body);
+    if (created) this.isChecked = true;
+    await this.check();
+  }
+
+  private async json<T>(...request: Parameters<Http["json"]>): Promise<T> {
+    const [method, url, body] = request;
+    const isOwn = url.split("?")[0] === this.path;
+    try {
+      await this.check(Object(body).create);
+    } catch (error) {
+      if (!(isRefused(error, "not_found") && isOwn && method === "PUT")) throw error;
+      // A fork creates the conversation by itself, unless another user is first.
+      return this.http.json(method, url, body, { headers: { "if-none-match": "*" } });
+    }
+    const response = await this.http.json<T>(...request);
+    // Somebody else may use the ID next.
+    if (isOwn && method === "DELETE") this.isChecked = false;
+    return response;
+  }
+}
+
+/** A client that checks `owned_by` before its first request, if the options have it. */
+export function owned(client: Fastpaca, id: Id, options: OwnerOptions): Fastpaca {
+  return Owner.of(client, id, options)?.client ?? client;
+}
+
+function isEmpty(value: unknown): boolean {
+  const isCollection = Array.isArray(value) || (typeof value === "object" && value !== null && isMissing(value));
+  if (!isCollection) return value === "" || (isMissing(value) && typeof value !== "boolean");
+  return Object.values(value).length === 0 || Object.values(value).some(isEmpty);
+}
+
+/** A view of `target` with other members. It shares all state with `target`. */
+function replacing<T extends object>(target: T, members: Partial<T>): T {
+  return new Proxy(target, { get: (_, name) => members[name as keyof T] ?? target[name as keyof T] });
+}
