@@ -43,7 +43,7 @@ function link({ id, metadata, hit }) {
   const isOpen = location.hash.split("/")[0] === `#${name}`;
   return element(
     "a",
-    { href: hit?.seq ? `#${name}/${hit.seq}` : `#${name}`, ariaCurrent: isOpen ? "page" : null },
+    { href: hit?.seq ? `#${name}/${hit.seq}` : `#${name}`, dir: "auto", ariaCurrent: isOpen ? "page" : null },
     ...(hit?.key === "title" ? marked : [metadata.title, hit?.seq && element("small", {}, ...marked)]),
   );
 }

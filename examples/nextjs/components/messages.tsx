@@ -33,7 +33,7 @@ export function EditedMessage(): ReactNode {
   return (
     <Message.Root className="message">
       <Composer.Root className="composer">
-        <Composer.Input aria-label="Edited message" autoFocus />
+        <Composer.Input dir="auto" aria-label="Edited message" autoFocus />
         <Composer.Cancel className="secondary">Cancel</Composer.Cancel>
         <Composer.Send className="primary">Save</Composer.Send>
       </Composer.Root>

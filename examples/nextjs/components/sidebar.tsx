@@ -15,7 +15,7 @@ export function Sidebar(): ReactNode {
         <List.Items>
           {() => (
             <Item.Root className="chat">
-              <Item.Trigger className="title">
+              <Item.Trigger className="title" dir="auto">
                 <Item.Title />
               </Item.Trigger>
               <Item.Delete className="icon" aria-label="Erase">

@@ -50,7 +50,7 @@ export function Thread({ error, onRetry }: { error?: string; onRetry?: () => voi
           </div>
         )}
         <Composer.Root className="composer">
-          <Composer.Input ref={input} aria-label="Message" placeholder="Ask about a trip" autoFocus />
+          <Composer.Input dir="auto" ref={input} aria-label="Message" placeholder="Ask about a trip" autoFocus />
           <AuiIf condition={({ thread }) => !thread.isRunning}>
             <Composer.Send className="primary round" aria-label="Send">
               <Icon name="send" />
