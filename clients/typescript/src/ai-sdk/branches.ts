@@ -2,6 +2,7 @@
 
 import type { Fastpaca } from "../client.js";
 import { isRefused, path } from "../http.js";
+import { owned, OwnerOptions } from "../owner.js";
 import type { FormattedEvent, ShowOptions } from "../types.js";
 import type { UIMessage } from "./message.js";
 import { asShown, isShown, readEvents, stateOf } from "./page.js";
@@ -30,8 +31,9 @@ interface Node {
 export async function branches<Message = any>(
   client: Fastpaca,
   id: string,
-  { media }: Pick<ShowOptions, "media"> = {},
+  { media, ...rest }: Pick<ShowOptions, "media"> & OwnerOptions = {},
 ): Promise<Branches<Message>> {
+  client = owned(client, id, rest);
   const nodes = new Map<string, Node>();
   /** The parent of each version that was found, by its seq. A `Map` also iterates over entries that are added meanwhile. */
   const unread = new Map<number, string | null>();

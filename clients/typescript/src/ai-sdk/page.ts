@@ -4,6 +4,7 @@ import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { isRefused, path } from "../http.js";
 import { hasSignedLinks } from "../links.js";
+import { owned, OwnerOptions } from "../owner.js";
 import { readable } from "../streams.js";
 import type { FormattedEvent, Metadata, Part, QueueState, ShowOptions } from "../types.js";
 import { isConverted, UIMessage } from "./message.js";
@@ -42,7 +43,7 @@ export interface History<Message> {
   >;
 }
 
-export interface HistoryOptions extends ShowOptions {
+export interface HistoryOptions extends ShowOptions, OwnerOptions {
   /** Reads at most this many of the newest events. By default, all. */
   limit?: number | undefined;
   /** The `cursor` of an earlier result, to read the messages before it. */
@@ -53,8 +54,10 @@ export interface HistoryOptions extends ShowOptions {
 export async function history<Message = any>(
   client: Fastpaca,
   id: string,
-  options: HistoryOptions = {},
+  given: HistoryOptions = {},
 ): Promise<History<Message>> {
+  const { owned_by, ...options } = given;
+  client = owned(client, id, given);
   try {
     const { version, queued, due } = await stateOf(client, id);
     const { events, cursor } = await readEvents(client, id, 1, options);
@@ -187,7 +190,9 @@ export async function resume(
   id: string,
   afterVersion?: number | string | null,
   lastMessageId?: string | null,
+  options: OwnerOptions = {},
 ): Promise<Response> {
+  client = owned(client, id, options);
   const connection = new AbortController();
   const stored = followed(client.http, id, afterVersion ?? undefined, connection.signal);
   const chunks = withoutAutoSend(forInstalledVersion(forPage(stored)));

@@ -1,6 +1,7 @@
 // User messages that wait for the current turn to end.
 
 import type { Fastpaca } from "../client.js";
+import { owned } from "../owner.js";
 import { estimatorFor } from "../room.js";
 import { invalid, userMessage } from "./message.js";
 import { nameOf } from "./room.js";
@@ -9,13 +10,13 @@ import type { TurnOptions } from "./turn.js";
 
 /**
  * Stores the browser's last message, which joins the transcript once the open reply has ended and no call awaits a
- * result. `queued` is the number for `withdraw`. It is absent if there was nothing to wait for. Check first that the
- * user owns `body.id`.
+ * result. `queued` is the number for `withdraw`. It is absent if there was nothing to wait for. Pass `owned_by`, or check
+ * first that the user owns `body.id`.
  */
 export async function enqueue(
   client: Fastpaca,
   body: TurnBody,
-  { convertDataPart, model }: Pick<TurnOptions, "convertDataPart" | "model"> = {},
+  { convertDataPart, model, ...rest }: Pick<TurnOptions, "convertDataPart" | "model" | "owned_by"> = {},
 ): Promise<{ queued?: number }> {
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
   const last = messagesOf(body).at(-1);
@@ -23,6 +24,6 @@ export async function enqueue(
   const message = userMessage(last, convertDataPart);
   checkLinks([message], body.id);
   const options = { format: "ai-sdk", if_replying: "queue", estimator: estimatorFor(nameOf(model)) } as const;
-  const stored = await client.append(body.id, message, options);
+  const stored = await owned(client, body.id, rest).append(body.id, message, options);
   return "queued" in stored ? { queued: stored.queued } : {};
 }

@@ -2,13 +2,14 @@
 
 import type { Fastpaca } from "../client.js";
 import { isRefused, path, Refused } from "../http.js";
+import { owned, OwnerOptions } from "../owner.js";
 import type { Branches } from "./branches.js";
 import { History, history, resume, stateOf } from "./page.js";
 
 /** A chat as a page loads it. */
 export type Loaded<Message> = History<Message> | Branches<Message>;
 
-export interface ServeOptions {
+export interface ServeOptions extends OwnerOptions {
   /** Reads the chat in the same way as for the page's `stored`. By default, `history`. */
   load?: ((client: Fastpaca, id: string) => Promise<Loaded<unknown>>) | undefined;
 }
@@ -22,13 +23,14 @@ export interface Update<Message, Stored> {
   replying: boolean;
 }
 
-/** Responds to the `GET` and `DELETE` requests of `useStoredChat`. Check first that the user owns the chat. */
+/** Responds to the `GET` and `DELETE` requests of `useStoredChat`. Pass `owned_by`, or check the owner first. */
 export async function serveChat(
   client: Fastpaca,
   id: string,
   request: Request,
-  { load = history }: ServeOptions = {},
+  { load = history, ...rest }: ServeOptions = {},
 ): Promise<Response> {
+  client = owned(client, id, rest);
   const query = new URL(request.url).searchParams;
   const version = query.get("version");
   try {

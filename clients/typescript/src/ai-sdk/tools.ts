@@ -1,6 +1,7 @@
 // The tools of a turn.
 
 import type { Fastpaca } from "../client.js";
+import { owned, OwnerOptions } from "../owner.js";
 import type { RecallOptions } from "../recall.js";
 import { converting } from "./outputs.js";
 import { unsupported } from "./sdk.js";
@@ -11,8 +12,8 @@ export type Tools = Record<string, unknown>;
 const TOOLS = Symbol.for("fastpaca.tools");
 
 /** Lets the model find what has left its window. Name it `recall_conversation`, so that placeholders point to it. */
-export function recallTool(client: Fastpaca, id: string, options: RecallOptions = {}): any {
-  const chat = client.conversation(id, { format: "ai-sdk" });
+export function recallTool(client: Fastpaca, id: string, options: RecallOptions & OwnerOptions = {}): any {
+  const chat = owned(client, id, options).conversation(id, { format: "ai-sdk" });
   const execute = (input: unknown, call?: { [TOOLS]?: Tools }) =>
     chat.recall(input, { converted: converting(call?.[TOOLS]).converted?.split(","), ...options });
   return { ...chat.recallTool(), execute };

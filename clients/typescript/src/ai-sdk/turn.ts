@@ -3,6 +3,7 @@
 import type { Chat, ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { isRefused } from "../http.js";
+import { Owner } from "../owner.js";
 import { estimatorFor } from "../room.js";
 import { differences, missingMetadata, withDefaults } from "../settings.js";
 import type { Conversation, Instructions, RequestOptions, Room, Settings } from "../types.js";
@@ -81,8 +82,8 @@ export interface Turn<T extends Tools | undefined = undefined> {
 export type FittedTurn<T extends Tools | undefined = undefined> = Turn<T> & { request: Required<Callbacks> };
 
 /**
- * Stores the browser's message, reads the model's request, and begins the reply. Check first that the user owns
- * `body.id`. A body that the browser may not send throws `Refused` with a status of 400 or 409.
+ * Stores the browser's message, reads the model's request, and begins the reply. Pass `owned_by`, or check first
+ * that the user owns `body.id`. A body that the browser may not send throws `Refused` with a status of 400, 403 or 409.
  */
 export function turn<T extends Tools | undefined = undefined>(
   client: Fastpaca,
@@ -116,12 +117,15 @@ export async function turn<T extends Tools | undefined = undefined>(
     generateMessageId,
     convertDataPart,
     summarise,
+    owned_by,
     ...settings
   } = rest;
   const call = { output_tokens, model, prepareStep, onStart, instructions, tools, activeTools };
-  const create = withDefaults(settings, context_tokens);
   const estimator = estimatorFor(nameOf(model));
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
+  const owner = Owner.of(client, body.id, options);
+  client = owner?.client ?? client;
+  const create = withDefaults(owner?.addTo(settings) ?? settings, context_tokens);
   if (String(if_replying) === "queue") throw new TypeError("a turn cannot wait: store the message with `enqueue`");
   if (body.trigger === "queue-message") throw invalid("the route must pass a `queue-message` to `enqueue`");
   const warn = (message: string) => client.http.warnOnce(message);

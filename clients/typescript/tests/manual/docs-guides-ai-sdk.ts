@@ -8,7 +8,8 @@ import { anthropic } from "./providers.js";
 
 const model = anthropic("claude-sonnet-5-5");
 const tools = { stock: tool({ inputSchema: z.object({ sku: z.string() }), needsApproval: true, execute: () => 7 }) };
-const requireOwner = async (_: Request, _id: string) => "42";
+let signedIn = "42";
+const currentUser = async () => signedIn;
 
 // Next.js
 type Context = { params: Promise<{ id: string }> };
@@ -31,3 +32,14 @@ assert.match(renderToString(await Page(context)), /How many\?.*Approve.*A-19.*Qu
 const request = (method: string) => new Request(`http://localhost/api/chat/${id}`, { method });
 assert.equal((await (await GET(request("GET"), context)).json()).stored.messages.length, 2);
 assert.deepEqual(await (await DELETE(request("DELETE"), context)).json(), { stopped: 0 });
+
+signedIn = "43";
+for (const response of [
+  await post({ id, messages: [asks("Whose?")] }),
+  await post({ id, messages: [asks("Whose?")], trigger: "queue-message" }),
+  await GET(request("GET"), context),
+  await GET(new Request(`http://localhost/api/chat/${id}?last=`), context),
+  await DELETE(request("DELETE"), context),
+])
+  assert.deepEqual([response.status, await response.text()], [403, "not_owner"]);
+await assert.rejects(Page(context), { code: "not_owner" });
