@@ -50,13 +50,20 @@ class ModelCall(ModelTools, total=False):
     instructions: str | Sequence[Any] | None
 
 
-class ConversationOptions(Settings, ModelLimits, total=False):
+class ChatOptions(Settings, ModelLimits, total=False):
     cache_ttl: CacheTtl | None
     family: str | None
     # False: a rejected model call is retried only if its request was too long.
     fallback: bool
+
+
+class OwnerOption(TypedDict, total=False):
     # Metadata that a new conversation gets, and that an existing one must have.
     owned_by: Mapping[str, Any]
+
+
+class ConversationOptions(ChatOptions, OwnerOption, total=False):
+    pass
 
 
 class PutOptions(Settings, total=False):

@@ -56,6 +56,14 @@ class Chat(AsyncConversation[Any]):
         entry = self._client._cache.get(self.id)
         return entry.messages if entry.used_at > moment else []
 
+    async def check_owner(self, *, creates: bool) -> None:
+        """For a run that goes on with other handles. Without `creates`, a missing conversation raises `not_found`."""
+        if self._owned:
+            await self._owned.check(self._settings if creates else None)
+
+    async def create(self) -> None:
+        await self._client.put(self.id, **self._settings)
+
     def count_for(self, model: str | None) -> None:
         self._count_for(model)
 

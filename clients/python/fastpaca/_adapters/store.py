@@ -9,7 +9,7 @@ import functools
 import os
 import uuid
 import weakref
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar, cast
 
@@ -18,7 +18,9 @@ from .._budget import policy_of, split
 from .._client import AsyncFastpaca
 from .._conversation import Summarise
 from .._http import Refused, patient
+from .._ids import conversation_id, id_prefix
 from .._outage import Outage
+from .._owner import owner_of
 from .._reply import IDLE_SECONDS, AsyncReply, current
 from .._runtime import Threads, Work, finish, running_loop
 from .._types import ConversationOptions, ReplyOptions
@@ -55,9 +57,11 @@ class Store:
         if strategy in ("skip_parts", "strip_tool_results"):
             raise ValueError(f"adapters keep the framework's messages whole, so they cannot use the policy {strategy}")
         self.client = client._inner if isinstance(client, Fastpaca) else client
-        self.prefix = prefix
+        self.prefix = id_prefix(prefix)
         self.keeps_messages = keeps_messages
         self._options = options
+        if "owned_by" in options:
+            owner_of(options["owned_by"])
         self._summarise = summarise
         self._redact_guarded = redact_guarded
         self.guard_errors = tuple(guard_errors)
@@ -71,8 +75,15 @@ class Store:
         if (split(options)[0] or self.cache_ttl) and not self.context_tokens:
             raise ValueError("`model`, `output_tokens` and `cache_ttl` need `context_tokens`")
 
-    def conversation(self, id: str) -> Chat:
-        chat = Chat(self.client, id, None, self._summarise, self._options)
+    def id_of(self, frameworks_id: object) -> str:
+        return conversation_id(frameworks_id, self.prefix)
+
+    def conversation(self, id: str, of_run: Mapping[str, Any] | None = None) -> Chat:
+        """If the options `of_run` have `owned_by`, it is required in addition to the adapter's own."""
+        options = self._options
+        if of_run and "owned_by" in of_run:
+            options = {**options, "owned_by": {**owner_of(of_run["owned_by"]), **options.get("owned_by", {})}}
+        chat = Chat(self.client, id, None, self._summarise, options)
         chat.redacts_guarded = self._redact_guarded
         chat.guard_errors = self.guard_errors
         return chat

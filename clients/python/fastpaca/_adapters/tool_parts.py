@@ -144,7 +144,7 @@ def result(id: str | None, name: str | None, value: Any, failed: bool) -> Json:
 
 
 def as_text(value: Any) -> str:
-    return value if isinstance(value, str) else json.dumps(value)
+    return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
 
 
 def first(fields: Json, *names: str) -> Any:

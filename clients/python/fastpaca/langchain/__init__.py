@@ -53,7 +53,7 @@ from .._adapters.store import store_of
 from .._budget import is_note
 from .._receipts import changed, receipt_of
 from .._runtime import Work, finish
-from .._types import ConversationOptions, ReplyOptions
+from .._types import ConversationOptions, OwnerOption, ReplyOptions
 from . import _framework
 from ._call import as_requested, describe, repaired_state, shape_of, unsafe_steps, with_cache
 from ._framework import is_blocking, shown
@@ -84,6 +84,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
     List it first: it then stores messages after other middleware has guarded them, and that middleware gets the window.
     A run's `conversation_metadata`, next to its `thread_id`, is merged into the conversation's metadata.
+    Its `owned_by` is metadata that a new conversation gets, and that an existing one must have.
     With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
     If a guard blocks with an exception of its own, that needs its class in `guard_errors`.
     """
@@ -144,7 +145,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             finally:
                 self._store.run_blocking(text.discard())
 
-        self._store.run_blocking(self._check_turn(id, options))
+        self._store.run_blocking(self._check_turn(id, config, options))
         if has_no_input(input):
             due = self._store.run_blocking(Due.read(self._store.conversation(id), FRAMEWORK, options))
             is_late = self._store.run_blocking(due.is_late())
@@ -180,7 +181,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 await items.aclose()
                 await self._store.run(text.discard())
 
-        await self._store.run(self._check_turn(id, options))
+        await self._store.run(self._check_turn(id, config, options))
         if has_no_input(input):
             due = await self._store.run(Due.read(self._store.conversation(id), FRAMEWORK, options))
             may_resume = input is None and agent.checkpointer
@@ -189,18 +190,19 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             input, options = without_input(agent, input, due), due.claim()
         return await self._store.reply(id, stream, options)
 
-    def messages(self, thread_id: object) -> list[BaseMessage]:
+    def messages(self, thread_id: object, **owner: Unpack[OwnerOption]) -> list[BaseMessage]:
         """The thread's whole transcript, without notes and rewound or redacted messages."""
-        return self._store.run_blocking(self._messages(thread_id))
+        return self._store.run_blocking(self._messages(thread_id, owner))
 
-    async def amessages(self, thread_id: object) -> list[BaseMessage]:
-        return await self._store.run(self._messages(thread_id))
+    async def amessages(self, thread_id: object, **owner: Unpack[OwnerOption]) -> list[BaseMessage]:
+        return await self._store.run(self._messages(thread_id, owner))
 
     def recall_tool(self, max_tokens: int | None = None) -> BaseTool:
         """A tool with which the model searches and reads the run's own thread, including what has left the window."""
 
         def recall(arguments: Json) -> Work[str]:
-            chat = self._store.conversation(self._id(ensure_config().get("configurable", {}).get("thread_id")))
+            of_run = ensure_config().get("configurable", {})
+            chat = self._store.conversation(self._id(of_run.get("thread_id")), of_run)
             return chat.recall(arguments, max_tokens=max_tokens)
 
         async def arecall(**arguments: Any) -> str:
@@ -341,7 +343,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     def _id(self, thread: object) -> str:
         if thread is None:
             raise ValueError("name the conversation, as in invoke(..., {'configurable': {'thread_id': 'chat-1'}})")
-        return f"{self._store.prefix}{thread}"
+        return self._store.id_of(thread)
 
     @contextmanager
     def _storing(self, step: Step, *, is_end: bool = False) -> Iterator[None]:
@@ -369,11 +371,13 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         if saver and saver.prefix == self._store.prefix and not saver.keeps_messages:
             # The saver writes first. It would create the conversation without the middleware's settings.
             raise ValueError("pass the middleware to the checkpointer instead of the client: FastpacaSaver(middleware)")
-        metadata = ensure_config().get("configurable", {}).get("conversation_metadata")
-        return Step(self._store.conversation(id), state, metadata, bool(checkpointer))
+        of_run = ensure_config().get("configurable", {})
+        metadata = of_run.get("conversation_metadata")
+        return Step(self._store.conversation(id, of_run), state, metadata, bool(checkpointer))
 
-    async def _check_turn(self, id: str, options: ReplyOptions) -> None:
+    async def _check_turn(self, id: str, config: RunnableConfig, options: ReplyOptions) -> None:
         """Rejects a run before the graph starts. A checkpointer would keep its input, and pass it to a later run."""
+        await self._store.conversation(id, config["configurable"]).check_owner(creates=True)
         if options.get("if_replying") not in (None, "reject"):
             return
         try:
@@ -385,8 +389,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         if replies:
             raise Refused(409, {"error": "replying", "message": f"{id!r} has an open reply", "replies": replies})
 
-    async def _messages(self, thread: object) -> list[BaseMessage]:
-        chat = self._store.conversation(self._id(thread))
+    async def _messages(self, thread: object, owner: OwnerOption) -> list[BaseMessage]:
+        chat = self._store.conversation(self._id(thread), owner)
         return listed(chat.id, [event async for event in chat.events(include_taken_back=False) if not is_note(event)])
 
 

@@ -7,6 +7,7 @@ agent = create_agent(model, tools, middleware=[history], checkpointer=FastpacaSa
 from __future__ import annotations
 
 import builtins
+import copy
 import sys
 import threading
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -82,10 +83,10 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         self._lock = threading.Lock()
 
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
-        return self._store.run_blocking(self._get(config))
+        return self._store.run_blocking(self._get_owned(config))
 
     async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
-        return await self._store.run(self._get(config))
+        return await self._store.run(self._get_owned(config))
 
     def list(
         self,
@@ -191,7 +192,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         return (current or 0) + 1
 
     def _thread(self, thread_id: object) -> Thread:
-        id = f"{self._store.prefix}{thread_id}"
+        id = self._store.id_of(thread_id)
         with self._lock:
             threads = self._threads
             store = self._store
@@ -215,6 +216,28 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
             thread.outage.end()
         return found
 
+    async def _get_owned(self, config: RunnableConfig) -> CheckpointTuple | None:
+        return await self._get(config) if await self._check_owner(config) else None
+
+    async def _check_owner(self, config: RunnableConfig, *, writes: bool = False) -> bool:
+        """Raises unless the thread has the run's `owned_by`. Returns false if it has no owner yet, and so nothing."""
+        of_run = config["configurable"]
+        if "owned_by" not in of_run:
+            return True
+        thread = self._thread(of_run["thread_id"])
+        # A run begins with a read, so its many writes need not ask again.
+        if not (writes and thread.owner and thread.owner == of_run["owned_by"]):
+            thread.owner = None
+            try:
+                chat = self._store.conversation(self._store.id_of(of_run["thread_id"]), of_run)
+                await chat.check_owner(creates=writes)
+            except Refused as rejection:
+                if rejection.code != "not_found":
+                    raise
+                return False
+            thread.owner = copy.deepcopy(of_run["owned_by"])
+        return True
+
     async def _select(
         self,
         config: RunnableConfig | None,
@@ -223,6 +246,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         limit: int | None,
     ) -> builtins.list[RunnableConfig]:
         given = (config or {}).get("configurable", {})
+        if "owned_by" in given and not await self._check_owner({"configurable": given}):
+            return []
         namespace = given.get("checkpoint_ns")
         id = given.get("checkpoint_id")
         end = get_checkpoint_id(before) if before else None
@@ -241,6 +266,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     async def _put(
         self, config: RunnableConfig, checkpoint: Checkpoint, metadata: CheckpointMetadata, versions: ChannelVersions
     ) -> RunnableConfig:
+        await self._check_owner(config, writes=True)
         thread_id, namespace, parent = place_of(config)
         metadata = get_serializable_checkpoint_metadata(config, metadata)
         saved = config_of(thread_id, namespace, checkpoint["id"])
@@ -255,6 +281,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     async def _put_writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task: str, path: str
     ) -> None:
+        await self._check_owner(config, writes=True)
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
         # A task that has finished would run again without its writes.
@@ -271,7 +298,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
                 # LangChain is installed only with the middleware.
                 from ..langchain._tools import save_pause
 
-                await save_pause(self._store.conversation(f"{self._store.prefix}{place_of(config)[0]}"), state)
+                await save_pause(self._store.conversation(self._store.id_of(place_of(config)[0])), state)
 
     def _delta_history(self, config: RunnableConfig, channels: Sequence[str]) -> Work[dict[str, DeltaChannelHistory]]:
         thread_id, namespace, id = place_of(config)
@@ -290,7 +317,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         # This comes first, since an open reply rejects it, and the checkpoints must then stay too.
         if self._store.keeps_messages:
             try:
-                await self._store.conversation(f"{self._store.prefix}{thread_id}").rewind(0)
+                await self._store.conversation(self._store.id_of(thread_id)).rewind(0)
             except Refused as rejection:
                 if rejection.code not in ("not_found", "tombstoned"):
                     raise

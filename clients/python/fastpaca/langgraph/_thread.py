@@ -124,6 +124,8 @@ class Thread:
         self._unlocked = chat.signal()
         # Whether the current run has seen checkpoints.
         self._had_entries = False
+        # The `owned_by` that the conversation was last found to have.
+        self.owner: object = None
         # What this process has merged into the conversation's metadata.
         self._metadata: Mapping[str, Any] = {}
         # The writes that arrive during another operation share the next request.

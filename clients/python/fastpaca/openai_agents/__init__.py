@@ -37,6 +37,7 @@ from .._blocking import Fastpaca, Reply
 from .._cache import clone
 from .._client import AsyncFastpaca
 from .._conversation import Summarise
+from .._ids import Id, conversation_id
 from .._reply import AsyncReply
 from .._types import ConversationOptions, Json, ReplyOptions
 from . import _framework
@@ -94,7 +95,7 @@ class FastpacaSession(SessionABC):
 
     def __init__(
         self,
-        session_id: str,
+        session_id: Id,
         client: Fastpaca | AsyncFastpaca,
         *,
         summarise: Summarise | None = None,
@@ -104,11 +105,11 @@ class FastpacaSession(SessionABC):
         **settings: Unpack[ConversationOptions],
     ) -> None:
         _framework.check()
-        self.session_id = session_id
+        self.session_id = conversation_id(session_id)
         self.session_settings = SessionSettings().resolve(session_settings)
         errors: list[type[Exception]] = [InputGuardrailTripwireTriggered, *guard_errors]
         self._store = Store(client, summarise, settings, redact_guarded=redact_guarded, guard_errors=errors)
-        self._log = SessionLog(self._store, session_id)
+        self._log = SessionLog(self._store, self.session_id)
 
     async def run(self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]) -> RunResult:
         """Like `Runner.run`, but one run at a time, with each tool call in the log before its tool starts."""

@@ -132,4 +132,4 @@ class SessionLog:
         except Refused as rejection:
             if rejection.code != "not_found":
                 raise
-        await self.store.client.put(self.chat.id, **self.chat.settings)
+        await self.chat.create()

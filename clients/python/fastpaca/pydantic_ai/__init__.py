@@ -10,7 +10,7 @@ import copy
 import inspect
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, TypedDict
+from typing import Any, TypedDict, cast
 
 from pydantic_ai import (
     AgentRunResult,
@@ -37,7 +37,8 @@ from typing_extensions import Unpack
 from .. import AsyncFastpaca, AsyncReply, Fastpaca, Refused, Reply, Summarise, _recall
 from .._adapters import Run, Store
 from .._adapters.due import claim
-from .._types import ConversationOptions, ReplyOptions
+from .._client import OMITTED
+from .._types import ChatOptions, ConversationOptions, OwnerOption, ReplyOptions
 from . import _framework
 from ._hooks import RunHistory, Setup, run_key
 from ._messages import FRAMEWORK, to_messages
@@ -69,9 +70,10 @@ class RunOptions(TypedDict, total=False):
 
 
 class FastpacaHistory(AbstractCapability[Any]):
-    """Stores each run in the conversation `prefix + conversation_id`, which is created with `settings`.
+    """Stores each run in the conversation `prefix + conversation_id`, which is created with `options`.
 
     With `context_tokens`, each model request fits that size, including its instructions, tools and output.
+    `owned_by`, or what it returns for a run, is metadata that a new conversation gets and an existing one must have.
     What `conversation_metadata` returns for a run is merged into its conversation's metadata.
     With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
     If a guard blocks with an exception of its own, that needs its class in `guard_errors`.
@@ -86,21 +88,25 @@ class FastpacaHistory(AbstractCapability[Any]):
         redact_guarded: bool = False,
         guard_errors: Sequence[type[Exception]] = (),
         conversation_metadata: Callable[[RunContext[Any]], Mapping[str, Any] | None] | None = None,
-        **settings: Unpack[ConversationOptions],
+        owned_by: Mapping[str, Any] | Callable[[RunContext[Any]], Mapping[str, Any]] = OMITTED,
+        **options: Unpack[ChatOptions],
     ) -> None:
         _framework.check()
+        settings = cast(ConversationOptions, options)
+        if owned_by is not OMITTED and not callable(owned_by):
+            settings["owned_by"] = owned_by
         self._store = Store(
             client, summarise, settings, prefix, redact_guarded=redact_guarded, guard_errors=guard_errors
         )
-        self._setup = Setup(self._store, conversation_metadata)
+        self._setup = Setup(self._store, conversation_metadata, owned_by if callable(owned_by) else None)
         self._is_bound = False
 
-    async def messages(self, conversation_id: str) -> list[m.ModelMessage]:
+    async def messages(self, conversation_id: str, **owner: Unpack[OwnerOption]) -> list[m.ModelMessage]:
         """The whole transcript, without rewound and redacted messages."""
-        return await self._store.run(self._messages(conversation_id))
+        return await self._store.run(self._messages(conversation_id, owner))
 
-    def messages_sync(self, conversation_id: str) -> list[m.ModelMessage]:
-        return self._store.run_blocking(self._messages(conversation_id))
+    def messages_sync(self, conversation_id: str, **owner: Unpack[OwnerOption]) -> list[m.ModelMessage]:
+        return self._store.run_blocking(self._messages(conversation_id, owner))
 
     async def reply(
         self,
@@ -116,7 +122,7 @@ class FastpacaHistory(AbstractCapability[Any]):
 
         `on_result` gets the run's result, such as its deferred calls, before the reply ends. It may be asynchronous.
         """
-        id = self._store.prefix + conversation_id
+        id = self._store.id_of(conversation_id)
         text = self._text(agent, prompt, conversation_id, on_result, run)
         options = await self._store.run(self._claim(id, prompt, run, reply_options or {}))
         return await self._store.reply(id, text, options)
@@ -131,7 +137,7 @@ class FastpacaHistory(AbstractCapability[Any]):
         reply_options: ReplyOptions | None = None,
         **run: Unpack[RunOptions],
     ) -> Reply:
-        id = self._store.prefix + conversation_id
+        id = self._store.id_of(conversation_id)
         text = self._text(agent, prompt, conversation_id, on_result, run)
         options = self._store.run_blocking(self._claim(id, prompt, run, reply_options or {}))
         return self._store.reply_blocking(id, text, options)
@@ -140,7 +146,7 @@ class FastpacaHistory(AbstractCapability[Any]):
         """A tool with which the model searches and reads its run's conversation, including what has left the window."""
 
         async def recall(ctx: RunContext[Any], /, **arguments: Any) -> str:
-            chat = self._store.conversation(f"{self._store.prefix}{ctx.conversation_id}")
+            chat = self._setup.owned_conversation(ctx)
             return await self._store.run(chat.recall(arguments, max_tokens=max_tokens))
 
         return Tool.from_schema(recall, _recall.NAME, _recall.DESCRIPTION, _recall.schema(), takes_ctx=True)
@@ -177,8 +183,8 @@ class FastpacaHistory(AbstractCapability[Any]):
             return options
         return await claim(self._store.conversation(id), FRAMEWORK, options)
 
-    async def _messages(self, conversation_id: str) -> list[m.ModelMessage]:
-        chat = self._store.conversation(self._store.prefix + conversation_id)
+    async def _messages(self, conversation_id: str, owner: OwnerOption) -> list[m.ModelMessage]:
+        chat = self._store.conversation(self._store.id_of(conversation_id), owner)
         return to_messages(await since(chat, lambda _: False), conversation_id)
 
     def _text(
@@ -195,7 +201,7 @@ class FastpacaHistory(AbstractCapability[Any]):
             run["capabilities"] = [self, *run.get("capabilities", [])]
 
         async def text() -> AsyncIterator[str]:
-            reply = Run(self._store.conversation(self._store.prefix + conversation_id))
+            reply = Run(self._store.conversation(self._store.id_of(conversation_id)))
             try:
                 async with agent.run_stream_events(prompt, conversation_id=conversation_id, **run) as events:
                     async for event in events:

@@ -68,7 +68,12 @@ class Setup:
 
     store: Store
     metadata: Callable[[RunContext[Any]], Mapping[str, Any] | None] | None
+    owner: Callable[[RunContext[Any]], Mapping[str, Any]] | None
     runs: dict[object, RunHistory] = field(default_factory=dict)
+
+    def owned_conversation(self, ctx: RunContext[Any]) -> Chat:
+        of_run = {"owned_by": self.owner(ctx)} if self.owner else None
+        return self.store.conversation(self.store.id_of(ctx.conversation_id), of_run)
 
 
 class Outgoing(NamedTuple):
@@ -111,7 +116,7 @@ class RunHistory(AbstractCapability[Any]):
         return self._ordering()
 
     async def for_run(self, ctx: RunContext[Any]) -> RunHistory:
-        return RunHistory(self._setup, self._ordering, f"{self._setup.store.prefix}{ctx.conversation_id}")
+        return RunHistory(self._setup, self._ordering, self._setup.store.id_of(ctx.conversation_id))
 
     async def wrap_run(self, ctx: RunContext[Any], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
         # A sub-agent's messages are the inside of a tool call, even if it has its caller's conversation.
@@ -120,6 +125,8 @@ class RunHistory(AbstractCapability[Any]):
         if is_inside_tool or run_key(ctx) in self._setup.runs:
             self._is_nested = True
             return await handler()
+        if self._setup.owner:
+            await self._setup.store.run(self._setup.owned_conversation(ctx).check_owner(creates=True))
         metadata = self._setup.metadata and self._setup.metadata(ctx)
         self._chat = self._setup.store.conversation(self.chat_id)
         run = Run(self._chat, metadata=metadata or None)

@@ -157,6 +157,9 @@ def to_message(event: Json, role: str, parts: list[Json]) -> m.ModelMessage | No
 
 
 def parsed(original: Json) -> m.ModelMessage:
+    # Pydantic AI accepts a number as a run's `conversation_id`, but not in a message that it reads.
+    if isinstance(original.get("conversation_id"), int):
+        original = original | {"conversation_id": str(original["conversation_id"])}
     return m.ModelMessagesTypeAdapter.validate_json(json.dumps([original]))[0]
 
 

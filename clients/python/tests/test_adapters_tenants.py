@@ -1,0 +1,86 @@
+"""Every adapter requires a conversation's owner, rejects a missing ID, and takes a number or a UUID."""
+
+import asyncio
+import uuid
+
+import agents
+import pytest
+from agents.testing import ScriptedModel, assistant_message
+from agents_under_test import LangChain, OpenAIAgents, PydanticAI
+from fastpaca import Refused
+from fastpaca.langchain import FastpacaMiddleware
+from fastpaca.langgraph import FastpacaSaver
+from fastpaca.openai_agents import FastpacaSession
+from fastpaca.pydantic_ai import FastpacaHistory
+from langchain.agents import create_agent
+from langchain_core.language_models import FakeListChatModel
+from pydantic_ai import Agent
+from pydantic_ai.models.test import TestModel
+
+
+def langchain(fp, id, owner, text, *, has_middleware=True, has_saver=False):
+    history = [FastpacaMiddleware(fp)] * has_middleware
+    saver = FastpacaSaver(*history or [fp]) if has_saver else None
+    agent = create_agent(FakeListChatModel(responses=["Done."]), middleware=history, checkpointer=saver)
+    config = {"thread_id": id, "owned_by": owner, "conversation_metadata": {"last": text}}
+    agent.invoke({"messages": [text]}, {"configurable": config})
+
+
+def openai_agents(fp, id, owner, text):
+    session = FastpacaSession(id, fp, owned_by=owner)
+    agent = agents.Agent("shop", model=ScriptedModel([[assistant_message("Done.")]]))
+    asyncio.run(session.run(agent, text, conversation_metadata={"last": text}))
+
+
+def pydantic_ai(fp, id, owner, text):
+    history = FastpacaHistory(fp, owned_by=lambda ctx: ctx.deps, conversation_metadata=lambda _: {"last": text})
+    Agent(TestModel(), capabilities=[history]).run_sync(text, conversation_id=id, deps=owner)
+
+
+RUNS = {
+    "langchain": langchain,
+    "langchain-saver": lambda *given: langchain(*given, has_saver=True),
+    "langgraph": lambda *given: langchain(*given, has_middleware=False, has_saver=True),
+    "agents": openai_agents,
+    "pydantic-ai": pydantic_ai,
+}
+
+
+@pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
+@pytest.mark.parametrize("run", RUNS.values(), ids=RUNS)
+def test_a_run_in_another_users_conversation_changes_nothing(fastpaca, run):
+    for id in (42, uuid.uuid4()):
+        run(fastpaca, id, {"user": "ana"}, "Code 5150")
+        run(fastpaca, str(id), {"user": "ana"}, "Again")
+        before = fastpaca.get(id)
+        assert before["metadata"] == {"user": "ana", "last": "Again"}
+        with pytest.raises(Refused, match="not_owner"):
+            run(fastpaca, id, {"user": "ben"}, "Hello")
+        with pytest.raises(ValueError, match="owned_by"):
+            run(fastpaca, id, {"user": None}, "Hello")
+        assert fastpaca.get(id) == before
+
+
+@pytest.mark.parametrize("adapter", [LangChain, OpenAIAgents, PydanticAI])
+def test_an_adapter_may_have_one_owner_for_all_runs(fastpaca, adapter):
+    adapter(fastpaca, owned_by={"tenant": "acme"}).ask("Code 5150")
+    other = adapter(fastpaca, owned_by={"tenant": "other"})
+    with pytest.raises(Refused, match="not_owner"):
+        other.ask("Hello")
+    assert not other.inputs
+
+
+def test_a_missing_id_or_prefix_is_rejected(fastpaca):
+    for call in (
+        lambda: FastpacaSession(None, fastpaca),
+        lambda: FastpacaHistory(fastpaca).messages_sync(None),
+        lambda: FastpacaMiddleware(fastpaca, prefix="acme/").messages(""),
+        lambda: FastpacaSaver(fastpaca).delete_thread(None),
+        *(lambda a=a: a(fastpaca, prefix=None) for a in (FastpacaHistory, FastpacaMiddleware, FastpacaSaver)),
+    ):
+        with pytest.raises(TypeError, match="must be a text"):
+            call()
+    for has_middleware in (False, True):
+        with pytest.raises((TypeError, ValueError)):
+            langchain(fastpaca, None, {"user": "ana"}, "Hello", has_middleware=has_middleware, has_saver=True)
+    assert list(fastpaca.conversations()) == []
