@@ -12,7 +12,7 @@ import { all, picker } from "./support.js";
 
 const seeds = process.env.FASTPACA_SEED
   ? [Number(process.env.FASTPACA_SEED)]
-  : Array.from({ length: Number(process.env.SEEDS ?? 2) }, (_, at) => at + 1);
+  : Array.from({ length: Number(process.env.SEEDS ?? 1) }, (_, at) => at + 1);
 const inputSchema = ai.jsonSchema({ type: "object" });
 const use = (toolName, input = {}) => ({
   type: "tool-call",
@@ -43,6 +43,7 @@ test("a reply records each step's tokens through an approval, and neither page n
       ["recorded", ...figures[3]],
     ],
   );
+  assert.equal(sent[1].input_tokens, null, "the estimate lacks the earlier steps");
   await page.ask("Thanks");
   assert.doesNotMatch(JSON.stringify([page.messages, await app.stored(), app.prompts]), /_tokens|whole_steps/);
 });

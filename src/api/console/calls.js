@@ -41,7 +41,7 @@ export async function callsView({ root, id, seq, signal, load }) {
     const isLater = isLast && steps.count > 1;
     const about = {
       step: steps.count > 1 && (isLast ? "the last step" : "the first step"),
-      since: isLater ? "the first step" : "the previous call",
+      isLater,
       changes: isLater ? (call?.seq === at ? call.ownChanges : undefined) : call?.changes,
     };
     const onclick = () => choose(at, isLast).then(() => card.querySelector("button")?.focus(), fail(card));

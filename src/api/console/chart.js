@@ -1,7 +1,7 @@
 // Draws the input of model calls as bars. A figure that is not known gets a pattern or a question mark, never a height.
 
 import { h } from "./dom.js";
-import { count, short } from "./format.js";
+import { count } from "./format.js";
 
 const INPUTS = {
   cached: "from the cache",
@@ -78,7 +78,7 @@ export function chart(caption, bars, choose) {
     "figure",
     {},
     h("figcaption", {}, caption, most > 0 && ` The highest known is ${count(most)} tokens.`),
-    h("div", { class: "chart" }, labels("axis", most > 0 ? [top, top / 2, 0].map(short) : []), plot),
+    h("div", { class: "chart" }, labels("axis", most > 0 ? [top, top / 2, 0].map(count) : []), plot),
     h(
       "ul",
       { class: "keys" },

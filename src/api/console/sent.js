@@ -22,10 +22,10 @@ export function logLink(id, seq, text) {
 }
 
 /**
- * The figures of a call. `step` names it among several steps of its reply. `changes` are those `since` another call, if
- * they are known.
+ * The figures of a call. `step` names it among several steps of its reply, and `isLater` says that it is not the first.
+ * `changes` are those since the previous call or the first step, if they are known.
  */
-export function overview(id, sent, { step, since, changes }) {
+export function overview(id, sent, { step, isLater, changes }) {
   const fact = (name, value) => h("div", {}, h("dt", {}, name), h("dd", {}, value));
   return h(
     "div",
@@ -36,7 +36,10 @@ export function overview(id, sent, { step, since, changes }) {
       "dl",
       { class: "facts" },
       fact("Model", sent.model ?? "–"),
-      fact("Message tokens", `${count(sent.used_tokens)} of ${count(sent.budget_tokens)}`),
+      fact(
+        isLater ? "Earlier messages" : "Message tokens",
+        `${count(sent.used_tokens)} of ${count(sent.budget_tokens)}`,
+      ),
       fact("Instructions, tools", count(sent.reserved_tokens)),
       fact("Room for output", count(sent.output_tokens)),
       fact("Estimated input", count(sent.input_tokens)),
@@ -50,7 +53,7 @@ export function overview(id, sent, { step, since, changes }) {
         h("span", { class: "chip", "data-level": "warn" }, `fallback: ${sent.fallback}`),
         ` The provider had rejected a request, so this one was sent ${STEPS[sent.fallback]}.`,
       ),
-    changes && h("h3", {}, `Since ${since}`),
+    changes && h("h3", {}, isLater ? "Since the first step" : "Since the previous call"),
     changes?.length === 0 && h("p", {}, "Only new messages were added."),
     changes?.length > 0 &&
       h(

@@ -161,6 +161,10 @@ pub(crate) async fn read(
                 .map_err(|error| ApiError::Internal(format!("a message cannot be read: {error}")))?;
         }
     }
+    if has_last && wants_last_step {
+        // The receipt covers only the window. The adapter has added the reply's earlier steps to it.
+        (sent.input_tokens, sent.output_tokens) = (None, None);
+    }
     let (status, message) = if receipt.starts_with("changed") {
         (
             "changed",
