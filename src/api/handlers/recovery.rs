@@ -16,7 +16,7 @@ use crate::api::scope::Scope;
 use crate::api::wire::request::RecoveryReport;
 use crate::api::wire::response;
 use crate::conversation::{ConversationId, NO_LIMIT};
-use crate::formats::fallback::{Rejection, Retry, Step};
+use crate::formats::fallback::{Attempt, Limit, Probe, Rejection, Retry, Step};
 use crate::metrics::{MODEL_ERRORS, RECOVERIES};
 
 #[derive(Serialize, ToSchema, Default)]
@@ -78,7 +78,7 @@ async fn failed(
     let retry = Retry::after(report.attempt, report.receipt.window.tokens, rejection);
     let retry = retry.map(|retry| retry.to_string());
     let retry = retry.filter(|_| report.may_fall_back || matches!(rejection, Rejection::Overflow(_)));
-    if report.attempt.is_probe {
+    if report.attempt.probe != Probe::None {
         // The steps in force may prevent an overflow too, so nothing is recorded.
         return Ok(Recovery { retry, reason, probe: Some(true), ..Recovery::default() });
     }
@@ -101,20 +101,20 @@ async fn succeeded(
     conditions: Preconditions,
     report: RecoveryReport,
 ) -> Result<Recovery, ApiError> {
-    let attempt = report.attempt;
-    if attempt.step == Step::First && !attempt.has_overflowed {
+    let Attempt { recipe, passed_on, .. } = report.attempt;
+    if recipe.step == Step::First && !recipe.has_overflowed {
         return Ok(Recovery::default());
     }
     let mut overflow = None;
-    if attempt.step == Step::Half && !attempt.is_leased {
+    if let (Step::Half, Limit::Once(budget_tokens)) = (recipe.step, passed_on.limit) {
         // Only now is it known that the size was the cause.
         let preamble = report.receipt.reserved.map_or(0, |reserved| reserved.preamble);
-        let max_tokens = preamble + u64::from(attempt.budget_tokens) + u64::from(report.added_tokens);
+        let max_tokens = preamble + u64::from(budget_tokens) + u64::from(report.added_tokens);
         overflow = Some(overflow::record(scope, id, conditions, None, max_tokens).await?);
     }
-    let step = if attempt.step == Step::First { "overflow" } else { attempt.step.name() };
+    let step = if recipe.step == Step::First { "overflow" } else { recipe.step.name() };
     scope.app.metrics.recoveries.of(position(&RECOVERIES, step)).inc();
-    let message = format!("The provider accepted the request when it was sent {}.", attempt.description());
+    let message = format!("The provider accepted the request when it was sent {}.", recipe.description());
     Ok(Recovery { step: Some(step), message: Some(message), overflow, ..Recovery::default() })
 }
 

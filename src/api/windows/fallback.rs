@@ -10,7 +10,9 @@ use crate::api::error::ApiError;
 use crate::conversation::ConversationId;
 use crate::formats::Format;
 use crate::formats::converted::ConvertedTools;
-use crate::formats::fallback::{Attempt, Fallback, ModelKey, Plain, Retry, Step, Steps, newest_user_message};
+use crate::formats::fallback::{
+    Fallback, Limit, ModelKey, Plain, Recipe, Recorded, Retry, Step, Steps, newest_user_message,
+};
 use crate::formats::json::get_field;
 use crate::formats::request::Shown;
 use crate::shards::{Shards, Window, WindowMessage, WindowNote};
@@ -21,18 +23,15 @@ const PROBE_SALT: u64 = 0x7072_6f62_6500_0001;
 const GROWTH_TOKENS_MIN: u64 = 64;
 
 /// The steps that the window's replies have recorded for the model that reads it.
-pub(super) fn recorded(window: &Window, params: WindowParams, asked: &Asked) -> Fallback {
+pub(super) fn recorded(window: &Window, params: WindowParams, asked: &Asked) -> Recorded {
     let model = ModelKey::new(asked.model.as_deref(), params.target.map(|target| target.format));
     let messages = window.messages.iter().map(|m| Shown { seq: m.seq, to_seq: m.to_seq, body: &m.body });
-    let mut fallback = Fallback::recorded(messages, model, window.reset_after.unwrap_or(0));
-    fallback.grow_budget(|seq| {
+    let mut recorded = Recorded::read(messages, model, window.reset_after.unwrap_or(0));
+    recorded.grow_budget(|seq| {
         let later = window.messages.iter().filter(|message| message.seq >= seq);
         later.map(|message| u64::from(message.token_count)).sum()
     });
-    if params.may_probe {
-        fallback.renew_budget();
-    }
-    fallback
+    recorded
 }
 
 /// One read of a window that has steps, or is a retry.
@@ -57,12 +56,14 @@ impl Read<'_> {
     pub(super) async fn with_steps(
         &self,
         full: Window,
-        fallback: Fallback,
+        recorded: &Recorded,
     ) -> Result<WindowResponse, ApiError> {
-        let probe = if self.params.may_probe { fallback.probe(&shown(&full)) } else { None };
+        let in_force = Fallback::in_force(recorded, false);
+        let is_only_halved = in_force.step() == Some(Step::Half);
+        let fallback =
+            if self.params.may_probe { Fallback::probing(recorded, &shown(&full)) } else { in_force };
         // Of all steps, only `half` shows in digests.
-        let is_salted = probe.is_some() && full.binds_reasoning && fallback.step() != Some(Step::Half);
-        let fallback = probe.unwrap_or(fallback);
+        let is_salted = fallback.is_probe() && full.binds_reasoning && !is_only_halved;
         let mut planned = self.within(&full, fallback.budget_tokens()).await?;
         if is_salted {
             // The planner has kept reasoning that is bound to rewritten messages.
@@ -76,10 +77,10 @@ impl Read<'_> {
     /// The response for the first step of a `retry` that would send something new.
     pub(super) async fn retry(&self, retry: Retry) -> Result<WindowResponse, ApiError> {
         let full = read(self.shards, self.id, self.params, self.asked, Vec::new(), self.version).await?;
-        let fallback = recorded(&full, self.params, self.asked);
+        let fallback = Fallback::in_force(&recorded(&full, self.params, self.asked), self.params.may_probe);
         match retry {
-            Retry::Exactly(attempt) => {
-                let fallback = fallback.trying(attempt);
+            Retry::Exactly(recipe, limit) => {
+                let fallback = fallback.trying(recipe, limit);
                 self.respond(self.within(&full, fallback.budget_tokens()).await?, &fallback)
             }
             Retry::FirstOf(steps) => self.first_of(steps, &full, fallback).await,
@@ -104,9 +105,8 @@ impl Read<'_> {
         if !steps.ends_with_half() || budget_tokens == 0 {
             return Err(ApiError::NoFallback);
         }
-        let is_leased = self.params.may_probe;
         // An overflow has one limit for the whole window, so it may have to shorten the newest message.
-        let half = if is_leased {
+        let half = if self.params.may_probe {
             self.within(full, Some(budget_tokens)).await?
         } else {
             self.with_budget(full, budget_tokens.into()).await?
@@ -115,19 +115,19 @@ impl Read<'_> {
         if over_budget.is_some() || messages.is_empty() || *used_tokens >= rejected_tokens {
             return Err(ApiError::NoFallback);
         }
-        let Steps { has_overflowed, .. } = steps;
-        let attempt =
-            Attempt { step: Step::Half, is_leased, budget_tokens, has_overflowed, ..Attempt::default() };
-        self.respond(half, &fallback.trying(attempt))
+        let limit =
+            if self.params.may_probe { Limit::Held(budget_tokens) } else { Limit::Once(budget_tokens) };
+        self.respond(half, &fallback.trying(Recipe::new(Step::Half, steps.has_overflowed), limit))
     }
 
     fn first_changed(&self, steps: Steps, planned: &Planned, fallback: &Fallback) -> Option<WindowResponse> {
         let format = self.params.target.map(|target| target.format);
         // A step may leave nothing to send, for example of a reply that only has reasoning.
-        let respond =
-            |attempt: Attempt| self.respond(planned.clone(), &fallback.clone().trying(attempt)).ok();
+        let respond = |recipe: Recipe| {
+            self.respond(planned.clone(), &fallback.clone().trying(recipe, Limit::None)).ok()
+        };
         let rejected: Vec<_> = steps.rejected().filter_map(respond).map(|of| prompt(&of, format)).collect();
-        let mut responses = steps.attempts().filter(|attempt| fallback.may_try(*attempt)).filter_map(respond);
+        let mut responses = steps.recipes().filter(|recipe| fallback.may_try(*recipe)).filter_map(respond);
         responses.find(|response| !rejected.contains(&prompt(response, format)))
     }
 
@@ -202,10 +202,10 @@ pub(super) fn apply(window: &mut Window, fallback: &Fallback, converted: &Conver
     if extents.is_empty() {
         return;
     }
-    for (attempt, end) in extents {
+    for (recipe, end) in extents {
         let Some(last) = window.messages[..end].last() else { continue };
         let text =
-            format!("After a rejection, the messages up to this one are sent {}.", attempt.description());
+            format!("After a rejection, the messages up to this one are sent {}.", recipe.description());
         window.notes.push(WindowNote { seq: last.seq, text });
     }
     let plain = fallback.apply(&shown(window), converted);

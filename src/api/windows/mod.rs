@@ -135,16 +135,17 @@ pub(crate) async fn render(
         let mut window = read(shards, id, params, &asked, keys, version).await?;
         let unknown = || ApiError::Internal("the window reuses an unknown section".into());
         let gaps = window.gaps(&sections).ok_or_else(unknown)?;
-        let fallback = fallback::recorded(&window, params, &asked);
+        let recorded = fallback::recorded(&window, params, &asked);
+        let fallback = Fallback::in_force(&recorded, may_probe);
         if fallback.step().is_none() {
             // A rewind can bring back a step that has ended.
-            window.keep_out_of_sections(fallback.marks());
+            window.keep_out_of_sections(recorded.marks());
             if let Some(response) = write(window, gaps, params, &asked, &fallback, is_cached)? {
                 break response;
             }
         } else if gaps.is_empty() {
             // A step changes messages that sections would hide, so such a response has none.
-            break Box::pin(with_fallback.with_steps(window, fallback)).await?;
+            break Box::pin(with_fallback.with_steps(window, &recorded)).await?;
         }
     };
     if let Some(key) = key {

@@ -185,7 +185,7 @@ impl Json {
         if let Some(step) = fallback.step() {
             self.raw(r#","fallback":"#).string(step.name());
         }
-        if fallback.attempt().is_some_and(|attempt| attempt.is_probe) {
+        if fallback.is_probe() {
             self.raw(r#","probe":true"#);
         }
         if let Some(truncation) = window.truncation {

@@ -6,14 +6,12 @@ use serde_json::Value;
 use super::odd::ODD;
 use super::{Format, Shown, bodies, events, made, shown};
 use crate::converted::ConvertedTools;
-use crate::fallback::{Attempt, Fallback, ModelKey, Step};
+use crate::fallback::{Fallback, Limit, Recipe, Step};
 use crate::providers::rules::count;
 
 /// The bodies after a step.
 fn after(step: Step, bodies: &[String]) -> Vec<String> {
-    let model = ModelKey::new(None, None);
-    let attempt = Attempt { step, ..Attempt::first(model) };
-    let fallback = Fallback::none(model).trying(attempt);
+    let fallback = Fallback::default().trying(Recipe::new(step, false), Limit::None);
     let plain = fallback.apply(&shown(bodies), &ConvertedTools::default());
     plain.into_iter().map(|plain| plain.body.unwrap_or_else(|| bodies[plain.at].clone())).collect()
 }

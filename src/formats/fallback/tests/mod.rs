@@ -1,3 +1,5 @@
+mod scripts;
+
 use std::collections::HashMap;
 
 use super::*;
@@ -84,17 +86,13 @@ fn longest_series(tried: Attempt, tokens: u32, known: &mut HashMap<(String, u32)
     let mut length = 0;
     for retry in rejections.into_iter().filter_map(|rejection| Retry::after(tried, tokens, rejection)) {
         assert_eq!(Retry::parse(&retry.to_string()), Some(retry));
+        let attempt = |recipe, limit| Fallback::default().trying(recipe, limit).attempt().unwrap_or_default();
         let next: Vec<_> = match retry {
-            Retry::Exactly(attempt) => vec![(attempt, tokens)],
+            Retry::Exactly(recipe, limit) => vec![(attempt(recipe, limit), tokens)],
             Retry::FirstOf(steps) => {
-                let half = Attempt {
-                    step: Step::Half,
-                    is_leased: true,
-                    has_overflowed: steps.has_overflowed,
-                    ..Attempt::default()
-                };
+                let half = attempt(Recipe::new(Step::Half, steps.has_overflowed), Limit::Held(1));
                 let half = steps.ends_with_half().then_some((half, tokens / 2));
-                steps.attempts().map(|attempt| (attempt, tokens)).chain(half).collect()
+                steps.recipes().map(|recipe| (attempt(recipe, Limit::None), tokens)).chain(half).collect()
             }
         };
         length = next
@@ -108,38 +106,29 @@ fn longest_series(tried: Attempt, tokens: u32, known: &mut HashMap<(String, u32)
 
 #[test]
 fn every_sequence_of_attempts_ends() {
-    let probe = Attempt { is_probe: true, ..Attempt::default() };
+    let probe = Attempt { probe: Probe::All, ..Attempt::default() };
     assert!(longest_series(probe, 16_000, &mut HashMap::new()) <= 32);
 }
 
 #[test]
 fn attempts_keep_their_spelling() {
-    let first = Attempt::first(ModelKey::new(Some("gpt-5.5"), Some(Format::OpenaiResponses)));
-    let half = Attempt { step: Step::Half, budget_tokens: 900, ..first };
-    let files = Attempt { step: Step::Files, ..first };
+    let model = ModelKey::new(Some("gpt-5.5"), Some(Format::OpenaiResponses));
+    let first = Attempt { model, ..Attempt::default() };
+    let with = |recipe, passed_on| Attempt { recipe, passed_on, ..first };
+    let none = PassedOn::default();
+    let half = |has_overflowed| Recipe::new(Step::Half, has_overflowed);
+    let files = |files, keeps_reasoning| Recipe { files, keeps_reasoning, ..Recipe::new(Step::Files, false) };
     for (attempt, text) in [
-        (Attempt { has_overflowed: true, keeps_roles: true, ..half }, "~half.3.900.f2f3"),
-        (Attempt { is_leased: true, ..half }, "~half.8.900.f2f3"),
-        (Attempt { is_probe: true, ..first }, "~first.4.0.f2f3"),
-        (Attempt { is_probe: true, is_partial: true, ..first }, "~first.132.0.f2f3"),
-        (files, "~files.0.0.f2f3"),
-        (Attempt { files: Files::Recent, ..files }, "~files.16.0.f2f3"),
-        (Attempt { files: Files::Linked, ..files }, "~files.32.0.f2f3"),
-        (Attempt { files: Files::Earlier, keeps_reasoning: true, ..files }, "~files.112.0.f2f3"),
+        (with(half(true), PassedOn { keeps_roles: true, limit: Limit::Once(900) }), "~half.3.900.f2f3"),
+        (with(half(false), PassedOn { limit: Limit::Held(900), ..none }), "~half.8.900.f2f3"),
+        (Attempt { probe: Probe::All, ..first }, "~first.4.0.f2f3"),
+        (Attempt { probe: Probe::Newest, ..first }, "~first.132.0.f2f3"),
+        (with(files(Files::All, false), none), "~files.0.0.f2f3"),
+        (with(files(Files::Recent, false), none), "~files.16.0.f2f3"),
+        (with(files(Files::Linked, false), none), "~files.32.0.f2f3"),
+        (with(files(Files::Earlier, true), none), "~files.112.0.f2f3"),
     ] {
         assert_eq!(attempt.to_string(), text);
         assert_eq!(Attempt::in_receipt(&format!("changed{attempt}")), Some(attempt));
     }
-}
-
-#[test]
-fn only_a_leased_half_is_a_budget() {
-    let budget = |suffix: &str| {
-        let body = format!(
-            r#""role":"assistant","parts":[],"metadata":{{"window":{{"receipt":"changed{suffix}"}}}}"#
-        );
-        let messages = [Shown { seq: 2, to_seq: None, body: body.as_bytes() }];
-        Fallback::recorded(messages.into_iter(), ModelKey::default(), 0).budget_tokens()
-    };
-    assert_eq!([budget("~half.0.900.0000"), budget("~half.8.900.0000")], [None, Some(900)]);
 }

@@ -1,0 +1,185 @@
+//! The *steps in force*: those that replies have recorded, and that no probe has ended.
+//!
+//! `clean`, `files` and `text` answer old messages, so they last while their reply is in the window. The
+//! other steps answer a rule of the provider, so each reply [passes them on](PassedOn) to the next.
+
+use memchr::memmem::Finder;
+
+use super::{Attempt, Files, ModelKey, Probe, Recipe, Step};
+use crate::receipt;
+use crate::request::Shown;
+use crate::stored::Stored;
+
+/// A budget of [`Step::Half`] grows only while it is smaller than this.
+const GROWING_BUDGET_MAX: u32 = 8_192;
+
+/// The budget of [`Step::Half`], and what it means for later windows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Limit {
+    #[default]
+    None,
+    /// It applies to this request alone. A client that does not probe has it recorded as an overflow.
+    Once(u32),
+    /// It applies to later windows too.
+    Held(u32),
+}
+
+impl Limit {
+    pub fn budget(self) -> Option<u32> {
+        match self {
+            Limit::None => None,
+            Limit::Once(budget) | Limit::Held(budget) => Some(budget),
+        }
+    }
+}
+
+/// The steps that apply to every request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct PassedOn {
+    /// [`Step::Strict`].
+    pub keeps_roles: bool,
+    pub limit: Limit,
+}
+
+/// The reply from which a step is in force.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Origin {
+    /// The seq of the reply that has recorded it.
+    Recorded(u64),
+    /// The seq of the oldest reply that passes it on. The one that has recorded it has left the window.
+    Inherited(u64),
+}
+
+impl Origin {
+    /// `None` if the reply with this attempt leaves no step in force.
+    fn of(attempt: Attempt, seq: u64) -> Option<Origin> {
+        let PassedOn { keeps_roles, limit } = attempt.passed_on;
+        let is_held = matches!(limit, Limit::Held(_));
+        match attempt.recipe.step {
+            Step::Strict | Step::Clean | Step::Files | Step::Text => Some(Origin::Recorded(seq)),
+            Step::Half if is_held => Some(Origin::Recorded(seq)),
+            _ => (keeps_roles || is_held).then_some(Origin::Inherited(seq)),
+        }
+    }
+}
+
+/// A set of steps.
+#[derive(Clone, Debug, Default)]
+pub(super) struct InForce {
+    /// The recipes that rewrite messages, each with the seq before which it does so.
+    pub(super) rewrites: Vec<(Recipe, u64)>,
+    pub(super) passed_on: PassedOn,
+    /// That of the oldest step. `None` if there are no steps.
+    pub(super) origin: Option<Origin>,
+}
+
+impl InForce {
+    pub(super) fn add_rewrite(&mut self, recipe: Recipe, before_seq: u64) {
+        if recipe.step.rewrites() {
+            // Most steps cover all that the same step has covered before.
+            let kind = |of: Recipe| (of.step, of.files, of.keeps_reasoning);
+            self.rewrites
+                .retain(|(earlier, _)| kind(*earlier) != kind(recipe) || recipe.files == Files::Recent);
+            self.rewrites.push((recipe, before_seq));
+        }
+    }
+}
+
+/// What the receipts in a window say about the steps for one model.
+#[derive(Clone, Debug, Default)]
+pub struct Recorded {
+    pub(super) model: ModelKey,
+    pub(super) in_force: InForce,
+    /// If several replies have recorded steps: the seq of the newest, and the steps before it.
+    pub(super) before_newest: Option<(u64, InForce)>,
+    /// The replies that have recorded a limit.
+    halved_at: Vec<u64>,
+    marks: Vec<usize>,
+}
+
+impl Recorded {
+    /// Reads the replies after the message at `reset_after`.
+    pub fn read<'a>(
+        messages: impl Iterator<Item = Shown<'a>>,
+        model: ModelKey,
+        reset_after: u64,
+    ) -> Recorded {
+        let mut recorded = Recorded { model, ..Recorded::default() };
+        // Every window is searched, and few have such a receipt.
+        let ending = format!(".{model}\"");
+        let finder = Finder::new(&ending);
+        let mut previous = None;
+        for (at, Shown { seq, body, .. }) in messages.enumerate() {
+            let text = finder.find(body).and_then(|_| receipt_of(body));
+            if let Some(attempt) =
+                text.as_deref().and_then(Attempt::in_receipt).filter(|of| of.model == model)
+            {
+                if attempt.probe != Probe::None || Origin::of(attempt, seq).is_some() {
+                    recorded.marks.push(at);
+                }
+                // All items of one response have its receipt, and the step ends before the first.
+                if text != previous && seq > reset_after {
+                    recorded.end_steps(attempt.probe);
+                    recorded.add(attempt, seq);
+                }
+            }
+            previous = text;
+        }
+        recorded
+    }
+
+    /// Ends the steps that an accepted probe has omitted.
+    fn end_steps(&mut self, probe: Probe) {
+        if probe == Probe::None {
+            return;
+        }
+        self.in_force = match self.before_newest.take() {
+            // `halved_at` stays: a budget that was rejected after it had grown must not grow again.
+            Some((_, earlier)) if probe == Probe::Newest => earlier,
+            _ => {
+                self.halved_at.clear();
+                InForce::default()
+            }
+        };
+    }
+
+    fn add(&mut self, attempt: Attempt, seq: u64) {
+        let Attempt { recipe, passed_on, .. } = attempt;
+        let origin = Origin::of(attempt, seq);
+        let in_force = &mut self.in_force;
+        if let (Some(Origin::Recorded(_)), Some(_)) = (origin, in_force.origin) {
+            self.before_newest = Some((seq, in_force.clone()));
+        }
+        in_force.origin = in_force.origin.or(origin);
+        in_force.passed_on.keeps_roles |= passed_on.keeps_roles;
+        if let Limit::Held(_) = passed_on.limit {
+            in_force.passed_on.limit = passed_on.limit;
+            self.halved_at.extend((recipe.step == Step::Half).then_some(seq));
+        }
+        in_force.add_rewrite(recipe, seq);
+    }
+
+    /// Lets a small budget double with the conversation. `half` may have helped by cutting one old message,
+    /// which stays out as long as the budget is below `tokens_since` the step. If the provider rejects such a
+    /// window too, the size is the cause, and the second budget stays as it is.
+    pub fn grow_budget(&mut self, tokens_since: impl FnOnce(u64) -> u64) {
+        let (Limit::Held(budget), &[seq]) = (&mut self.in_force.passed_on.limit, &self.halved_at[..]) else {
+            return;
+        };
+        let most = tokens_since(seq);
+        while (1..GROWING_BUDGET_MAX).contains(budget) && 2 * u64::from(*budget) <= most {
+            *budget *= 2;
+        }
+    }
+
+    /// The positions of the messages whose receipts begin, pass on or end a step. Later windows must read them
+    /// again.
+    pub fn marks(&self) -> &[usize] {
+        &self.marks
+    }
+}
+
+fn receipt_of(body: &[u8]) -> Option<String> {
+    let stored = Stored::read(str::from_utf8(body).ok()?)?;
+    Some(receipt::text_in(stored.metadata)?.into_owned())
+}

@@ -1,0 +1,61 @@
+//! Decides when the original request is tried again. A step is a guess, and its cause may have passed.
+//!
+//! Probes are due on the first call of the turns 1, 2, 4, 8 and so on after the reply that has recorded the
+//! oldest step in force. So a transient error costs a turn or two, and a lasting cause few rejections. The
+//! turns are counted in the window, and no counter is stored.
+//!
+//! Those probes cannot end a step that a transient error has added to a lasting one. So the turn after a
+//! further step tries the earlier ones alone.
+
+use super::Recorded;
+use super::in_force::Origin;
+use super::plain::{is_reply, is_written_by_user};
+use crate::request::Shown;
+
+/// Replies pass some steps on. Once the reply that has recorded them has left the window, a probe is due
+/// after every this many events.
+const EVENTS_BETWEEN_PROBES: u64 = 128;
+
+/// Which steps in force a request omits. A reply to it ends them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Probe {
+    #[default]
+    None,
+    All,
+    Newest,
+}
+
+/// The probe that is due in the window with these messages.
+pub(super) fn due(recorded: &Recorded, messages: &[Shown<'_>]) -> Probe {
+    let turns_after = |seq: u64| turns_up_to_a_new_one(seq, messages);
+    if recorded.before_newest.as_ref().is_some_and(|(newest, _)| turns_after(*newest).len() == 1) {
+        return Probe::Newest;
+    }
+    let period = |seq: u64| seq / EVENTS_BETWEEN_PROBES;
+    let is_due = match recorded.in_force.origin {
+        None => false,
+        Some(Origin::Recorded(seq)) => turns_after(seq).len().is_power_of_two(),
+        Some(Origin::Inherited(seq)) => match turns_after(seq)[..] {
+            [] => false,
+            [newest] => period(seq - 1) < period(newest),
+            [.., previous, newest] => period(previous) < period(newest),
+        },
+    };
+    if is_due { Probe::All } else { Probe::None }
+}
+
+/// Where each turn after a reply begins. Empty if the newest has a reply already. Within a turn, a model may
+/// need the reasoning that it has written under the step, so only the first call is a probe.
+fn turns_up_to_a_new_one(reply_seq: u64, messages: &[Shown<'_>]) -> Vec<u64> {
+    let mut turns = Vec::new();
+    let mut awaits_reply = false;
+    for shown in messages.iter().filter(|shown| shown.seq > reply_seq) {
+        if is_reply(shown) {
+            awaits_reply = false;
+        } else if !awaits_reply && is_written_by_user(shown) {
+            turns.push(shown.seq);
+            awaits_reply = true;
+        }
+    }
+    if awaits_reply { turns } else { Vec::new() }
+}

@@ -1,0 +1,133 @@
+//! The text of an [`Attempt`] at the end of a receipt, and of a [`Retry`].
+//!
+//! An attempt is `~STEP.FLAGS.BUDGET.MODEL`, such as `~clean.0.0.9f3a`. Messages store this text, so its
+//! spelling must never change. Released nodes parse the flags as one byte, and all eight bits are taken.
+//!
+//! A retry is `FROM.TO.OVERFLOWS`, and any further details in the form of an attempt.
+
+use std::fmt;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{Attempt, Files, Limit, PassedOn, Probe, Recipe, Retry, Step, Steps};
+use crate::Format;
+
+/// Separates a receipt from its [`Attempt`].
+pub(crate) const SEPARATOR: char = '~';
+
+const HAS_OVERFLOWED: u8 = 1;
+const KEEPS_ROLES: u8 = 2;
+const IS_PROBE: u8 = 4;
+const HOLDS_LIMIT: u8 = 8;
+const FILES: [(Files, u8); 4] =
+    [(Files::All, 0), (Files::Recent, 16), (Files::Linked, 32), (Files::Earlier, 48)];
+const FILES_MASK: u8 = 48;
+const KEEPS_REASONING: u8 = 64;
+const PROBES_NEWEST: u8 = 128;
+
+/// A digest of the model's name and the format in which it gets requests.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ModelKey(u16);
+
+impl ModelKey {
+    pub fn new(model: Option<&str>, format: Option<Format>) -> ModelKey {
+        let seed = xxh3_64_with_seed(format.map_or("", Format::name).as_bytes(), 0);
+        ModelKey(xxh3_64_with_seed(model.unwrap_or_default().as_bytes(), seed) as u16)
+    }
+}
+
+impl fmt::Display for ModelKey {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{:04x}", self.0)
+    }
+}
+
+impl Attempt {
+    /// `None` for the receipt of an ordinary request.
+    pub fn in_receipt(receipt: &str) -> Option<Attempt> {
+        let fields: Vec<&str> = receipt.split_once(SEPARATOR)?.1.splitn(5, '.').collect();
+        let [step, flags, budget, model] = fields[..] else { return None };
+        let flags: u8 = flags.parse().ok()?;
+        let has = |flag: u8| flags & flag != 0;
+        let recipe = Recipe {
+            step: Step::parse(step)?,
+            files: FILES.into_iter().find(|(_, bits)| *bits == flags & FILES_MASK)?.0,
+            keeps_reasoning: has(KEEPS_REASONING),
+            has_overflowed: has(HAS_OVERFLOWED),
+        };
+        let limit = match budget.parse().ok()? {
+            budget if has(HOLDS_LIMIT) => Limit::Held(budget),
+            0 => Limit::None,
+            budget => Limit::Once(budget),
+        };
+        let probe = match (has(IS_PROBE), has(PROBES_NEWEST)) {
+            (false, _) => Probe::None,
+            (true, false) => Probe::All,
+            (true, true) => Probe::Newest,
+        };
+        let passed_on = PassedOn { keeps_roles: has(KEEPS_ROLES), limit };
+        Some(Attempt { recipe, passed_on, probe, model: ModelKey(u16::from_str_radix(model, 16).ok()?) })
+    }
+}
+
+impl fmt::Display for Attempt {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Attempt { recipe, passed_on, probe, model } = *self;
+        let flags = [
+            (recipe.has_overflowed, HAS_OVERFLOWED),
+            (recipe.keeps_reasoning, KEEPS_REASONING),
+            (passed_on.keeps_roles, KEEPS_ROLES),
+            (matches!(passed_on.limit, Limit::Held(_)), HOLDS_LIMIT),
+            (probe != Probe::None, IS_PROBE),
+            (probe == Probe::Newest, PROBES_NEWEST),
+        ];
+        let flags = flags.into_iter().chain(FILES.map(|(files, bits)| (files == recipe.files, bits)));
+        let flags: u8 = flags.filter_map(|(is_set, bits)| is_set.then_some(bits)).sum();
+        let budget = passed_on.limit.budget().unwrap_or(0);
+        write!(out, "{SEPARATOR}{}.{flags}.{budget}.{model}", recipe.step.name())
+    }
+}
+
+impl Retry {
+    /// The receipt of a retry is a token too, for that very attempt. A client that stores a run only when it
+    /// ends reads its later windows with that.
+    pub fn parse(token: &str) -> Option<Retry> {
+        let details = Attempt::in_receipt(token);
+        let Some((from, to, has_overflowed)) = token.split(SEPARATOR).next().and_then(parse_range) else {
+            return details.map(|of| Retry::Exactly(of.recipe, of.passed_on.limit));
+        };
+        if from <= Step::Same {
+            return Some(Retry::Exactly(Recipe::new(from, has_overflowed), Limit::None));
+        }
+        let files = details.map_or(Files::Recent, |of| of.recipe.files);
+        let halved_tokens = details.and_then(|of| of.passed_on.limit.budget()).unwrap_or(0);
+        Some(Retry::FirstOf(Steps { from, to, files, halved_tokens, has_overflowed }))
+    }
+}
+
+fn parse_range(text: &str) -> Option<(Step, Step, bool)> {
+    let fields: Vec<&str> = text.splitn(4, '.').collect();
+    let [from, to, overflows @ ("0" | "1")] = fields[..] else { return None };
+    Some((Step::parse(from)?, Step::parse(to)?, overflows == "1"))
+}
+
+impl fmt::Display for Retry {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Steps { from, to, files, halved_tokens, has_overflowed } = match *self {
+            Retry::FirstOf(steps) => steps,
+            Retry::Exactly(Recipe { step, has_overflowed, .. }, _) => {
+                Steps { from: step, to: step, files: Files::Recent, halved_tokens: 0, has_overflowed }
+            }
+        };
+        write!(out, "{}.{}.{}", from.name(), to.name(), u8::from(has_overflowed))?;
+        if files == Files::Recent && halved_tokens == 0 {
+            return Ok(());
+        }
+        let details = Attempt {
+            recipe: Recipe { files, ..Recipe::new(from, has_overflowed) },
+            passed_on: PassedOn { limit: Limit::Once(halved_tokens), ..PassedOn::default() },
+            ..Attempt::default()
+        };
+        write!(out, "{details}")
+    }
+}
