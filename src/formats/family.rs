@@ -91,7 +91,7 @@ pub(crate) enum Breakpoints {
     Accepted,
     /// The model may be Claude. A client that asks for breakpoints expects that.
     IfAskedFor,
-    /// Only on Bedrock, for five minutes, and in no message with tool results.
+    /// Only on Bedrock, for five minutes, in no message with tool results, and not directly after media.
     OnBedrock,
     Rejected,
 }

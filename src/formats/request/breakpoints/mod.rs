@@ -124,7 +124,7 @@ impl Request<'_> {
         let is_on_bedrock = self.target.model.caches_on_bedrock();
         let is_restricted = self.target.model.rules.breakpoints == Breakpoints::OnBedrock
             && (format == Format::Bedrock || format == Format::AiSdk && is_on_bedrock);
-        let speller = Speller { json, format, is_on_bedrock, skips_results: is_restricted };
+        let speller = Speller { json, format, is_on_bedrock, is_restricted };
         let mut planner = Planner::new(speller, start, entries, !self.arranged.system.is_empty());
         let mut free = BREAKPOINTS_MAX.saturating_sub(posted.in_instructions + posted.in_tools);
         let mut in_messages = limits.in_messages;

@@ -116,8 +116,8 @@ pub(super) struct Speller<'j> {
     pub(super) format: Format,
     /// Whether the AI SDK may send the request to Bedrock's Converse.
     pub(super) is_on_bedrock: bool,
-    /// Whether a message with tool results takes no breakpoint.
-    pub(super) skips_results: bool,
+    /// Whether the model takes no breakpoint in a message with tool results, or directly after any media.
+    pub(super) is_restricted: bool,
 }
 
 impl<'j> Speller<'j> {
@@ -157,7 +157,7 @@ impl<'j> Speller<'j> {
         }
         let content = get_field(message, "content")?;
         let has_result = || items(content).any(|block| get_field(block, "toolResult").is_some());
-        if self.skips_results && (is_tool || has_result()) {
+        if self.is_restricted && (is_tool || has_result()) {
             return None;
         }
         let place = self.in_content(content)?;
@@ -180,9 +180,14 @@ impl<'j> Speller<'j> {
     fn takes_breakpoint(self, block: &str) -> bool {
         // Bedrock rejects a breakpoint directly after most documents.
         if self.format == Format::Bedrock {
-            return fields_of(block).all(|field| !matches!(&*field.name, "document" | "cachePoint"));
+            return fields_of(block).all(|field| match &*field.name {
+                "document" | "cachePoint" => false,
+                "image" | "video" | "audio" => !self.is_restricted,
+                _ => true,
+            });
         }
         match &*kind(block) {
+            kind if self.is_restricted => kind == "text",
             "text" | "image" | "image_url" | "document" | "search_result" | "tool_result" | "tool-result" => {
                 true
             }

@@ -307,3 +307,27 @@ fn nova_gets_breakpoints_of_five_minutes_on_bedrock_and_none_after_results() {
     assert!(plan_for(NOVA, &sent, AiSdk.into(), AUTO).unwrap().request.to_string().contains("cachePoint"));
     assert_eq!(plan_for(NOVA, &sent, OpenaiChat.into(), AUTO).unwrap().marks(), [""; 0]);
 }
+
+#[test]
+fn nova_gets_its_breakpoint_before_media_that_ends_a_message() {
+    let text = json!({"text": "Is it damaged?"});
+    let at = |name| json!({"s3Location": {"uri": format!("s3://bucket/{name}")}});
+    let image = json!({"image": {"format": "png", "source": at("a.png")}});
+    let video = json!({"video": {"format": "mp4", "source": at("a.mp4")}});
+    let point = json!({"cachePoint": {"type": "default"}});
+    let content = |model: &str, target: Format, parts: Value| {
+        plan_for(model, &[said("user", parts)], target.into(), AUTO).unwrap().request["messages"][0].take()
+    };
+    for media in [&image, &video] {
+        let sent = content("us.amazon.nova-pro-v1:0", Bedrock, json!([text, media]));
+        assert_eq!(sent["content"], json!([text, point, media]));
+        assert_eq!(content("us.amazon.nova-pro-v1:0", Bedrock, json!([media]))["content"], json!([media]));
+    }
+    let sent = content("us.anthropic.claude-opus-5-5-v1:0", Bedrock, json!([text, image]));
+    assert_eq!(sent["content"], json!([text, image, point]));
+
+    let file = json!({"type": "file", "mediaType": "image/png", "data": "https://example.com/a.png"});
+    let sent = content("us.amazon.nova-pro-v1:0", AiSdk, json!([{"type": "text", "text": "Well?"}, file]));
+    let is_marked = |holder: &Value| holder["providerOptions"]["bedrock"].is_object();
+    assert_eq!([&sent["content"][0], &sent["content"][1], &sent].map(is_marked), [true, false, false]);
+}
