@@ -6,7 +6,7 @@
 use crate::receipt::RequestReceipt;
 
 /// One of these occurs in the error, in lower case.
-const WORDINGS: [&str; 45] = [
+const WORDINGS: [&str; 46] = [
     "prompt is too long",
     "prompt too long",
     "prompt_too_long",
@@ -52,7 +52,10 @@ const WORDINGS: [&str; 45] = [
     "input tokens exceeded",
     "number of input tokens exceeds",
     "total tokens exceeds the model",
+    "prompt is longer than the context length",
 ];
+/// Z.ai's code, whose message depends on the account's language.
+const GLM_OVERFLOW: &str = "1261";
 /// The words before the tokens of the input.
 const BEFORE_INPUT: [&str; 17] = [
     "too long: ",
@@ -118,6 +121,14 @@ pub fn default_output(context: u64) -> u64 {
     (context / 4).min(OUTPUT_TOKENS_DEFAULT_MAX)
 }
 
+/// Whether the error's first `code` that is a text has these digits, in JSON or as Python prints it. A later
+/// one may be quoted from the request.
+pub(crate) fn has_number_as_code(error: &str, digits: &str) -> bool {
+    let pieces = error.split(['"', '\'']).map(|piece| piece.trim_matches(['\\', ' ']));
+    let pieces = Vec::from_iter(pieces);
+    pieces.windows(3).find(|field| field[..2] == ["code", ":"]).is_some_and(|field| field[2] == digits)
+}
+
 /// The provider's own figures for a request that it has rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Overflow {
@@ -152,7 +163,7 @@ impl Overflow {
             let (input_tokens, context_tokens) = (Some(requested.into()), Some(limit.into()));
             return Some(Overflow { input_tokens, context_tokens, output_tokens: None, is_per_minute: true });
         }
-        if !WORDINGS.iter().any(|words| error.contains(words)) {
+        if !WORDINGS.iter().any(|words| error.contains(words)) && !has_number_as_code(&error, GLM_OVERFLOW) {
             return None;
         }
         let output = AFTER_OUTPUT.iter().find_map(before).or_else(|| BEFORE_OUTPUT.iter().find_map(after));
@@ -250,6 +261,8 @@ mod tests {
                 Some(40_000),
                 Some(32_768),
             ),
+            ("the prompt is longer than the context length currently available to the model", None, None),
+            (r#"{"error":{"code":"1261","message":"Prompt 超长"}}"#, None, None),
             ("Range of input length should be [1, 129024]", None, Some(129_024)),
             (
                 "Your request exceeded model token limit: 131072 (requested: 140000)",

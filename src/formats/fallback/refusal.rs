@@ -4,10 +4,14 @@
 //! An error may quote the request, such as a tool named `get_refund_policy`. So general words count only in
 //! an error's code or type, and its message needs a specific phrase. All texts here are in lower case.
 
+use crate::overflow::has_number_as_code;
+
+/// Z.ai's code, whose message depends on the account's language.
+const GLM_REFUSAL: &str = "1301";
 /// In a code, a type, or the name of an exception.
 const WORDS: [&str; 6] = ["policy", "policies", "safety", "moderation", "guardrail", "content_filter"];
 /// From the providers' documentation, their SDKs and public reports.
-const PHRASES: [&str; 30] = [
+const PHRASES: [&str; 34] = [
     "content_filter",
     "content filter",
     "content management policy",
@@ -38,6 +42,10 @@ const PHRASES: [&str; 30] = [
     "guardrail_name",
     "content blocked: ",
     "blocked due to security configurations",
+    "access to this content for safety reasons",
+    "potentially unsafe or sensitive content",
+    "不安全或敏感内容",
+    "new_sensitive",
 ];
 
 pub(super) fn has_phrase(error: &str) -> bool {
@@ -54,6 +62,7 @@ pub(super) fn has_code(error: &str) -> bool {
     let is_exception = |word: &&str| word.ends_with("error") || word.ends_with("exception");
     let whole = error.trim_matches('"');
     is_name(whole) && speaks_of_refusal(whole)
+        || has_number_as_code(error, GLM_REFUSAL)
         || error.split(|char: char| !char.is_ascii_alphabetic()).filter(is_exception).any(speaks_of_refusal)
         || has_code_in_a_field(error)
 }

@@ -25,6 +25,9 @@ fn only_errors_that_the_history_may_cause_are_retried() {
         (Some(400), "The request was rejected because it was considered high risk", Rejection::Content),
         (Some(400), "litellm.ContentPolicyViolationError", Rejection::Content),
         (Some(400), "data_inspection_failed", Rejection::Content),
+        (Some(400), "we've limited access to this content for safety reasons.", Rejection::Content),
+        (Some(400), "System detected potentially unsafe or sensitive content in input", Rejection::Content),
+        (Some(422), "input new_sensitive (1026)", Rejection::Content),
         (Some(400), "Your credit balance is too low to access the Anthropic API.", Rejection::Account),
         (Some(400), "INVALID_ARGUMENT: API key not valid.", Rejection::Account),
         (Some(413), "Request too large on tokens per minute (TPM)", Rejection::Account),
@@ -49,6 +52,7 @@ fn a_refusal_is_recognised_by_its_code_in_any_quoting_and_with_any_status() {
         r#"{"message":"Upstream: {\n  \"error\": {\n    \"code\": \"guardrail_blocked\"\n  }\n}"}"#,
         r#"{"error":{"code":"new_policy","message":"A truncated te"#,
         r#"{"error":"policy_violation"}"#,
+        "Error code: 400 - {'error': {'code': '1301', 'message': 'Blocked.'}}",
         r#""new_policy""#,
         "litellm.GuardrailRaisedException: No.",
         "{'code': 'The caller does not have permission', 'error': 'Content violates usage guidelines.'}",
@@ -67,6 +71,7 @@ fn a_quoted_request_is_no_refusal() {
         "get_content_policy: get_rate_limit has no result",
         r#"Invalid call: {\"name\":\"get_refund_policy\",\"arguments\":{\"type\":\"safety_policy\"}}"#,
         "Unexpected input {'type': 'refund_policy', 'code': 'policy-7'} in 'messages'",
+        "Invalid input at position 1301, code 1261",
         "Unknown parameter: 'safety_identifier'",
     ] {
         let error = format!(r#"{{"error":{{"message":"{message}","type":"invalid_request_error"}}}}"#);
