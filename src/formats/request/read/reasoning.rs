@@ -88,7 +88,7 @@ impl<'a> Reader<'a> {
         let is_of_other_model =
             || named_by(self.source.body).is_some_and(|name| !Model::named(&name).is_claude());
         match self.target.model.rules.reasoning {
-            Reasoning::Unsigned => true,
+            Reasoning::Unsigned | Reasoning::UnsignedWithCalls => true,
             Reasoning::RequiredWithCalls => is_anthropic,
             _ => is_anthropic && self.target.model.is_unknown() && is_of_other_model(),
         }

@@ -30,15 +30,17 @@ pub(in crate::request) struct Calls<'a> {
     target: Target,
     /// How often each id was requested.
     given: BTreeMap<Cow<'a, str>, u32>,
-    /// Whether an id was requested twice, and had to get a suffix.
+    /// Whether an id depends on earlier calls, for example because it was requested twice.
     has_repeated: bool,
+    /// No lower index is given to a call.
+    next_index: usize,
     /// The positions of the calls that stay as they are.
     spared: Vec<(usize, usize)>,
 }
 
 impl<'a> Calls<'a> {
     pub(in crate::request) fn new(target: Target, spared: &[(usize, usize)]) -> Calls<'a> {
-        Calls { target, given: BTreeMap::new(), has_repeated: false, spared: spared.to_vec() }
+        Calls { target, given: BTreeMap::new(), has_repeated: false, next_index: 0, spared: spared.to_vec() }
     }
 
     /// Repairs `call`, which is the block of `piece`, and stores the repaired call in `piece`. For
@@ -92,7 +94,7 @@ impl<'a> Calls<'a> {
         let id = if format == Format::Gemini {
             call.id.clone().unwrap_or_default()
         } else {
-            let id = self.unique_id(call.id.clone());
+            let id = self.indexed_id(call).unwrap_or_else(|| self.unique_id(call.id.clone()));
             notes.dependencies.add_id(seq, &id);
             notes.dependencies.forbids_reuse |= self.has_repeated;
             id
@@ -150,6 +152,40 @@ impl<'a> Calls<'a> {
                 piece.set(path, Some(&literal(value)));
             }
         }
+    }
+
+    /// Returns an id of the form `functions.NAME:INDEX`, if the model needs one for this call.
+    fn indexed_id(&mut self, call: &Call<'a>) -> Option<Cow<'a, str>> {
+        let Target { format, model, strict, is_fallback, .. } = self.target;
+        if strict || !matches!(model.rules.tools, Tools::Indexed | Tools::OnlyIndexed) {
+            return None;
+        }
+        let rules = &format.provider().calls;
+        let prefix = format!("functions.{}:", tool_name(&call.name, format));
+        let has_form =
+            |id: &Cow<'_, str>| id.strip_prefix(&prefix).is_some_and(|index| index.parse::<u32>().is_ok());
+        let own = call.id.clone().filter(has_form);
+        // A host whose own ids are plain translates them itself, and the fallback must be able to try those.
+        let converts = model.rules.tools == Tools::OnlyIndexed && !rules.has_plain_ids && !is_fallback;
+        if own.is_none() && !converts {
+            return None;
+        }
+        let id = own.filter(|id| !self.given.contains_key(id)).unwrap_or_else(|| {
+            self.has_repeated = true;
+            loop {
+                let index = self.next_index.max(self.given.len());
+                self.next_index = index + 1;
+                let id = Cow::Owned(format!("{prefix}{index}"));
+                if !self.given.contains_key(&id) {
+                    break id;
+                }
+            }
+        });
+        if format == Format::Bedrock && id.len() > rules.id_bytes_max {
+            return None;
+        }
+        self.given.insert(id.clone(), 1);
+        Some(id)
     }
 
     /// Returns an id for the next call that is valid for the provider and unique in the request.

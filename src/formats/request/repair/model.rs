@@ -43,6 +43,12 @@ fn fit_chat<'a>(
 ) {
     let rules = target.model.rules;
     let is_call = |piece: &MessagePart<'_>| matches!(piece.block, Block::Call(_));
+    // Gateways and local servers have other names for the field.
+    let own_fields: &[&str] = match rules.reasoning {
+        Reasoning::UnsignedWithCalls => &["reasoning_content", "reasoning", "reasoning_details"],
+        _ => &["reasoning_content"],
+    };
+    let lacks_reasoning = || own_fields.iter().all(|name| get_field(&message.fields, name).is_none());
     match rules.reasoning {
         Reasoning::Rejected => {
             let is_rejected = |name: &str| match rules.tools {
@@ -53,8 +59,8 @@ fn fit_chat<'a>(
                 notes.about(message.seq, Change::RejectedField, name);
             }
         }
-        Reasoning::RequiredWithCalls
-            if pieces.iter().any(is_call) && get_field(&message.fields, "reasoning_content").is_none() =>
+        Reasoning::RequiredWithCalls | Reasoning::UnsignedWithCalls
+            if pieces.iter().any(is_call) && lacks_reasoning() =>
         {
             // An empty text counts as missing.
             message.fields.to_mut().push_str(r#","reasoning_content":" ""#);

@@ -284,3 +284,40 @@ fn an_approved_call_runs_as_the_model_made_it() {
     let request = written(&shown(&bodies), for_model(AiSdk, "gpt-5.5"), false).unwrap();
     assert_eq!(messages(&request)[1]["content"][0]["input"], "DROP x");
 }
+
+#[test]
+fn a_later_system_message_is_the_users_if_the_template_would_lose_one() {
+    let sent = ["system", "user", "assistant", "system", "user"].map(|role| said(role, json!("Text.")));
+    let roles_for =
+        |name| roles(&written(&shown(&bodies(&sent)), for_model(OpenaiChat, name), false).unwrap());
+    for name in ["gpt-oss:20b", "MiniMax-M2", "DeepSeek-R1-Distill-Qwen-32B", "deepseek-r1:8b"] {
+        assert_eq!(roles_for(name), "suauu", "{name}");
+    }
+    for name in ["deepseek-r1", "deepseek-r1:671b", "glm-4.6", "kimi-k2.5"] {
+        assert_eq!(roles_for(name), "suasu", "{name}");
+    }
+}
+
+#[test]
+fn kimi_gets_ids_that_name_their_tool() {
+    let round = |id: &str| {
+        let call = json!({"id": id, "type": "function", "function": {"name": "see", "arguments": "{}"}});
+        let result = json!({"role": "tool", "tool_call_id": id, "content": "7"});
+        [said("user", json!("Well?")), json!({"role": "assistant", "tool_calls": [call]}), result]
+    };
+    let sent = ["functions.see:1", "functions.see:1", "call_a"].map(round).concat();
+    let ids = |format, name, path: &str| {
+        let messages = asked(&sent, for_model(format, name));
+        Vec::from_iter(messages.iter().filter_map(|it| Some(it.pointer(path)?.as_str()?.to_owned())))
+    };
+    for path in ["/tool_calls/0/id", "/tool_call_id"] {
+        assert_eq!(ids(OpenaiChat, "kimi-k2.5", path), [1, 2, 3].map(|n| format!("functions.see:{n}")));
+    }
+    let kept = ["functions.see:1", "functions.see:2", "call_a"];
+    assert_eq!(ids(OpenaiChat, "kimi-k3", "/tool_call_id"), kept);
+    assert_eq!(ids(Bedrock, "moonshotai.kimi-k2.5", "/content/0/toolUse/toolUseId"), kept);
+
+    for (name, count) in [("kimi-k2-thinking", 3), ("kimi-k2p5", 3), ("kimi-k2-0905", 0), ("kimi-k2:1t", 0)] {
+        assert_eq!(ids(OpenaiChat, name, "/reasoning_content").len(), count, "{name}");
+    }
+}

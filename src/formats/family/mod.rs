@@ -4,9 +4,12 @@
 //! history. [`FAMILIES`] has all that is known about them. `docs/api/requests.md` has the same table for
 //! users.
 
+mod names;
+
 use fastpaca_conversation::ReasoningRule;
 use serde::{Deserialize, Serialize};
 
+use self::names::{has_size, is_r1, version_after};
 use crate::fields::is_spelling;
 use crate::json::{fields_of, string};
 
@@ -60,6 +63,8 @@ pub(crate) enum Reasoning {
     Own,
     /// As `Own`. It signs nothing, and needs its reasoning back in Anthropic's and Bedrock's formats too.
     Unsigned,
+    /// As `Unsigned`. In Chat Completions, each message with calls must have reasoning.
+    UnsignedWithCalls,
     /// As `Unsigned`, but not on Bedrock. In Chat Completions, each message with calls must have
     /// `reasoning_content`.
     RequiredWithCalls,
@@ -108,6 +113,10 @@ pub(crate) enum Tools {
     ResultsAlone,
     /// Ids have nine letters and digits, and there are no fields of other vendors.
     Minimal,
+    /// Ids of the form `functions.NAME:INDEX` must keep that form.
+    Indexed,
+    /// Its chat template has the tool's name only in the id, so all ids need that form.
+    OnlyIndexed,
 }
 
 /// The rules of a family.
@@ -142,10 +151,10 @@ const FAMILIES: [(&str, &[&str], Rules); 13] = {
         ("qwen",     &["qwq"],     rules(OneSystem,   Unsigned,            Rejected, Tools::Any)),
         ("llama",    &[],          rules(Joined,      Reasoning::Rejected, Rejected, Tools::ResultsAlone)),
         ("nova",     &[],          rules(Joined,      Reasoning::Rejected, OnBedrock, Tools::Any)),
-        ("gpt-oss",  &[],          OPEN),
-        ("kimi",     &[],          OPEN),
+        ("gpt-oss",  &[],          Rules { roles: OneSystem, ..OPEN }),
+        ("kimi",     &[],          Rules { tools: Tools::Indexed, ..OPEN }),
         ("glm",      &[],          OPEN),
-        ("minimax",  &[],          OPEN),
+        ("minimax",  &[],          Rules { roles: OneSystem, ..OPEN }),
     ]
 };
 /// If no model is named, only the format's rules apply.
@@ -195,7 +204,7 @@ impl Model {
         let family = known.map(|(family, _)| family);
         Model {
             family,
-            rules: known.map_or(UNKNOWN, |(_, rules)| rules),
+            rules: rules_of(own_name, known.map_or(UNKNOWN, |(_, rules)| rules)),
             binding: claude_version(&name).filter(|_| family == Some("claude")).map(binding),
             bedrock_vendor: bedrock_vendor(&name),
             old_reasoning: old_reasoning(family, own_name),
@@ -220,10 +229,13 @@ impl Model {
         let named = name.map(Model::named).unwrap_or_default();
         let Some(family) = family else { return named };
         let is_contradicted = named.family.is_some() && named.family != family.family;
+        let is_refined_by_name = named.family == family.family
+            && FAMILIES.iter().any(|(name, _, rules)| Some(*name) == family.family && *rules == family.rules);
         let binding = family.binding.or(named.binding).unwrap_or(ReasoningRule::Bound);
         Model {
             family: family.family,
-            rules: family.rules,
+            // The name of a family alone says less than that of one of its models.
+            rules: if is_refined_by_name { named.rules } else { family.rules },
             binding: family.is_claude().then_some(binding),
             is_on_bedrock: named.is_on_bedrock || family.is_on_bedrock,
             bedrock_vendor: named.bedrock_vendor.or(family.bedrock_vendor),
@@ -233,7 +245,7 @@ impl Model {
 
     /// Whether it has a name, but of no known family. That is often the alias of a gateway.
     pub fn is_unknown(self) -> bool {
-        self.rules == UNKNOWN
+        self.family.is_none() && self.rules != UNNAMED
     }
 
     /// The name of its family, if that is known.
@@ -283,10 +295,30 @@ fn family_of(name: &str) -> Option<(&'static str, Rules)> {
     })
 }
 
+/// The rules of a model, given those of its family.
+fn rules_of(name: &str, mut rules: Rules) -> Rules {
+    // Their templates keep only the last system message. Ollama names them by their size alone.
+    if is_r1(name) && (name.contains("distill") || has_size(name) && !name.contains("671b")) {
+        rules.roles = Roles::OneSystem;
+    }
+    if rules.tools == Tools::Indexed
+        && let Some(version) = version_after("kimi-k", name)
+    {
+        if version.0 == 2 {
+            rules.tools = Tools::OnlyIndexed;
+        }
+        // Hosts of the models that do not think may reject the field.
+        if version >= (2, 5) || name.contains("thinking") {
+            rules.reasoning = Reasoning::UnsignedWithCalls;
+        }
+    }
+    rules
+}
+
 /// By the chat templates that come with these models. Qwen reads its old reasoning since version 3.7.
 fn old_reasoning(family: Option<&str>, name: &str) -> Option<OldReasoning> {
     let is_dropped = match family {
-        _ if name.contains("deepseek-r1") || name.contains("deepseek.r1") => {
+        _ if is_r1(name) => {
             return Some(OldReasoning::KeptWithCalls);
         }
         Some("qwen") => ((3, 0)..(3, 7)).contains(&version_after("qwen", name)?),
@@ -295,19 +327,6 @@ fn old_reasoning(family: Option<&str>, name: &str) -> Option<OldReasoning> {
         _ => return None,
     };
     Some(if is_dropped { OldReasoning::Dropped } else { OldReasoning::Read })
-}
-
-/// Major and minor version in names such as `qwen3.5-9b`, `qwen3p5` and `gemma-4-31b`. In `gemma-7b`, the
-/// digit is a size.
-fn version_after(family: &str, name: &str) -> Option<(u8, u8)> {
-    let digit = |text: &[u8]| match text {
-        [_, b'0'..=b'9' | b'b', ..] => None,
-        [digit @ b'0'..=b'9', ..] => Some(digit - b'0'),
-        _ => None,
-    };
-    let version = name.rsplit_once(family)?.1.trim_start_matches('-').as_bytes();
-    let minor = if let [_, b'.' | b'p', minor @ ..] = version { digit(minor) } else { None };
-    Some((digit(version)?, minor.unwrap_or(0)))
 }
 
 fn bedrock_vendor(name: &str) -> Option<&'static str> {
@@ -373,7 +392,7 @@ mod tests {
             ("us.amazon.nova-pro-v1:0", "nova"),
             ("deepseek-v4-pro", "deepseek"),
             ("openai.gpt-oss-120b-1:0", "gpt-oss"),
-            ("moonshot.kimi-k2-thinking", "kimi"),
+            ("moonshotai/kimi-latest", "kimi"),
         ] {
             assert_eq!(Model::named(name).family(), Some(family), "{name}");
             assert_eq!(Model::named(name).rules, Model::of_family(family).unwrap().rules, "{name}");
