@@ -66,6 +66,7 @@ async fn old_reasoning_takes_no_room_in_any_shape() {
         ("openai-chat", vec![thinking("It is.")]),
         ("openai-chat", vec![json!({"role": "assistant", "content": "It is.", "reasoning": thought()})]),
         ("openai-chat", vec![said(json!(format!("<think>\n{}</think>\n\nIt is.", thought())))]),
+        ("openai-chat", vec![said(json!(format!("{}\n</think>\n\nIt is.", thought())))]),
         (
             "anthropic",
             vec![said(json!([{"type": "thinking", "thinking": thought(), "signature": ""}, answer]))],
@@ -96,9 +97,11 @@ async fn old_reasoning_takes_no_room_in_any_shape() {
             chat.append((0..6).flat_map(|_| [vec![asked.clone()], reply.clone()].concat())).await;
         }
         chat.append([asked]).await;
-        for window in
-            [chat.request(&format!("model={QWEN}")).await, chat.window("model=local&family=qwen").await]
-        {
+        for window in [
+            chat.request(&format!("model={QWEN}")).await,
+            chat.window("model=local&family=qwen").await,
+            chat.request("model=glm-4.6&old_reasoning=dropped").await,
+        ] {
             assert_eq!(
                 (count(&window, "It is."), count(&window, THOUGHT)),
                 (turns, 0),
@@ -111,7 +114,7 @@ async fn old_reasoning_takes_no_room_in_any_shape() {
                 "{format}"
             );
         }
-        for query in ["", "model=qwen3.8", "model=phi4-reasoning"] {
+        for query in ["", "model=qwen3.8", "model=phi4-reasoning", "model=qwen3&old_reasoning=read"] {
             assert!(count(&chat.request(query).await, "It is.") < 6, "{format}: {query}");
         }
         let explained = chat.request(&format!("model={QWEN}&explain=true")).await;
@@ -132,6 +135,8 @@ async fn reasoning_stays_if_it_is_open_signed_or_not_at_the_beginning() {
             json!({"role": "assistant", "content": "Yes.", "reasoning": THOUGHT, "reasoning_details": signed}),
         ),
         ("deepseek-v4-pro", thinking("Yes.")),
+        (QWEN, json!({"role": "assistant", "content": format!("{THOUGHT}</think>"), "reasoning": "Hm."})),
+        ("gpt-oss-20b", json!({"role": "assistant", "content": format!("<think>{THOUGHT}</think> Yes.")})),
     ] {
         let chat = Chat::new("openai-chat");
         chat.append([user("Well?"), reply.clone(), user("And?")]).await;

@@ -102,6 +102,7 @@ class AsyncConversation(Generic[Request]):
         self._limits, given = _budget.split(options)
         self._cache_ttl = given.pop("cache_ttl", None)
         self._family = given.pop("family", None)
+        self._old_reasoning = given.pop("old_reasoning", None)
         self._falls_back: bool = given.pop("fallback", True)
         self._root = self._client = client
         self._owned: OwnedHttp | None = None
@@ -347,6 +348,7 @@ class AsyncConversation(Generic[Request]):
         self._call = call = self._limits | call
         self._count_for(call.get("model") or query.get("model"))
         query["family"] = query.get("family") or self._family
+        query["old_reasoning"] = query.get("old_reasoning") or self._old_reasoning
         if query.get("format"):
             query["cache_ttl"] = query.get("cache_ttl") or self._cache_ttl
         window = await self._client._read_for_call(self.id, "window", call, query)
@@ -527,8 +529,8 @@ class AsyncConversation(Generic[Request]):
         done = None
         query: Json = {}
         if call:
-            # The family decides what takes room, so the plan needs it as the window does.
-            call = cast(ModelCall, present(family=self._family) | call)
+            # These decide what takes room, so the plan needs them as the window does.
+            call = cast(ModelCall, present(family=self._family, old_reasoning=self._old_reasoning) | call)
         while plan := await self._client._read_for_call(self.id, "compaction", call, query):
             if (plan["from_seq"], plan["to_seq"]) == done:
                 raise ValueError(f"the summary is too long: it may have {plan['max_tokens']} tokens")

@@ -53,6 +53,7 @@ class ModelCall(ModelTools, total=False):
 class ChatOptions(Settings, ModelLimits, total=False):
     cache_ttl: CacheTtl | None
     family: str | None
+    old_reasoning: Literal["read", "dropped"] | None
     # False: a rejected model call is retried only if its request was too long.
     fallback: bool
 
@@ -150,6 +151,7 @@ class WindowQuery(Freshness, total=False):
     explain: bool
     strict: bool
     family: str | None
+    old_reasoning: Literal["read", "dropped"] | None
     names: bool
     cache_ttl: CacheTtl | None
     recall: bool

@@ -6,6 +6,7 @@ import type { Room } from "./types.js";
 const FIELDS = [
   "model",
   "family",
+  "old_reasoning",
   "context_tokens",
   "output_tokens",
   "instructions",
@@ -31,7 +32,7 @@ export function readFor<T>(
 ): Promise<T> {
   const [room, query] = splitRoom(options);
   const isPosted = Object.keys(room).some(
-    (name) => !["model", "family"].includes(name) || query.preamble_id === undefined,
+    (name) => !["model", "family", "old_reasoning"].includes(name) || query.preamble_id === undefined,
   );
   return isPosted ? http.json("POST", path(id, route, query), room) : http.json("GET", path(id, route, options));
 }

@@ -239,6 +239,8 @@ export interface Room {
   model?: string | undefined;
   /** Selects those rules for an alias: a family such as `claude` or `gemma`, or the name of the model behind it. */
   family?: string | undefined;
+  /** What the model does with the unsigned reasoning of earlier turns, if its name does not tell. */
+  old_reasoning?: "read" | "dropped" | undefined;
   instructions?: Instructions | undefined;
   /** As your provider's SDK takes them, with JSON schemas. They are only counted, as are the following fields. */
   tools?: object | undefined;

@@ -62,7 +62,7 @@ pub(crate) async fn plan_to_fit(
     .await?;
     request.query.budget_tokens = Some(whole.budget_tokens);
     request.query.reserved_tokens = Some(whole.reserved_tokens);
-    let rules = Model::of(model.as_deref(), whole.family);
+    let rules = Model::of(model.as_deref(), whole.family).with_stated(whole.old_reasoning);
     request.query.reasoning = rules.binding;
     respond(&scope, &id, request, model, rules).await
 }
@@ -76,8 +76,8 @@ async fn respond(
 ) -> Result<Response, ApiError> {
     let PlanRequest { query, estimator, converted, options } = request;
     let estimator = estimator.as_ref().unwrap_or(&scope.app.config.token_estimator).to_string();
-    let (is_alias, old_reasoning) = (rules.is_unknown(), rules.old_reasoning());
-    let asked = CompactionRead { query, estimator, model, is_alias, old_reasoning, converted };
+    let (is_alias, template) = (rules.is_unknown(), rules.template());
+    let asked = CompactionRead { query, estimator, model, is_alias, template, converted };
     let step = scope.app.shards.compaction(id, asked, options).await?;
     let Some(step) = step.ok_or(ApiError::NotFound)? else {
         return Ok(StatusCode::NO_CONTENT.into_response());

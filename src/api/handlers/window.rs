@@ -24,7 +24,7 @@ use crate::conversation::{ConversationId, Revision, Truncation, WindowQuery};
 use crate::formats::Format;
 use crate::formats::converted::ConvertedTools;
 use crate::formats::fallback::Retry;
-use crate::formats::family::{Model, NAME_BYTES_MAX};
+use crate::formats::family::{Model, NAME_BYTES_MAX, OldReasoning};
 use crate::formats::request::{CacheTtl, Target};
 use crate::logging::Retried;
 use crate::shards::ReadOptions;
@@ -85,8 +85,9 @@ async fn respond(
         model = posted_model.or(model);
     }
     let model = model.filter(|model| model.len() <= NAME_BYTES_MAX);
-    window.model =
-        Model::of(model.as_deref(), window.whole.and_then(|whole| whole.family).or(request.family));
+    let family = window.whole.and_then(|whole| whole.family).or(request.family);
+    let old_reasoning = window.whole.and_then(|whole| whole.old_reasoning).or(request.old_reasoning);
+    window.model = Model::of(model.as_deref(), family).with_stated(old_reasoning);
     window.query.reasoning = window.model.binding;
     let is_current = window.query.at_version.is_none();
     let converted = request.converted.clone();
@@ -158,6 +159,11 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
         .query("model", Kind::Text, "Count the messages for this model, and apply the rules of its family.")
         .query("family", Kind::Text, "The family of a `model` whose name does not show it.")
         .query(
+            "old_reasoning",
+            Kind::OneOf(&["read", "dropped"]),
+            "What the model does with the unsigned reasoning of earlier turns.",
+        )
+        .query(
             "preamble_id",
             Kind::Text,
             "Any text that changes with instructions or tools that are not posted.",
@@ -192,6 +198,7 @@ pub(crate) struct WindowRequest {
     window: WindowParams,
     model: Option<String>,
     family: Option<Model>,
+    old_reasoning: Option<OldReasoning>,
     converted: ConvertedTools,
     delta: Option<Delta>,
     /// A guard, as for writes: the response is `409` unless this is the current version. A client that wants
@@ -252,6 +259,7 @@ impl FromQuery for WindowRequest {
                 .map(Model::of_family)
                 .transpose()
                 .map_err(ApiError::InvalidRequest)?,
+            old_reasoning: params.choice("old_reasoning", &OldReasoning::CHOICES)?,
             delta: params.text("delta")?.map(Delta::parse).transpose()?,
             if_version,
         })

@@ -99,7 +99,9 @@ struct Asked {
 impl Asked {
     /// Whether both shorten a message to the same text. Sections do not record that.
     fn shortens_as(&self, other: &Asked) -> bool {
-        self.model == other.model && self.query.names_recall == other.query.names_recall
+        self.model == other.model
+            && self.family.template() == other.family.template()
+            && self.query.names_recall == other.query.names_recall
     }
 }
 
@@ -169,7 +171,7 @@ async fn read(
         sections,
         model: asked.model.clone(),
         is_alias: params.model.is_unknown(),
-        old_reasoning: params.model.old_reasoning(),
+        template: params.model.template(),
     };
     let window = match params.options.consistency {
         // The leader has just confirmed `version`. A state with that version has every write that was

@@ -6,7 +6,7 @@ use crate::api::error::ApiError;
 use crate::api::transport::body::Received;
 use crate::api::wire::request::ModelCall;
 use crate::formats::Format;
-use crate::formats::family::Model;
+use crate::formats::family::{Model, OldReasoning};
 use crate::formats::json::items;
 use crate::formats::overflow::{default_output, margin};
 use crate::formats::request::Posted;
@@ -21,6 +21,7 @@ const RECOUNTED_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct WholeRequest {
     pub estimator: Estimator,
     pub family: Option<Model>,
+    pub old_reasoning: Option<OldReasoning>,
     pub posted: Posted,
     /// Tokens of the instructions, tools and output schema.
     pub reserved_tokens: u64,
@@ -67,6 +68,7 @@ impl WholeRequest {
             let whole = WholeRequest {
                 estimator,
                 family: call.family,
+                old_reasoning: call.old_reasoning,
                 posted,
                 reserved_tokens,
                 budget_tokens,

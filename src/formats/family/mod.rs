@@ -5,11 +5,12 @@
 //! users.
 
 mod names;
+mod template;
 
 use fastpaca_conversation::ReasoningRule;
-use serde::{Deserialize, Serialize};
 
 use self::names::{has_size, is_r1, version_after};
+pub use self::template::{OldReasoning, Template, ThinkTags};
 use crate::fields::is_spelling;
 use crate::json::{fields_of, string};
 
@@ -70,24 +71,6 @@ pub(crate) enum Reasoning {
     RequiredWithCalls,
     /// Neither Claude's, nor any in the extra fields of Chat Completions.
     Rejected,
-}
-
-/// What a model does with the unsigned reasoning before the newest user message.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
-pub enum OldReasoning {
-    /// It reads it, or may do so.
-    #[default]
-    Read,
-    /// Its chat template drops it.
-    Dropped,
-    /// As `Dropped`, but its provider may require that of a message with calls.
-    KeptWithCalls,
-}
-
-impl OldReasoning {
-    pub fn is_read(&self) -> bool {
-        *self == OldReasoning::Read
-    }
 }
 
 /// Whether a model accepts Claude's cache breakpoints in a format that other models share.
@@ -172,7 +155,7 @@ pub struct Model {
     is_on_bedrock: bool,
     bedrock_vendor: Option<&'static str>,
     /// `None` if its name does not tell.
-    old_reasoning: Option<OldReasoning>,
+    template: Option<Template>,
 }
 
 impl Default for Model {
@@ -183,7 +166,7 @@ impl Default for Model {
             binding: None,
             is_on_bedrock: false,
             bedrock_vendor: None,
-            old_reasoning: None,
+            template: None,
         }
     }
 }
@@ -207,7 +190,7 @@ impl Model {
             rules: rules_of(own_name, known.map_or(UNKNOWN, |(_, rules)| rules)),
             binding: claude_version(&name).filter(|_| family == Some("claude")).map(binding),
             bedrock_vendor: bedrock_vendor(&name),
-            old_reasoning: old_reasoning(family, own_name),
+            template: Template::of(family, own_name),
             is_on_bedrock: name.contains("anthropic.claude") || name.contains(":bedrock:"),
         }
     }
@@ -224,13 +207,14 @@ impl Model {
     }
 
     /// The model of a read. A stated `family` overrides what its `name` shows. Claude without any version
-    /// then counts as the newest.
+    /// then counts as the newest, and Qwen as Qwen 3.
     pub fn of(name: Option<&str>, family: Option<Model>) -> Model {
         let named = name.map(Model::named).unwrap_or_default();
         let Some(family) = family else { return named };
         let is_contradicted = named.family.is_some() && named.family != family.family;
         let is_refined_by_name = named.family == family.family
             && FAMILIES.iter().any(|(name, _, rules)| Some(*name) == family.family && *rules == family.rules);
+        let template = family.template.or(named.template.filter(|_| !is_contradicted));
         let binding = family.binding.or(named.binding).unwrap_or(ReasoningRule::Bound);
         Model {
             family: family.family,
@@ -239,7 +223,7 @@ impl Model {
             binding: family.is_claude().then_some(binding),
             is_on_bedrock: named.is_on_bedrock || family.is_on_bedrock,
             bedrock_vendor: named.bedrock_vendor.or(family.bedrock_vendor),
-            old_reasoning: family.old_reasoning.or(named.old_reasoning.filter(|_| !is_contradicted)),
+            template: template.or((family.family == Some("qwen")).then_some(Template::DROPS)),
         }
     }
 
@@ -263,10 +247,21 @@ impl Model {
         self.rules.roles
     }
 
-    /// Qwen without a version counts as Qwen 3.
-    pub fn old_reasoning(self) -> OldReasoning {
-        let of_family = if self.family == Some("qwen") { OldReasoning::Dropped } else { OldReasoning::Read };
-        self.old_reasoning.unwrap_or(of_family)
+    pub fn template(self) -> Template {
+        self.template.unwrap_or_default()
+    }
+
+    /// The model with the `old_reasoning` that a client has stated, which overrides what its name shows.
+    #[must_use]
+    pub fn with_stated(self, stated: Option<OldReasoning>) -> Model {
+        let needs_calls =
+            matches!(self.rules.reasoning, Reasoning::RequiredWithCalls | Reasoning::UnsignedWithCalls);
+        let old_reasoning = match stated {
+            None => return self,
+            Some(OldReasoning::Dropped) if needs_calls => OldReasoning::KeptWithCalls,
+            Some(stated) => stated,
+        };
+        Model { template: Some(Template { old_reasoning, is_stated: true, ..self.template() }), ..self }
     }
 
     pub(crate) fn is_claude(self) -> bool {
@@ -313,20 +308,6 @@ fn rules_of(name: &str, mut rules: Rules) -> Rules {
         }
     }
     rules
-}
-
-/// By the chat templates that come with these models. Qwen reads its old reasoning since version 3.7.
-fn old_reasoning(family: Option<&str>, name: &str) -> Option<OldReasoning> {
-    let is_dropped = match family {
-        _ if is_r1(name) => {
-            return Some(OldReasoning::KeptWithCalls);
-        }
-        Some("qwen") => ((3, 0)..(3, 7)).contains(&version_after("qwen", name)?),
-        Some("gemma") => version_after("gemma", name)?.0 == 4,
-        Some("gpt-oss") => true,
-        _ => return None,
-    };
-    Some(if is_dropped { OldReasoning::Dropped } else { OldReasoning::Read })
 }
 
 fn bedrock_vendor(name: &str) -> Option<&'static str> {
@@ -410,23 +391,6 @@ mod tests {
         for name in ["us.anthropic.claude-opus-5-5-v1:0", "llama4-scout", "deepseek.3", "gpt-5.5"] {
             assert!(!Model::named(name).needs_opening(), "{name}");
         }
-    }
-
-    #[test]
-    fn the_version_decides_whether_old_reasoning_is_read() {
-        let is_read =
-            |name, family| Model::of(Some(name), Model::of_family(family).ok()).old_reasoning().is_read();
-        let qwens = ["qwen3:8b", "Qwen/Qwen3.6-27B", "qwen.qwen3-32b-v1:0", "qwq-32b", "qwen-plus"];
-        for name in qwens.into_iter().chain(["gemma-4-31b", "gpt-oss:20b", "deepseek-r1-distill-llama-70b"]) {
-            assert!(!is_read(name, ""), "{name}");
-        }
-        for name in
-            ["", "smart", "qwen2.5:7b", "qwen3p8-max", "qwen4", "gemma3:4b", "gemma-4b", "deepseek-v4"]
-        {
-            assert!(is_read(name, ""), "{name}");
-        }
-        assert!(!is_read("local", "qwen") && !is_read("gemma4", "gemma"));
-        assert!(is_read("qwen3.8", "qwen") && is_read("qwen3.6", "qwen3.8") && is_read("qwen3", "claude"));
     }
 
     #[test]

@@ -1,19 +1,21 @@
 //! Removes the unsigned reasoning of a reply, for a model that [drops it](crate::family::OldReasoning).
 //!
-//! Servers return reasoning in extra fields, in parts, or between `<think>` tags before the text. A reply
-//! with any signed or encrypted reasoning stays whole, because only its provider knows what that requires.
+//! Servers return reasoning in extra fields, in parts, or in the text before `</think>`. A reply with
+//! any signed or encrypted reasoning stays whole, because only its provider knows what that requires.
 
 use std::borrow::Cow;
 
 use fastpaca_conversation::Speaker;
 
 use super::Patch;
+use crate::family::ThinkTags;
 use crate::fields::{is_blank, is_empty, is_spelling, literal};
 use crate::json::{Field, fields_of, get_field, items, string, strings};
 use crate::stored::{Stored, kind};
 
+pub(crate) const END_TAG: &str = "</think>";
 /// Extra fields with reasoning.
-const FIELDS: [&str; 5] =
+pub(crate) const FIELDS: [&str; 5] =
     ["reasoning", "reasoning_content", "reasoning_details", "thinking", "thinking_blocks"];
 /// Fields with a signature or with encrypted reasoning, at any depth and in any spelling.
 const ENCRYPTED: [&str; 7] = [
@@ -27,7 +29,7 @@ const ENCRYPTED: [&str; 7] = [
 ];
 
 /// A stored reply without its reasoning. `None` if it has none, or must keep it.
-pub fn without_reasoning(body: &str) -> Option<String> {
+pub fn without_reasoning(body: &str, think_tags: ThinkTags) -> Option<String> {
     let stored =
         Stored::read(body).filter(|it| Speaker::of(it.role.as_bytes()) == Some(Speaker::Assistant))?;
     let is_reasoning_field = |field: &Field<'_>| FIELDS.contains(&&*field.name);
@@ -36,7 +38,16 @@ pub fn without_reasoning(body: &str) -> Option<String> {
     let fields =
         stored.extra_fields.iter().filter(|field| is_reasoning_field(field)).map(|field| field.value);
     let reasoning: Vec<&str> = fields.filter(|json| !is_empty(json)).chain(thoughts).collect();
-    let answer = first_text(&parts).and_then(|at| Some((at, after_think_block(parts[at])?)));
+    let tagged =
+        first_text(&parts).filter(|at| think_tags == ThinkTags::Reasoning && parts[*at].contains("/think"));
+    // Alongside separate reasoning, a tag is part of the answer. The template would cut that at the tag if
+    // the reasoning were gone.
+    if tagged.is_some_and(|at| text_of(parts[at]).and_then(string).is_some_and(|it| it.contains(END_TAG)))
+        && !reasoning.is_empty()
+    {
+        return None;
+    }
+    let answer = tagged.and_then(|at| Some((at, after_think_block(parts[at])?)));
     if reasoning.is_empty() && answer.is_none() || reasoning.into_iter().any(is_encrypted) {
         return None;
     }
@@ -86,11 +97,14 @@ fn first_text(parts: &[&str]) -> Option<usize> {
 }
 
 /// A text part without its leading `<think>` block. A block that is not closed may be all that the model has
-/// said, so it stays.
+/// said, so it stays. Many templates put the opening tag into the prompt, so the text may lack it.
 fn after_think_block(part: &str) -> Option<String> {
     let json = text_of(part).filter(|json| json.contains("/think"))?;
     let text = string(json)?;
-    let (_, answer) = text.trim_start().strip_prefix("<think>")?.split_once("</think>")?;
+    let (thought, answer) = text.split_once(END_TAG)?;
+    if thought.trim_start().find("<think>").is_some_and(|at| at > 0) {
+        return None;
+    }
     let mut patch = Patch::new(part);
     patch.replace(json, literal(answer.trim_start()));
     Some(patch.apply())

@@ -44,6 +44,7 @@ use spec::Method;
 pub use spec::{EstimatorError, EstimatorSpec};
 use visible::Visible;
 
+use crate::family::ThinkTags;
 use crate::reduce::{is_reasoning, is_silent, without_reasoning};
 use crate::stored::{Stored, extra_text};
 
@@ -182,8 +183,13 @@ impl Estimator {
     /// Counts a stored reply [without its reasoning](without_reasoning), given its `whole` count by any
     /// estimator. Parts of reasoning count 0, and so does a reply that has nothing else. `None` if nothing is
     /// removed.
-    pub fn measure_without_reasoning(&self, body: &str, whole: u32) -> Option<Measured> {
-        let shown = without_reasoning(body)?;
+    pub fn measure_without_reasoning(
+        &self,
+        body: &str,
+        whole: u32,
+        think_tags: ThinkTags,
+    ) -> Option<Measured> {
+        let shown = without_reasoning(body, think_tags)?;
         let own_whole = self.measure_stored(body)?.total.max(1);
         // The other estimator may know the model better.
         let scaled =
@@ -226,7 +232,7 @@ impl Estimator {
 /// A rough count of what any model reads of a stored message: its texts, calls and results, without reasoning
 /// and files.
 pub fn text_tokens(body: &str) -> u64 {
-    let shown = without_reasoning(body);
+    let shown = without_reasoning(body, ThinkTags::Reasoning);
     let parts = Stored::read(shown.as_deref().unwrap_or(body)).map(|stored| stored.parts).unwrap_or_default();
     let model = Model::of(Method::NewestGpt, "");
     let texts =

@@ -54,7 +54,7 @@ pub(super) async fn compaction(
     } else {
         None
     };
-    let counting = Counting::new(asked.model.as_deref(), asked.old_reasoning, reply_model.as_deref());
+    let counting = Counting::new(asked.model.as_deref(), asked.template, reply_model.as_deref());
     let Some(plan) = look_recounted(&bodies, counts, counting, None, &asked.query, plan_compaction).await?
     else {
         return Ok(None);

@@ -22,7 +22,7 @@ use crate::conversation::{
     Batch, ChangeRun, Conversation, ConversationId, EventRun, History, HistoryError, Location, MessageMeta,
     Outline, RoleKind, ToolLink, newest_user_message,
 };
-use crate::formats::family::{Model, OldReasoning};
+use crate::formats::family::{Model, OldReasoning, Template, ThinkTags};
 use crate::shards::ReadError;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::{BodyReader, next_batch};
@@ -44,21 +44,17 @@ type Scope = u64;
 #[derive(Clone, Copy)]
 pub(super) struct Counting<'a> {
     model: &'a str,
-    old_reasoning: OldReasoning,
+    pub(super) template: Template,
 }
 
 impl<'a> Counting<'a> {
     /// `reply_model` is the model that an alias stands for.
-    pub(super) fn new(
-        model: Option<&'a str>,
-        old_reasoning: OldReasoning,
-        reply_model: Option<&str>,
-    ) -> Self {
-        let old_reasoning = match reply_model {
-            Some(name) if old_reasoning.is_read() => Model::named(name).old_reasoning(),
-            _ => old_reasoning,
+    pub(super) fn new(model: Option<&'a str>, template: Template, reply_model: Option<&str>) -> Self {
+        let template = match reply_model {
+            Some(name) if template == Template::default() => Model::named(name).template(),
+            _ => template,
         };
-        Counting { model: model.unwrap_or_default(), old_reasoning }
+        Counting { model: model.unwrap_or_default(), template }
     }
 }
 
@@ -67,6 +63,7 @@ impl<'a> Counting<'a> {
 struct Estimators {
     whole: Option<Estimator>,
     without_reasoning: Option<Estimator>,
+    think_tags: ThinkTags,
 }
 
 impl Estimators {
@@ -75,7 +72,10 @@ impl Estimators {
         let Ok(body) = str::from_utf8(body) else { return (None, None) };
         let larger =
             self.whole.and_then(|it| it.measure_stored(body)).filter(|measured| measured.total > stored);
-        (larger, self.without_reasoning.and_then(|it| it.measure_without_reasoning(body, stored)))
+        (
+            larger,
+            self.without_reasoning.and_then(|it| it.measure_without_reasoning(body, stored, self.think_tags)),
+        )
     }
 }
 
@@ -219,7 +219,7 @@ impl History for Recounted<'_> {
 pub(super) async fn look_recounted<Q, T>(
     bodies: &BodyReader<'_>,
     cache: &Arc<CountCache>,
-    Counting { model, old_reasoning }: Counting<'_>,
+    Counting { model, template }: Counting<'_>,
     at_version: Option<u64>,
     query: &Q,
     plan: impl Fn(&Conversation, &ConversationId, &dyn History, &Q) -> T + Copy + Send + 'static,
@@ -228,6 +228,7 @@ where
     Q: Clone + Send + 'static,
     T: Send + 'static,
 {
+    let Template { old_reasoning, think_tags, .. } = template;
     let drops = !old_reasoning.is_read();
     let whole = if model.is_empty() { None } else { Estimator::parse(model).ok() };
     if whole.is_none() && !drops {
@@ -235,8 +236,8 @@ where
     }
     let without_reasoning =
         if drops { whole.or_else(|| Estimator::parse(DEFAULT_ESTIMATOR).ok()) } else { None };
-    let estimators = Estimators { whole, without_reasoning };
-    let of_model = xxh3_64_with_seed(model.as_bytes(), drops.into());
+    let estimators = Estimators { whole, without_reasoning, think_tags };
+    let of_model = xxh3_64_with_seed(model.as_bytes(), u64::from(drops) | (think_tags as u64) << 1);
     let seed = xxh3_64_with_seed(bodies.id.as_str().as_bytes(), of_model);
     let mut attempts = 0;
     loop {

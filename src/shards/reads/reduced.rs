@@ -12,6 +12,7 @@ use quick_cache::sync::Cache;
 
 use super::window::{WINDOW_ENTRY_BYTES, WINDOW_FRAME_BYTES};
 use crate::conversation::{ChangedBy, ConversationId, PlannedMessage, Shortened, WindowPlan};
+use crate::formats::family::ThinkTags;
 use crate::formats::reduce::{with_shortened, without_media, without_think_block};
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
@@ -83,31 +84,36 @@ pub(super) struct Reduced {
     /// What last displaced media.
     pub(super) displaced_by: ChangedBy,
     names_recall: bool,
+    pub(super) think_tags: ThinkTags,
 }
 
 impl Reduced {
-    pub(super) async fn of(
+    pub(super) fn new(names_recall: bool, think_tags: ThinkTags) -> Reduced {
+        Reduced { names_recall, think_tags, ..Reduced::default() }
+    }
+
+    /// Reduces the messages of a plan.
+    pub(super) async fn add(
+        &mut self,
         plan: &WindowPlan,
         reader: &BodyReader<'_>,
         cache: &PlaceholderCache,
         limits: SizeLimits,
-        names_recall: bool,
-    ) -> Result<Reduced, ReadError> {
-        let mut reduced = Reduced { names_recall, ..Reduced::default() };
+    ) -> Result<(), ReadError> {
         for message in &plan.messages {
             let results = Shortened::of_message(&plan.shortened, message);
             if results.is_empty() {
                 continue;
             }
-            reduced.keep(plan, message, read(reader, message).await?).await?;
+            self.keep(plan, message, read(reader, message).await?).await?;
             for Shortened { whole, tokens, .. } in results {
                 let text = format!("a part of {whole} tokens is shortened to {tokens} to fit the budget");
-                reduced.notes.push(WindowNote { seq: message.seq, text });
+                self.notes.push(WindowNote { seq: message.seq, text });
             }
         }
-        reduced.replace_media(plan, reader, cache, limits).await?;
-        reduced.notes.sort_by_key(|note| note.seq);
-        Ok(reduced)
+        self.replace_media(plan, reader, cache, limits).await?;
+        self.notes.sort_by_key(|note| note.seq);
+        Ok(())
     }
 
     #[inline]
@@ -173,11 +179,12 @@ impl Reduced {
         } else {
             let results = results.to_vec();
             let names_recall = self.names_recall;
-            let loses_reasoning = plan.without_reasoning.binary_search(&message.seq).is_ok();
+            let loses_block = self.think_tags == ThinkTags::Reasoning
+                && plan.without_reasoning.binary_search(&message.seq).is_ok();
             let shorten = move || {
                 let body = String::from_utf8_lossy(&body);
                 // The plan has counted the text without that block.
-                let answer = if loses_reasoning { without_think_block(&body) } else { None };
+                let answer = if loses_block { without_think_block(&body) } else { None };
                 with_shortened(answer.as_deref().unwrap_or(&body), &results, names_recall)
             };
             compute(shorten).await?.into()

@@ -42,12 +42,12 @@ pub(super) async fn window(
     bodies: BodyReader<'_>,
     placeholders: &PlaceholderCache,
     counts: &Arc<CountCache>,
-    WindowRead { query, sections, model, is_alias, old_reasoning }: &WindowRead,
+    WindowRead { query, sections, model, is_alias, template }: &WindowRead,
     bytes_max: u64,
 ) -> Result<Option<Window>, ReadError> {
     let (reply_model, reasoning) =
         if *is_alias { Box::pin(resolve_alias(&bodies, query)).await? } else { (None, query.reasoning) };
-    let counting = Counting::new(model.as_deref(), *old_reasoning, reply_model.as_deref());
+    let counting = Counting::new(model.as_deref(), *template, reply_model.as_deref());
     let names_a_call = model.is_some() || query.reserved_tokens.is_some();
     let mut base = manifest_base(&bodies, query.at_version, names_a_call).await?;
     let is_explained = query.explain;
@@ -59,11 +59,11 @@ pub(super) async fn window(
     let with_media = bytes_max - bytes_max / 32;
     let with_media = if query.for_request { with_media.min(REQUEST_BYTES_MAX) } else { with_media };
     let stored = plan.messages.iter().map(|message| WINDOW_ENTRY_BYTES + u64::from(message.location.len));
-    let mut reduced = Reduced::default();
+    let mut reduced = Reduced::new(query.names_recall, counting.template.think_tags);
     if WINDOW_FRAME_BYTES + stored.sum::<u64>() > with_media || !plan.shortened.is_empty() {
         // Boxed, so that the future of this function stays small for the many windows that need no reduction.
         let limits = SizeLimits { with_media, max: bytes_max };
-        reduced = Box::pin(Reduced::of(&plan, &bodies, placeholders, limits, query.names_recall)).await?;
+        Box::pin(reduced.add(&plan, &bodies, placeholders, limits)).await?;
     }
     // Displaced media change the beginning of a request, so plan the same version again to update its `cut`.
     if reduced.displaced_by != ChangedBy::Nothing && plan.cut.is_some() {
@@ -247,7 +247,9 @@ async fn fetch(
                     .map_err(|e| ReadError::Internal(format!("stored message {}: {e}", message.seq)))?
             }
         };
-        if loses_reasoning && let Some(shown) = without_reasoning(&String::from_utf8_lossy(&body)) {
+        if loses_reasoning
+            && let Some(shown) = without_reasoning(&String::from_utf8_lossy(&body), reduced.think_tags)
+        {
             body = shown.into();
         }
         messages.push(WindowMessage {

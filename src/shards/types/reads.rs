@@ -13,7 +13,7 @@ use crate::conversation::{
     Truncation, WindowQuery,
 };
 use crate::formats::converted::ConvertedTools;
-use crate::formats::family::{Model, OldReasoning, Roles};
+use crate::formats::family::{Model, Roles, Template};
 use crate::formats::request::Section;
 use crate::formats::search::{Snippet, TermSet};
 use crate::formats::view::View;
@@ -54,8 +54,8 @@ pub struct WindowRead {
     /// Whether that is an alias, so that the model which the newest reply names decides about reasoning.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_alias: bool,
-    #[serde(default, skip_serializing_if = "OldReasoning::is_read")]
-    pub old_reasoning: OldReasoning,
+    #[serde(flatten)]
+    pub template: Template,
 }
 
 /// What a [`Section`] is recognised by.
@@ -185,8 +185,8 @@ pub struct CompactionRead {
     pub model: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_alias: bool,
-    #[serde(default, skip_serializing_if = "OldReasoning::is_read")]
-    pub old_reasoning: OldReasoning,
+    #[serde(flatten)]
+    pub template: Template,
     #[serde(default, skip_serializing_if = "ConvertedTools::is_empty")]
     pub converted: ConvertedTools,
 }

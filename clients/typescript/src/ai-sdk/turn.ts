@@ -32,6 +32,7 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
   model?: string | { modelId: string } | undefined;
   /** The model's family, if its name does not tell. */
   family?: Room["family"] | undefined;
+  old_reasoning?: Room["old_reasoning"] | undefined;
   /** The `ToolLoopAgent` that gets the request. It supplies the defaults of `model`, `tools`, `activeTools` and `prepareStep`. */
   agent?: {
     settings: {
@@ -100,8 +101,8 @@ export async function turn<T extends Tools | undefined = undefined>(
   body: TurnBody,
   options: TurnOptions<T> = {},
 ): Promise<Turn<T>> {
-  const { agent, context_tokens, output_tokens, instructions, cache_ttl, family, fallback, onStart, ...given } =
-    options;
+  const { agent, context_tokens, output_tokens, instructions, cache_ttl, fallback, onStart, ...others } = options;
+  const { family, old_reasoning, ...given } = others;
   const {
     model = agent?.settings.model,
     prepareStep = agent?.settings.prepareStep,
@@ -145,7 +146,7 @@ export async function turn<T extends Tools | undefined = undefined>(
       const continued = stored.continues ? stored : undefined;
       mayStop = stored.replaces === true && if_replying === "stop";
       const read = (query: RequestOptions, ofCall?: Tools) =>
-        readWindow(client, chat.id, { ...query, cache_ttl, family }, stored, ofCall ?? tools);
+        readWindow(client, chat.id, { ...query, cache_ttl, family, old_reasoning }, stored, ofCall ?? tools);
       const steps = await (context_tokens === undefined
         ? unfitted({ ...call, cache_ttl }, read)
         : Steps.read({ client, id: chat.id, options: { ...call, context_tokens, agent, fallback }, read }));

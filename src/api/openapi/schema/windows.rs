@@ -13,6 +13,8 @@ pub(crate) struct ModelCall {
     model: Option<String>,
     /// The family of a `model` whose name does not show it, or the name of the model behind it.
     family: Option<String>,
+    /// `read` or `dropped`: what the model does with the unsigned reasoning of earlier turns.
+    old_reasoning: Option<String>,
     /// The size of the model's context. The conversation's budget by default.
     #[schema(minimum = 1, maximum = 9_007_199_254_740_991_u64)]
     context_tokens: Option<u64>,

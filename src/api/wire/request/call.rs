@@ -9,7 +9,7 @@ use super::{ALONE, EXACT_MAX, flag, optional, optional_number, parse_fields, pos
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{must_be, string, whole_number};
 use crate::formats::fallback::{Attempt, Rejection};
-use crate::formats::family::Model;
+use crate::formats::family::{Model, OldReasoning};
 use crate::formats::overflow::Overflow;
 use crate::formats::receipt::RequestReceipt;
 use crate::tokens::{Estimator, Preamble};
@@ -18,6 +18,7 @@ use crate::tokens::{Estimator, Preamble};
 pub(crate) struct ModelCall<'a> {
     pub model: Option<String>,
     pub family: Option<Model>,
+    pub old_reasoning: Option<OldReasoning>,
     /// `None` if no model is named, or one without an estimator.
     pub estimator: Option<Estimator>,
     pub context_tokens: Option<u64>,
@@ -33,6 +34,7 @@ impl<'a> ModelCall<'a> {
             #[serde(borrow)]
             model: Option<&'a RawValue>,
             family: Option<&'a RawValue>,
+            old_reasoning: Option<&'a RawValue>,
             context_tokens: Option<&'a RawValue>,
             output_tokens: Option<&'a RawValue>,
             instructions: Option<&'a RawValue>,
@@ -46,11 +48,16 @@ impl<'a> ModelCall<'a> {
         let (fields, _): (Fields<'a>, _) = parse_fields(bytes, ALONE)?;
         let model = optional(fields.model, "model", "a string", string)?.unwrap_or_default();
         let family = optional(fields.family, "family", "a string", string)?;
+        let choice = |raw: &RawValue| {
+            let word = string(raw)?;
+            OldReasoning::CHOICES.into_iter().find(|(known, _)| *known == word).map(|(_, choice)| choice)
+        };
         let context = |raw: &RawValue| positive(raw).filter(|tokens| *tokens <= EXACT_MAX);
         Ok(ModelCall {
             estimator: Estimator::parse(&model).ok(),
             model: Some(model.to_string()).filter(|model| !model.is_empty()),
             family: family.as_deref().map(Model::of_family).transpose().map_err(ApiError::InvalidRequest)?,
+            old_reasoning: optional(fields.old_reasoning, "old_reasoning", "read or dropped", choice)?,
             context_tokens: optional(
                 fields.context_tokens,
                 "context_tokens",
