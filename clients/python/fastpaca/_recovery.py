@@ -22,8 +22,10 @@ CAUSES_MAX = 8
 CHARACTERS_PER_TOKEN = 4
 # Every model accepts this much, so a rejection of less has another cause.
 SUMMARY_INPUT_MIN = 400
-# No other request helps against any other status.
+# No plainer request helps against any other status.
 STATUSES = (400, 403, 404, 413, 422, 429, 500)
+# The errors of SDKs and HTTP libraries for a request without any response.
+UNCONNECTED = ("APIConnectionError", "ConnectError", "WriteError", "ConnectionClosedError")
 # The chunks of OpenAI Responses that precede the error of a stream.
 PRELUDE = ("response.queued", "response.created", "response.in_progress")
 # The JSON of every model call has one of these fields.
@@ -67,7 +69,7 @@ class Recovery:
         if given and is_from_other_service(error, given):
             self.error = error
             return False
-        if not await self._is_advised(error, receipt):
+        if not await self._is_advised(error, receipt, given is not None):
             return False
         if given and given.was_continued(causes_of(error)):
             message = (
@@ -78,11 +80,17 @@ class Recovery:
             return False
         return True
 
-    async def _is_advised(self, error: Exception, receipt: str | None) -> bool:
+    async def _is_advised(self, error: Exception, receipt: str | None, is_from_function: bool) -> bool:
         if self._has_retried and is_exhausted(error):
             return False
         self.error = error
-        if receipt is None or (described := describe(error)) is None:
+        if receipt is None:
+            return False
+        described = describe(error)
+        # Only such a receipt can be that of a probe, which the server retries after an outage too.
+        if described is None and "~" in receipt:
+            described = describe_outage(error, is_from_function)
+        if described is None:
             return False
         try:
             advice = await self._report(receipt, **described, fallback=self._chat._falls_back)
@@ -100,7 +108,7 @@ class Recovery:
         self.query = first_query(self._chat) | present(retry=advice["retry"])
         self.was_probe = advice.get("probe", False)
         if self.was_probe:
-            log.info("The provider still rejects the original request of %r: %.500s", self._chat.id, error)
+            log.info("The original request of %r still fails: %.500s", self._chat.id, error)
         else:
             self._has_retried |= bool(advice["retry"])
             if advice["reason"] == "invalid":
@@ -173,6 +181,19 @@ def describe(error: object) -> Json | None:
         # An error inside a stream has a body, and the stream's status or none.
         if status in STATUSES or (body and status in (None, 200)):
             return present(status=status, error=shortened(f"{cause} {body or ''}") + codes_of(cause))
+    return None
+
+
+def describe_outage(error: BaseException, is_from_function: bool) -> Json | None:
+    """The report of a call that has failed before its response began, but was not rejected."""
+    for cause in causes_of(error):
+        status = status_of(cause)
+        # Within a framework, Python's own error may also have interrupted a stream.
+        is_unconnected = any(kind.__name__ in UNCONNECTED for kind in type(cause).__mro__) or (
+            is_from_function and isinstance(cause, ConnectionResetError | ConnectionAbortedError)
+        )
+        if is_unconnected or (status or 0) >= 400:
+            return present(status=status, error=shortened(f"{cause} {body_of(cause) or ''}") + codes_of(cause))
     return None
 
 

@@ -1,6 +1,7 @@
 """`complete`, and the retries that it shares with `reply`. tests/strict has whole chats with the real SDKs."""
 
 import asyncio
+from contextlib import nullcontext
 
 import anthropic
 import httpx2
@@ -171,3 +172,27 @@ def test_a_request_that_an_sdk_has_made_up_for_its_error_does_not_count(fastpaca
     error = rejection(400, "E17")
     error.request = httpx2.Request("GET", "http://127.0.0.1/sdk")
     assert begun(fastpaca).complete(model(error, RESPONSES["anthropic"]))
+
+
+@pytest.mark.parametrize(
+    ("error", "is_retried"),
+    [
+        (rejection(502, "Bad Gateway"), True),
+        (ConnectionResetError(), True),
+        (rejection(400, "content_filter"), False),
+        (ValueError("The function's own"), False),
+    ],
+)
+def test_a_failed_probe_costs_at_most_its_own_turn(fastpaca, error, is_retried):
+    chat = begun(fastpaca)
+    chat.append([assistant("Long. " * 400), user("Three")], format="openai-chat")
+    chat.complete(model(rejection(413, "Too large"), RESPONSES["anthropic"]))
+    chat.append(user("Four"))
+    call = model(error, RESPONSES["anthropic"])
+    with nullcontext() if is_retried else pytest.raises(type(error)):
+        chat.complete(call)
+    assert len(call.requests) == 1 + is_retried
+    if not is_retried:
+        chat.append(user("Five"))
+        chat.complete(call)
+    assert ["Long." in str(request) for request in call.requests] == [True, False]

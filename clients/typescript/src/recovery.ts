@@ -5,8 +5,10 @@ import type { Reader } from "./streams.js";
 import type { GivenRequest } from "./tool-runs.js";
 import type { Room } from "./types.js";
 
-/** No other request helps against any other status. */
+/** No plainer request helps against any other status. */
 const STATUSES = [400, 403, 404, 413, 422, 429, 500];
+/** In the errors of SDKs and of `fetch` for a request without any response. */
+const UNCONNECTED = /APIConnection|fetch failed|ECONNRESET|EPIPE/;
 /** An error may quote the whole request. Its code often follows that. */
 const HEAD_CHARACTERS = 2_500;
 const TAIL_CHARACTERS = 500;
@@ -85,7 +87,7 @@ export class Recovery {
   async shouldRetry(error: unknown, given?: GivenRequest): Promise<boolean> {
     if (this.hasRetried && isRefused(error, "no_fallback")) return false;
     this.error = error;
-    const fallback = this.caller.fallback !== false && isProviders(error);
+    const fallback = this.caller.fallback !== false && (isProviders(error) || isUnconnected(error));
     const isOwn = (given && isFromOtherService(error, given)) || (this.isInFunction && !mayBeFromProvider(error));
     const advice = isOwn ? undefined : await this.advice(error, fallback).catch(() => undefined);
     this.wasProbe = advice?.probe === true;
@@ -118,7 +120,7 @@ export class Recovery {
   }
 
   private async advice(error: unknown, fallback: boolean): Promise<Advice | undefined> {
-    const described = describe(error);
+    const described = describe(error) ?? (await this.describeOutage(error));
     if (described === undefined) return undefined;
     try {
       const advice = await this.report({ ...described, fallback });
@@ -130,6 +132,15 @@ export class Recovery {
       const overflow = await reportOverflow(this.caller, await this.newest(), error);
       return { retry: overflow && !this.hasRetried ? "" : null, overflow };
     }
+  }
+
+  /** The server retries a probe after an outage too. Only a receipt with a `~` can be that of a probe. */
+  private async describeOutage(error: any): Promise<ReturnType<typeof describe>> {
+    if (!error || error instanceof Refused) return undefined;
+    const status = statusOf(error);
+    if (!isUnconnected(error) && (status ?? 0) < 400) return undefined;
+    const { receipt } = await this.newest();
+    return receipt?.includes("~") ? { status, error: textOf(error).slice(0, HEAD_CHARACTERS) } : undefined;
   }
 
   private async report(outcome: object): Promise<Advice | undefined> {
@@ -205,10 +216,14 @@ function isProviders(error: any): boolean {
   return Boolean(statusOf(error) ?? body ?? responseBody ?? $fault) || error.name.startsWith("AI_");
 }
 
+function isUnconnected(error: any): boolean {
+  return error instanceof Error && UNCONNECTED.test(`${error.constructor.name} ${error.message} ${Object(error).code}`);
+}
+
 /** A function that uses `fetch` may throw only the provider's words, and a framework may wrap its error. */
 function mayBeFromProvider(error: any): boolean {
   const isSo = (each: unknown) => typeof each === "object" && each !== null && isProviders(each);
-  return isSo(error) || isSo(error?.cause) || QUOTE.test(describe(error)?.error ?? "");
+  return isSo(error) || isSo(error?.cause) || isUnconnected(error) || QUOTE.test(describe(error)?.error ?? "");
 }
 
 /** Whether an HTTP library's error has a request that neither calls a model nor loads a file of the messages. */

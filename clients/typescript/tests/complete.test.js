@@ -134,3 +134,24 @@ test("a streamed `Response` passes unchanged, and is stored before its last even
   }
   assert.equal(read, text);
 });
+
+test("a probe is retried after an outage, but not after the function's own error", async (t) => {
+  t.mock.method(console, "warn", () => {});
+  const withStatus = (status) => Object.assign(new Error("E17"), { status });
+  for (const [error, expected] of [
+    [withStatus(502), 2],
+    [new TypeError("fetch failed"), 2],
+    [new Error("The function's own"), 1],
+  ]) {
+    const chat = await begun({ format: "openai-chat" });
+    let calls = 0;
+    const failing = (error) => () =>
+      calls++ === 0 ? Promise.reject(error) : { choices: [{ message: assistant("Yes") }] };
+    await chat.append([assistant("Yes. ".repeat(200)), user("Three")]);
+    await chat.complete(failing(withStatus(413)));
+    await chat.append(user("Four"));
+    calls = 0;
+    await chat.complete(failing(error)).catch(() => {});
+    assert.equal(calls, expected);
+  }
+});

@@ -179,7 +179,7 @@ impl Recorded {
     }
 }
 
-fn receipt_of(body: &[u8]) -> Option<String> {
+pub(super) fn receipt_of(body: &[u8]) -> Option<String> {
     let stored = Stored::read(str::from_utf8(body).ok()?)?;
     Some(receipt::text_in(stored.metadata)?.into_owned())
 }

@@ -6,9 +6,12 @@
 //!
 //! Those probes cannot end a step that a transient error has added to a lasting one. So the turn after a
 //! further step tries the earlier ones alone.
+//!
+//! A probe that fails in any way is retried with the steps in force, unless it was refused. If the client
+//! cannot do that, the log shows the failed turn, and the next one gets no probe.
 
 use super::Recorded;
-use super::in_force::Origin;
+use super::in_force::{Origin, receipt_of};
 use super::plain::{is_reply, is_written_by_user};
 use crate::request::Shown;
 
@@ -27,6 +30,38 @@ pub enum Probe {
 
 /// The probe that is due in the window with these messages.
 pub(super) fn due(recorded: &Recorded, messages: &[Shown<'_>]) -> Probe {
+    let probe = scheduled(recorded, messages);
+    // An application may store a message of its own in place of the reply to a failed call.
+    let is_own = |at: &usize| receipt_of(messages[*at].body).is_none();
+    let follows_failed_probe = || {
+        let own_reply = messages.iter().rposition(is_reply).filter(is_own);
+        own_reply.is_some_and(|at| scheduled(recorded, &messages[..at]) != Probe::None)
+    };
+    if probe != Probe::None && is_first_try(messages) && !follows_failed_probe() {
+        probe
+    } else {
+        Probe::None
+    }
+}
+
+/// Whether the newest user message follows the last reply as closely as in the two turns before. After a call
+/// that has failed, the user's next message is further away, even if the first one was rewound. The usual
+/// distance need not be 1: an application may add a note or a second message to every turn.
+fn is_first_try(messages: &[Shown<'_>]) -> bool {
+    let mut asked_at = None;
+    let mut distances = messages.iter().rev().filter_map(|shown| {
+        if is_reply(shown) {
+            return Some(asked_at.take()? - shown.seq);
+        }
+        asked_at = asked_at.or_else(|| is_written_by_user(shown).then_some(shown.seq));
+        None
+    });
+    let newest = distances.next();
+    let usual = distances.next().zip(distances.next()).map_or(1, |(one, other)| one.min(other));
+    newest == Some(usual)
+}
+
+fn scheduled(recorded: &Recorded, messages: &[Shown<'_>]) -> Probe {
     let turns_after = |seq: u64| turns_up_to_a_new_one(seq, messages);
     if recorded.before_newest.as_ref().is_some_and(|(newest, _)| turns_after(*newest).len() == 1) {
         return Probe::Newest;

@@ -34,8 +34,10 @@ impl Retry {
         let Attempt { recipe: tried, passed_on, probe, .. } = attempt;
         let exactly = |step, has_overflowed| Retry::Exactly(Recipe::new(step, has_overflowed), Limit::None);
         let (lowest, lowest_files, to) = match rejection {
-            Rejection::Content | Rejection::Account | Rejection::Other => return None,
+            Rejection::Content => return None,
+            // A gateway may respond to a request that is far too large with any error.
             _ if probe != Probe::None => return Some(exactly(Step::First, false)),
+            Rejection::Account | Rejection::Other => return None,
             Rejection::Overflow(_) => return (!tried.has_overflowed).then_some(exactly(Step::First, true)),
             Rejection::Invalid if tried.step == Step::First => {
                 return Some(exactly(Step::Same, tried.has_overflowed));

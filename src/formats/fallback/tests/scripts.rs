@@ -83,6 +83,10 @@ impl Chat {
             ["reply"] => self.accept(TEXT, USER),
             ["call"] => self.accept(CALL, RESULT),
             ["user"] => self.append(USER),
+            ["apology"] => {
+                self.bodies.push(format!(r#""role":"assistant","parts":[{TEXT}],"metadata":{{}}"#));
+                self.append(USER);
+            }
             ["cut"] => self.cut = self.bodies.len(),
             ["refusal"] => self.reject(400, "content_filter"),
             [status] => self.reject(status.parse().expect("a known event"), "E17"),
