@@ -53,7 +53,8 @@ pub(crate) const REJECTIONS: [&str; 10] = [
 /// Why a model call has failed, as a client has reported it.
 pub(crate) const MODEL_ERRORS: [&str; 5] = ["other", "overflow", "invalid", "content", "account"];
 /// What has made a provider accept a request.
-pub(crate) const RECOVERIES: [&str; 7] = ["overflow", "same", "strict", "clean", "files", "text", "half"];
+pub(crate) const RECOVERIES: [&str; 8] =
+    ["overflow", "same", "strict", "clean", "files", "text", "half", "uncached"];
 /// What a leader sends again, by the numbers of [`Retried`].
 const RETRIED: [&str; 3] = ["entries", "commits", "snapshot"];
 /// Why the archive was not written, by the kinds' numbers.

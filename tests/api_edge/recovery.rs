@@ -49,7 +49,8 @@ impl Chat {
             window = response.expect(200).json;
             was_probe = advice["probe"] == true;
             let tried = window["receipt"].as_str().unwrap().split(['~', '.']).rev().nth(3);
-            steps.push(if was_probe { "back" } else { tried.unwrap() }.to_owned());
+            let tried = if window["fallback"] == "uncached" { "uncached" } else { tried.unwrap() };
+            steps.push(if was_probe { "back" } else { tried }.to_owned());
         }
         let recovered = self.report(json!({"receipt": window["receipt"], "succeeded": true})).await;
         assert_eq!(recovered["step"].as_str(), steps.last().map(String::as_str).filter(|_| !was_probe));
@@ -102,14 +103,14 @@ fn history() -> Value {
 async fn the_steps_are_tried_in_order_and_a_failure_records_nothing() {
     let chat = Chat::new(CLAUDE, history()).await;
     let before = chat.read().await;
-    assert_eq!(chat.call(400, |_| false).await.1, ["same", "clean", "files", "text", "half"]);
+    assert_eq!(chat.call(400, |_| false).await.1, ["same", "clean", "files", "text", "half", "uncached"]);
     assert_eq!(chat.call(413, |_| false).await.1, ["clean", "files", "text", "half"]);
     assert_eq!(chat.call(403, |_| false).await.1, ["files"]);
     assert!(chat.call(503, |_| false).await.1.is_empty());
     assert_eq!(chat.read().await, before);
 
     let plain = Chat::new(CLAUDE, json!([user("Hi")])).await;
-    assert_eq!(plain.call(400, |_| false).await.1, ["same"]);
+    assert_eq!(plain.call(400, |_| false).await.1, ["same", "uncached"]);
     assert!(plain.call(403, |_| false).await.1.is_empty());
     let off = json!({"receipt": before["receipt"], "status": 400, "error": "E17", "fallback": false});
     assert_eq!(chat.report(off).await, json!({"retry": null, "reason": "invalid"}));

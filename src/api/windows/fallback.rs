@@ -59,11 +59,10 @@ impl Read<'_> {
         recorded: &Recorded,
     ) -> Result<WindowResponse, ApiError> {
         let in_force = Fallback::in_force(recorded, false);
-        let is_only_halved = in_force.step() == Some(Step::Half);
+        let has_changed_messages = in_force.changes_messages();
         let fallback =
             if self.params.may_probe { Fallback::probing(recorded, &shown(&full)) } else { in_force };
-        // Of all steps, only `half` shows in digests.
-        let is_salted = fallback.is_probe() && full.binds_reasoning && !is_only_halved;
+        let is_salted = fallback.is_probe() && full.binds_reasoning && has_changed_messages;
         let mut planned = self.within(&full, fallback.budget_tokens()).await?;
         if is_salted {
             // The planner has kept reasoning that is bound to rewritten messages.
@@ -94,16 +93,34 @@ impl Read<'_> {
         fallback: Fallback,
     ) -> Result<WindowResponse, ApiError> {
         let planned = self.within(full, fallback.budget_tokens()).await?;
-        if let Some(response) = self.first_changed(steps, &planned, &fallback) {
+        if let Some(response) = self.first_changed(steps.recipes(), steps.rejected(), &planned, &fallback) {
             return Ok(response);
         }
+        if steps.contains(Step::Half)
+            && let Some(response) = self.halved(steps, full, &planned, &fallback).await?
+        {
+            return Ok(response);
+        }
+        let last =
+            steps.contains(Step::Uncached).then_some(Recipe::new(Step::Uncached, steps.has_overflowed));
+        self.first_changed(last, [Recipe::default()], &planned, &fallback).ok_or(ApiError::NoFallback)
+    }
+
+    /// `None` if no useful window is smaller than the one that was rejected.
+    async fn halved(
+        &self,
+        steps: Steps,
+        full: &Window,
+        planned: &Planned,
+        fallback: &Fallback,
+    ) -> Result<Option<WindowResponse>, ApiError> {
         let rejected_tokens = match steps.halved_tokens {
             0 => planned.window.used_tokens,
             tokens => tokens.into(),
         };
         let budget_tokens = u32::try_from(rejected_tokens / 2).unwrap_or(u32::MAX);
-        if !steps.ends_with_half() || budget_tokens == 0 {
-            return Err(ApiError::NoFallback);
+        if budget_tokens == 0 {
+            return Ok(None);
         }
         // An overflow has one limit for the whole window, so it may have to shorten the newest message.
         let half = if self.params.may_probe {
@@ -113,21 +130,31 @@ impl Read<'_> {
         };
         let Window { over_budget, messages, used_tokens, .. } = &half.window;
         if over_budget.is_some() || messages.is_empty() || *used_tokens >= rejected_tokens {
-            return Err(ApiError::NoFallback);
+            return Ok(None);
         }
         let limit =
             if self.params.may_probe { Limit::Held(budget_tokens) } else { Limit::Once(budget_tokens) };
-        self.respond(half, &fallback.trying(Recipe::new(Step::Half, steps.has_overflowed), limit))
+        self.respond(half, &fallback.clone().trying(Recipe::new(Step::Half, steps.has_overflowed), limit))
+            .map(Some)
     }
 
-    fn first_changed(&self, steps: Steps, planned: &Planned, fallback: &Fallback) -> Option<WindowResponse> {
+    /// The response for the first of the `recipes` that differs from those for the `rejected` ones.
+    fn first_changed(
+        &self,
+        recipes: impl IntoIterator<Item = Recipe>,
+        rejected: impl IntoIterator<Item = Recipe>,
+        planned: &Planned,
+        fallback: &Fallback,
+    ) -> Option<WindowResponse> {
         let format = self.params.target.map(|target| target.format);
         // A step may leave nothing to send, for example of a reply that only has reasoning.
         let respond = |recipe: Recipe| {
             self.respond(planned.clone(), &fallback.clone().trying(recipe, Limit::None)).ok()
         };
-        let rejected: Vec<_> = steps.rejected().filter_map(respond).map(|of| prompt(&of, format)).collect();
-        let mut responses = steps.recipes().filter(|recipe| fallback.may_try(*recipe)).filter_map(respond);
+        let rejected: Vec<_> =
+            rejected.into_iter().filter_map(respond).map(|of| prompt(&of, format)).collect();
+        let mut responses =
+            recipes.into_iter().filter(|recipe| fallback.may_try(*recipe)).filter_map(respond);
         responses.find(|response| !rejected.contains(&prompt(response, format)))
     }
 
@@ -180,13 +207,18 @@ impl Read<'_> {
 }
 
 /// The fields of a response that decide what the provider gets.
-fn prompt(response: &WindowResponse, format: Option<Format>) -> [Option<String>; 3] {
+fn prompt(response: &WindowResponse, format: Option<Format>) -> [Option<String>; 4] {
     let json = response.with_sections_as("");
     let json = String::from_utf8_lossy(&json);
     let field = |name: &str| get_field(&json, name).map(str::to_owned);
     // In any other format, the request already has its roles arranged.
     let is_arranged_by_client = matches!(format, None | Some(Format::AiSdk));
-    [field("request"), field("messages"), field("roles").filter(|_| is_arranged_by_client)]
+    [
+        field("request"),
+        field("instructions_breakpoint"),
+        field("messages"),
+        field("roles").filter(|_| is_arranged_by_client),
+    ]
 }
 
 /// Rewrites the messages of a window without gaps, and notes that.

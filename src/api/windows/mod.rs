@@ -212,7 +212,10 @@ fn write(
         let boundaries = if has_sections { &boundaries[..] } else { &[] };
         WindowResponse::assemble(&window, request, json, boundaries, gaps)
     };
-    let Some(target) = params.target.map(|target| Target { model, roles, is_fallback, ..target }) else {
+    let may_cache = !fallback.is_uncached();
+    let cache_ttl = params.target.and_then(|target| target.cache_ttl).filter(|_| may_cache);
+    let Some(target) = params.target.map(|target| Target { model, roles, is_fallback, cache_ttl, ..target })
+    else {
         let written = wire::response::window(&window, sizes, fallback, &text_of(manifest), explain);
         return Ok(assemble(None, written, gaps));
     };
@@ -234,8 +237,10 @@ fn write(
         let Some(request) = request::request_with_gaps(input, &gaps, target) else { return Ok(None) };
         request
     };
-    request.caching =
-        Caching { is_policy: window.adds_breakpoints, posted: params.whole.map(|whole| whole.posted) };
+    request.caching = Caching {
+        is_policy: window.adds_breakpoints && may_cache,
+        posted: params.whole.map(|whole| whole.posted),
+    };
     if let Some(manifest) = &mut manifest {
         manifest::note_losses(manifest, &request, &gaps);
     }

@@ -38,6 +38,8 @@ impl Limit {
 pub struct PassedOn {
     /// [`Step::Strict`].
     pub keeps_roles: bool,
+    /// [`Step::Uncached`].
+    pub is_uncached: bool,
     pub limit: Limit,
 }
 
@@ -53,12 +55,14 @@ pub(super) enum Origin {
 impl Origin {
     /// `None` if the reply with this attempt leaves no step in force.
     fn of(attempt: Attempt, seq: u64) -> Option<Origin> {
-        let PassedOn { keeps_roles, limit } = attempt.passed_on;
+        let PassedOn { keeps_roles, is_uncached, limit } = attempt.passed_on;
         let is_held = matches!(limit, Limit::Held(_));
         match attempt.recipe.step {
-            Step::Strict | Step::Clean | Step::Files | Step::Text => Some(Origin::Recorded(seq)),
+            Step::Strict | Step::Clean | Step::Files | Step::Text | Step::Uncached => {
+                Some(Origin::Recorded(seq))
+            }
             Step::Half if is_held => Some(Origin::Recorded(seq)),
-            _ => (keeps_roles || is_held).then_some(Origin::Inherited(seq)),
+            _ => (keeps_roles || is_uncached || is_held).then_some(Origin::Inherited(seq)),
         }
     }
 }
@@ -152,6 +156,7 @@ impl Recorded {
         }
         in_force.origin = in_force.origin.or(origin);
         in_force.passed_on.keeps_roles |= passed_on.keeps_roles;
+        in_force.passed_on.is_uncached |= passed_on.is_uncached;
         if let Limit::Held(_) = passed_on.limit {
             in_force.passed_on.limit = passed_on.limit;
             self.halved_at.extend((recipe.step == Step::Half).then_some(seq));

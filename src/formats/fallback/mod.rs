@@ -84,6 +84,7 @@ impl Fallback {
     /// Adds the step that is being tried, for all messages of the window. The `limit` is that of `half`.
     pub fn trying(mut self, recipe: Recipe, limit: Limit) -> Fallback {
         self.steps.passed_on.keeps_roles |= recipe.step == Step::Strict;
+        self.steps.passed_on.is_uncached |= recipe.step == Step::Uncached;
         if recipe.step == Step::Half && limit.budget().is_some_and(|budget| budget > 0) {
             self.steps.passed_on.limit = limit;
             self.records_limit = true;
@@ -104,12 +105,22 @@ impl Fallback {
         self.probe != Probe::None
     }
 
-    /// The plainest step that changes this window's messages, or else [`Step::Half`] if it is in force.
+    /// The plainest step that changes this window's messages, or else any other that is in force.
     pub fn step(&self) -> Option<Step> {
         let rewriting = self.steps.rewrites.iter().map(|(recipe, _)| recipe.step).max();
         rewriting
             .or(self.steps.passed_on.keeps_roles.then_some(Step::Strict))
             .or(self.is_halved().then_some(Step::Half))
+            .or(self.is_uncached().then_some(Step::Uncached))
+    }
+
+    pub fn is_uncached(&self) -> bool {
+        self.steps.passed_on.is_uncached
+    }
+
+    /// Whether the model reads any message differently than the planner has seen it.
+    pub fn changes_messages(&self) -> bool {
+        self.steps.passed_on.keeps_roles || !self.steps.rewrites.is_empty()
     }
 
     pub fn is_halved(&self) -> bool {

@@ -18,11 +18,22 @@ pub enum Step {
     Text,
     /// The first request at half the size.
     Half,
+    /// The first request without the cache breakpoints that the server adds. It comes last, because it makes
+    /// every later request dearer.
+    Uncached,
 }
 
 impl Step {
-    pub const ALL: [Step; 7] =
-        [Step::First, Step::Same, Step::Strict, Step::Clean, Step::Files, Step::Text, Step::Half];
+    pub const ALL: [Step; 8] = [
+        Step::First,
+        Step::Same,
+        Step::Strict,
+        Step::Clean,
+        Step::Files,
+        Step::Text,
+        Step::Half,
+        Step::Uncached,
+    ];
 
     /// Messages store these names, so they must never change.
     pub fn name(self) -> &'static str {
@@ -34,6 +45,7 @@ impl Step {
             Step::Files => "files",
             Step::Text => "text",
             Step::Half => "half",
+            Step::Uncached => "uncached",
         }
     }
 
@@ -47,6 +59,7 @@ impl Step {
             Step::Files => "without earlier files, reasoning and provider-specific fields",
             Step::Text => "with earlier tool calls as text, and without earlier files and reasoning",
             Step::Half => "with half of the window",
+            Step::Uncached => "without added cache breakpoints",
         }
     }
 

@@ -42,7 +42,7 @@ impl Retry {
             Rejection::Invalid if tried.step == Step::First => {
                 return Some(exactly(Step::Same, tried.has_overflowed));
             }
-            Rejection::Invalid => (Step::Strict, Files::Recent, Step::Half),
+            Rejection::Invalid => (Step::Strict, Files::Recent, Step::Uncached),
             // Files are too large together, and the model needs the recent ones most.
             Rejection::TooLarge => (Step::Clean, Files::Linked, Step::Half),
             Rejection::Forbidden => (Step::Files, Files::Recent, Step::Files),
@@ -63,7 +63,7 @@ impl Retry {
             from,
             to,
             files: if from <= Step::Files { files.max(lowest_files) } else { Files::Recent },
-            halved_tokens: if tried.step == Step::Half { tokens } else { 0 },
+            halved_tokens: if tried.step == from && from == Step::Half { tokens } else { 0 },
             has_overflowed: tried.has_overflowed,
         };
         (from <= to).then_some(Retry::FirstOf(steps))
@@ -73,7 +73,7 @@ impl Retry {
 impl Steps {
     /// The recipes before [`Step::Half`], in order.
     pub fn recipes(self) -> impl Iterator<Item = Recipe> {
-        let steps = Step::ALL.into_iter().filter(move |step| (self.from..=self.to).contains(step));
+        let steps = Step::ALL.into_iter().filter(move |step| self.contains(*step));
         let of_step = move |step: Step| {
             let lowest = if step == Step::Files { self.files } else { Files::All };
             Files::ALL
@@ -81,7 +81,7 @@ impl Steps {
                 .filter(move |files| *files >= lowest)
                 .map(move |files| self.recipe(step, files))
         };
-        steps.filter(|step| *step != Step::Half).flat_map(of_step)
+        steps.filter(|step| *step < Step::Half).flat_map(of_step)
     }
 
     /// The earlier recipes that one of [`Self::recipes`] may equal.
@@ -93,8 +93,8 @@ impl Steps {
         earlier.map(move |files| self.recipe(Step::Files, files)).chain([self.recipe(previous, Files::All)])
     }
 
-    pub fn ends_with_half(self) -> bool {
-        self.to == Step::Half
+    pub fn contains(self, step: Step) -> bool {
+        (self.from..=self.to).contains(&step)
     }
 
     /// After a 403, which may be a refusal in unknown words. A provider may recognise the conversation that

@@ -1,7 +1,13 @@
 //! The text of an [`Attempt`] at the end of a receipt, and of a [`Retry`].
 //!
 //! An attempt is `~STEP.FLAGS.BUDGET.MODEL`, such as `~clean.0.0.9f3a`. Messages store this text, so its
-//! spelling must never change. Released nodes parse the flags as one byte, and all eight bits are taken.
+//! spelling must never change. Released nodes parse the flags as one byte, and all eight bits are taken. So
+//! later states use combinations that release 0.5.0 never writes, and reads as a request without that state:
+//!
+//! | State | Spelling |
+//! | --- | --- |
+//! | trying [`Step::Uncached`] | `same`, with [`KEEPS_REASONING`] |
+//! | passing it on | [`PROBES_NEWEST`] without [`IS_PROBE`] |
 //!
 //! A retry is `FROM.TO.OVERFLOWS`, and any further details in the form of an attempt.
 
@@ -24,6 +30,8 @@ const FILES: [(Files, u8); 4] =
 const FILES_MASK: u8 = 48;
 const KEEPS_REASONING: u8 = 64;
 const PROBES_NEWEST: u8 = 128;
+/// A retry that has only [`Step::Uncached`] left asks to halve this many tokens, so release 0.5.0 gives up.
+const TOO_FEW_TO_HALVE: u32 = 1;
 
 /// A digest of the model's name and the format in which it gets requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -49,10 +57,14 @@ impl Attempt {
         let [step, flags, budget, model] = fields[..] else { return None };
         let flags: u8 = flags.parse().ok()?;
         let has = |flag: u8| flags & flag != 0;
+        let (step, keeps_reasoning) = match (Step::parse(step)?, has(KEEPS_REASONING)) {
+            (Step::Same, true) => (Step::Uncached, false),
+            other => other,
+        };
         let recipe = Recipe {
-            step: Step::parse(step)?,
+            step,
             files: FILES.into_iter().find(|(_, bits)| *bits == flags & FILES_MASK)?.0,
-            keeps_reasoning: has(KEEPS_REASONING),
+            keeps_reasoning,
             has_overflowed: has(HAS_OVERFLOWED),
         };
         let limit = match budget.parse().ok()? {
@@ -65,7 +77,8 @@ impl Attempt {
             (true, false) => Probe::All,
             (true, true) => Probe::Newest,
         };
-        let passed_on = PassedOn { keeps_roles: has(KEEPS_ROLES), limit };
+        let is_uncached = has(PROBES_NEWEST) && !has(IS_PROBE);
+        let passed_on = PassedOn { keeps_roles: has(KEEPS_ROLES), is_uncached, limit };
         Some(Attempt { recipe, passed_on, probe, model: ModelKey(u16::from_str_radix(model, 16).ok()?) })
     }
 }
@@ -75,16 +88,17 @@ impl fmt::Display for Attempt {
         let Attempt { recipe, passed_on, probe, model } = *self;
         let flags = [
             (recipe.has_overflowed, HAS_OVERFLOWED),
-            (recipe.keeps_reasoning, KEEPS_REASONING),
+            (recipe.keeps_reasoning || recipe.step == Step::Uncached, KEEPS_REASONING),
             (passed_on.keeps_roles, KEEPS_ROLES),
             (matches!(passed_on.limit, Limit::Held(_)), HOLDS_LIMIT),
             (probe != Probe::None, IS_PROBE),
-            (probe == Probe::Newest, PROBES_NEWEST),
+            (probe == Probe::Newest || probe == Probe::None && passed_on.is_uncached, PROBES_NEWEST),
         ];
         let flags = flags.into_iter().chain(FILES.map(|(files, bits)| (files == recipe.files, bits)));
         let flags: u8 = flags.filter_map(|(is_set, bits)| is_set.then_some(bits)).sum();
         let budget = passed_on.limit.budget().unwrap_or(0);
-        write!(out, "{SEPARATOR}{}.{flags}.{budget}.{model}", recipe.step.name())
+        let step = if recipe.step == Step::Uncached { Step::Same } else { recipe.step };
+        write!(out, "{SEPARATOR}{}.{flags}.{budget}.{model}", step.name())
     }
 }
 
@@ -101,6 +115,11 @@ impl Retry {
         }
         let files = details.map_or(Files::Recent, |of| of.recipe.files);
         let halved_tokens = details.and_then(|of| of.passed_on.limit.budget()).unwrap_or(0);
+        let to = if details.is_some_and(|of| of.passed_on.is_uncached) { Step::Uncached } else { to };
+        let (from, halved_tokens) = match halved_tokens {
+            TOO_FEW_TO_HALVE => (Step::Uncached, 0),
+            _ => (from, halved_tokens),
+        };
         Some(Retry::FirstOf(Steps { from, to, files, halved_tokens, has_overflowed }))
     }
 }
@@ -119,13 +138,16 @@ impl fmt::Display for Retry {
                 Steps { from: step, to: step, files: Files::Recent, halved_tokens: 0, has_overflowed }
             }
         };
+        let is_uncached = to == Step::Uncached;
+        let halved_tokens = if from == Step::Uncached { TOO_FEW_TO_HALVE } else { halved_tokens };
+        let (from, to) = (from.min(Step::Half), to.min(Step::Half));
         write!(out, "{}.{}.{}", from.name(), to.name(), u8::from(has_overflowed))?;
-        if files == Files::Recent && halved_tokens == 0 {
+        if files == Files::Recent && halved_tokens == 0 && !is_uncached {
             return Ok(());
         }
         let details = Attempt {
             recipe: Recipe { files, ..Recipe::new(from, has_overflowed) },
-            passed_on: PassedOn { limit: Limit::Once(halved_tokens), ..PassedOn::default() },
+            passed_on: PassedOn { keeps_roles: false, is_uncached, limit: Limit::Once(halved_tokens) },
             ..Attempt::default()
         };
         write!(out, "{details}")

@@ -174,3 +174,16 @@ async fn a_reset_ends_steps_and_limits() {
     chat.reset().await;
     assert!(tokens(&chat.read().await) > tokens(&full));
 }
+
+#[tokio::test]
+async fn added_breakpoints_are_left_out_last_and_for_as_long_as_they_are_rejected() {
+    for query in [PROBING, "format=anthropic&cache_ttl=1h&probe=true"] {
+        let chat = Chat::new(query, history()).await;
+        let turns = chat.turns(6, 400, |window| !window.contains("cache_control")).await;
+        assert_eq!(Vec::from_iter(turns.iter().map(|(_, rejections)| *rejections)), [6, 1, 1, 0, 1, 0]);
+        for (window, _) in &turns {
+            assert!(window["fallback"] == "uncached" && !lacks_old_image(&window.to_string()), "{window}");
+        }
+        assert!(turns[5].0.to_string().contains("NEW4"), "reasoning stays");
+    }
+}

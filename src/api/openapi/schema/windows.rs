@@ -89,7 +89,8 @@ pub(crate) struct Window {
     /// True if the named model rejects signed reasoning once anything before it has changed.
     binds_reasoning: Option<bool>,
     truncation: Option<Truncation>,
-    /// The step of the fallback that has changed this window: `strict`, `clean`, `files`, `text` or `half`.
+    /// The step of the fallback that has changed this window: `strict`, `clean`, `files`, `text`, `half` or
+    /// `uncached`.
     fallback: Option<String>,
     /// With `probe=true`: true if the window ignores the steps in force. Its reply ends them.
     probe: Option<bool>,

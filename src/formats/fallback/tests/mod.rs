@@ -96,8 +96,15 @@ fn longest_series(tried: Attempt, tokens: u32, known: &mut HashMap<(String, u32)
             Retry::Exactly(recipe, limit) => vec![(attempt(recipe, limit), tokens)],
             Retry::FirstOf(steps) => {
                 let half = attempt(Recipe::new(Step::Half, steps.has_overflowed), Limit::Held(1));
-                let half = steps.ends_with_half().then_some((half, tokens / 2));
-                steps.recipes().map(|recipe| (attempt(recipe, Limit::None), tokens)).chain(half).collect()
+                let half = steps.contains(Step::Half).then_some((half, tokens / 2));
+                let last = Recipe::new(Step::Uncached, steps.has_overflowed);
+                let last = steps.contains(Step::Uncached).then_some(last);
+                steps
+                    .recipes()
+                    .chain(last)
+                    .map(|recipe| (attempt(recipe, Limit::None), tokens))
+                    .chain(half)
+                    .collect()
             }
         };
         length = next
@@ -112,7 +119,7 @@ fn longest_series(tried: Attempt, tokens: u32, known: &mut HashMap<(String, u32)
 #[test]
 fn every_sequence_of_attempts_ends() {
     let probe = Attempt { probe: Probe::All, ..Attempt::default() };
-    assert!(longest_series(probe, 16_000, &mut HashMap::new()) <= 32);
+    assert!(longest_series(probe, 16_000, &mut HashMap::new()) <= 34);
 }
 
 #[test]
@@ -121,13 +128,19 @@ fn attempts_keep_their_spelling() {
     let first = Attempt { model, ..Attempt::default() };
     let with = |recipe, passed_on| Attempt { recipe, passed_on, ..first };
     let none = PassedOn::default();
+    let uncached = PassedOn { is_uncached: true, ..none };
     let half = |has_overflowed| Recipe::new(Step::Half, has_overflowed);
     let files = |files, keeps_reasoning| Recipe { files, keeps_reasoning, ..Recipe::new(Step::Files, false) };
     for (attempt, text) in [
-        (with(half(true), PassedOn { keeps_roles: true, limit: Limit::Once(900) }), "~half.3.900.f2f3"),
+        (
+            with(half(true), PassedOn { keeps_roles: true, limit: Limit::Once(900), ..none }),
+            "~half.3.900.f2f3",
+        ),
         (with(half(false), PassedOn { limit: Limit::Held(900), ..none }), "~half.8.900.f2f3"),
         (Attempt { probe: Probe::All, ..first }, "~first.4.0.f2f3"),
         (Attempt { probe: Probe::Newest, ..first }, "~first.132.0.f2f3"),
+        (with(Recipe::new(Step::Uncached, false), uncached), "~same.192.0.f2f3"),
+        (with(Recipe::default(), uncached), "~first.128.0.f2f3"),
         (with(files(Files::All, false), none), "~files.0.0.f2f3"),
         (with(files(Files::Recent, false), none), "~files.16.0.f2f3"),
         (with(files(Files::Linked, false), none), "~files.32.0.f2f3"),

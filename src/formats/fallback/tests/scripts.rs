@@ -64,12 +64,15 @@ impl Chat {
             Retry::Exactly(recipe, limit) => Some(fallback.trying(recipe, limit)),
             Retry::FirstOf(steps) => match steps.recipes().find(|recipe| fallback.may_try(*recipe)) {
                 Some(recipe) => Some(fallback.trying(recipe, Limit::None)),
-                None if steps.ends_with_half() => {
+                None if steps.contains(Step::Half) => {
                     let limit =
                         if self.may_probe { Limit::Held(tokens / 2) } else { Limit::Once(tokens / 2) };
                     Some(fallback.trying(Recipe::new(Step::Half, steps.has_overflowed), limit))
                 }
-                None => None,
+                None => {
+                    let last = Recipe::new(Step::Uncached, steps.has_overflowed);
+                    steps.contains(Step::Uncached).then(|| fallback.trying(last, Limit::None))
+                }
             },
         });
     }
