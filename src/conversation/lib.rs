@@ -123,7 +123,7 @@ pub use retention::watermarks::{MAX_WATERMARKS, Watermark, Watermarks};
 pub use window::manifest::{CHECK_BITS, Fate, Manifest, ManifestBase, Reductions, Resolved, Stretch};
 pub use window::render::render_edited;
 pub use window::{
-    CallPosition, ChangedBy, CompactionPlan, CompactionQuery, Cut, Edit, Harm, Learned, LeftOut,
+    CallPosition, ChangedBy, CompactionPlan, CompactionQuery, Cut, Edit, Harm, KeptCut, Learned, LeftOut,
     MADE_UP_TOKENS, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, NO_LIMIT, OverBudget, PartEdit, PlanError,
     PlannedMessage, Reason, ReasoningRule, Segment, Shortened, Source, SourceKind, Stall, SummaryDraft,
     SummaryInputLimits, SummaryStatus, Truncation, WindowPlan, WindowQuery, check_summary, marker_tokens,

@@ -76,9 +76,14 @@ async fn failed(
     scope.app.metrics.model_errors.of(position(&MODEL_ERRORS, reason)).inc();
     let reason = Some(reason);
     let retry = Retry::after(report.attempt, report.receipt.window.tokens, rejection);
+    // To the client, a lifted limit that is held again is a rejected probe.
+    let holds_again = matches!(
+        (report.attempt.passed_on.limit, retry),
+        (Limit::Lifted(_), Some(Retry::Exactly(_, Limit::Held(_))))
+    );
     let retry = retry.map(|retry| retry.to_string());
     let retry = retry.filter(|_| report.may_fall_back || matches!(rejection, Rejection::Overflow(_)));
-    if report.attempt.probe != Probe::None {
+    if report.attempt.probe != Probe::None || holds_again {
         // The steps in force may prevent an overflow too, so nothing is recorded.
         return Ok(Recovery { retry, reason, probe: Some(true), ..Recovery::default() });
     }

@@ -235,6 +235,7 @@ impl FromQuery for WindowRequest {
                 .map(|id| xxh3_64(id.as_bytes()) ^ u64::from(names))
                 .or(names.then_some(1)),
             reasoning: None,
+            kept_cut: None,
             names_recall: params.flag("recall", false)?,
         };
         let if_version = params.number("if_version", 0..=u64::MAX)?;

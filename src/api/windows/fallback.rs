@@ -60,10 +60,12 @@ impl Read<'_> {
     ) -> Result<WindowResponse, ApiError> {
         let in_force = Fallback::in_force(recorded, false);
         let has_changed_messages = in_force.changes_messages();
-        let fallback =
-            if self.params.may_probe { Fallback::probing(recorded, &shown(&full)) } else { in_force };
+        let mut fallback = match self.params.may_probe {
+            true => Fallback::probing(recorded, &shown(&full), full.binds_reasoning),
+            false => in_force,
+        };
         let is_salted = fallback.is_probe() && full.binds_reasoning && has_changed_messages;
-        let mut planned = self.within(&full, fallback.budget_tokens()).await?;
+        let mut planned = self.planned(&full, &mut fallback).await?;
         if is_salted {
             // The planner has kept reasoning that is bound to rewritten messages.
             let mut salted = planned.params;
@@ -76,13 +78,17 @@ impl Read<'_> {
     /// The response for the first step of a `retry` that would send something new.
     pub(super) async fn retry(&self, retry: Retry) -> Result<WindowResponse, ApiError> {
         let full = read(self.shards, self.id, self.params, self.asked, Vec::new(), self.version).await?;
-        let fallback = Fallback::in_force(&recorded(&full, self.params, self.asked), self.params.may_probe);
+        let recorded = recorded(&full, self.params, self.asked);
+        let fallback = match self.params.may_probe {
+            true => Fallback::growing(&recorded, &shown(&full)),
+            false => Fallback::in_force(&recorded, false),
+        };
         match retry {
             Retry::Exactly(recipe, limit) => {
-                let fallback = fallback.trying(recipe, limit);
-                self.respond(self.within(&full, fallback.budget_tokens()).await?, &fallback)
+                let mut fallback = fallback.trying(recipe, limit);
+                self.respond(self.planned(&full, &mut fallback).await?, &fallback)
             }
-            Retry::FirstOf(steps) => self.first_of(steps, &full, fallback).await,
+            Retry::FirstOf(steps) => self.first_of(steps, &full, fallback.held()).await,
         }
     }
 
@@ -90,9 +96,9 @@ impl Read<'_> {
         &self,
         steps: Steps,
         full: &Window,
-        fallback: Fallback,
+        mut fallback: Fallback,
     ) -> Result<WindowResponse, ApiError> {
-        let planned = self.within(full, fallback.budget_tokens()).await?;
+        let planned = self.planned(full, &mut fallback).await?;
         if let Some(response) = self.first_changed(steps.recipes(), steps.rejected(), &planned, &fallback) {
             return Ok(response);
         }
@@ -156,6 +162,20 @@ impl Read<'_> {
         let mut responses =
             recipes.into_iter().filter(|recipe| fallback.may_try(*recipe)).filter_map(respond);
         responses.find(|response| !rejected.contains(&prompt(response, format)))
+    }
+
+    /// The window within the limit of `half`, or with the cut that a lifted limit has left.
+    async fn planned(&self, full: &Window, fallback: &mut Fallback) -> Result<Planned, ApiError> {
+        let Some(kept_cut) = fallback.kept_cut() else {
+            return self.within(full, fallback.budget_tokens()).await;
+        };
+        let mut params = self.params;
+        params.query.kept_cut = Some(kept_cut);
+        let planned = self.again(full, params).await?;
+        if planned.window.used_tokens == full.used_tokens {
+            fallback.forget_cut();
+        }
+        Ok(planned)
     }
 
     /// The window for a budget of `half`. As a guess, it grows until the newest user message is whole.
@@ -226,7 +246,7 @@ pub(super) fn apply(window: &mut Window, fallback: &Fallback, converted: &Conver
     if fallback.step().is_none() {
         return;
     }
-    if let Some(last) = window.messages.last().filter(|_| fallback.is_halved()) {
+    if let Some(last) = window.messages.last().filter(|_| fallback.budget_tokens().is_some()) {
         let text = "After a rejection, the window has a smaller budget.".into();
         window.notes.push(WindowNote { seq: last.seq, text });
     }

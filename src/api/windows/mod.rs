@@ -138,8 +138,8 @@ pub(crate) async fn render(
         let unknown = || ApiError::Internal("the window reuses an unknown section".into());
         let gaps = window.gaps(&sections).ok_or_else(unknown)?;
         let recorded = fallback::recorded(&window, params, &asked);
-        let fallback = Fallback::in_force(&recorded, may_probe);
-        if fallback.step().is_none() {
+        if !recorded.has_steps() {
+            let fallback = Fallback::in_force(&recorded, may_probe);
             // A rewind can bring back a step that has ended.
             window.keep_out_of_sections(recorded.marks());
             if let Some(response) = write(window, gaps, params, &asked, &fallback, is_cached)? {

@@ -25,6 +25,7 @@ mod discounts;
 mod dropped_reasoning;
 mod edits;
 mod first_rules;
+mod kept_cut;
 pub(crate) mod manifest;
 mod oversized;
 mod pinned;
@@ -52,6 +53,8 @@ pub use self::compaction::{
 };
 pub use self::dropped_reasoning::newest_user_message;
 pub use self::edits::MADE_UP_TOKENS;
+use self::kept_cut::Floor;
+pub use self::kept_cut::KeptCut;
 pub(super) use self::pinned::pinned_task;
 use self::planner::Planner;
 pub use self::prefix::marker_tokens;
@@ -96,6 +99,9 @@ pub struct WindowQuery {
     /// Whether the model has the recall tool. Markers and placeholders then name it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub names_recall: bool,
+    /// The window leaves out at least what this request has. Only a served window obeys it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_cut: Option<KeptCut>,
 }
 
 /// Why a window cannot be planned.
@@ -387,6 +393,7 @@ pub fn plan_served_window(
     let view = View::at(query.at_version, Log::new(conversation, id, history))?;
     let mut planner = Planner::new(&view, *query, messages_max)?;
     planner.changed_by = changed_by;
+    planner.floor = Floor::of(&view, query, messages_max)?;
     let (mut plan, is_due) = planner.window(true)?;
     plan.stall = truncation::stall(&plan, view.log, query.reserved_tokens.unwrap_or(0))?;
     let explained = if query.explain { &view.summaries[..] } else { &[] };

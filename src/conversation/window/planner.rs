@@ -23,6 +23,7 @@ use super::assemble::{WindowParts, assemble};
 use super::auto::{self, AutoBounds, AutoCut, Crowded, Learned};
 use super::discounts::Discounts;
 use super::edits::Editor;
+use super::kept_cut::Floor;
 use super::oversized::{Room, Shortener};
 use super::pinned::{Opening, Pinned, Task, TranscriptReader};
 use super::prefix::{Digest, marker_tokens, markers_max};
@@ -53,6 +54,7 @@ pub(super) struct Planner<'p> {
     pub(super) view: &'p View<'p>,
     /// See [`plan_served_window`](super::plan_served_window).
     pub(super) changed_by: ChangedBy,
+    pub(super) floor: Option<Floor>,
     query: WindowQuery,
     caps: Caps,
     behaviour: Behaviour,
@@ -70,6 +72,9 @@ pub(super) struct Planner<'p> {
 pub(super) struct Planned<'p> {
     pub(super) parts: WindowParts<'p>,
     pub(super) needs_compaction: bool,
+    pub(super) stable_cut: Option<StableCut>,
+    /// See [`AutoCut::smaller_rooms`].
+    pub(super) smaller_rooms: Vec<(u64, u64)>,
     /// Only known for requests, and for windows with signed reasoning.
     dropped: Option<Dropped>,
     is_cut_by_overflow: bool,
@@ -112,6 +117,7 @@ impl<'p> Planner<'p> {
         let mut planner = Planner {
             view,
             changed_by: ChangedBy::Nothing,
+            floor: None,
             query,
             caps,
             behaviour,
@@ -188,8 +194,9 @@ impl<'p> Planner<'p> {
         let (mut plan, is_due, crowded) = if view.settings.policy.pairing() {
             let planned = self.plan()?;
             let is_due = tell_due && compaction::is_due(self, &planned)?;
-            let Planned { mut parts, needs_compaction, dropped, is_cut_by_overflow, learned, crowded } =
-                planned;
+            let Planned {
+                mut parts, needs_compaction, dropped, is_cut_by_overflow, learned, crowded, ..
+            } = planned;
             let digest = match dropped.as_ref().and_then(|dropped| dropped.digest) {
                 Some(digest) => digest,
                 None => parts.digest(self.preamble(), |_| ())?,
@@ -252,7 +259,7 @@ impl<'p> Planner<'p> {
         };
         let room = room.minus(self.pinned_tokens());
         let mut editor = Editor::new(&self.rules, &query);
-        let (stable_cut, auto) = match behaviour.cuts {
+        let (mut stable_cut, mut auto) = match behaviour.cuts {
             Cuts::ByReplay(share) => {
                 let auto = self.auto_cut(share, room, &summaries, &editor)?;
                 (Some(auto.cut), auto)
@@ -262,6 +269,9 @@ impl<'p> Planner<'p> {
             }
             Cuts::AsNeeded => (None, AutoCut::default()),
         };
+        if let Some(floor) = &self.floor {
+            stable_cut = Some(floor.apply(stable_cut, &mut auto));
+        }
         let read_max = caps.limit.saturating_add(BATCH as u64);
         let expected = read_max.min(view.last_seq).min(EXPECTED_MAX) as usize;
         let mut turns = self.turns(auto.cleared_before, expected);
@@ -321,7 +331,21 @@ impl<'p> Planner<'p> {
         // Without a replay, an overflow lowers the budget itself.
         let is_lowered = caps.budget < query.budget_tokens.unwrap_or(view.settings.token_budget);
         let is_cut_by_overflow = auto.is_by_overflow || is_lowered && parts.selection.forced;
-        Ok(Planned { needs_compaction, parts, dropped, is_cut_by_overflow, learned, crowded: auto.crowded })
+        let AutoCut { smaller_rooms, crowded, .. } = auto;
+        Ok(Planned {
+            needs_compaction,
+            parts,
+            stable_cut,
+            smaller_rooms,
+            dropped,
+            is_cut_by_overflow,
+            learned,
+            crowded,
+        })
+    }
+
+    pub(super) fn keeps_all_parts(&self) -> bool {
+        self.rules.keep_all()
     }
 
     /// Tokens of the system message and the pinned messages.

@@ -3,15 +3,19 @@
 //! `clean`, `files` and `text` answer old messages, so they last while their reply is in the window. The
 //! other steps answer a rule of the provider, so each reply [passes them on](PassedOn) to the next.
 
+use fastpaca_conversation::KeptCut;
 use memchr::memmem::Finder;
 
 use super::{Attempt, Files, ModelKey, Probe, Recipe, Step};
-use crate::receipt;
+use crate::manifest;
+use crate::receipt::{self, RequestReceipt};
 use crate::request::Shown;
 use crate::stored::Stored;
 
 /// A budget of [`Step::Half`] grows only while it is smaller than this.
 const GROWING_BUDGET_MAX: u32 = 8_192;
+/// The rejected window had twice the budget. The rest is a margin, since providers limit bytes.
+const OUTGROWN_FACTOR: u64 = 3;
 
 /// The budget of [`Step::Half`], and what it means for later windows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -22,12 +26,17 @@ pub enum Limit {
     Once(u32),
     /// It applies to later windows too.
     Held(u32),
+    /// An agent's window keeps the last cut, and grows beyond the budget. A rejection brings that back.
+    Lifted(u32),
+    /// As `Lifted`, but the provider has accepted more than it had rejected, so the size was not the cause.
+    Outgrown,
 }
 
 impl Limit {
+    /// The budget that a request must keep to.
     pub fn budget(self) -> Option<u32> {
         match self {
-            Limit::None => None,
+            Limit::None | Limit::Lifted(_) | Limit::Outgrown => None,
             Limit::Once(budget) | Limit::Held(budget) => Some(budget),
         }
     }
@@ -56,13 +65,13 @@ impl Origin {
     /// `None` if the reply with this attempt leaves no step in force.
     fn of(attempt: Attempt, seq: u64) -> Option<Origin> {
         let PassedOn { keeps_roles, is_uncached, limit } = attempt.passed_on;
-        let is_held = matches!(limit, Limit::Held(_));
+        let has_limit = !matches!(limit, Limit::None | Limit::Once(_));
         match attempt.recipe.step {
             Step::Strict | Step::Clean | Step::Files | Step::Text | Step::Uncached => {
                 Some(Origin::Recorded(seq))
             }
-            Step::Half if is_held => Some(Origin::Recorded(seq)),
-            _ => (keeps_roles || is_uncached || is_held).then_some(Origin::Inherited(seq)),
+            Step::Half if has_limit => Some(Origin::Recorded(seq)),
+            _ => (keeps_roles || is_uncached || has_limit).then_some(Origin::Inherited(seq)),
         }
     }
 }
@@ -75,6 +84,8 @@ pub(super) struct InForce {
     pub(super) passed_on: PassedOn,
     /// That of the oldest step. `None` if there are no steps.
     pub(super) origin: Option<Origin>,
+    /// That of the oldest step other than [`Step::Half`].
+    pub(super) origin_besides_limit: Option<Origin>,
 }
 
 impl InForce {
@@ -98,6 +109,10 @@ pub struct Recorded {
     pub(super) before_newest: Option<(u64, InForce)>,
     /// The replies that have recorded a limit.
     halved_at: Vec<u64>,
+    /// How many replies have held the limit, if the first of them is in the window.
+    pub(super) held_calls: Option<u32>,
+    /// The seq and the receipt of the last reply that has held a limit.
+    last_held: Option<(u64, String)>,
     marks: Vec<usize>,
 }
 
@@ -115,8 +130,8 @@ impl Recorded {
         let mut previous = None;
         for (at, Shown { seq, body, .. }) in messages.enumerate() {
             let text = finder.find(body).and_then(|_| receipt_of(body));
-            if let Some(attempt) =
-                text.as_deref().and_then(Attempt::in_receipt).filter(|of| of.model == model)
+            if let Some(receipt) = text.as_deref()
+                && let Some(attempt) = Attempt::in_receipt(receipt).filter(|of| of.model == model)
             {
                 if attempt.probe != Probe::None || Origin::of(attempt, seq).is_some() {
                     recorded.marks.push(at);
@@ -125,6 +140,7 @@ impl Recorded {
                 if text != previous && seq > reset_after {
                     recorded.end_steps(attempt.probe);
                     recorded.add(attempt, seq);
+                    recorded.add_limit(attempt, seq, receipt);
                 }
             }
             previous = text;
@@ -142,6 +158,7 @@ impl Recorded {
             Some((_, earlier)) if probe == Probe::Newest => earlier,
             _ => {
                 self.halved_at.clear();
+                self.held_calls = None;
                 InForce::default()
             }
         };
@@ -155,13 +172,45 @@ impl Recorded {
             self.before_newest = Some((seq, in_force.clone()));
         }
         in_force.origin = in_force.origin.or(origin);
+        let without_limit = Attempt { passed_on: PassedOn { limit: Limit::None, ..passed_on }, ..attempt };
+        in_force.origin_besides_limit = in_force.origin_besides_limit.or(Origin::of(without_limit, seq));
         in_force.passed_on.keeps_roles |= passed_on.keeps_roles;
         in_force.passed_on.is_uncached |= passed_on.is_uncached;
-        if let Limit::Held(_) = passed_on.limit {
-            in_force.passed_on.limit = passed_on.limit;
-            self.halved_at.extend((recipe.step == Step::Half).then_some(seq));
-        }
         in_force.add_rewrite(recipe, seq);
+    }
+
+    fn add_limit(&mut self, Attempt { recipe, passed_on, .. }: Attempt, seq: u64, receipt: &str) {
+        let limit = &mut self.in_force.passed_on.limit;
+        let tokens = || RequestReceipt::parse(receipt).map_or(0, |of| u64::from(of.window.tokens));
+        *limit = match passed_on.limit {
+            Limit::None | Limit::Once(_) => return,
+            Limit::Lifted(budget) if tokens() > OUTGROWN_FACTOR * u64::from(budget) => Limit::Outgrown,
+            Limit::Held(budget) => {
+                if recipe.step == Step::Half {
+                    self.halved_at.push(seq);
+                    if matches!(limit, Limit::None | Limit::Outgrown) {
+                        self.held_calls = Some(0);
+                    }
+                }
+                self.held_calls = self.held_calls.map(|calls| calls + 1);
+                self.last_held = Some((seq, receipt.to_owned()));
+                Limit::Held(budget)
+            }
+            other => other,
+        };
+    }
+
+    /// The cut of the last request that has held the limit, if its reply follows the message at `after_seq`.
+    pub(super) fn kept_cut(&self, after_seq: u64) -> Option<KeptCut> {
+        let (reply_seq, receipt) = self.last_held.as_ref().filter(|(seq, _)| *seq > after_seq)?;
+        // The window may have needed more than the limit, which only its manifest says.
+        let planned = manifest::Recorded::in_receipt(receipt).map(|of| of.manifest.budget_tokens);
+        let limit = || Some(Attempt::in_receipt(receipt)?.passed_on.limit.budget()?.into());
+        Some(KeptCut { reply_seq: *reply_seq, budget_tokens: planned.or_else(limit)? })
+    }
+
+    pub fn has_steps(&self) -> bool {
+        self.in_force.origin.is_some()
     }
 
     /// Lets a small budget double with the conversation. `half` may have helped by cutting one old message,
@@ -177,8 +226,8 @@ impl Recorded {
         }
     }
 
-    /// The positions of the messages whose receipts begin, pass on or end a step. Later windows must read them
-    /// again.
+    /// The positions of the messages whose receipts begin, pass on or end a step. Later windows must read
+    /// them again.
     pub fn marks(&self) -> &[usize] {
         &self.marks
     }

@@ -7,10 +7,11 @@
 //! 3. The window's receipt ends with an [`Attempt`], and the client stores it with the reply. Later windows
 //!    for the same model find it [there](Recorded), and have its step *in force*.
 //! 4. At growing intervals, a client that can retry gets a [`Probe`] instead, which omits steps in force. The
-//!    receipt of an accepted probe ends them.
+//!    receipt of an accepted probe ends them. An [agent] gets probes within its turn too.
 //!
 //! The server keeps nothing else. `tests/calls.txt` has examples, call by call.
 
+mod agent;
 mod files;
 mod in_force;
 mod plain;
@@ -21,6 +22,9 @@ mod rejection;
 mod retry;
 mod spelling;
 
+use fastpaca_conversation::KeptCut;
+
+use self::agent::OpenTurn;
 use self::in_force::InForce;
 pub use self::in_force::{Limit, PassedOn, Recorded};
 use self::plain::Rewrite;
@@ -56,24 +60,67 @@ pub struct Fallback {
     steps: InForce,
     /// Whether the receipt has the limit. Only a client that probes passes it on, since only it can end it.
     records_limit: bool,
+    kept_cut: Option<KeptCut>,
 }
 
 impl Fallback {
-    /// The request with all steps in force.
+    /// The request with all steps in force, in which a lifted limit is held again.
     pub fn in_force(recorded: &Recorded, may_probe: bool) -> Fallback {
-        let steps = recorded.in_force.clone();
-        Fallback { model: recorded.model, steps, records_limit: may_probe, ..Fallback::default() }
+        Fallback { records_limit: may_probe, ..Fallback::with(recorded, recorded.in_force.clone()) }
     }
 
-    /// The first attempt of a client that can retry, in the window with these messages.
-    pub fn probing(recorded: &Recorded, messages: &[Shown<'_>]) -> Fallback {
-        let probe = probe::due(recorded, messages);
-        let steps = match (probe, &recorded.before_newest) {
-            (Probe::None, _) => recorded.in_force.clone(),
-            (Probe::Newest, Some((_, earlier))) => earlier.clone(),
-            _ => InForce::default(),
+    /// As [`Self::in_force`] for a client that can retry, in the window with these messages. Within a turn,
+    /// that may lift the limit.
+    pub fn growing(recorded: &Recorded, messages: &[Shown<'_>]) -> Fallback {
+        let fallback = Fallback::in_force(recorded, true);
+        OpenTurn::of(messages).iter().fold(fallback, |fallback, turn| fallback.lifted(recorded, turn))
+    }
+
+    /// The first attempt of a client that can retry. `binds_reasoning` says that the model rejects its
+    /// reasoning once anything before it has changed.
+    pub fn probing(recorded: &Recorded, messages: &[Shown<'_>], binds_reasoning: bool) -> Fallback {
+        let in_force = Fallback::in_force(recorded, true);
+        let Some(turn) = OpenTurn::of(messages) else {
+            let probe = probe::due(recorded, messages);
+            let steps = match (probe, &recorded.before_newest) {
+                (Probe::None, _) => return in_force,
+                (Probe::Newest, Some((_, earlier))) => earlier.clone(),
+                _ => InForce::default(),
+            };
+            return Fallback { probe, ..Fallback::with(recorded, steps) };
         };
-        Fallback { model: recorded.model, probe, steps, records_limit: true, ..Fallback::default() }
+        let usual = in_force.lifted(recorded, &turn);
+        let costs_reasoning = binds_reasoning && usual.changes_messages() && turn.has_reasoning();
+        if usual.budget_tokens().is_some() || costs_reasoning || !turn.is_probe_due(recorded) {
+            return usual;
+        }
+        Fallback { probe: Probe::All, ..Fallback::with(recorded, InForce::default()) }.lifted(recorded, &turn)
+    }
+
+    fn with(recorded: &Recorded, mut steps: InForce) -> Fallback {
+        steps.passed_on.limit = match steps.passed_on.limit {
+            Limit::Lifted(budget) => Limit::Held(budget),
+            Limit::Outgrown => Limit::None,
+            limit => limit,
+        };
+        Fallback { model: recorded.model, steps, records_limit: true, ..Fallback::default() }
+    }
+
+    fn lifted(mut self, recorded: &Recorded, turn: &OpenTurn<'_, '_>) -> Fallback {
+        if let limit @ (Limit::Lifted(_) | Limit::Outgrown) = turn.limit(recorded) {
+            self.steps.passed_on.limit = limit;
+            self.kept_cut = recorded.kept_cut(turn.began_at);
+        }
+        self
+    }
+
+    /// The same with a lifted limit held again, as every step after `same` has it.
+    #[must_use]
+    pub fn held(self) -> Fallback {
+        match self.steps.passed_on.limit {
+            Limit::Lifted(budget) => self.trying(Recipe::default(), Limit::Held(budget)),
+            _ => self,
+        }
     }
 
     pub fn may_try(&self, recipe: Recipe) -> bool {
@@ -81,11 +128,14 @@ impl Fallback {
         recipe.files != Files::Recent || hides_recent.count() < RECENT_FILES_STEPS_MAX
     }
 
-    /// Adds the step that is being tried, for all messages of the window. The `limit` is that of `half`.
+    /// Adds the step that is being tried, for all messages of the window. The `limit` is that of `half`, or
+    /// holds a lifted one again.
     pub fn trying(mut self, recipe: Recipe, limit: Limit) -> Fallback {
         self.steps.passed_on.keeps_roles |= recipe.step == Step::Strict;
         self.steps.passed_on.is_uncached |= recipe.step == Step::Uncached;
-        if recipe.step == Step::Half && limit.budget().is_some_and(|budget| budget > 0) {
+        let is_lifted = matches!(self.steps.passed_on.limit, Limit::Lifted(_) | Limit::Outgrown);
+        if (recipe.step == Step::Half || is_lifted) && limit.budget().is_some_and(|budget| budget > 0) {
+            self.kept_cut = None;
             self.steps.passed_on.limit = limit;
             self.records_limit = true;
         }
@@ -110,7 +160,7 @@ impl Fallback {
         let rewriting = self.steps.rewrites.iter().map(|(recipe, _)| recipe.step).max();
         rewriting
             .or(self.steps.passed_on.keeps_roles.then_some(Step::Strict))
-            .or(self.is_halved().then_some(Step::Half))
+            .or(self.budget_tokens().is_some().then_some(Step::Half))
             .or(self.is_uncached().then_some(Step::Uncached))
     }
 
@@ -123,8 +173,18 @@ impl Fallback {
         self.steps.passed_on.keeps_roles || !self.steps.rewrites.is_empty()
     }
 
+    /// Whether `half` has caused the window's cut.
     pub fn is_halved(&self) -> bool {
-        self.budget_tokens().is_some()
+        self.budget_tokens().is_some() || self.kept_cut.is_some()
+    }
+
+    pub fn kept_cut(&self) -> Option<KeptCut> {
+        self.kept_cut
+    }
+
+    /// For a window that has a later cut of its own.
+    pub fn forget_cut(&mut self) {
+        self.kept_cut = None;
     }
 
     pub fn budget_tokens(&self) -> Option<u32> {

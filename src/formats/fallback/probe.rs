@@ -79,8 +79,7 @@ fn scheduled(recorded: &Recorded, messages: &[Shown<'_>]) -> Probe {
     if is_due { Probe::All } else { Probe::None }
 }
 
-/// Where each turn after a reply begins. Empty if the newest has a reply already. Within a turn, a model may
-/// need the reasoning that it has written under the step, so only the first call is a probe.
+/// Where each turn after a reply begins. Empty if the newest has a reply already.
 fn turns_up_to_a_new_one(reply_seq: u64, messages: &[Shown<'_>]) -> Vec<u64> {
     let mut turns = Vec::new();
     let mut awaits_reply = false;

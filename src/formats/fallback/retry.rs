@@ -10,7 +10,7 @@ const HALVED_AGAIN_TOKENS_MIN: u32 = 2_000;
 /// What to try next: the first of these steps that changes the request. Clients treat its text as opaque.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Retry {
-    /// This recipe, even if it changes nothing. The limit is that of [`Step::Half`].
+    /// This recipe, even if it changes nothing. With a limit that is held, the window is not lifted.
     Exactly(Recipe, Limit),
     FirstOf(Steps),
 }
@@ -29,10 +29,11 @@ pub struct Steps {
 
 impl Retry {
     /// `tokens` is the size of the rejected window. `None` if nothing is left to try. A call starts again at
-    /// most twice, after a probe and after an overflow, so every sequence of attempts ends.
+    /// most once each after a probe, a lifted limit and an overflow, so every sequence of attempts ends.
     pub fn after(attempt: Attempt, tokens: u32, rejection: Rejection) -> Option<Retry> {
         let Attempt { recipe: tried, passed_on, probe, .. } = attempt;
-        let exactly = |step, has_overflowed| Retry::Exactly(Recipe::new(step, has_overflowed), Limit::None);
+        let held = if let Limit::Held(_) = passed_on.limit { passed_on.limit } else { Limit::None };
+        let exactly = |step, has_overflowed| Retry::Exactly(Recipe::new(step, has_overflowed), held);
         let (lowest, lowest_files, to) = match rejection {
             Rejection::Content => return None,
             // A gateway may respond to a request that is far too large with any error.
@@ -47,13 +48,14 @@ impl Retry {
             Rejection::TooLarge => (Step::Clean, Files::Linked, Step::Half),
             Rejection::Forbidden => (Step::Files, Files::Recent, Step::Files),
         };
+        if let Limit::Lifted(budget) = passed_on.limit {
+            return Some(Retry::Exactly(Recipe::new(Step::First, tried.has_overflowed), Limit::Held(budget)));
+        }
         let (next, files) = match (tried.step, tried.files.next()) {
             // The reasoning that was kept may be bound to the hidden files.
             (Step::Files, _) if tried.keeps_reasoning && to != Step::Files => (Step::Files, tried.files),
             (Step::Files, Some(files)) => (Step::Files, files),
-            (Step::Half, _)
-                if matches!(passed_on.limit, Limit::Held(_)) && tokens >= HALVED_AGAIN_TOKENS_MIN =>
-            {
+            (Step::Half, _) if held != Limit::None && tokens >= HALVED_AGAIN_TOKENS_MIN => {
                 (Step::Half, lowest_files)
             }
             (step, _) => (step.next()?, lowest_files),

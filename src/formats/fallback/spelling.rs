@@ -8,8 +8,11 @@
 //! | --- | --- |
 //! | trying [`Step::Uncached`] | `same`, with [`KEEPS_REASONING`] |
 //! | passing it on | [`PROBES_NEWEST`] without [`IS_PROBE`] |
+//! | [`Limit::Lifted`] | a budget without [`HOLDS_LIMIT`], in any step but `half` |
+//! | [`Limit::Outgrown`] | the same, with the largest budget |
 //!
-//! A retry is `FROM.TO.OVERFLOWS`, and any further details in the form of an attempt.
+//! A retry is `FROM.TO.OVERFLOWS`, and any further details in the form of an attempt. One that holds a
+//! limit is only an attempt.
 
 use std::fmt;
 
@@ -70,7 +73,9 @@ impl Attempt {
         let limit = match budget.parse().ok()? {
             budget if has(HOLDS_LIMIT) => Limit::Held(budget),
             0 => Limit::None,
-            budget => Limit::Once(budget),
+            budget if step == Step::Half => Limit::Once(budget),
+            u32::MAX => Limit::Outgrown,
+            budget => Limit::Lifted(budget),
         };
         let probe = match (has(IS_PROBE), has(PROBES_NEWEST)) {
             (false, _) => Probe::None,
@@ -96,7 +101,11 @@ impl fmt::Display for Attempt {
         ];
         let flags = flags.into_iter().chain(FILES.map(|(files, bits)| (files == recipe.files, bits)));
         let flags: u8 = flags.filter_map(|(is_set, bits)| is_set.then_some(bits)).sum();
-        let budget = passed_on.limit.budget().unwrap_or(0);
+        let budget = match passed_on.limit {
+            Limit::None => 0,
+            Limit::Once(budget) | Limit::Held(budget) | Limit::Lifted(budget) => budget,
+            Limit::Outgrown => u32::MAX,
+        };
         let step = if recipe.step == Step::Uncached { Step::Same } else { recipe.step };
         write!(out, "{SEPARATOR}{}.{flags}.{budget}.{model}", step.name())
     }
@@ -134,6 +143,10 @@ impl fmt::Display for Retry {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Steps { from, to, files, halved_tokens, has_overflowed } = match *self {
             Retry::FirstOf(steps) => steps,
+            Retry::Exactly(recipe, limit @ Limit::Held(_)) => {
+                let passed_on = PassedOn { limit, ..PassedOn::default() };
+                return Attempt { recipe, passed_on, ..Attempt::default() }.fmt(out);
+            }
             Retry::Exactly(Recipe { step, has_overflowed, .. }, _) => {
                 Steps { from: step, to: step, files: Files::Recent, halved_tokens: 0, has_overflowed }
             }

@@ -71,6 +71,14 @@ pub fn without_think_block(body: &str) -> Option<String> {
     Some(patch.apply())
 }
 
+/// Whether a stored message has any reasoning, signed or not.
+pub(crate) fn has_reasoning(body: &[u8]) -> bool {
+    str::from_utf8(body).ok().and_then(Stored::read).is_some_and(|stored| {
+        let mut fields = stored.extra_fields.iter().filter(|field| FIELDS.contains(&&*field.name));
+        stored.parts.iter().any(|part| is_reasoning(part)) || fields.any(|field| !is_empty(field.value))
+    })
+}
+
 pub(crate) fn is_reasoning(part: &str) -> bool {
     matches!(&*kind(part), "reasoning" | "thinking" | "redacted_thinking" | "reasoningContent" | "thought")
 }

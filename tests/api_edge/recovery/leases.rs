@@ -78,7 +78,7 @@ async fn a_transient_step_ends_alongside_a_lasting_one() {
 }
 
 #[tokio::test]
-async fn only_the_first_call_of_a_turn_is_a_probe() {
+async fn the_first_tool_rounds_of_a_turn_get_no_probe() {
     let chat = Chat::new(PROBING, history()).await;
     let window = chat.call(400, lacks_old_image).await.0.unwrap();
     let call = json!([{"type": "tool_use", "id": "toolu_2", "name": "read", "input": {}}]);
@@ -186,4 +186,71 @@ async fn added_breakpoints_are_left_out_last_and_for_as_long_as_they_are_rejecte
         }
         assert!(turns[5].0.to_string().contains("NEW4"), "reasoning stays");
     }
+}
+
+impl Chat {
+    /// One turn of tool rounds. `accepts` gets the round too. Returns what [`Chat::turns`] does.
+    async fn rounds(&self, count: usize, accepts: impl Fn(usize, &str) -> bool) -> Vec<(Value, usize)> {
+        let mut calls = Vec::new();
+        for round in 0..count {
+            let (window, steps) = self.call(400, |window| accepts(round, window)).await;
+            let window = window.unwrap_or_else(|| panic!("round {round} has failed after {steps:?}"));
+            let id = format!("toolu_{round}");
+            let call = json!({"type": "tool_use", "id": id, "name": "read", "input": {}});
+            let result = json!({"type": "tool_result", "tool_use_id": id, "content": "A line. ".repeat(90)});
+            self.go_on(&window, json!([thinking(&format!("ROUND{round}.")), call]), user(json!([result])))
+                .await;
+            calls.push((window, steps.len()));
+        }
+        calls
+    }
+}
+
+#[tokio::test]
+async fn a_passing_half_costs_an_agent_one_cut() {
+    let policies = [
+        json!("auto"),
+        json!({"strategy": "budget"}),
+        json!({"strategy": "budget", "config": {"cut_to": 0.5}}),
+    ];
+    for policy in policies {
+        let chat = Chat::new(PROBING, json!([user("Check all files.")])).await;
+        chat.client.put(&chat.id, json!({"policy": policy, "token_budget": 100_000})).await.expect(200);
+        let calls =
+            chat.rounds(40, |round, window| round != 12 || window.contains(r#""fallback":"half""#)).await;
+        let prompt = |window: &Value| {
+            let mut messages = window["request"]["messages"].clone();
+            for blocks in
+                messages.as_array_mut().unwrap().iter_mut().filter_map(|it| it["content"].as_array_mut())
+            {
+                blocks
+                    .iter_mut()
+                    .for_each(|block| _ = block.as_object_mut().unwrap().remove("cache_control"));
+            }
+            messages.to_string()
+        };
+        for (round, pair) in (1..).zip(calls.windows(2)).skip(1) {
+            let [before, now] = [&pair[0].0, &pair[1].0].map(prompt);
+            assert_eq!(now.starts_with(before.trim_end_matches(']')), round != 12, "{policy}, round {round}");
+            assert_eq!(pair[1].0["fallback"].is_string(), round == 12);
+        }
+        let last = &calls[39].0;
+        assert!(
+            last["cut_by"] == "half"
+                && (12..39).all(|round| prompt(last).contains(&format!("ROUND{round}.")))
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_lasting_cause_costs_an_agent_few_rejections() {
+    let chat = Chat::new(PROBING, json!([user("Check all files.")])).await;
+    let fits = has_at_most(3_000);
+    let calls = chat.rounds(100, |_, window| fits(window)).await;
+    assert!(rejections(&calls) <= 15, "{}", rejections(&calls));
+
+    let chat = Chat::new("format=anthropic&model=claude-sonnet-4-5&probe=true", history()).await;
+    let calls = chat.rounds(40, |_, window| lacks_old_image(window)).await;
+    let rejected = (0..40).filter(|round| calls[*round].1 > 0);
+    assert_eq!(Vec::from_iter(rejected), [0, 4, 5, 7, 11, 19, 35]);
 }

@@ -120,6 +120,9 @@ fn longest_series(tried: Attempt, tokens: u32, known: &mut HashMap<(String, u32)
 fn every_sequence_of_attempts_ends() {
     let probe = Attempt { probe: Probe::All, ..Attempt::default() };
     assert!(longest_series(probe, 16_000, &mut HashMap::new()) <= 34);
+    let lifted =
+        Attempt { passed_on: PassedOn { limit: Limit::Lifted(900), ..PassedOn::default() }, ..probe };
+    assert!(longest_series(Attempt { probe: Probe::None, ..lifted }, 16_000, &mut HashMap::new()) <= 34);
 }
 
 #[test]
@@ -137,6 +140,8 @@ fn attempts_keep_their_spelling() {
             "~half.3.900.f2f3",
         ),
         (with(half(false), PassedOn { limit: Limit::Held(900), ..none }), "~half.8.900.f2f3"),
+        (with(Recipe::default(), PassedOn { limit: Limit::Lifted(900), ..none }), "~first.0.900.f2f3"),
+        (with(Recipe::default(), PassedOn { limit: Limit::Outgrown, ..none }), "~first.0.4294967295.f2f3"),
         (Attempt { probe: Probe::All, ..first }, "~first.4.0.f2f3"),
         (Attempt { probe: Probe::Newest, ..first }, "~first.132.0.f2f3"),
         (with(Recipe::new(Step::Uncached, false), uncached), "~same.192.0.f2f3"),

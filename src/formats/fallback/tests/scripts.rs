@@ -7,6 +7,7 @@ const TOKENS: u32 = 100;
 const USER: &str = r#""role":"user","parts":[{"type":"text","text":"Go on."}]"#;
 const RESULT: &str = r#""role":"tool","parts":[{"type":"tool_result","tool_use_id":"a","content":"7"}]"#;
 const TEXT: &str = r#"{"type":"text","text":"Yes."}"#;
+const THOUGHT: &str = r#"{"type":"thinking","thinking":"","signature":"c2ln"}"#;
 const CALL: &str = r#"{"type":"tool_use","id":"a","name":"look","input":{}}"#;
 
 #[derive(Default)]
@@ -15,6 +16,7 @@ struct Chat {
     /// How many messages have left the window.
     cut: usize,
     may_probe: bool,
+    binds_reasoning: bool,
     /// The open request. `None` once the client has given up.
     request: Option<Fallback>,
 }
@@ -31,7 +33,11 @@ impl Chat {
     }
 
     fn tokens(&self, request: &Fallback) -> u32 {
-        (TOKENS * self.window().len() as u32).min(request.budget_tokens().unwrap_or(u32::MAX))
+        let all = TOKENS * self.window().len() as u32;
+        let grown = |cut: KeptCut| {
+            cut.budget_tokens as u32 + TOKENS * (self.bodies.len() as u32 + 1 - cut.reply_seq as u32)
+        };
+        request.budget_tokens().or(request.kept_cut().map(grown)).unwrap_or(all).min(all)
     }
 
     fn receipt(&self) -> String {
@@ -44,7 +50,7 @@ impl Chat {
         self.bodies.push(body.into());
         let recorded = self.recorded();
         self.request = Some(match self.may_probe {
-            true => Fallback::probing(&recorded, &self.window()),
+            true => Fallback::probing(&recorded, &self.window(), self.binds_reasoning),
             false => Fallback::in_force(&recorded, false),
         });
     }
@@ -59,11 +65,14 @@ impl Chat {
         let tried = Attempt::in_receipt(&self.receipt()).unwrap_or_default();
         let tokens = self.tokens(self.request.as_ref().unwrap());
         let retry = Retry::after(tried, tokens, Rejection::classify(Some(status), error));
-        let fallback = Fallback::in_force(&self.recorded(), self.may_probe);
+        let fallback = match self.may_probe {
+            true => Fallback::growing(&self.recorded(), &self.window()),
+            false => Fallback::in_force(&self.recorded(), false),
+        };
         self.request = retry.and_then(|retry| match Retry::parse(&retry.to_string()).unwrap() {
             Retry::Exactly(recipe, limit) => Some(fallback.trying(recipe, limit)),
             Retry::FirstOf(steps) => match steps.recipes().find(|recipe| fallback.may_try(*recipe)) {
-                Some(recipe) => Some(fallback.trying(recipe, Limit::None)),
+                Some(recipe) => Some(fallback.held().trying(recipe, Limit::None)),
                 None if steps.contains(Step::Half) => {
                     let limit =
                         if self.may_probe { Limit::Held(tokens / 2) } else { Limit::Once(tokens / 2) };
@@ -71,7 +80,7 @@ impl Chat {
                 }
                 None => {
                     let last = Recipe::new(Step::Uncached, steps.has_overflowed);
-                    steps.contains(Step::Uncached).then(|| fallback.trying(last, Limit::None))
+                    steps.contains(Step::Uncached).then(|| fallback.held().trying(last, Limit::None))
                 }
             },
         });
@@ -83,6 +92,8 @@ impl Chat {
                 *self = Chat { may_probe: client == "chat", ..Chat::default() };
                 self.append(USER);
             }
+            ["binding"] => self.binds_reasoning = true,
+            ["thought"] => self.accept(&format!("{THOUGHT},{CALL}"), RESULT),
             ["reply"] => self.accept(TEXT, USER),
             ["call"] => self.accept(CALL, RESULT),
             ["user"] => self.append(USER),
@@ -113,6 +124,7 @@ impl Chat {
         let step = request.step().filter(|step| Some(*step) != tried && *step != Step::Half);
         words.extend(step.map(|step| format!("under {}", step.name())));
         words.extend(request.budget_tokens().map(|budget| format!("within {budget}")));
+        words.extend(request.kept_cut().map(|cut| format!("keeps the cut before {}", cut.reply_seq)));
         words.join(", ")
     }
 }

@@ -1,0 +1,75 @@
+//! Ends steps within a turn. An agent may call its model a hundred times before the user writes again.
+//!
+//! - **The limit of `half` is lifted** on the next call. The window keeps its cut and grows from there, so
+//!   the prompt cache and bound reasoning stay valid. If the provider rejects it again, the limit is held
+//!   once more, and lifted after 8 and after 64 calls under it.
+//! - **The other steps are probed** on the calls 1, 2, 4, 8 and so on after their reply. The first rounds of
+//!   a turn do not count, so a chat with a few tools pays for no such probe.
+
+use super::in_force::Origin;
+use super::plain::{is_reply, is_written_by_user};
+use super::{Limit, Recorded};
+use crate::reduce::has_reasoning;
+use crate::request::Shown;
+
+/// A turn with this many tool rounds is an agent's.
+const AGENT_ROUNDS_MIN: usize = 4;
+/// A limit is lifted whenever the number of calls under it is a power of this. Under a lasting limit, each
+/// lift costs two rejections.
+const LIFT_BASE: u32 = 8;
+
+/// A turn whose next call follows a tool round.
+pub(super) struct OpenTurn<'m, 'a> {
+    messages: &'m [Shown<'a>],
+    /// The seq of its user message, or 0.
+    pub(super) began_at: u64,
+    rounds: usize,
+    /// Where each response in the window begins that followed [`AGENT_ROUNDS_MIN`] rounds of its turn.
+    late_replies: Vec<u64>,
+}
+
+impl<'m, 'a> OpenTurn<'m, 'a> {
+    pub(super) fn of(messages: &'m [Shown<'a>]) -> Option<OpenTurn<'m, 'a>> {
+        let mut turn = OpenTurn { messages, began_at: 0, rounds: 0, late_replies: Vec::new() };
+        let mut follows_reply = false;
+        for shown in messages {
+            let is_reply = is_reply(shown);
+            if is_reply && !follows_reply {
+                turn.late_replies.extend((turn.rounds >= AGENT_ROUNDS_MIN).then_some(shown.seq));
+                turn.rounds += 1;
+            } else if !is_reply && is_written_by_user(shown) {
+                (turn.began_at, turn.rounds) = (shown.seq, 0);
+            }
+            follows_reply = is_reply;
+        }
+        (turn.rounds > 0 && !follows_reply).then_some(turn)
+    }
+
+    /// The limit for the next call.
+    pub(super) fn limit(&self, recorded: &Recorded) -> Limit {
+        let is_due =
+            |calls: u32| calls.checked_ilog(LIFT_BASE).is_some_and(|power| LIFT_BASE.pow(power) == calls);
+        match recorded.in_force.passed_on.limit {
+            Limit::Held(budget) if recorded.held_calls.is_some_and(is_due) => Limit::Lifted(budget),
+            limit => limit,
+        }
+    }
+
+    /// Whether the next call omits all steps but `half`.
+    pub(super) fn is_probe_due(&self, recorded: &Recorded) -> bool {
+        let Some(Origin::Recorded(origin)) = recorded.in_force.origin_besides_limit else { return false };
+        let calls = 1 + self.late_replies.iter().filter(|seq| **seq > origin).count();
+        // If the last call has needed a further step, the cause has not passed.
+        let newest = recorded.before_newest.as_ref().map(|(seq, _)| seq).filter(|seq| **seq > origin);
+        let has_recurred = newest.is_some() && newest == self.late_replies.last();
+        self.rounds >= AGENT_ROUNDS_MIN && calls.is_power_of_two() && !has_recurred
+    }
+
+    pub(super) fn has_reasoning(&self) -> bool {
+        self.messages
+            .iter()
+            .rev()
+            .take_while(|shown| shown.seq > self.began_at)
+            .any(|it| has_reasoning(it.body))
+    }
+}
