@@ -123,11 +123,12 @@ pub use retention::watermarks::{MAX_WATERMARKS, Watermark, Watermarks};
 pub use window::manifest::{CHECK_BITS, Fate, Manifest, ManifestBase, Reductions, Resolved, Stretch};
 pub use window::render::render_edited;
 pub use window::{
-    CallPosition, ChangedBy, CompactionPlan, CompactionQuery, Cut, Edit, Harm, KeptCut, Learned, LeftOut,
-    MADE_UP_TOKENS, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, NO_LIMIT, OverBudget, PartEdit, PlanError,
-    PlannedMessage, Reason, ReasoningRule, Segment, Shortened, Source, SourceKind, Stall, SummaryDraft,
-    SummaryInputLimits, SummaryStatus, Truncation, WindowPlan, WindowQuery, check_summary, marker_tokens,
-    newest_replies, newest_user_message, plan_compaction, plan_served_window, plan_usage, plan_window,
+    BILLED_PERCENT_MAX, CallPosition, ChangedBy, CompactionPlan, CompactionQuery, Cut, Edit, Harm, KeptCut,
+    Learned, LeftOut, MADE_UP_TOKENS, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, NO_LIMIT, OverBudget, PartEdit,
+    PlanError, PlannedMessage, Reason, ReasoningRule, STALLED_REPLIES_MIN, Segment, Shortened, Source,
+    SourceKind, Stall, SummaryDraft, SummaryInputLimits, SummaryStatus, WindowPlan, WindowQuery,
+    check_summary, marker_tokens, newest_replies, newest_user_message, plan_compaction, plan_served_window,
+    plan_usage, plan_window,
 };
 
 #[cfg(test)]

@@ -76,6 +76,7 @@ pub mod steps;
 pub mod stored;
 pub mod sync;
 pub mod tokens;
+pub mod unread;
 pub mod view;
 
 #[cfg(feature = "rules")]

@@ -255,7 +255,7 @@ async fn a_billed_input_that_stands_still_is_reported() {
 }
 
 #[tokio::test]
-async fn reasoning_that_an_unknown_model_drops_is_no_truncation() {
+async fn reasoning_that_an_unknown_model_drops_is_no_truncation_but_suggests_the_option() {
     let chat = Chat::new("openai-chat");
     let call = json!({"model": "local", "context_tokens": 100_000});
     chat.append([user(&"word ".repeat(3_000))]).await;
@@ -268,9 +268,51 @@ async fn reasoning_that_an_unknown_model_drops_is_no_truncation() {
             .expect(200)
             .json;
         assert_eq!(window["truncation"], Value::Null, "turn {turn}");
+        assert_eq!(window["unread_reasoning_tokens"].is_u64(), turn >= 3, "turn {turn}");
         let mut reply = thinking(&"word ".repeat(40));
         reply["metadata"] =
             json!({"usage": {"prompt_tokens": 3_010 + 50 * turn}, "window": {"receipt": window["receipt"]}});
         chat.append([reply]).await;
+    }
+    for stated in ["read", "dropped"] {
+        let window = chat.window(&format!("model=local&old_reasoning={stated}")).await;
+        assert_eq!([&window["unread_reasoning_tokens"], &window["truncation"]], [&Value::Null; 2]);
+    }
+}
+
+#[tokio::test]
+async fn a_truncation_is_noticed_if_the_usage_is_on_a_reasoning_item() {
+    let chat = Chat::new("openai-responses");
+    let query = format!("model={QWEN}&budget_tokens=16000");
+    for _ in 0..10 {
+        chat.append([user(&"is the museum open that day ".repeat(70))]).await;
+        let window = chat.request(&query).await;
+        let stamp = json!({"receipt": window["receipt"]});
+        let usage = json!({"input_tokens": window["used_tokens"].as_u64().unwrap().min(2_000)});
+        let summary = json!([{"type": "summary_text", "text": "Hm."}]);
+        chat.append([
+            json!({"type": "reasoning", "summary": summary, "metadata": {"window": stamp, "usage": usage}}),
+            json!({"role": "assistant", "content": "Yes.", "metadata": {"window": stamp}}),
+        ])
+        .await;
+    }
+    assert_eq!(chat.request(&query).await["truncation"]["context_tokens"], 2_048);
+}
+
+#[tokio::test]
+async fn instructions_that_are_long_or_vary_are_no_truncation() {
+    for sentences in [[200; 10], [300, 20, 280, 30, 260, 20, 240, 10, 220, 10]] {
+        let chat = Chat::new("openai-chat");
+        for sentences in sentences {
+            chat.append([user(&"where is my box ".repeat(30))]).await;
+            let call = json!({"context_tokens": 100_000, "instructions": THOUGHT.repeat(sentences * 2)});
+            let window = chat.client.send(Method::POST, &format!("{}/window", chat.id), call).await.json;
+            assert_eq!(window["truncation"], Value::Null);
+            let billed =
+                ["used_tokens", "reserved_tokens"].map(|name| window[name].as_u64().unwrap() * 7 / 10);
+            let usage = json!({"prompt_tokens": billed[0] + billed[1]});
+            let metadata = json!({"usage": usage, "window": {"receipt": window["receipt"]}});
+            chat.append([json!({"role": "assistant", "content": "Soon.", "metadata": metadata})]).await;
+        }
     }
 }

@@ -16,6 +16,10 @@ TRUNCATED = (
     "The model's server cuts requests silently: it has read {billed_tokens} of about {sent_tokens} tokens. Its context "
     "seems to have only {context_tokens} tokens. Raise it, or lower `context_tokens`."
 )
+UNREAD_REASONING = (
+    "The billed input suggests that the model does not read the reasoning of earlier turns. If so, pass "
+    '`old_reasoning="dropped"`, and that reasoning takes no room in the window.'
+)
 # The items of OpenAI Responses that only an application writes, although they may have an ID.
 APPLICATIONS_ITEMS = (
     "function_call_output",

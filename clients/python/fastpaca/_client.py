@@ -346,6 +346,8 @@ class AsyncFastpaca(Client):
         read = await self._http.json("POST" if call else "GET", path(conversation, resource), {**call} or None, **query)
         if read and (truncation := read.get("truncation")):
             self._http.warn_once("truncation", _budget.TRUNCATED.format(**truncation))
+        if read and read.get("unread_reasoning_tokens"):
+            self._http.warn_once("unread_reasoning", _budget.UNREAD_REASONING)
         return read
 
     async def compact(

@@ -273,6 +273,10 @@ export class Fastpaca {
       const context = `its context seems to have only ${window.truncation.context_tokens} tokens`;
       this.http.warnOnce(`the model's server cuts requests silently: ${context}. Raise it, or lower context_tokens.`);
     }
+    if (window.unread_reasoning_tokens) {
+      const advice = 'If so, pass old_reasoning: "dropped", and that reasoning takes no room in the window.';
+      this.http.warnOnce(`the billed input suggests that the model does not read its old reasoning. ${advice}`);
+    }
     return window;
   }
 

@@ -94,6 +94,8 @@ interface WindowSize {
   binds_reasoning?: boolean;
   /** The billed input shows that the model's server cuts requests, probably to `context_tokens`. */
   truncation?: { sent_tokens: number; billed_tokens: number; context_tokens: number };
+  /** Recent reasoning that the billed input lacks. With `old_reasoning: "dropped"`, it would take no room. */
+  unread_reasoning_tokens?: number;
   /** The family of the named model, such as `claude`, if the server knows it. */
   family?: string;
   /** With `family`: whether the model's provider needs a user message first. */

@@ -20,12 +20,13 @@ use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
 use crate::api::wire::shape::must_be;
-use crate::conversation::{ConversationId, Revision, Truncation, WindowQuery};
+use crate::conversation::{ConversationId, Revision, WindowQuery};
 use crate::formats::Format;
 use crate::formats::converted::ConvertedTools;
 use crate::formats::fallback::Retry;
 use crate::formats::family::{Model, NAME_BYTES_MAX, OldReasoning};
 use crate::formats::request::{CacheTtl, Target};
+use crate::formats::unread::Truncation;
 use crate::logging::Retried;
 use crate::shards::ReadOptions;
 

@@ -193,6 +193,9 @@ impl Json {
             self.raw(r#","billed_tokens":"#).number(truncation.billed_tokens);
             self.raw(r#","context_tokens":"#).number(truncation.context_tokens).raw("}");
         }
+        if let Some(tokens) = window.unread_reasoning {
+            self.raw(r#","unread_reasoning_tokens":"#).number(tokens);
+        }
         if fallback.is_halved() {
             self.raw(r#","cut_by":"half""#);
         } else if window.is_cut_by_overflow {

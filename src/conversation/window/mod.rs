@@ -11,6 +11,7 @@
 //! - A summary is shown whole or not at all.
 //! - Rounds that cannot fit the budget are shortened, see [`oversized`].
 //! - [`auto`] and [`stable_prefix`] find cuts that keep the beginning of a window for many turns.
+//! - After the fallback's `half`, an agent's window has a [`kept_cut`].
 //! - Signed [`reasoning`] stays while the [`prefix`] before it is unchanged.
 //! - Unsigned reasoning takes no room once the model has [dropped](dropped_reasoning) it.
 //! - `max_tokens` is a wish of the policy. What it leaves out does not call for compaction.
@@ -38,8 +39,8 @@ mod rules;
 mod select;
 mod selection;
 mod stable_prefix;
+mod stall;
 mod summaries;
-mod truncation;
 mod turns;
 mod view;
 
@@ -61,7 +62,7 @@ pub use self::prefix::marker_tokens;
 pub use self::reasoning::ReasoningRule;
 #[cfg(test)]
 pub(super) use self::selection::SKIPPED_MAX;
-pub use self::truncation::{Stall, Truncation};
+pub use self::stall::{BILLED_PERCENT_MAX, STALLED_REPLIES_MIN, Stall};
 use self::view::View;
 use super::messages::hints::Receipt;
 use super::messages::message::Location;
@@ -395,7 +396,7 @@ pub fn plan_served_window(
     planner.changed_by = changed_by;
     planner.floor = Floor::of(&view, query, messages_max)?;
     let (mut plan, is_due) = planner.window(true)?;
-    plan.stall = truncation::stall(&plan, view.log, query.reserved_tokens.unwrap_or(0))?;
+    plan.stall = stall::find(&plan, view.log, query.reserved_tokens.unwrap_or(0))?;
     let explained = if query.explain { &view.summaries[..] } else { &[] };
     let left_out = explained.iter().filter(|summary| !summary.is_gap());
     let left_out = left_out.map(|summary| (summary.from_seq, summary.to_seq));

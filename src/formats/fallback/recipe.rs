@@ -71,7 +71,7 @@ impl Step {
         Step::ALL.get(self as usize + 1).copied()
     }
 
-    pub(super) fn rewrites(self) -> bool {
+    pub(crate) fn rewrites(self) -> bool {
         matches!(self, Step::Clean | Step::Files | Step::Text)
     }
 

@@ -16,7 +16,9 @@ use std::ops::Range;
 pub(super) use self::media::BLANK_IMAGE;
 pub use self::media::without_media;
 pub(crate) use self::media::{without_binary_media, without_files};
-pub(crate) use self::reasoning::{has_reasoning, is_reasoning, is_silent};
+pub(crate) use self::reasoning::{
+    END_TAG, FIELDS as REASONING_FIELDS, has_reasoning, is_reasoning, is_silent,
+};
 pub use self::reasoning::{without_reasoning, without_think_block};
 pub use self::results::with_shortened;
 pub(super) use self::results::{OMITTED, ends};

@@ -45,7 +45,7 @@ pub use spec::{EstimatorError, EstimatorSpec};
 use visible::Visible;
 
 use crate::family::ThinkTags;
-use crate::reduce::{is_reasoning, is_silent, without_reasoning};
+use crate::reduce::{END_TAG, is_reasoning, is_silent, without_reasoning};
 use crate::stored::{Stored, extra_text};
 
 /// Longer texts should be counted on a thread that may block. Counting this much takes 0.1 ms for English
@@ -232,12 +232,12 @@ impl Estimator {
 /// A rough count of what any model reads of a stored message: its texts, calls and results, without reasoning
 /// and files.
 pub fn text_tokens(body: &str) -> u64 {
-    let shown = without_reasoning(body, ThinkTags::Reasoning);
-    let parts = Stored::read(shown.as_deref().unwrap_or(body)).map(|stored| stored.parts).unwrap_or_default();
+    let parts = Stored::read(body).map(|stored| stored.parts).unwrap_or_default();
     let model = Model::of(Method::NewestGpt, "");
     let texts =
         parts.into_iter().filter(|part| !is_reasoning(part)).map(|part| Visible::of(part, &model).text);
-    (texts.map(|text| text.len()).sum::<usize>() / BYTES_PER_TOKEN) as u64
+    let answers = texts.map(|text| text.rsplit(END_TAG).next().map_or(0, str::len));
+    (answers.sum::<usize>() / BYTES_PER_TOKEN) as u64
 }
 
 /// How many more tokens Gemini makes than GPT-4o, because it has one for each digit and underscore. GPT-4o

@@ -8,17 +8,17 @@ use super::reduced::{PlaceholderCache, Reduced, SizeLimits};
 use super::sections::{fingerprint, leave_gaps};
 use crate::conversation::{
     self, ChangedBy, Conversation, ConversationId, Edit, Fate, History, Learned, Manifest, ManifestBase,
-    PlanError, PlannedMessage, ReasoningRule, Reductions, Shortened, Stall, SummaryStatus, Truncation,
-    WindowPlan, WindowQuery, newest_replies, plan_served_window, plan_usage,
+    PlanError, PlannedMessage, ReasoningRule, Reductions, Shortened, Stall, SummaryStatus, WindowPlan,
+    WindowQuery, newest_replies, plan_served_window, plan_usage,
 };
-use crate::formats::family::{Model, Roles, is_from_signing_provider, named_by};
+use crate::formats::family::{Model, Roles, Template, is_from_signing_provider, named_by};
 use crate::formats::recall::marker;
 use crate::formats::reduce::{with_shortened, without_reasoning};
+use crate::formats::unread;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
 use crate::shards::{Forecast, ReadError, SectionKey, Usage, Window, WindowMessage, WindowRead};
 use crate::store::{GroupStore, UnlockedRead};
-use crate::tokens::text_tokens;
 
 /// Upper bound of what one entry of a window takes besides its body, both between nodes and in JSON. An entry
 /// is a message, a segment, a note or a range that was left out.
@@ -92,13 +92,16 @@ pub(super) async fn window(
     let is_recounted = |section: &SectionKey| forecast.is_some_and(|of| section.last_seq >= of.recount_from);
     let sections = &sections[..sections.partition_point(|section| !is_recounted(section))];
     let closed_upto = if query.for_request { closed_upto(&bodies, plan.version).await? } else { 0 };
-    let truncation = match &plan.stall {
-        Some(stall) => Box::pin(truncation(&bodies, stall)).await?,
-        None => None,
+    let stalled = match &plan.stall {
+        Some(stall) => Box::pin(stalled_calls(&bodies, stall)).await?,
+        None => Vec::new(),
     };
+    let truncation = unread::truncation(&stalled, plan.used_tokens + query.reserved_tokens.unwrap_or(0));
+    let is_guessed = counting.template == Template::default();
     Ok(Some(Window {
         forecast,
         truncation,
+        unread_reasoning: unread::unread_reasoning(&stalled).filter(|_| is_guessed),
         manifest,
         reply_model,
         closed_upto,
@@ -133,18 +136,22 @@ pub(super) async fn resolve_alias(
     Ok((None, None))
 }
 
-/// Confirms a stall by the bodies of the messages that the billed input lacks.
-async fn truncation(bodies: &BodyReader<'_>, stall: &Stall) -> Result<Option<Truncation>, ReadError> {
-    let added: Vec<_> =
-        stall.added.iter().filter(|added| added.location.len <= STALL_BODY_BYTES_MAX).collect();
-    let wanted: Vec<_> = added.iter().map(|message| (message.seq, message.location)).collect();
-    let read = bodies.clone().read(wanted.into_iter()).await?;
-    // The window may have shortened a message.
-    let tokens = read
-        .iter()
-        .zip(added)
-        .map(|(body, message)| text_tokens(&String::from_utf8_lossy(body)).min(message.token_count.into()));
-    Ok(stall.confirmed(tokens.sum()))
+/// What the bodies say about the calls of a stall.
+async fn stalled_calls(bodies: &BodyReader<'_>, stall: &Stall) -> Result<Vec<unread::Call>, ReadError> {
+    let mut calls = Vec::new();
+    for call in stall.calls.iter().take_while(|call| call.reply.1.len <= STALL_BODY_BYTES_MAX) {
+        let added =
+            Vec::from_iter(call.followed_by.iter().filter(|it| it.location.len <= STALL_BODY_BYTES_MAX));
+        let wanted = Vec::from_iter(added.iter().map(|it| (it.seq, it.location)).chain([call.reply]));
+        let read = bodies.clone().read(wanted.into_iter()).await?;
+        let followed_by = read.iter().zip(added).map(|(body, message)| (&body[..], message.token_count));
+        match read.last().and_then(|reply| unread::Call::read(reply, followed_by, call.has_dropped_reasoning))
+        {
+            Some(call) => calls.push(call),
+            None => break,
+        }
+    }
+    Ok(calls)
 }
 
 async fn manifest_base(
@@ -274,6 +281,7 @@ async fn fetch(
         adds_breakpoints: plan.adds_breakpoints,
         forecast: None,
         truncation: None,
+        unread_reasoning: None,
         receipt: plan.receipt,
         manifest: None,
         is_cut_by_overflow: plan.is_cut_by_overflow,

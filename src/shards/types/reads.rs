@@ -10,12 +10,13 @@ use serde::{Deserialize, Serialize};
 use super::backup::is_zero;
 use crate::conversation::{
     CompactionQuery, Cut, Learned, LeftOut, Manifest, OverBudget, Receipt, Rewrite, Segment, Status,
-    Truncation, WindowQuery,
+    WindowQuery,
 };
 use crate::formats::converted::ConvertedTools;
 use crate::formats::family::{Model, Roles, Template};
 use crate::formats::request::Section;
 use crate::formats::search::{Snippet, TermSet};
+use crate::formats::unread::Truncation;
 use crate::formats::view::View;
 
 /// How long a read waits for `min_version`.
@@ -122,6 +123,9 @@ pub struct Window {
     /// Set while the model's server seems to cut the requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub truncation: Option<Truncation>,
+    /// The tokens of recent reasoning that the model seems not to read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unread_reasoning: Option<u64>,
     /// For [an alias](WindowRead::is_alias): the model that the newest reply names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reply_model: Option<String>,

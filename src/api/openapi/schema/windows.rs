@@ -89,6 +89,8 @@ pub(crate) struct Window {
     /// True if the named model rejects signed reasoning once anything before it has changed.
     binds_reasoning: Option<bool>,
     truncation: Option<Truncation>,
+    /// Recent reasoning that the billed input lacks. With `old_reasoning=dropped`, it would take no room.
+    unread_reasoning_tokens: Option<u64>,
     /// The step of the fallback that has changed this window: `strict`, `clean`, `files`, `text`, `half` or
     /// `uncached`.
     fallback: Option<String>,
