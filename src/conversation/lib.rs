@@ -127,8 +127,8 @@ pub use window::{
     Learned, LeftOut, MADE_UP_TOKENS, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, NO_LIMIT, OverBudget, PartEdit,
     PlanError, PlannedMessage, Reason, ReasoningRule, STALLED_REPLIES_MIN, Segment, Shortened, Source,
     SourceKind, Stall, SummaryDraft, SummaryInputLimits, SummaryStatus, WindowPlan, WindowQuery,
-    check_summary, marker_tokens, newest_replies, newest_user_message, plan_compaction, plan_served_window,
-    plan_usage, plan_window,
+    check_summary, folded, marker_tokens, newest_replies, newest_user_message, plan_compaction,
+    plan_served_window, plan_usage, plan_window,
 };
 
 #[cfg(test)]

@@ -5,12 +5,13 @@
 //!
 //! A stretch is a letter for its fate, and its length unless that is 1. Capitals before `w` are the
 //! reductions of sent messages. `(...)N` repeats stretches. So in `wb20(Cww2)3`, the first message was sent,
-//! 20 were over the budget, and then every third of 9 had its results cleared.
+//! 20 were over the budget, and then every third of 9 had its results cleared. If stretches are
+//! [`folded`], their digest follows the last stretch.
 
 use std::borrow::Cow;
 use std::fmt::Write;
 
-use fastpaca_conversation::{CHECK_BITS, Fate, Manifest, Reason, Reductions, Stretch};
+use fastpaca_conversation::{CHECK_BITS, Fate, Manifest, Reason, Reductions, Stretch, folded};
 
 use crate::Format;
 use crate::fallback::{SEPARATOR, Step};
@@ -27,6 +28,10 @@ pub(crate) const START: char = ':';
 pub const BYTES_MAX: usize = 150;
 /// A long name of a model loses its beginning, so that this much is left for the stretches.
 const STRETCH_BYTES_MIN: usize = 40;
+/// Precedes the digest of folded stretches.
+const FOLDS: char = '=';
+/// The room for folded stretches and their digest.
+const FOLDED_BYTES: usize = 24;
 /// Only the newest summaries are recorded.
 const SUMMARIES_MAX: usize = 8;
 const CHECK_DIGITS: usize = CHECK_BITS as usize / 4;
@@ -49,13 +54,14 @@ const FATES: [(char, Fate); 13] = [
     ('e', Fate::Emptied),
     ('z', Fate::Unknown),
 ];
-const REDUCTIONS: [(char, Reductions); 6] = [
+const REDUCTIONS: [(char, Reductions); 7] = [
     ('S', Reductions::SHORTENED),
     ('C', Reductions::RESULTS_CLEARED),
     ('P', Reductions::PARTS_SKIPPED),
     ('F', Reductions::FILES_REPLACED),
     ('R', Reductions::REWRITTEN),
     ('A', Reductions::APPROXIMATE),
+    ('K', Reductions::FOLDED),
 ];
 const FORMATS: [(&str, Format); 6] = [
     ("c", Format::OpenaiChat),
@@ -110,7 +116,9 @@ impl Recorded {
             return None;
         };
         let hex = |digits: &[u8]| u32::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
+        let (stretches, folds) = stretches.split_once(FOLDS).unwrap_or((stretches, ""));
         let summaries = summaries.as_bytes().chunks(CHECK_DIGITS).take(SUMMARIES_MAX);
+        let summaries = summaries.chain(folds.as_bytes().chunks(CHECK_DIGITS).take(1));
         let manifest = Manifest {
             check: hex(check.as_bytes())?,
             budget_tokens: budget.parse().ok()?,
@@ -174,26 +182,56 @@ pub fn without_manifest(body: &[u8]) -> Option<String> {
 }
 
 /// The text of the stretches in at most `room` bytes. If necessary, sent stretches are joined. If that is not
-/// enough, those in the middle become unknown: the oldest show the cut, and the newest matter most.
+/// enough, those in the middle are folded, or become unknown: the oldest show the cut, and the newest matter
+/// most.
 fn fitted(stretches: &[Stretch], room: usize) -> String {
-    let length = |groups: &[(String, u64)]| groups.iter().map(|(text, _)| text.len()).sum::<usize>();
-    let mut groups = grouped(stretches);
-    if length(&groups) > room {
-        groups = grouped(&joined(stretches));
+    if stretches.len() > STRETCHES_MAX {
+        return unknown(stretches);
     }
-    if length(&groups) > room || stretches.len() > STRETCHES_MAX {
-        let events = |groups: &[(String, u64)]| groups.iter().map(|(_, events)| events).sum::<u64>();
-        let unknown = |len| spelled(&[Stretch { len, fate: Fate::Unknown }]);
-        let room = if stretches.len() > STRETCHES_MAX { 0 } else { room };
-        let room = room.saturating_sub(unknown(events(&groups)).len());
-        let head = (0..groups.len()).take_while(|at| length(&groups[..=*at]) <= room / 3).count();
-        let room = room - length(&groups[..head]);
-        let tail = (head..groups.len()).rev().take_while(|at| length(&groups[*at..]) <= room).count();
-        let middle = head..groups.len() - tail;
-        let len = events(&groups[middle.clone()]);
-        groups.splice(middle, [(unknown(len), len)]);
+    let exact = text_of(stretches);
+    if exact.len() <= room {
+        return exact;
     }
-    groups.into_iter().map(|(text, _)| text).collect()
+    let stretches = &joined(stretches)[..];
+    let groups = grouped(stretches);
+    if bytes(&groups) <= room {
+        return text_of(stretches);
+    }
+    // The stretches before, in and after the middle, if that takes this many bytes.
+    let divided = |middle_bytes: usize| {
+        let room = room.saturating_sub(middle_bytes);
+        let head = (0..groups.len()).take_while(|at| bytes(&groups[..=*at]) <= room / 3).count();
+        let room = room - bytes(&groups[..head]);
+        let tail = (head..groups.len()).rev().take_while(|at| bytes(&groups[*at..]) <= room).count();
+        let count = |groups: &[(String, usize)]| groups.iter().map(|(_, count)| count).sum::<usize>();
+        let text = |groups: &[(String, usize)]| String::from_iter(groups.iter().map(|(text, _)| &**text));
+        let (head, tail) = (&groups[..head], &groups[groups.len() - tail..]);
+        (text(head), count(head)..stretches.len() - count(tail), text(tail))
+    };
+    let (head, middle, tail) = divided(FOLDED_BYTES);
+    let (folded, digest) = folded(&stretches[middle.clone()], 1 + events(&stretches[..middle.start]));
+    let texts = [text_of(&folded), text_of(&joined(&folded))];
+    let texts = texts.map(|middle| format!("{head}{middle}{tail}{FOLDS}{digest:05x}"));
+    texts.into_iter().find(|text| text.len() <= room).unwrap_or_else(|| {
+        let (head, middle, tail) = divided(unknown(stretches).len());
+        format!("{head}{}{tail}", unknown(&stretches[middle]))
+    })
+}
+
+fn events(stretches: &[Stretch]) -> u64 {
+    stretches.iter().map(|stretch| stretch.len).sum()
+}
+
+fn unknown(stretches: &[Stretch]) -> String {
+    spelled(&[Stretch { len: events(stretches), fate: Fate::Unknown }])
+}
+
+fn text_of(stretches: &[Stretch]) -> String {
+    grouped(stretches).into_iter().map(|(text, _)| text).collect()
+}
+
+fn bytes(groups: &[(String, usize)]) -> usize {
+    groups.iter().map(|(text, _)| text.len()).sum()
 }
 
 /// Joins adjacent stretches that differ only in the reductions that come with every round. The rare ones
@@ -212,8 +250,8 @@ fn joined(stretches: &[Stretch]) -> Vec<Stretch> {
     joined
 }
 
-/// The text of each stretch or repetition, with its number of events.
-fn grouped(mut stretches: &[Stretch]) -> Vec<(String, u64)> {
+/// The text of each stretch or repetition, with its number of stretches.
+fn grouped(mut stretches: &[Stretch]) -> Vec<(String, usize)> {
     let mut groups = Vec::new();
     while !stretches.is_empty() {
         let repeats =
@@ -222,10 +260,8 @@ fn grouped(mut stretches: &[Stretch]) -> Vec<(String, u64)> {
         let longest = periods.filter(|(_, times)| *times > 2).rev().max_by_key(|(one, times)| one * times);
         let (period, times) = longest.unwrap_or((1, 1));
         let text = spelled(&stretches[..period]);
-        let group;
-        (group, stretches) = stretches.split_at(period * times);
-        let events = group.iter().map(|stretch| stretch.len).sum();
-        groups.push((if times > 1 { format!("({text}){times}") } else { text }, events));
+        stretches = &stretches[period * times..];
+        groups.push((if times > 1 { format!("({text}){times}") } else { text }, period * times));
     }
     groups
 }
@@ -367,8 +403,12 @@ mod tests {
             prop_assert_eq!(read.manifest.last_seq(), manifest.last_seq());
             for fates in by_event(&manifest.stretches).into_iter().zip(by_event(&read.manifest.stretches)) {
                 match fates {
+                    (Fate::LeftOut(Reason::MessageSkipped), read) if read.is_folded() => {}
                     (Fate::Sent(real), Fate::Sent(read)) if read.has(Reductions::APPROXIMATE) => {
                         prop_assert_eq!(read.with(real), read);
+                    }
+                    (Fate::Sent(real), Fate::Sent(read)) if read.has(Reductions::FOLDED) => {
+                        prop_assert_eq!(real.with(Reductions::FOLDED), read);
                     }
                     (real, read) => prop_assert!(read == real || read == Fate::Unknown),
                 }

@@ -331,3 +331,46 @@ async fn the_console_answers_for_the_last_step_and_pages_through_older_calls() {
     fits_a_phone(&mut page).await;
     assert_eq!(page.complaints, [""; 0]);
 }
+
+#[tokio::test]
+async fn reasoning_that_was_left_out_is_known_however_irregular_the_turns_are() {
+    let thought =
+        json!({"type": "reasoning", "summary": [], "content": [{"type": "reasoning_text", "text": "Hm."}]});
+    let mut events = Vec::new();
+    for turn in 0..60_usize {
+        events.extend([user("Well?"), thought.clone()]);
+        events.extend((0..=turn.pow(2) % 11 % 4).map(|_| json!({"role": "assistant", "content": "Yes."})));
+    }
+    events.push(user("And now?"));
+    for has_search in [false, true] {
+        let chat = Chat::new(json!("auto"), vec![user("Hello.")]).await;
+        let mut events = events.clone();
+        if has_search {
+            events[100] = json!({"type": "web_search_call", "id": "ws_1", "status": "completed"});
+        }
+        chat.send(Method::POST, "events", json!({"format": "openai-responses", "events": events})).await;
+        let sent = chat.sent(chat.reply("").await).await;
+        // Something else was left out too, so the log does not explain the receipt.
+        assert_eq!(sent["status"], if has_search { "incomplete" } else { "recorded" });
+        for range in sent["ranges"].as_array().unwrap().iter().filter(|range| range["state"] != "unknown") {
+            for seq in range["from_seq"].as_u64().unwrap().max(2)..=range["to_seq"].as_u64().unwrap() {
+                let is_thought = events[seq as usize - 2] == thought;
+                assert_eq!(range["state"], if is_thought { "left_out" } else { "whole" }, "{seq}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_message_without_its_reasoning_field_is_reduced() {
+    let reply = json!({"role": "assistant", "content": "Yes.", "reasoning_content": "Hm."});
+    for (query, state) in [("model=mistral-large", "reduced"), ("model=glm-4.6", "whole")] {
+        let chat = Chat::new(json!("auto"), vec![user("Hello.")]).await;
+        chat.send(Method::POST, "events", json!({"format": "openai-chat", "events": [reply, user("So?")]}))
+            .await;
+        let window = chat.client.get(&format!("{}/window?format=openai-chat&{query}", chat.id)).await.json;
+        let sent = chat.sent(chat.append(reply_with(&window["receipt"])).await).await;
+        let mut ranges = sent["ranges"].as_array().unwrap().iter();
+        assert_eq!(ranges.find(|range| range["to_seq"].as_u64() >= Some(2)).unwrap()["state"], state);
+    }
+}

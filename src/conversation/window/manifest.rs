@@ -11,6 +11,7 @@
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::folds::unfolded;
 use super::prefix::Digest;
 use super::view::View;
 use super::{Edit, PartEdit, PlanError, PlannedMessage, Reason, Segment, Shortened, WindowPlan};
@@ -43,6 +44,12 @@ pub enum Fate {
     Unknown,
 }
 
+impl Fate {
+    pub fn is_folded(self) -> bool {
+        matches!(self, Fate::Sent(reductions) if reductions.has(Reductions::FOLDED))
+    }
+}
+
 /// A set of ways in which a message was sent with less than the log has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Reductions(pub u8);
@@ -56,6 +63,8 @@ impl Reductions {
     pub const REWRITTEN: Reductions = Reductions(16);
     /// The others apply only to some messages of the stretch.
     pub const APPROXIMATE: Reductions = Reductions(32);
+    /// The stretch is [folded](super::folds). A [`Resolved`] manifest has no such range.
+    pub const FOLDED: Reductions = Reductions(64);
 
     pub fn has(self, other: Reductions) -> bool {
         self.0 & other.0 != 0
@@ -79,7 +88,7 @@ pub struct Manifest {
     /// A digest of the log's gaps and newest events.
     pub check: u32,
     pub budget_tokens: u64,
-    /// A digest of each summary that was sent.
+    /// A digest of each summary that was sent, and then that of any [folded](super::folds) stretches.
     pub summaries: Vec<u32>,
     pub stretches: Vec<Stretch>,
 }
@@ -272,6 +281,7 @@ impl Manifest {
             ranges.extend(gaps.outside((next, next + len - 1)).map(|(from, to)| (from, to, fate)));
             next += len;
         }
+        let mut ranges = unfolded(ranges, self.summaries.last().copied(), log)?;
         ranges.sort_unstable_by_key(|(from_seq, ..)| *from_seq);
         Ok(Some(Resolved { ranges, summaries: summaries.into_iter().flatten().collect() }))
     }
@@ -346,7 +356,7 @@ fn weight((from_seq, to_seq): (u64, u64)) -> u64 {
     at(to_seq + 1).wrapping_sub(at(from_seq))
 }
 
-fn check(mut digest: Digest, word: u64) -> u32 {
+pub(super) fn check(mut digest: Digest, word: u64) -> u32 {
     digest.add(word);
     digest.finish() >> (u32::BITS - CHECK_BITS)
 }

@@ -26,6 +26,7 @@ mod discounts;
 mod dropped_reasoning;
 mod edits;
 mod first_rules;
+mod folds;
 mod kept_cut;
 pub(crate) mod manifest;
 mod oversized;
@@ -54,6 +55,7 @@ pub use self::compaction::{
 };
 pub use self::dropped_reasoning::newest_user_message;
 pub use self::edits::MADE_UP_TOKENS;
+pub use self::folds::folded;
 use self::kept_cut::Floor;
 pub use self::kept_cut::KeptCut;
 pub(super) use self::pinned::pinned_task;

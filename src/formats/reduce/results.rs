@@ -2,7 +2,7 @@
 //!
 //! The size is proportional to the token counts: the estimator that counted the message is not known here.
 //! If one string makes up most of a result, only that string is cut, and the structure stays. Otherwise the
-//! result's JSON becomes a text, which is cut.
+//! result becomes one text, which is cut: that of its parts, or else its JSON.
 
 use std::borrow::Cow;
 
@@ -100,8 +100,21 @@ fn shorten<'a>(patch: &mut Patch<'a>, value: &'a str, bytes: usize, wrap: impl F
     if value.len() - longest_string(value, 0).len() <= bytes / 2 {
         shorten_longest(patch, value, bytes);
     } else {
-        patch.replace(value, wrap(&literal(&ends(value, bytes, patch.recalled_as))));
+        let text = joined_texts(value).unwrap_or_else(|| value.to_owned());
+        let text = if text.len() <= bytes { text } else { ends(&text, bytes, patch.recalled_as) };
+        patch.replace(value, wrap(&literal(&text)));
     }
+}
+
+/// The text of an output that is a list of text parts, as one with a placeholder for a picture is.
+fn joined_texts(output: &str) -> Option<String> {
+    let parts = if kind(output) == "content" { get_field(output, "value")? } else { output };
+    let text = |part| {
+        let is_text = matches!(&*kind(part), "text" | "input_text") || fields_of(part).count() == 1;
+        string(get_field(part, "text").filter(|_| is_text)?)
+    };
+    let texts: Option<Vec<_>> = parts.starts_with('[').then(|| items(parts).map(text).collect())?;
+    Some(texts?.join("\n"))
 }
 
 /// Shortens the longest string in a value, so that the value has about `bytes`.

@@ -247,3 +247,15 @@ fn an_approved_call_keeps_the_file_in_its_input() {
         assert_eq!(without_media(&body(&parts)).is_none(), stays, "{parts}");
     }
 }
+
+#[test]
+fn a_cleared_result_with_a_picture_keeps_its_first_words() {
+    let text = json!({"type": "text", "text": format!("Page one. {}", "More words. ".repeat(50))});
+    let image =
+        json!({"type": "image", "source": {"type": "base64", "media_type": "image/png", "data": base64()}});
+    let result = json!([{"type": "tool_result", "tool_use_id": "a", "content": [text, image]}]);
+    let cleared = Shortened { seq: 1, part: 0, tokens: 80, whole: 1_800 };
+    let shown = parts(&with_shortened(&body(&result), &[cleared], false));
+    let shown = shown[0]["content"].as_str().unwrap();
+    assert!(shown.starts_with("Page one.") && shown.ends_with("[image omitted]"), "{shown}");
+}

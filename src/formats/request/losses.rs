@@ -5,6 +5,7 @@ use fastpaca_conversation::{Fate, Reason, Reductions};
 use super::arrange::{Arranged, TurnContent};
 use super::read::Message;
 use super::{Change, Note};
+use crate::reduce::REASONING_FIELDS;
 
 /// The seq of a message, and what became of it.
 pub type Loss = (u64, Fate);
@@ -13,7 +14,7 @@ pub type Loss = (u64, Fate);
 pub(super) fn find(notes: &[Note<'_>], messages: &[Message<'_>], arranged: &Arranged<'_>) -> Vec<Loss> {
     let mut losses = Vec::new();
     for notes in notes.chunk_by(|one, next| one.seq == next.seq) {
-        let lost = notes.iter().fold(Reductions::NONE, |lost, note| lost.with(reductions(note.change)));
+        let lost = notes.iter().fold(Reductions::NONE, |lost, note| lost.with(reductions(note)));
         losses.extend((lost != Reductions::NONE).then_some((notes[0].seq, Fate::Sent(lost))));
     }
     if losses.is_empty() {
@@ -36,8 +37,16 @@ pub(super) fn find(notes: &[Note<'_>], messages: &[Message<'_>], arranged: &Arra
     losses
 }
 
-fn reductions(change: Change) -> Reductions {
-    match change {
+fn reductions(note: &Note<'_>) -> Reductions {
+    match note.change {
+        Change::ForeignField
+        | Change::UnnamedField
+        | Change::RejectedField
+        | Change::NoLongerTheProviders
+            if REASONING_FIELDS.contains(&&*note.subject) =>
+        {
+            Reductions::PARTS_SKIPPED
+        }
         Change::UnsupportedMedia | Change::DisplacedMedia => Reductions::FILES_REPLACED,
         Change::ForeignPart
         | Change::ForeignReasoning

@@ -12,7 +12,7 @@ pub struct Note<'a> {
     pub seq: u64,
     pub change: Change,
     /// The name of the field, the part or the tool. Empty if the text names none.
-    subject: Cow<'a, str>,
+    pub(super) subject: Cow<'a, str>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -44,6 +44,10 @@ pub(super) fn drop_claims<'a>(
     if !message.is_changed {
         return;
     }
+    let thoughts = |pieces: &[MessagePart<'_>]| {
+        pieces.iter().filter(|piece| matches!(piece.block, Block::Thought(_))).count()
+    };
+    let thoughts_before = thoughts(pieces);
     let has_lost = match format {
         Format::OpenaiResponses => {
             let has_id = |json: &str| get_field(json, "id").is_some();
@@ -61,7 +65,12 @@ pub(super) fn drop_claims<'a>(
         }
     };
     if has_lost {
-        notes.add(message.seq, Change::NoLongerTheProviders);
+        let has_lost_reasoning = format == Format::OpenaiChat || thoughts(pieces) < thoughts_before;
+        notes.about(
+            message.seq,
+            Change::NoLongerTheProviders,
+            if has_lost_reasoning { "reasoning" } else { "" },
+        );
     }
 }
 
