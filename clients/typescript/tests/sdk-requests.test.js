@@ -227,6 +227,20 @@ for (const [what, cause, kept] of [
   });
 }
 
+for (const isLasting of [false, true]) {
+  test(`the limit of half applies to later steps only if its cause lasts: ${isLasting}`, async (t) => {
+    t.mock.method(console, "warn", () => {});
+    const rounds = Array.from({ length: 8 }, (_, at) => calls(use("look", `c${at}`)));
+    const { app, page } = await open([says(lines("Long", 300)), ...rounds, says("Done.")]);
+    app.tools.look.execute = () => lines("Shelf", 80);
+    await page.ask("One");
+    rejects(app, (prompt) => /Long line 150/.test(prompt) || (isLasting && count(prompt, /Shelf line 40/g) > 5));
+    await page.ask("Two");
+    assert.equal(page.lastMessage.parts.at(-1).text, "Done.");
+    assert.equal(count(app.prompts.at(-1), /Shelf line 40/g) === 8, !isLasting);
+  });
+}
+
 test("a request that no fallback helps fails with the provider's error, immediately with `fallback: false`", async () => {
   for (const fallback of [false, true]) {
     const { app, page } = await open([], { options: { fallback }, ui: { onError: (error) => error.message } });

@@ -14,6 +14,8 @@ export interface Retries {
   messages: ModelMessage[];
   /** Makes the next request as the server has advised. */
   refit(): Promise<Prompt>;
+  /** The request within a limit that an earlier step has met, if that is the likely cause. */
+  withinLimit(isAdvised: boolean): Promise<Prompt | undefined>;
   /** The requests to try after those of the server. */
   lastResorts(): Iterator<Prompt, void>;
 }
@@ -24,8 +26,11 @@ export function withRecovery(model: Model, recovery: Recovery, retries: Retries)
   let prompt: ModelCall["prompt"] | undefined;
   const lastResorts = retries.lastResorts();
   let lastResort: Prompt | undefined;
+  let shorter: Prompt | undefined;
   const shouldRetry = async (error: unknown) => {
-    if ((await recovery.shouldRetry(error)) && !lastResort) return true;
+    const isAdvised = await recovery.shouldRetry(error);
+    shorter = recovery.mayFallBack && !lastResort ? await retries.withinLimit(isAdvised) : undefined;
+    if (shorter || (isAdvised && !lastResort)) return true;
     if (!recovery.mayFallBack) return false;
     const next = lastResorts.next();
     if (!next.done) lastResort = next.value;
@@ -36,7 +41,7 @@ export function withRecovery(model: Model, recovery: Recovery, retries: Retries)
     const open = async (isRetry: boolean) => {
       if (isRetry) {
         const download = repeatedDownload(retries.messages, call.prompt);
-        prompt = await modelPrompt(model, lastResort ?? (await retries.refit()), download);
+        prompt = await modelPrompt(model, shorter ?? lastResort ?? (await retries.refit()), download);
       }
       result = await model.doStream({ ...call, prompt: prompt ?? call.prompt });
       return readerOf(result.stream);

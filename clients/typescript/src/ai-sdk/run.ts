@@ -75,6 +75,8 @@ export class Run {
   private scale = { ratio: 1, unseen: 0 };
   /** What the provider has turned out to accept, as we count. */
   private limit = Infinity;
+  /** The limit of the run's first `half`. Its error may have passed, so it applies only after a further rejection. */
+  private liftedLimit?: number;
   /** What made a retry succeed. The server learns of it only with the reply, so this run's reads repeat it. */
   private retry: Recovery["query"] = {};
   /** That of the newest step. */
@@ -147,6 +149,7 @@ export class Run {
     const model = withRecovery(await resolved(call.model, step.model), recovery, {
       messages,
       refit: () => this.refit(recovery).then(() => this.prompt(call.instructions)),
+      withinLimit: (isAdvised) => this.withinLiftedLimit(call.instructions, isAdvised),
       lastResorts: () => this.withPlainerTail(call.instructions),
     });
     return { ...own, instructions: system, system, messages, model };
@@ -189,7 +192,9 @@ export class Run {
     this.limit = this.recovery?.overflow?.max_tokens ?? this.limit;
     if (this.rejected && this.window.fallback === "half") {
       // The server's budget covers only the window.
-      this.limit = (this.window.reserved_tokens ?? 0) + (this.window.budget_tokens ?? Infinity) + this.tail.tokens;
+      const limit = (this.window.reserved_tokens ?? 0) + (this.window.budget_tokens ?? Infinity) + this.tail.tokens;
+      if (this.liftedLimit === undefined) this.liftedLimit = limit;
+      else this.limit = limit;
     }
     const isFirst = this.results.length === 0;
     const bill = billed(this.results.at(-1));
@@ -283,6 +288,19 @@ export class Run {
     // A receipt in place of the token repeats exactly its step.
     if (query.retry && !wasProbe) this.retry = { ...query, retry: this.window.receipt };
     if (overflow && this.hasTail) await this.cut();
+  }
+
+  /** Applies the lifted limit if the request exceeds it. One retry that the server advises comes first. */
+  private async withinLiftedLimit(instructions: Step["instructions"], isAdvised: boolean): Promise<Prompt | undefined> {
+    const { liftedLimit = Infinity, rejected } = this;
+    const tokens = (this.window.reserved_tokens ?? 0) + this.window.used_tokens + this.tail.tokens;
+    if ((isAdvised && !rejected) || liftedLimit >= Math.min(tokens, this.limit)) return undefined;
+    this.window = rejected?.window ?? this.window;
+    this.retry = rejected?.retry ?? this.retry;
+    this.rejected = undefined;
+    this.limit = liftedLimit;
+    await this.cut();
+    return this.prompt(instructions);
   }
 
   /** No other window has helped, so the cause may be in this run's own steps. */
