@@ -29,6 +29,10 @@ class RejectedError(Exception):
     status_code = 400
 
 
+class TooLargeError(Exception):
+    status_code = 413
+
+
 class Provider:
     """Calls the tool once. It then rejects the requests that have `spoilt`, and says which attempt that was."""
 
@@ -148,3 +152,20 @@ def test_the_fallback_can_be_turned_off(fastpaca, application):
     with pytest.raises(RejectedError):
         application(fastpaca, provider, fallback=False)
     assert len(provider.requests) == 2
+
+
+def test_a_retry_that_keeps_a_summary_in_its_instructions_claims_no_window(fastpaca):
+    chat = fastpaca.conversation("chat", "openai-responses", policy="auto", token_budget=100)
+    chat.append([{"role": role, "content": "Words. " * 20} for role in ("user", "assistant") * 3])
+    fastpaca.compact("chat", lambda _: "GIST " * 900, keep=2)
+    instructions = []
+
+    def respond(request):
+        instructions.append(request.system_instructions)
+        if len(instructions) < 3:
+            raise TooLargeError("E17")
+        return [assistant_message("Done.")]
+
+    agent = agents.Agent("shop", model=ScriptedModel([ModelStep.respond(respond)] * 3))
+    asyncio.run(FastpacaSession("chat", fastpaca, family="qwen", **LIMITS).run(agent, "Go on."))
+    assert "GIST" in instructions[-1] and chat.sent(8)["status"] == "changed"

@@ -35,7 +35,7 @@ from ._call import describe
 from ._framework import replayed
 from ._items import fingerprint, identity, is_result, is_user, parts_of
 from ._log import SessionLog, View
-from ._roles import laid_out, with_summaries
+from ._roles import laid_out, leading_summaries, with_summaries
 
 T = TypeVar("T")
 Combine = Callable[[list[Json], list[Json]], list[Json] | Awaitable[list[Json]]]
@@ -101,6 +101,8 @@ class Input:
         self._unarranged: list[Json] = []
         self._arranged: list[Json] = []
         self._instructions: str | None = None
+        # The summaries in those instructions. A retry sends them even if its window lacks them.
+        self._summaries: list[Json] = []
         # The run that holds the turn, and what the last `filter` has learnt about its lock.
         self.run = Run(self._chat)
         self.probed: Probe | None = None
@@ -189,6 +191,7 @@ class Input:
         if not isinstance(filtered, ModelInputData):
             return filtered  # The SDK explains the mistake.
         items = cast(list[Json], filtered.input)
+        self._summaries = leading_summaries(items, self._layout())
         self._instructions = with_summaries(filtered.instructions, items, self._layout())
         return replace(filtered, input=cast(Any, self._arrange(items)), instructions=self._instructions)
 
@@ -207,6 +210,7 @@ class Input:
             return {}
         sent = self._unarranged if sent == self._arranged else sent
         is_window = sent == self._shown or list(map(fingerprint, sent)) == list(map(fingerprint, self._shown))
+        is_window &= all(summary in sent for summary in self._summaries)
         return receipt_of(self._window) if is_window else changed(receipt_of(self._window))
 
     async def retry(self, error: Exception, sent: list[Json]) -> list[Json] | None:
