@@ -41,7 +41,9 @@ impl Group {
         let members =
             codec::membership_of(&self.store.applied_state().1).map_err(|error| rejected(&error))?;
         let there = members.nodes().filter(|(_, host)| host.node_id == node);
-        Ok(Barrier { entry, replica: there.map(|(replica, _)| *replica).max() })
+        let replica = there.map(|(replica, _)| *replica).max();
+        self.log.barriers.lock().extend(replica.map(|replica| (replica, entry.index)));
+        Ok(Barrier { entry, replica })
     }
 
     /// Ends the silence of this replica. The barrier must have been asked for while it was silent.
@@ -106,6 +108,7 @@ mod tests {
 
         cluster.net.judge(|_, _| Fate::Served);
         cluster.agree(2).await;
+        assert_eq!(cluster.leader().shared.metrics.lost_entries_total.get(), 0, "healing raises no alert");
         assert_eq!(healing.missing_upto(), None);
         assert!(cluster.votes_for(1, 2).await);
         drop((healing, leader));

@@ -21,7 +21,7 @@ impl Group {
             return;
         }
         let mut missing_upto = self.missing_upto.lock();
-        if missing_upto.is_none() {
+        if missing_upto.is_none() && !self.is_healing() {
             let group = self.number();
             let ends_at = last.map(|id| id.index);
             let upto = upto.index;
@@ -31,6 +31,11 @@ impl Group {
             );
         }
         *missing_upto = (*missing_upto).max(Some(upto));
+    }
+
+    /// Whether this replica knows that it may lack entries that it had acknowledged.
+    pub fn has_lost_entries(&self) -> bool {
+        self.is_healing() || self.missing_upto().is_some()
     }
 
     /// The last entry that this replica had acknowledged and now lacks. While it [heals](super::healing),

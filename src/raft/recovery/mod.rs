@@ -67,7 +67,10 @@ pub enum RecoveryError {
     #[error(transparent)]
     Journal(#[from] OpenError),
     /// The journal is damaged, and neither the index nor another node can make up for it.
-    #[error("{found}. {missing}. {REMEDY}")]
+    #[error(
+        "{found}. {missing}. {REMEDY}. If you have unpacked an older copy over this directory, unpack it into \
+         an empty one instead: newer files, such as `witness`, contradict it"
+    )]
     Lost { found: String, missing: String },
     #[error("index: {0}")]
     Store(#[from] StoreError),

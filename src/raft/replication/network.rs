@@ -344,9 +344,12 @@ impl Client {
         if let Some(upto) = self.acknowledged.lost(rpc.vote, replica, lacking) {
             let from = next.unwrap_or(lacking.index).min(lacking.index);
             let entries = upto.index + 1 - from;
-            self.network.metrics.lost_entries_total.inc_by(entries);
-            let node = Host { node_id: self.node };
-            warn!(event = "acknowledged_entries_lost", group, replica, %node, from, entries, "they are sent again");
+            // A node that heals has given up these entries itself, and has logged why.
+            if self.log.barriers.lock().get(&replica).is_none_or(|barrier| upto.index > *barrier) {
+                self.network.metrics.lost_entries_total.inc_by(entries);
+                let node = Host { node_id: self.node };
+                warn!(event = "acknowledged_entries_lost", group, replica, %node, from, entries, "they are sent again");
+            }
             // The replica's log no longer ends where it did when it voted.
             self.ends.forget(replica, rpc.vote.leader_id.term);
             if let Some(committed) = rpc.leader_commit {

@@ -16,6 +16,7 @@
 //!
 //! A leader's own entries are reported when they are on disk, because commits count them.
 
+use std::collections::HashMap;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
@@ -60,12 +61,21 @@ pub(crate) struct LogStore {
     pub(in crate::raft) send_delays: Arc<SendDelays>,
     /// Not in `state`, since it also holds for a replica that the log is assigned to later.
     healing: Arc<Mutex<Healing>>,
+    /// On the leader: the log index of the newest barrier that it has committed for each healing replica.
+    pub(in crate::raft) barriers: Arc<Mutex<HashMap<ReplicaId, u64>>>,
 }
 
 impl LogStore {
     pub(crate) fn new(group: u16, journal: Journal, recovered: GroupLog) -> Self {
         let state = Arc::new(Mutex::new(recovered));
-        Self { group, journal, state, send_delays: Arc::default(), healing: Arc::default() }
+        Self {
+            group,
+            journal,
+            state,
+            send_delays: Arc::default(),
+            healing: Arc::default(),
+            barriers: Arc::default(),
+        }
     }
 
     pub(crate) fn healing(&self) -> Healing {
