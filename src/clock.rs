@@ -1,4 +1,4 @@
-//! The time of day: this machine's, unless the cluster's other nodes contradict it.
+//! The time of day: this machine's, unless the cluster has confirmed another one.
 //!
 //! `raft/leaders/clocks.rs` finds the cluster's time. It is carried forward on the monotonic clock, so a jump
 //! of the machine's clock has no effect even before the next heartbeat.
@@ -10,18 +10,19 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// Clocks that differ by less than this agree.
 pub(crate) const TOLERANCE: Duration = Duration::from_secs(5);
 
-static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-/// The cluster's time at [`ORIGIN`]. 0 while there is no other node to compare with.
-static CLUSTER_AT_ORIGIN_MS: AtomicU64 = AtomicU64::new(0);
+static CONFIRMED: Carried = Carried(AtomicU64::new(0));
+/// The latest clock of the other nodes, while no time is confirmed.
+static LATEST: Carried = Carried(AtomicU64::new(0));
 
 /// Milliseconds since 1970.
 pub(crate) fn now_ms() -> u64 {
     let machine_ms = machine_ms();
-    let cluster_ms = match CLUSTER_AT_ORIGIN_MS.load(Ordering::Relaxed) {
-        0 => return machine_ms,
-        at_origin_ms => at_origin_ms.saturating_add(ORIGIN.elapsed().as_millis() as u64),
-    };
-    if agree(machine_ms, cluster_ms) { machine_ms } else { cluster_ms }
+    CONFIRMED.get().filter(|confirmed_ms| !agree(machine_ms, *confirmed_ms)).unwrap_or(machine_ms)
+}
+
+/// The time on another node that may be right instead of [`now_ms`], if that is later.
+pub(crate) fn later_ms() -> Option<u64> {
+    LATEST.get().filter(|latest_ms| *latest_ms >= machine_ms() + TOLERANCE.as_millis() as u64)
 }
 
 /// Milliseconds since 1970 by this machine's clock, right or wrong.
@@ -33,8 +34,25 @@ pub(crate) fn agree(one_ms: u64, other_ms: u64) -> bool {
     one_ms.abs_diff(other_ms) < TOLERANCE.as_millis() as u64
 }
 
-/// Sets the cluster's current time. With `None`, the machine's clock counts again.
-pub(crate) fn follow(cluster_ms: Option<u64>) {
-    let at_origin_ms = cluster_ms.unwrap_or(0).saturating_sub(ORIGIN.elapsed().as_millis() as u64);
-    CLUSTER_AT_ORIGIN_MS.store(at_origin_ms, Ordering::Relaxed);
+/// Sets the current times that [`now_ms`] and [`later_ms`] go by.
+pub(crate) fn follow(confirmed_ms: Option<u64>, latest_ms: Option<u64>) {
+    CONFIRMED.set(confirmed_ms);
+    LATEST.set(latest_ms);
+}
+
+/// A time that advances with the monotonic clock. It holds its value at `ORIGIN`, or 0 if it is unset.
+struct Carried(AtomicU64);
+
+static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+impl Carried {
+    fn get(&self) -> Option<u64> {
+        let at_origin_ms = self.0.load(Ordering::Relaxed);
+        (at_origin_ms > 0).then(|| at_origin_ms.saturating_add(ORIGIN.elapsed().as_millis() as u64))
+    }
+
+    fn set(&self, time_ms: Option<u64>) {
+        let at_origin_ms = time_ms.unwrap_or(0).saturating_sub(ORIGIN.elapsed().as_millis() as u64);
+        self.0.store(at_origin_ms, Ordering::Relaxed);
+    }
 }

@@ -44,7 +44,9 @@ impl Wiped {
         });
         let removed = document.state.nodes.values();
         let removed = removed.filter_map(|record| Some((record.name.clone(), record.removed_ms? as u64)));
-        Ok(MemberReports { reports: join_all(reports).await, removed: removed.collect() })
+        let own_name =
+            document.state.nodes.get(&self.me).map(|record| record.name.clone()).unwrap_or_default();
+        Ok(MemberReports { reports: join_all(reports).await, own_name, removed: removed.collect() })
     }
 
     /// Asks another member. The error is for people.

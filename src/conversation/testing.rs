@@ -87,6 +87,7 @@ pub(super) struct Harness {
     pub(super) now_ms: u64,
     /// For the commands that depend on them.
     pub(super) rules: Rules,
+    pub(super) latest_clock_ms: Option<u64>,
 }
 
 impl Harness {
@@ -98,6 +99,7 @@ impl Harness {
             index: 0,
             now_ms: 1_700_000_000_000,
             rules: Rules::Protocol16,
+            latest_clock_ms: None,
         }
     }
 
@@ -117,7 +119,9 @@ impl Harness {
     /// The command that a proposer would make.
     pub(super) fn command(&self, guard: Guard, action: Action) -> Command {
         let command = Command { guard, ..Command::new(self.id.clone(), self.now_ms, action) };
-        command.under(self.rules)
+        let mut command = command.under(self.rules);
+        self.latest_clock_ms.inspect(|latest_ms| command.count_expiry_from(*latest_ms));
+        command
     }
 
     /// As [`Harness::apply`], with a guard.

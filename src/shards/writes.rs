@@ -8,7 +8,6 @@ use super::routing::attached::Attached;
 use super::routing::attempt::Deadline;
 use super::routing::copy_wait::CopyWait;
 use super::routing::placement::group_of;
-use super::routing::stamp::Stamp;
 use super::types::errors::{Unavailable, WriteError};
 use crate::clock::now_ms;
 use crate::conversation::{
@@ -40,7 +39,7 @@ impl Shards {
             return Err(WriteError::Draining);
         }
         // Only the encoding is kept while the command is pending, so that its bodies are in memory once.
-        let command = Command::proposed(id.clone(), now_ms(), guard, action).encode();
+        let command = self.stamped(Command::proposed(id.clone(), guard, action)).await?;
         match self.replicate(group_of(id), command.clone()).await? {
             rejected @ Outcome::Rejected(
                 Rejection::Replying { .. } | Rejection::StopFirst { .. } | Rejection::Queue(_),
@@ -137,8 +136,7 @@ impl Shards {
             return Err(Unavailable::Failed.into());
         }
         let attached = self.attached()?;
-        let (protocol, stamp) =
-            self.admit(&command).map(|entry| (entry.required_protocol(), Stamp::of(&entry)))?;
+        let protocol = self.admit(&command)?.required_protocol();
         if protocol > PROTOCOLS.0 {
             // Boxed, since nearly all writes do without it and should not take memory for it.
             Box::pin(self.require_protocol(protocol)).await?;
@@ -150,9 +148,9 @@ impl Shards {
             return Err(Unavailable::TooManyProposals.into());
         };
         let _inflight = InFlight::new(attached.metrics(), command.len());
-        let mut result = attached.write(group, command.clone(), stamp, &deadline).await;
+        let mut result = attached.write(group, command.clone(), &deadline).await;
         if let Ok(Outcome::Rejected(Rejection::BeingCopied)) = &result {
-            result = Box::pin(write_again(attached, group, command, stamp, &deadline)).await;
+            result = Box::pin(write_again(attached, group, command, &deadline)).await;
         }
         if let Err(WriteError::UnknownOutcome(_)) = &result {
             attached.metrics().unknown_outcomes_total.inc();
@@ -166,13 +164,12 @@ async fn write_again(
     attached: &Attached,
     group: u16,
     command: Bytes,
-    stamp: Stamp,
     deadline: &Deadline,
 ) -> Result<Outcome, WriteError> {
     let mut wait = CopyWait::begin();
     loop {
         wait.pause().await;
-        match attached.write(group, command.clone(), stamp, deadline).await {
+        match attached.write(group, command.clone(), deadline).await {
             Ok(Outcome::Rejected(Rejection::BeingCopied)) if wait.goes_on() => {}
             result => return result,
         }

@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use tracing::warn;
 
 use super::damage::file_name;
-use crate::clock::now_ms;
+use crate::clock::{TOLERANCE, now_ms};
 use crate::files;
 
 /// The wipes of a node. Times are Unix times in milliseconds.
@@ -202,10 +202,13 @@ impl Wipes {
 
     /// When the next wipe should begin, if what is erased must be gone `within` this time. A wipe has the
     /// second half of it. `None` if no wipe is pending.
+    ///
+    /// A time in the future comes from a wrong clock and says nothing of the data's age, so it is due now.
     pub fn due_at(&self, within: Duration) -> Option<u64> {
         let state = self.state.lock();
         let oldest = state.oldest(|group| !state.held.contains_key(&group));
-        oldest.map(|oldest| oldest + within.as_millis() as u64 / 2)
+        let is_in_future = |at_ms: u64| at_ms > now_ms() + TOLERANCE.as_millis() as u64;
+        oldest.map(|oldest| if is_in_future(oldest) { 0 } else { oldest + within.as_millis() as u64 / 2 })
     }
 
     pub(crate) fn is_due(&self, within: Duration) -> bool {
@@ -340,6 +343,15 @@ mod tests {
         let has_wiped =
             [(1, 9), (1, 10), (2, 3), (3, 1), (4, 1)].map(|(group, at)| report.has_wiped(group, at));
         assert_eq!(has_wiped, [true, false, true, false, true]);
+    }
+
+    #[test]
+    fn a_date_in_the_future_delays_no_wipe() {
+        for (ahead_ms, is_due) in [(1_000, false), (3_600_000, true)] {
+            let wipes = Wipes::default();
+            wipes.schedule(now_ms() + ahead_ms, 1, 9);
+            assert_eq!(wipes.is_due(DAY), is_due);
+        }
     }
 
     #[test]

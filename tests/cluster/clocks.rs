@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use crate::ONE_AT_A_TIME;
+use crate::erased::{erase, erasure_becomes};
 use crate::fault::led_by;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -59,5 +60,37 @@ async fn one_wrong_clock_changes_no_date_and_no_expiry() {
     until("the expiry", async || right.get(&brief).await.status == 404).await;
     for path in lasting {
         right.get_served(&path).await.expect(200);
+    }
+}
+
+/// The unit tests of `raft::leaders::clocks` try each order of starts.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_clock_that_starts_first_shortens_no_expiry_and_delays_no_wipe() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let Some(mut cluster) = Cluster::start(Shape { clocks: true, seals: true, ..Shape::of(3) }) else {
+        return;
+    };
+    let clock = cluster.members[0].clock.clone().expect("the shape has clocks");
+    for seconds in [-7_200, 365 * 86_400] {
+        (0..3).for_each(|node| cluster.kill(node));
+        clock.shift(seconds);
+        for node in [0, 1] {
+            cluster.spawn(node);
+            cluster.wait_listening(node);
+        }
+        cluster.wait_ready();
+        let right = cluster.client(1);
+        let lasting = create(&right, &led_by(&cluster, 0, &format!("lasting{seconds}")).await, 600).await;
+        let erased = led_by(&cluster, 0, &format!("erased{seconds}")).await;
+        cluster.client(0).create(&erased).await;
+        let number = erase(&cluster.client(0), &format!("/v1/conversations/{erased}?erase=true")).await;
+
+        clock.shift(0);
+        cluster.spawn(2);
+        cluster.wait_ready();
+        erasure_becomes(&right, &number, |erasure| erasure["done_at"].is_string()).await;
+        let brief = create(&right, &format!("brief{seconds}"), 1).await;
+        until("the expiry", async || right.get(&brief).await.status == 404).await;
+        right.get_served(&lasting).await.expect(200);
     }
 }

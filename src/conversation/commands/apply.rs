@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::command::{Action, Command, Idempotency, Put, Rules};
+use super::command::{Action, Command, Idempotency, Put};
 use super::outcome::Outcome;
+use super::rules::Rules;
 use super::{checkpoints, erase, fork, pins, restore, times, write};
 use crate::Conversation;
 use crate::messages::kinds::is_silent;
@@ -243,7 +244,8 @@ impl Applying<'_> {
             if put.policy.is_none() && settings == *default { default } else { Arc::new(settings) };
         let metadata = metadata.unwrap_or_else(|| Bytes::from_static(b"{}"));
         let mut created = self.new_conversation(settings, metadata)?;
-        created.set_expiry(put.expiry, times::last_write_ms(put.updated_at_ms, self.command.now_ms));
+        let base_ms = self.command.expiry_base_ms(self.command.now_ms);
+        created.set_expiry(put.expiry, times::last_write_ms(put.updated_at_ms, base_ms));
         created.date_back(put.created_at_ms, put.updated_at_ms);
         Ok(created)
     }
@@ -284,9 +286,8 @@ impl ChangeTo<'_> {
         Log::new(self.conversation, &self.entry.command.id, self.entry.outside)
     }
 
-    /// Whether the command follows messages through their copies, see [`Rules::Protocol15`].
-    pub(crate) fn follows_copies(&self) -> bool {
-        self.entry.command.rules >= Rules::Protocol15
+    pub(super) fn rules(&self) -> Rules {
+        self.entry.command.rules
     }
 
     fn put(&mut self, put: &Put) -> Result<Effects, Stopped> {
@@ -441,7 +442,7 @@ impl ChangeTo<'_> {
         conversation.version += last as u64 + 1;
         conversation.updated_at_ms = self.at_ms;
         conversation.changed_index = self.entry.index;
-        conversation.renew_expiry(self.at_ms);
+        conversation.renew_expiry(self.entry.command.expiry_base_ms(self.at_ms));
         full
     }
 
@@ -460,7 +461,7 @@ impl ChangeTo<'_> {
         conversation.version += 1;
         conversation.updated_at_ms = self.at_ms;
         conversation.changed_index = self.entry.index;
-        conversation.renew_expiry(self.at_ms);
+        conversation.renew_expiry(self.entry.command.expiry_base_ms(self.at_ms));
         let version = conversation.version;
         debug_assert!(conversation.changes.last().is_none_or(|last| last.version < version), "versions rise");
         if let (Some(known), Some(range)) = (conversation.rewound.get_mut(), kind.gap()) {

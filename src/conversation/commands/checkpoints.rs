@@ -64,7 +64,7 @@ impl Conversation {
             self.changed_index = entry.index;
         }
         if changed && !is_pruning {
-            self.renew_expiry(entry.command.now_ms);
+            self.renew_expiry(entry.command.expiry_base_ms(entry.command.now_ms));
         }
         Ok(Effects { changed, ..Effects::of(Outcome::Checkpointed(self.checkpoint_cursor())) })
     }

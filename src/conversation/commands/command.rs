@@ -9,6 +9,7 @@ use super::guard::Guard;
 use super::patch_event::PatchEvent;
 use super::queue::TakeQueued;
 use super::replies::{BeginReply, ChangeReply};
+use super::rules::Rules;
 use super::switch::Switch;
 use super::write::Write;
 use crate::ConversationId;
@@ -39,34 +40,27 @@ pub struct Command {
     pub guard: Guard,
     pub action: Action,
     pub rules: Rules,
-}
-
-/// The rules by which a command is applied. An entry of an old log must apply as it did then, so a corrected
-/// rule counts only for commands that say so.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Rules {
-    /// Those of nodes up to peer protocol 7, see `protocol_7`.
-    Protocol7,
-    /// Those of nodes from then on, up to release 0.3.0.
-    Protocol8,
-    /// Rewinds, removals and the queue follow a message through its copies and edits. Edits and switches
-    /// copy a limited number of messages.
-    Protocol15,
-    /// A user message replaces the one after its `rewind_to`. The queue waits for no closed call, and the
-    /// history records a reply without output to queued messages.
-    Protocol16,
+    /// See [`Command::count_expiry_from`].
+    pub latest_clock_ms: Option<u64>,
 }
 
 impl Command {
     /// A command that requires nothing of the conversation, under [`Rules::Protocol7`].
     pub fn new(id: ConversationId, now_ms: u64, action: Action) -> Command {
-        Command { id, now_ms, guard: Guard::default(), action, rules: Rules::Protocol7 }
+        Command {
+            id,
+            now_ms,
+            guard: Guard::default(),
+            action,
+            rules: Rules::Protocol7,
+            latest_clock_ms: None,
+        }
     }
 
-    /// The command for a client's request.
-    pub fn proposed(id: ConversationId, now_ms: u64, guard: Guard, mut action: Action) -> Command {
+    /// The command for a client's request, still without its time.
+    pub fn proposed(id: ConversationId, guard: Guard, mut action: Action) -> Command {
         action.mark_missing_receipts();
-        Command { id, now_ms, guard, action, rules: Rules::Protocol7 }.under(Rules::Protocol16)
+        Command { guard, ..Command::new(id, 0, action) }.under(Rules::Protocol16)
     }
 
     /// Names the `newest` rules only as far as they can matter, since the older formats are shorter.
@@ -81,9 +75,21 @@ impl Command {
         Command { rules: needed.min(newest), ..self }
     }
 
+    /// Makes an expiry that the command sets or renews count from `latest_ms`, while its dates stay `now_ms`.
+    /// For a proposer that does not know whether its own clock or a later one is right.
+    pub fn count_expiry_from(&mut self, latest_ms: u64) {
+        self.latest_clock_ms = Some(latest_ms);
+        self.rules = Rules::Protocol16;
+    }
+
+    /// The time from which an expiry counts, for a change that is dated `at_ms`.
+    pub(crate) fn expiry_base_ms(&self, at_ms: u64) -> u64 {
+        self.latest_clock_ms.map_or(at_ms, |latest_ms| latest_ms.max(at_ms))
+    }
+
     /// The oldest version of the peer protocol whose nodes read it and apply it alike.
     pub fn required_protocol(&self) -> u16 {
-        self.action.required_protocol()
+        if self.latest_clock_ms.is_some() { PROTOCOL_17 } else { self.action.required_protocol() }
     }
 
     /// Whether the command may have another effect under [`Rules::Protocol8`].

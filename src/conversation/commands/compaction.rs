@@ -32,7 +32,7 @@ impl ChangeTo<'_> {
             range.to = Some(self.unchanged_end(range, read_version)?);
         }
         let range = self.compactable(range, replacement, counted)?;
-        if replacement.is_empty() && self.follows_copies() {
+        if replacement.is_empty() && self.rules().follows_copies() {
             return self.remove(range, Along::Texts);
         }
         let full_changes = self.summarise(range, replacement, self.entry.locations);

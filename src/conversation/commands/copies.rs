@@ -205,7 +205,7 @@ impl<'a> Copier<'a> {
 impl ChangeTo<'_> {
     /// Rejects an edit or a switch that `exceeds` [`COPIES_MAX`]. Older rules have no such limit.
     pub(super) fn limit_copies(&self, exceeds: bool) -> Result<(), Stopped> {
-        if exceeds && self.follows_copies() {
+        if exceeds && self.rules().limits_copies() {
             let message = format!(
                 "an edit or a switch moves at most {COPIES_MAX} messages: fork the conversation there instead"
             );
@@ -216,7 +216,7 @@ impl ChangeTo<'_> {
 
     /// Tells whether an event was redacted, or is a copy of a placeholder.
     pub(super) fn is_redacted(&self) -> Result<impl Fn(u64) -> bool, HistoryError> {
-        let relations = self.follows_copies().then(|| self.log().relations()).transpose()?;
+        let relations = self.rules().follows_copies().then(|| self.log().relations()).transpose()?;
         let original = move |seq: u64| relations.map_or(seq, |relations| relations.original(seq));
         let mut redacted = BTreeSet::new();
         for (_, change) in self.log().losses()?.iter() {

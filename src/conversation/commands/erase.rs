@@ -53,8 +53,7 @@ impl ChangeTo<'_> {
     /// Replaces the message of an event with a placeholder, in each of these `instances`, and removes its
     /// patched metadata. The placeholder's token counts are ignored.
     ///
-    /// That is always a new version for each, even if the event is redacted already. A replica cannot tell: a
-    /// snapshot may have brought it a run that is newer than the record.
+    /// That is always a new version for each, even if the event is redacted already.
     pub(crate) fn redact(
         &mut self,
         seq: u64,

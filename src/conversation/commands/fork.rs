@@ -45,9 +45,9 @@ pub(crate) fn begin(
     forked.leading_system = leading_system.cloned().map(Box::new);
     forked.calls = fork.calls.clone();
     // If writes move the end, this is the first one.
-    let now_ms = entry.command.now_ms;
+    let base_ms = entry.command.expiry_base_ms(entry.command.now_ms);
     forked.generation.expiry = fork.expiry.map(|expiry| Expiry {
-        due_ms: expiry.after_ms.map_or(expiry.due_ms, |after_ms| now_ms.saturating_add(after_ms)),
+        due_ms: expiry.after_ms.map_or(expiry.due_ms, |after_ms| base_ms.saturating_add(after_ms)),
         ..expiry
     });
     let event_ids = fork.newest.named();
@@ -86,8 +86,6 @@ pub(crate) fn begin(
 
 impl ChangeTo<'_> {
     /// Fills in a part of what a fork lacks. A part that does not come next changes nothing.
-    ///
-    /// Only the record tells what comes next. A snapshot may have brought runs that are newer than that.
     pub(crate) fn fill(&mut self, fill: &Fill) -> Result<Effects, Stopped> {
         if !self.conversation.is_fork_of(&fill.source) {
             return Err(Rejection::ConversationExists.into());

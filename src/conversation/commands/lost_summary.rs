@@ -34,8 +34,7 @@ impl Conversation {
 impl ChangeTo<'_> {
     /// Replaces the messages with this length and checksum. Locations differ between replicas.
     ///
-    /// It counts as a change even if none is found: a snapshot may have brought runs that are newer than the
-    /// record.
+    /// It counts as a change even if none is found.
     pub(crate) fn give_up_summary(
         &mut self,
         (len, crc): (u32, u32),

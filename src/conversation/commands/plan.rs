@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::apply::{ChangeTo, Effects};
-use super::command::Rules;
 use super::copies::PlannedCopy;
 use super::outcome::{Outcome, Written};
 use super::rewind::RewindPlan;
@@ -294,7 +293,7 @@ impl Revisions {
 impl ChangeTo<'_> {
     /// `created`: the same write has just created the conversation.
     pub(crate) fn plan(&self, write: &Write, created: bool) -> Result<Plan, Stopped> {
-        if self.entry.command.rules == Rules::Protocol7 {
+        if !self.rules().reads_all_revisions() {
             return self.plan_as_protocol_7(write, created);
         }
         let transcript = self.transcript()?;

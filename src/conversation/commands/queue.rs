@@ -2,7 +2,8 @@
 //!
 //! A message is *held* while a reply is open, or a tool call of the current turn awaits its result. The
 //! command that ends the hold also appends the messages, so no crash can come in between. Its outcome names
-//! its own version, so to its sender the messages are later appends of somebody else.
+//! its own version, so to its sender the messages are later appends of somebody else. `interrupted_calls`
+//! decides which calls still await a result.
 //!
 //! ```text
 //! 1  user       Plan three days.
@@ -13,26 +14,22 @@
 //! ```
 
 use super::apply::{ChangeTo, Effects};
-use super::command::{Action, Idempotency, Rules};
+use super::command::{Action, Idempotency};
 use super::outcome::{Outcome, Written};
-use super::pending_history::PendingHistory;
 use super::plan::Plan;
 use super::replies::turns::begins_turn;
 use super::write::Write;
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
-use crate::messages::kinds::needs_result;
 use crate::messages::message::{Location, NewMessage};
 use crate::messages::part::ToolRef;
-use crate::record::closed_calls::Checked;
 use crate::record::event_ids::EventId;
-use crate::record::history::Log;
 use crate::record::idempotency::IdempotencyRecord;
 use crate::record::queue::{Joined, Queue, QueueChange, QueueState, Queued};
 use crate::record::rejection::{QueueRejection, Rejection, Stopped};
 use crate::record::runs::{Change, ChangeKind, HistoryError};
+use crate::replies::ReplyId;
 use crate::replies::codec::{read_reply_id, write_reply_id};
-use crate::replies::{ReplyId, ReplyStatus};
 use crate::retention::erasure::ErasureRecord;
 
 /// Lets the queued messages join now.
@@ -135,11 +132,11 @@ impl ChangeTo<'_> {
             return Ok(None);
         };
         let mut queue = self.conversation.queue.as_deref().cloned().unwrap_or_default();
-        queue.interrupted_upto = queue.interrupted_upto.max(self.interrupted_upto(interrupted)?);
+        queue.interrupted_upto = queue.interrupted_upto.max(self.interrupted_when_queuing(interrupted)?);
         if self.conversation.hold(queue.interrupted_upto).is_none() {
             return Ok(None);
         }
-        if self.follows_copies() {
+        if self.rules().tracks_unanswered() {
             queue.track();
         }
         let before = queue.waiting.len();
@@ -167,46 +164,6 @@ impl ChangeTo<'_> {
         }
         let number = if queue.waiting.len() > before { number } else { first_number };
         Ok(Some(QueuePlan { queue, number }))
-    }
-
-    /// The calls up to this seq will get no result: they are closed or redacted, or their reply did not
-    /// complete. The record forgets a reply after some minutes, so the proposer has also looked at the newest
-    /// messages.
-    fn interrupted_upto(&self, seen_by_proposer: u64) -> Result<u64, HistoryError> {
-        let conversation = &*self.conversation;
-        let log = self.log();
-        if conversation.awaited_calls().next().is_none() {
-            return Ok(0);
-        }
-        let closed = if self.follows_copies() { self.closed_upto(log)? } else { 0 };
-        let is_redacted = self.is_redacted()?;
-        let redacted = conversation.awaited_calls().filter(|seq| is_redacted(*seq)).max();
-
-        let replies = &conversation.replies;
-        let remembered =
-            replies.list.iter().map(|reply| &reply.info).chain(replies.last.iter().map(|last| &last.0));
-        let broken_off = remembered.filter(|reply| reply.status != ReplyStatus::Completed);
-        let ended_at = broken_off.filter_map(|reply| Some(reply.end.as_ref()?.version)).max();
-        let last_seq = ended_at.map(|version| log.last_seq_at(conversation.inner(version))).transpose()?;
-        Ok(seen_by_proposer.min(conversation.last_seq).max(redacted.max(last_seq).unwrap_or(0)).max(closed))
-    }
-
-    /// The calls up to this seq are closed.
-    fn closed_upto(&self, log: Log<'_>) -> Result<u64, HistoryError> {
-        let checked =
-            if self.entry.command.rules >= Rules::Protocol16 { Checked::All } else { Checked::Newest };
-        let mut upto_seq = log.closed_calls(self.conversation.version, checked)?.upto_seq;
-        if checked == Checked::All {
-            upto_seq = upto_seq.max(log.passed_upto()?);
-            // The changes of a fork do not name the redactions that it has inherited.
-            let mut events = log.events();
-            for seq in self.conversation.awaited_calls() {
-                if !events.get(seq)?.parts.listed().unwrap_or_default().iter().any(needs_result) {
-                    upto_seq = upto_seq.max(seq);
-                }
-            }
-        }
-        Ok(upto_seq.min(self.conversation.last_seq))
     }
 
     pub(super) fn enqueue(&mut self, QueuePlan { queue, number }: QueuePlan) -> Effects {
@@ -265,36 +222,11 @@ impl ChangeTo<'_> {
             return Ok(());
         }
         self.drop_appended(effects);
-        let closed_upto = self.newly_closed_upto(effects)?;
-        self.conversation.interrupt_calls(closed_upto);
+        self.interrupt_closed_calls(effects)?;
         if self.conversation.queue_state() == Some(QueueState::Due) {
             self.join(effects)?;
         }
         Ok(())
-    }
-
-    /// A command that copies calls, or takes events away, may close the calls that messages wait for. Those
-    /// up to this seq will get no result.
-    fn newly_closed_upto(&mut self, effects: &Effects) -> Result<u64, HistoryError> {
-        let checks_losses = self.entry.command.rules >= Rules::Protocol16;
-        let may_close = match &self.entry.command.action {
-            Action::Switch(_) => true,
-            Action::Write(write) => !write.copies.is_empty() || checks_losses && write.may_rewind(),
-            Action::Edit(_)
-            | Action::Rewind { .. }
-            | Action::RemoveRounds { .. }
-            | Action::Summarise { .. }
-            | Action::Redact { .. } => checks_losses,
-            _ => false,
-        };
-        let waits = self.conversation.queue_state() == Some(QueueState::AwaitsResults);
-        // A fork rejects copies until it has all its events, but not a retry.
-        let conversation = &mut *self.conversation;
-        if !may_close || !waits || conversation.unanswered().is_none() || conversation.lacks_records() {
-            return Ok(0);
-        }
-        let history = PendingHistory { effects, stored: self.entry.outside };
-        self.closed_upto(Log { history: &history, ..self.log() })
     }
 
     /// Takes the messages out of the queue that the command has appended itself, or redacted by their ID.

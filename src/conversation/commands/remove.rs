@@ -38,7 +38,7 @@ impl ChangeTo<'_> {
         self.has_event(to_seq)?;
         let transcript = self.log().transcript()?;
         let versions = removal_of((from_seq, to_seq));
-        if self.follows_copies() && versions.is_valid() && transcript.last_upto(to_seq) < from_seq {
+        if self.rules().follows_copies() && versions.is_valid() && transcript.last_upto(to_seq) < from_seq {
             return self.remove_versions(versions, Along::TextsAndRounds);
         }
         let mut events = self.log().events();
@@ -73,7 +73,7 @@ impl ChangeTo<'_> {
                 ));
             }
         }
-        if self.follows_copies() && from <= to {
+        if self.rules().follows_copies() && from <= to {
             let range = match self.cut_summary(from, to) {
                 // The gaps at its ends may be hidden by that summary.
                 Some(_) => (transcript.skipped.at_or_after(from), transcript.last_upto(to)),

@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 use super::apply::{ApplyContext, Applying, ChangeTo, Effects};
-use super::command::Rules;
 use super::outcome::Outcome;
 use super::pending_history::PendingHistory;
 use super::rewind::RewindPlan;
@@ -92,8 +91,7 @@ fn restored(
     effects.event_ids.clone_from(&restore.event_ids);
     if !restore.queued.is_empty() {
         conversation.restore_queued(&restore.queued, locations)?;
-        if let Some(queue) = conversation.queue.as_mut().filter(|_| entry.command.rules >= Rules::Protocol15)
-        {
+        if let Some(queue) = conversation.queue.as_mut().filter(|_| entry.command.rules.tracks_unanswered()) {
             queue.track();
         }
         conversation.changed_index = index;
@@ -214,13 +212,13 @@ impl ChangeTo<'_> {
             ChangeKind::Metadata => self.record(ChangeKind::Metadata),
             ChangeKind::Queue(change) => {
                 let full = self.record(ChangeKind::Queue(*change));
-                if *change == QueueChange::Joined && self.follows_copies() {
+                if *change == QueueChange::Joined && self.rules().tracks_unanswered() {
                     self.conversation.queue.get_or_insert_default().track().phase = Phase::RestoringJoin;
                 }
                 full
             }
             ChangeKind::Compaction(RestoredSummary { from_seq, to_seq, replacement, .. })
-                if self.follows_copies()
+                if self.rules().follows_copies()
                     && replacement.is_empty()
                     && (1..=*to_seq).contains(from_seq)
                     && self.cut_summary(*from_seq, *to_seq).is_some() =>

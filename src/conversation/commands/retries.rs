@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::apply::{Applying, ChangeTo, Effects};
-use super::command::{Idempotency, Rules};
+use super::command::Idempotency;
 use super::outcome::Outcome;
 use super::write::Write;
 use crate::Conversation;
@@ -95,7 +95,7 @@ impl Conversation {
         entry: &Applying<'_>,
     ) -> Result<Option<u64>, HistoryError> {
         for own in write.event_ids.iter().flatten() {
-            let revisions = if write.may_rewind() || entry.command.rules >= Rules::Protocol8 {
+            let revisions = if write.may_rewind() || entry.command.rules.reads_all_revisions() {
                 entry.outside.events_with(&entry.command.id, own.id)?
             } else {
                 self.event_under(own.id, entry)?.into_iter().collect()

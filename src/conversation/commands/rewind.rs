@@ -5,7 +5,7 @@
 //! summaries. Old changes are read only if one of them is lifted.
 
 use super::apply::{ChangeTo, Effects};
-use super::command::{Idempotency, Rules};
+use super::command::Idempotency;
 use super::compaction::check_room;
 use super::guard::Revisions;
 use super::outcome::Outcome;
@@ -121,7 +121,7 @@ impl ChangeTo<'_> {
             let Transcript { last_seq, skipped } = self.transcript_at(self.entry.command.guard.stopped_at)?;
             return Ok(skipped.before_newest(to_seq.unsigned_abs(), last_seq));
         };
-        if self.follows_copies() && self.conversation.has_relations() {
+        if self.rules().follows_copies() && self.conversation.has_relations() {
             self.current_seq(seq, next)
         } else {
             Ok(seq)
@@ -145,7 +145,7 @@ impl ChangeTo<'_> {
         if current == seq || !has_next {
             return Ok(if transcript.contains(current) { current } else { seq });
         }
-        if self.entry.command.rules >= Rules::Protocol16 && next.is_some_and(begins_turn) {
+        if self.rules().replaces_user_message() && next.is_some_and(begins_turn) {
             let mut events = self.log().events();
             let replaced = events.get(seq + 1)?;
             // A redacted message has no side.

@@ -168,7 +168,7 @@ impl ChangeTo<'_> {
     pub(crate) fn relate(&mut self, relation: Relation) -> Result<Effects, Stopped> {
         self.may_write(None)?;
         self.has_event(relation.to_seq)?;
-        if relation.kind == RelationKind::Removed && self.follows_copies() {
+        if relation.kind == RelationKind::Removed && self.rules().follows_copies() {
             return self.remove_versions(relation, Along::Texts);
         }
         let is_known = match relation.kind {

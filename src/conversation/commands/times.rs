@@ -12,7 +12,7 @@ impl ChangeTo<'_> {
         let Effects { mut changed, mut full_changes, .. } = settled;
         // If the same command changes settings or metadata, that is the last change.
         let updated_at_ms = if changed { None } else { put.updated_at_ms };
-        let written_ms = last_write_ms(updated_at_ms, self.at_ms);
+        let written_ms = last_write_ms(updated_at_ms, self.entry.command.expiry_base_ms(self.at_ms));
         if self.conversation.set_expiry(put.expiry, written_ms) && !changed {
             full_changes = self.record(ChangeKind::Metadata);
             // Recording a change has renewed it.
@@ -142,6 +142,24 @@ mod tests {
         for _ in 0..2 {
             assert_eq!(settled(&mut real, imported(30)), (2, 10, 30));
             assert_eq!(real.current().due_ms(), Some(130));
+        }
+    }
+
+    #[test]
+    fn an_expiry_counts_from_the_latest_clock_but_dates_do_not() {
+        let mut real = Harness::new();
+        let now = real.now_ms;
+        let writes = [
+            (Action::Put(ending(NewExpiry::After { after_ms: 100 })), 100),
+            (append(vec![text(1)]), 100),
+            (Action::PatchMetadata { patch: r#"{"a":1}"#.into() }, 100),
+            (Action::Put(ending(NewExpiry::After { after_ms: 7 })), 7),
+        ];
+        for ((write, after_ms), lead_ms) in writes.into_iter().zip([5_000, 6_000, 7_000, 8_000]) {
+            real.latest_clock_ms = Some(now + lead_ms);
+            real.apply(write);
+            assert_eq!(real.current().due_ms(), Some(now + lead_ms + after_ms));
+            assert_eq!(real.current().describe().updated_at_ms, now);
         }
     }
 

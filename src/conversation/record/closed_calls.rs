@@ -39,6 +39,11 @@ use crate::{Conversation, ConversationId};
 /// result.
 const ROUND_EVENTS_MAX: usize = 4 * MAX_PENDING_CALLS;
 
+/// As the seq up to which calls can get no result: every call still can.
+pub(crate) const NO_CALL: u64 = 0;
+/// As the seq up to which calls can get no result: no call can.
+pub(crate) const ALL_CALLS: u64 = u64::MAX;
+
 /// What an event does to the calls before it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Answer {
@@ -49,7 +54,7 @@ enum Answer {
 }
 
 /// A change that takes events out of the transcript.
-struct Cut {
+struct Loss {
     after_seq: u64,
     range: (u64, u64),
     /// The last event of the transcript before that range.
@@ -73,7 +78,7 @@ pub(crate) enum Checked {
 pub struct ClosedCalls {
     /// The seq and the part of each.
     pub calls: Vec<(u64, usize)>,
-    /// Every call up to this seq is closed. 0 if none is, and `u64::MAX` if all are.
+    /// Every call up to this seq is closed. [`NO_CALL`] and [`ALL_CALLS`] are the extremes.
     pub upto_seq: u64,
 }
 
@@ -95,10 +100,10 @@ impl Log<'_> {
         let transcript = Transcript::at(self, version)?;
         let mut waiting = self.waiting(&transcript, checked)?;
         let Some(&(newest, _)) = waiting.first() else { return Ok(ClosedCalls::default()) };
-        let cuts = self.cuts(version, transcript.last_seq)?;
+        let losses = self.ordered_losses(version, transcript.last_seq)?;
         while let Some(&(seq, _)) = waiting.first() {
-            if self.is_closed(seq, &cuts, &transcript, checked)? {
-                let upto_seq = if seq == newest { u64::MAX } else { seq };
+            if self.is_closed(seq, &losses, &transcript, checked)? {
+                let upto_seq = if seq == newest { ALL_CALLS } else { seq };
                 return Ok(ClosedCalls { calls: waiting, upto_seq });
             }
             waiting.retain(|(other, _)| *other != seq);
@@ -106,26 +111,11 @@ impl Log<'_> {
         Ok(ClosedCalls::default())
     }
 
-    /// A window awaits no result for the calls up to this seq. They lie before the last round, or before a
-    /// result that has lost its call, which a window shows as a user message.
-    pub(crate) fn passed_upto(self) -> Result<u64, HistoryError> {
-        let transcript = self.transcript()?;
-        let Some(&(oldest, _)) = self.waiting(&transcript, Checked::All)?.last() else { return Ok(u64::MAX) };
-        let mut events = self.events();
-        let mut upto_seq = oldest - 1;
-        for seq in transcript.after(oldest) {
-            if events.get(seq)?.calls_of_results(seq).any(|call| !transcript.contains(call)) {
-                upto_seq = seq;
-            }
-        }
-        Ok(upto_seq)
-    }
-
     /// Whether the calls of the event `waiting` have had an answer that no rewind to them has taken back.
     fn is_closed(
         self,
         waiting: u64,
-        cuts: &[Cut],
+        losses: &[Loss],
         transcript: &Transcript<'_>,
         checked: Checked,
     ) -> Result<bool, HistoryError> {
@@ -138,31 +128,31 @@ impl Log<'_> {
         let mut shown: Vec<(u64, Answer)> = Vec::new();
         let mut lost = Vec::new();
         let mut seq = 1;
-        for cut in cuts {
-            while seq <= cut.after_seq {
+        for loss in losses {
+            while seq <= loss.after_seq {
                 let is_round_over = shown.last().is_some_and(|(_, answer)| *answer == Answer::ToAll);
                 if forms.next_if_eq(&seq).is_some() {
                     call = Some(seq);
                     lost.append(&mut shown);
                 } else if call.is_none() || is_round_over {
-                    seq = forms.peek().map_or(u64::MAX, |next| *next).min(cut.after_seq + 1);
+                    seq = forms.peek().map_or(u64::MAX, |next| *next).min(loss.after_seq + 1);
                     continue;
                 } else if let Some(answer) = answer_of(events.get(seq)?, !shown.is_empty()) {
                     shown.push((seq, answer));
                 }
                 seq += 1;
             }
-            let is_cut = |seq: u64| (cut.range.0..=cut.range.1).contains(&seq);
-            call.take_if(|call| is_cut(*call));
-            if cut.is_edit {
-                shown.retain(|(seq, _)| !is_cut(*seq));
+            let is_lost = |seq: u64| (loss.range.0..=loss.range.1).contains(&seq);
+            call.take_if(|call| is_lost(*call));
+            if loss.is_edit {
+                shown.retain(|(seq, _)| !is_lost(*seq));
             } else {
-                lost.extend(shown.extract_if(.., |(seq, _)| is_cut(*seq)));
+                lost.extend(shown.extract_if(.., |(seq, _)| is_lost(*seq)));
             }
-            if cut.is_explicit && call.is_some() {
+            if loss.is_explicit && call.is_some() {
                 // A rewind to something that was written after an answer is no rewind to the calls.
                 lost.retain(|(seq, _)| {
-                    checked == Checked::All && first_written(*seq) < first_written(cut.kept)
+                    checked == Checked::All && first_written(*seq) < first_written(loss.kept)
                 });
             }
         }
@@ -174,7 +164,7 @@ impl Log<'_> {
 
     /// The seq and the part of each call of the last round that has no result, newest first. There are none
     /// if the user has spoken since.
-    fn waiting(
+    pub(crate) fn waiting(
         self,
         transcript: &Transcript<'_>,
         checked: Checked,
@@ -222,27 +212,27 @@ impl Log<'_> {
         Ok(are_redacted && !user_speaks(results.role, results.parts.listed().unwrap_or_default()))
     }
 
-    /// The cuts up to a version, in order. The last one is empty, and follows the last event.
-    fn cuts(self, version: u64, last_seq: u64) -> Result<Vec<Cut>, HistoryError> {
+    /// The losses up to a version, in order. The last one is empty, and follows the last event.
+    fn ordered_losses(self, version: u64, last_seq: u64) -> Result<Vec<Loss>, HistoryError> {
         let relations = self.relations()?;
-        let mut cuts = Vec::new();
+        let mut losses = Vec::new();
         let mut gaps = Gaps::default();
         for (after_seq, change) in self.losses()?.iter().take_while(|(_, change)| change.version <= version) {
             let Some(range) = change.kind.gap() else { continue };
             let is_explicit = matches!(change.kind.range(), Some(ChangedRange::Rewound(_)));
             let kept = gaps.at_or_before(range.0.saturating_sub(1));
             gaps.insert(range);
-            cuts.push(Cut { after_seq: *after_seq, range, kept, is_explicit, is_edit: false });
+            losses.push(Loss { after_seq: *after_seq, range, kept, is_explicit, is_edit: false });
         }
         // An edit or a switch appends a related event directly after its rewind.
-        for at_one_seq in cuts.chunk_by_mut(|cut, next| cut.after_seq == next.after_seq) {
+        for at_one_seq in losses.chunk_by_mut(|loss, next| loss.after_seq == next.after_seq) {
             let Some(last) = at_one_seq.last_mut().filter(|last| last.after_seq < last_seq) else { continue };
             let next = relations.at(last.after_seq + 1);
             last.is_edit = last.is_explicit && next.is_some_and(|next| next.kind == RelationKind::Edited);
             last.is_explicit &= next.is_none_or(|next| !next.repeats());
         }
-        cuts.push(Cut { after_seq: last_seq, range: (0, 0), kept: 0, is_explicit: false, is_edit: false });
-        Ok(cuts)
+        losses.push(Loss { after_seq: last_seq, range: (0, 0), kept: 0, is_explicit: false, is_edit: false });
+        Ok(losses)
     }
 }
 

@@ -1,10 +1,8 @@
 //! Finds the cluster's time from the clocks of all nodes, which they report in their heartbeats.
 //!
-//! The time is that of the majority. Without one, as when two nodes differ, it is that of a *confirmed*
-//! clock: one that has not jumped since it last agreed with a majority. Among equals the latest clock wins,
-//! because what is dated too late expires too late, and not too early.
+//! Only a majority of the members *confirms* a time. [`Time`] lists what a node goes by with and without one.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use crate::clock::agree;
@@ -16,9 +14,10 @@ const KEPT: Duration = Duration::from_secs(60);
 /// heartbeat may have waited in a buffer, as it does while this process is paused.
 const FRESH: Duration = Duration::from_secs(3);
 
-/// What a clock showed. Of two readings, the greater one wins a tie.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// What a clock showed.
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Reading {
+    /// Whether it agrees with the confirmed time of its node.
     pub(super) is_confirmed: bool,
     /// Milliseconds since 1970.
     pub(super) time_ms: u64,
@@ -30,24 +29,38 @@ impl Reading {
     }
 }
 
+/// What a node knows of the time. Anything ends because of its date only in the first two states.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Time {
+    /// This node is the only member, so its clock counts, also when it is set.
+    Alone,
+    /// A majority of the members has this time now.
+    Agreed(u64),
+    /// The last confirmed time, carried forward. A node that has restarted takes it from another one.
+    Carried(u64),
+    /// No time is confirmed. The node dates writes by its own clock. An expiry counts from the latest clock,
+    /// because ending too late destroys nothing.
+    Unconfirmed { latest_ms: u64 },
+    /// No other clock is known yet.
+    Unknown,
+}
+
 /// The result of comparing the clocks.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Comparison {
     pub(super) own: Reading,
-    /// `None` if there is no other clock.
-    pub(super) cluster_ms: Option<u64>,
-    /// Whether no majority agrees with this node's clock. If only two nodes differ, both count as wrong.
+    pub(super) time: Time,
+    /// Whether this node's clock agrees with at most half of the known ones, itself included.
     pub(super) is_wrong: bool,
-    /// Whether a majority has the cluster's time, also counting the nodes whose clocks are not known yet.
-    pub(super) is_agreed: bool,
 }
 
 /// The clocks of the other nodes.
+#[derive(Default)]
 pub(super) struct Clocks {
-    started: Instant,
+    /// `None` until the cluster state is known.
+    other_members: Option<BTreeSet<u128>>,
     peers: HashMap<u128, Peer>,
-    /// The last time that had a majority.
-    agreed: Option<(Instant, Reading)>,
+    confirmed: Option<(Instant, Reading)>,
 }
 
 struct Peer {
@@ -58,13 +71,8 @@ struct Peer {
 }
 
 impl Clocks {
-    pub(super) fn new(started: Instant) -> Self {
-        Self { started, peers: HashMap::new(), agreed: None }
-    }
-
-    /// A node has come into reach.
-    pub(super) fn linked(&mut self, node: u128, now: Instant) {
-        self.seen(node, now);
+    pub(super) fn set_other_members(&mut self, members: BTreeSet<u128>) {
+        self.other_members = Some(members);
     }
 
     /// A node has responded to a call that was `sent` then.
@@ -90,27 +98,32 @@ impl Clocks {
     pub(super) fn compare(&mut self, own_ms: u64, now: Instant) -> Comparison {
         self.peers.retain(|_, peer| now.saturating_duration_since(peer.seen) < KEPT);
         let current = |(at, reading): (Instant, Reading)| reading.after(now.saturating_duration_since(at));
-        let is_confirmed = self.agreed.is_some_and(|agreed| agree(current(agreed).time_ms, own_ms));
-        let own = Reading { is_confirmed, time_ms: own_ms };
-        let others = self.peers.values().filter_map(|peer| peer.reading.map(current));
+        let is_member =
+            |node: &u128| self.other_members.as_ref().is_none_or(|members| members.contains(node));
+        let others = self.peers.iter().filter(|(node, _)| is_member(node));
+        let others = others.filter_map(|(_, peer)| peer.reading.map(current));
         // This node's own is first, so that it is chosen if it has a majority.
-        let all: Vec<Reading> = [own].into_iter().chain(others).collect();
+        let all: Vec<Reading> =
+            [Reading { is_confirmed: false, time_ms: own_ms }].into_iter().chain(others).collect();
         let support = |one: &Reading| all.iter().filter(|other| agree(one.time_ms, other.time_ms)).count();
-        let majority = all.iter().find(|reading| support(reading) * 2 > all.len()).copied();
-        let is_alone = all.len() == 1;
-        // A node that has run alone must not take the time of the first one that joins it.
-        let has_run = now.saturating_duration_since(self.started) >= KEPT;
-        let was_single = has_run && self.agreed.is_none() && self.peers.is_empty();
-        if let Some(majority) = majority.filter(|_| !is_alone || was_single) {
-            self.agreed = Some((now, majority));
+        let members = self.other_members.as_ref().map(|others| others.len() + 1);
+        let majority = members.and_then(|members| all.iter().find(|reading| support(reading) * 2 > members));
+        let confirmed = majority.copied().or(self.confirmed.map(current));
+        let confirmed = confirmed.or_else(|| all.iter().find(|reading| reading.is_confirmed).copied());
+        // Otherwise the carried time would lose a fraction of a millisecond at each comparison.
+        if majority.is_some() || self.confirmed.is_none() {
+            self.confirmed = confirmed.map(|confirmed| (now, confirmed));
         }
-        let chosen = majority.or_else(|| all.iter().max().copied());
-        Comparison {
-            own,
-            cluster_ms: chosen.filter(|_| !is_alone).map(|chosen| chosen.time_ms),
-            is_wrong: majority != Some(own),
-            is_agreed: majority.is_some_and(|majority| support(&majority) * 2 > self.peers.len() + 1),
-        }
+        let time = match (confirmed, all[1..].iter().map(|reading| reading.time_ms).max()) {
+            _ if members == Some(1) => Time::Alone,
+            (Some(confirmed), _) if majority.is_some() => Time::Agreed(confirmed.time_ms),
+            (Some(confirmed), _) => Time::Carried(confirmed.time_ms),
+            (None, Some(latest_ms)) => Time::Unconfirmed { latest_ms: latest_ms.max(own_ms) },
+            (None, None) => Time::Unknown,
+        };
+        let is_confirmed = confirmed.is_some_and(|confirmed| agree(confirmed.time_ms, own_ms));
+        let own = Reading { is_confirmed, time_ms: own_ms };
+        Comparison { own, time, is_wrong: support(&own) * 2 <= all.len() }
     }
 }
 
@@ -121,71 +134,104 @@ mod tests {
     const RIGHT: u64 = 10_000_000;
     const HOUR: u64 = 3_600_000;
 
+    fn among(others: &[u128]) -> Clocks {
+        Clocks { other_members: Some(others.iter().copied().collect()), ..Clocks::default() }
+    }
+
     fn tell(clocks: &mut Clocks, node: u128, time_ms: u64, is_confirmed: bool, now: Instant) {
         clocks.responded(node, now);
         clocks.heard(node, Reading { is_confirmed, time_ms }, now);
     }
 
-    /// The cluster's time, whether the own clock is wrong, and whether the time is agreed.
-    fn verdict(clocks: &mut Clocks, own_ms: u64, now: Instant) -> (Option<u64>, bool, bool) {
-        let Comparison { cluster_ms, is_wrong, is_agreed, .. } = clocks.compare(own_ms, now);
-        (cluster_ms, is_wrong, is_agreed)
+    /// The time, and whether the own clock is wrong.
+    fn verdict(clocks: &mut Clocks, own_ms: u64, now: Instant) -> (Time, bool) {
+        let Comparison { time, is_wrong, .. } = clocks.compare(own_ms, now);
+        (time, is_wrong)
     }
 
     #[test]
     fn a_wrong_clock_follows_the_majority() {
         let start = Instant::now();
-        let clocks = &mut Clocks::new(start);
-        assert_eq!(verdict(clocks, 5, start), (None, false, true), "it is alone");
+        let clocks = &mut among(&[2, 3]);
+        assert_eq!(verdict(clocks, 5, start), (Time::Unknown, false));
         tell(clocks, 2, RIGHT, false, start);
         tell(clocks, 3, RIGHT, false, start);
-        assert_eq!(verdict(clocks, RIGHT + 4_999, start), (Some(RIGHT + 4_999), false, true));
+        assert_eq!(verdict(clocks, RIGHT + 4_999, start), (Time::Agreed(RIGHT + 4_999), false));
         for wrong in [RIGHT - HOUR, RIGHT - 5_000, RIGHT + 5_000] {
-            assert_eq!(verdict(clocks, wrong, start), (Some(RIGHT), true, true));
+            assert_eq!(verdict(clocks, wrong, start), (Time::Agreed(RIGHT), true));
         }
         // Clocks go on while nothing is heard, and count for a while.
-        assert_eq!(verdict(clocks, 5, start + KEPT / 2), (Some(RIGHT + 30_000), true, true));
-        assert_eq!(verdict(clocks, 5, start + KEPT), (None, false, true));
+        assert_eq!(verdict(clocks, 5, start + KEPT / 2), (Time::Agreed(RIGHT + 30_000), true));
+        assert_eq!(verdict(clocks, 5, start + KEPT), (Time::Carried(RIGHT + 60_000), false));
+    }
+
+    /// Each node runs for two minutes before the next one starts.
+    #[test]
+    fn no_order_of_starts_confirms_a_wrong_clock() {
+        const ORDERS: [[usize; 3]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
+        for (order, wrong) in ORDERS.iter().flat_map(|order| [(order, RIGHT - HOUR), (order, RIGHT + HOUR)]) {
+            let start = Instant::now();
+            let mut nodes = [among(&[1, 2]), among(&[0, 2]), among(&[0, 1])];
+            for second in 0..360 {
+                let running = &order[..=second / 120];
+                let passed_ms = second as u64 * 1_000;
+                let now = start + Duration::from_millis(passed_ms);
+                let right_ms = RIGHT + passed_ms;
+                for &node in running {
+                    let own_ms = if node == 0 { wrong + passed_ms } else { right_ms };
+                    let Comparison { own, time, .. } = nodes[node].compare(own_ms, now);
+                    let has_heard = second % 120 > 0;
+                    let right_ones = running.iter().filter(|node| **node != 0).count();
+                    let expected = match (running.len(), right_ones) {
+                        (1, _) => Time::Unknown,
+                        (_, 1) => Time::Unconfirmed { latest_ms: right_ms.max(wrong + passed_ms) },
+                        _ => Time::Agreed(right_ms),
+                    };
+                    assert!(!has_heard || time == expected, "{order:?}, node {node}, {second} s: {time:?}");
+                    assert!(node != 0 || !own.is_confirmed);
+                    for &other in running.iter().filter(|other| **other != node) {
+                        tell(&mut nodes[other], node as u128, own.time_ms, own.is_confirmed, now);
+                    }
+                }
+            }
+        }
     }
 
     #[test]
-    fn of_two_clocks_the_one_that_has_not_jumped_wins() {
+    fn without_a_majority_the_last_confirmed_time_goes_on() {
         let start = Instant::now();
-        let clocks = &mut Clocks::new(start);
+        let clocks = &mut among(&[2]);
         tell(clocks, 2, RIGHT, true, start);
-        assert_eq!(verdict(clocks, RIGHT, start), (Some(RIGHT), false, true));
-        assert_eq!(verdict(clocks, RIGHT + HOUR, start), (Some(RIGHT), true, false));
+        assert_eq!(verdict(clocks, RIGHT, start), (Time::Agreed(RIGHT), false));
+        assert_eq!(verdict(clocks, RIGHT + HOUR, start), (Time::Carried(RIGHT), true));
+
+        let restarted = &mut among(&[2]);
+        tell(restarted, 2, RIGHT + HOUR, false, start);
+        assert_eq!(verdict(restarted, RIGHT, start), (Time::Unconfirmed { latest_ms: RIGHT + HOUR }, true));
+        tell(restarted, 2, RIGHT - HOUR, true, start);
+        assert_eq!(verdict(restarted, RIGHT, start), (Time::Carried(RIGHT - HOUR), true));
+    }
+
+    #[test]
+    fn only_members_count() {
+        let start = Instant::now();
+        let clocks = &mut among(&[]);
         tell(clocks, 2, RIGHT + HOUR, false, start);
-        assert_eq!(verdict(clocks, RIGHT, start), (Some(RIGHT), true, false));
-
-        let restarted = &mut Clocks::new(start);
-        verdict(restarted, RIGHT - HOUR, start);
-        tell(restarted, 2, RIGHT, false, start);
-        assert_eq!(verdict(restarted, RIGHT - HOUR, start), (Some(RIGHT), true, false), "the later one");
-
-        let single = &mut Clocks::new(start);
-        verdict(single, RIGHT, start + KEPT);
-        tell(single, 2, RIGHT + HOUR, false, start + KEPT);
-        assert_eq!(verdict(single, RIGHT, start + KEPT), (Some(RIGHT), true, false));
+        tell(clocks, 3, RIGHT + HOUR, false, start);
+        assert_eq!(verdict(clocks, RIGHT, start), (Time::Alone, false));
+        clocks.set_other_members([2].into());
+        assert_eq!(verdict(clocks, RIGHT, start), (Time::Carried(RIGHT), true));
     }
 
     #[test]
     fn heartbeats_that_waited_during_a_pause_do_not_count() {
         let start = Instant::now();
-        let clocks = &mut Clocks::new(start);
+        let clocks = &mut among(&[2, 3]);
         let resumed = start + Duration::from_secs(30);
         for node in [2, 3] {
             tell(clocks, node, RIGHT, true, start);
             clocks.heard(node, Reading { is_confirmed: true, time_ms: RIGHT + 250 }, resumed);
         }
-        assert_eq!(verdict(clocks, RIGHT + 30_000, resumed), (Some(RIGHT + 30_000), false, true));
-    }
-
-    #[test]
-    fn no_time_is_agreed_until_the_clock_of_a_linked_node_is_known() {
-        let start = Instant::now();
-        let clocks = &mut Clocks::new(start);
-        clocks.linked(2, start);
-        assert_eq!(verdict(clocks, RIGHT + HOUR, start), (None, false, false));
+        assert_eq!(verdict(clocks, RIGHT + 30_000, resumed), (Time::Agreed(RIGHT + 30_000), false));
     }
 }

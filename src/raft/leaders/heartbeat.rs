@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::clocks::{Clocks, Comparison, Reading};
+use super::clocks::{Clocks, Comparison, Reading, Time};
 use crate::clock;
 use crate::journal::Journal;
 use crate::metrics::Metrics;
@@ -35,8 +35,9 @@ const LEAVING: u8 = 1;
 /// Flag: load balancers keep clients away from the sender, whether its disk has space or not. Nodes of
 /// version 0.1.0 never set it, and ignore it.
 const UNREADY: u8 = 2;
-/// Flag: the sender's clock is [confirmed](super::clocks). Nodes of release 0.4.0 do not know it.
-const CLOCK_CONFIRMED: u8 = 128;
+/// Flags: the sender's clock is [confirmed](super::clocks). Nodes of release 0.5.0 know only the higher bit,
+/// and set it without a majority too.
+const CLOCK_CONFIRMED: u8 = 128 | 64;
 const HEADER_BYTES: usize = 2;
 const CLAIM_BYTES: usize = 10;
 /// No group has this number. As its term, a heartbeat has the time at the sender in ms since 1970. Versions
@@ -50,8 +51,10 @@ pub(crate) struct Heartbeats {
     journal: Journal,
     metrics: Metrics,
     clocks: Mutex<Clocks>,
-    /// Whether the clock of another node is known.
-    has_compared: AtomicBool,
+    /// Whether the time is not [`Time::Unknown`].
+    knows_time: AtomicBool,
+    /// Whether a majority of the members has confirmed the time just now.
+    is_time_agreed: AtomicBool,
     leaving: AtomicBool,
     /// Whether load balancers would send clients here if the disk had space.
     ready: AtomicBool,
@@ -68,10 +71,10 @@ impl Heartbeats {
     ) -> Self {
         let leaving = AtomicBool::new(false);
         let ready = AtomicBool::new(false);
-        let clocks = Mutex::new(Clocks::new(Instant::now()));
+        let clocks = Mutex::default();
         let ran = Mutex::new(Instant::now());
-        let has_compared = AtomicBool::new(false);
-        Self { slots, liveness, journal, metrics, clocks, has_compared, leaving, ready, ran }
+        let (knows_time, is_time_agreed) = Default::default();
+        Self { slots, liveness, journal, metrics, clocks, knows_time, is_time_agreed, leaving, ready, ran }
     }
 
     /// From the next heartbeat on, other nodes know whether load balancers send clients to this node, or
@@ -80,22 +83,32 @@ impl Heartbeats {
         self.ready.store(ready, Ordering::Relaxed);
     }
 
-    /// Whether the clocks of most nodes agree on the time.
-    pub(crate) fn is_time_agreed(&self) -> bool {
-        self.compare_clocks().is_agreed
+    /// Sets the members of the cluster besides this node. Only their clocks count.
+    pub(crate) fn set_other_members(&self, members: BTreeSet<u128>) {
+        self.clocks.lock().set_other_members(members);
+        self.compare_clocks();
     }
 
-    /// Whether the time is compared with that of another node.
-    pub(crate) fn has_compared_clocks(&self) -> bool {
-        self.has_compared.load(Ordering::Acquire)
+    pub(crate) fn is_time_agreed(&self) -> bool {
+        self.is_time_agreed.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn knows_time(&self) -> bool {
+        self.knows_time.load(Ordering::Acquire)
     }
 
     /// Also makes this process follow the cluster's time.
     fn compare_clocks(&self) -> Comparison {
         let mut clocks = self.clocks.lock();
         let comparison = clocks.compare(clock::machine_ms(), Instant::now());
-        clock::follow(comparison.cluster_ms);
-        self.has_compared.store(comparison.cluster_ms.is_some(), Ordering::Release);
+        match comparison.time {
+            Time::Agreed(time_ms) | Time::Carried(time_ms) => clock::follow(Some(time_ms), None),
+            Time::Unconfirmed { latest_ms } => clock::follow(None, Some(latest_ms)),
+            Time::Alone | Time::Unknown => clock::follow(None, None),
+        }
+        self.knows_time.store(comparison.time != Time::Unknown, Ordering::Release);
+        self.is_time_agreed
+            .store(matches!(comparison.time, Time::Alone | Time::Agreed(_)), Ordering::Release);
         comparison
     }
 
@@ -141,7 +154,6 @@ impl Heartbeats {
             }
             // A node that has just come into reach is told immediately which groups this node leads.
             for (node, _) in up.difference(&linked) {
-                self.clocks.lock().linked(*node, Instant::now());
                 self.liveness.set_linked(*node, true);
                 self.send(&peers, *node, self.encode(), &stop);
             }
@@ -255,7 +267,7 @@ impl Service for Heartbeats {
             Some((condition, mut claims)) => {
                 let now = Instant::now();
                 if let Some(time_ms) = claims.remove(&CLOCK) {
-                    let is_confirmed = body[1] & CLOCK_CONFIRMED != 0;
+                    let is_confirmed = body[1] & CLOCK_CONFIRMED == CLOCK_CONFIRMED;
                     self.clocks.lock().heard(from.node_id, Reading { is_confirmed, time_ms }, now);
                     self.compare_clocks();
                 }

@@ -394,12 +394,18 @@ impl Node {
         self.heartbeats.show_ready(ready);
     }
 
-    /// Whether this node has compared its clock with another one, or is the group's only voter.
-    pub fn knows_time_for(&self, group: u16) -> bool {
-        self.heartbeats.has_compared_clocks() || self.group(group).is_none_or(|group| group.is_sole_voter())
+    /// Sets the members of the cluster, whose majority confirms the time.
+    pub fn set_members(&self, members: impl Iterator<Item = u128>) {
+        self.heartbeats.set_other_members(members.filter(|node| *node != self.node_id()).collect());
     }
 
-    /// Whether the clocks of most nodes agree on the time.
+    /// Whether this node has compared its clock with another one, or needs no other node to write to the
+    /// group.
+    pub fn knows_time_for(&self, group: u16) -> bool {
+        self.heartbeats.knows_time() || self.group(group).is_some_and(|group| group.is_sole_voter())
+    }
+
+    /// Whether the clocks of a majority of the members agree on the time.
     pub fn is_time_agreed(&self) -> bool {
         self.heartbeats.is_time_agreed()
     }

@@ -18,6 +18,9 @@ use crate::store::KnownErasure;
 /// Earlier erasures to look at for what one of them waits for.
 const OPEN_MAX: usize = 1_000;
 
+const NO_AGREED_TIME: &str = "cannot date the end of the erasure until the clocks of a majority of the members \
+                              agree (see clock_wrong in docs/operations.md)";
+
 impl Shards {
     /// How far an erasure is. `None` if it is unknown, or was done so long ago that it is forgotten.
     pub async fn erasure(&self, number: u64) -> Result<Option<ErasureStatus>, ReadError> {
@@ -89,6 +92,11 @@ impl Shards {
         if let Ok(members) = erasing.members().await {
             status.left_with = members.left_since(record.named_ms);
             status.waits_for = members.not_wiped(group, named_at, now_ms());
+            if self.attached().is_ok_and(|attached| !attached.local.is_time_agreed()) {
+                status
+                    .waits_for
+                    .push(Obstacle::Node { name: members.own_name, why: NO_AGREED_TIME.to_owned() });
+            }
         }
         if replica.store().settled_erasures().ok().flatten().is_some_and(|settled| settled < named_at) {
             status.waits_for.push(Obstacle::Forks);

@@ -21,7 +21,6 @@ use crate::shards::routing::attempt::{Deadline, Missed};
 use crate::shards::routing::freshness::await_version;
 use crate::shards::routing::links::{INDEX_CALL_MAX, ReadIndex, WAIT_MAX, WriteOutcome};
 use crate::shards::routing::placement::{GROUPS, META_GROUP, group_of};
-use crate::shards::routing::stamp::Stamp;
 use crate::shards::types::lists::{ListOrder, ListShare};
 use crate::shards::types::reads::MIN_VERSION_WAIT;
 use crate::shards::types::request::ReadRequest;
@@ -120,10 +119,10 @@ impl Shards {
         command: Bytes,
     ) -> Result<WriteOutcome, String> {
         let entry = self.admit(&command).map_err(|error| error.to_string())?;
-        let stamp = Stamp::of(&entry);
-        check(group, entry)?;
         // Its node may have waited for the cluster's protocol, and then for a leader.
-        if let Err(why) = stamp.check(2 * self.0.request_timeout) {
+        let stamp = attached.check_stamp(&entry, 2 * self.0.request_timeout);
+        check(group, entry)?;
+        if let Err(why) = stamp {
             return Ok(WriteOutcome::NotApplied(why));
         }
         let deadline = Deadline::after(self.0.request_timeout);

@@ -4,9 +4,8 @@
 use bytes::Bytes;
 
 use super::ReplyError;
-use crate::clock::now_ms;
 use crate::conversation::{
-    Action, Command, FrameLocation, Guard, Outcome, QueueRejection, Rejection, Rules, TakeQueued,
+    Action, Command, FrameLocation, Guard, Outcome, QueueRejection, Rejection, TakeQueued,
 };
 use crate::shards::routing::placement::group_of;
 use crate::shards::{Shards, Unavailable, WriteError};
@@ -34,7 +33,9 @@ impl Shards {
                     command.guard.stopped_at.get_or_insert(*version);
                     replies
                 }
-                Outcome::Rejected(Rejection::Replying { replies }) if command.rules == Rules::Protocol7 => {
+                Outcome::Rejected(Rejection::Replying { replies })
+                    if !command.rules.judges_stop_by_version() =>
+                {
                     replies
                 }
                 _ => break,
@@ -52,11 +53,10 @@ impl Shards {
                     Err(error) => return Err(Unavailable::Reported(error.to_string()).into()),
                 }
             }
-            if let (Rules::Protocol7, Some(version)) = (command.rules, version) {
+            if let Some(version) = version.filter(|_| !command.rules.judges_stop_by_version()) {
                 command.follow_replies(version);
             }
-            command.now_ms = now_ms();
-            outcome = self.replicate(group_of(&command.id), command.encode()).await?;
+            outcome = self.replicate(group_of(&command.id), self.stamped(command.clone()).await?).await?;
         }
         Ok(outcome)
     }
@@ -65,8 +65,9 @@ impl Shards {
     async fn take_queued_before(&self, command: &mut Command, version: u64) -> Result<(), WriteError> {
         let take = Action::TakeQueued(TakeQueued { by: None, interrupts: true });
         let guard = Guard { version: Some(version), ..Guard::default() };
-        let take = Command { guard, ..Command::new(command.id.clone(), now_ms(), take) };
-        match self.replicate(group_of(&command.id), take.encode()).await {
+        let take =
+            self.stamped(Command { guard, ..Command::new(command.id.clone(), command.now_ms, take) }).await?;
+        match self.replicate(group_of(&command.id), take).await {
             Ok(Outcome::Written(written)) => command.follow_replies(written.version),
             // The next attempt tells what has become of the conversation.
             Ok(_) => {}

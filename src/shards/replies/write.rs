@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use super::ReplyError;
-use crate::clock::now_ms;
 use crate::conversation::{
     Action, BeginReply, CHUNK_PAGE_BYTES, ChangeReply, ChunkWrite, Chunks, Command, ConversationId, EndReply,
     Guard, IfReplying, Outcome, ReplyId, ReplyInfo, ReplyStep,
@@ -104,7 +103,10 @@ impl Shards {
         change: ChangeReply,
     ) -> Result<(ReplyInfo, bool), ReplyError> {
         let action = Action::ChangeReply(Box::new(change));
-        let command = Command::proposed(id.clone(), now_ms(), Guard::default(), action).encode();
+        let command = self
+            .stamped(Command::proposed(id.clone(), Guard::default(), action))
+            .await
+            .map_err(WriteError::from)?;
         replied(self.replicate(group_of(id), command).await?)
     }
 

@@ -1,37 +1,65 @@
-//! Keeps commands with a wrong time out of the log.
-//!
-//! A node dates commands by the [cluster's time](crate::clock). It uses its own clock only until it has heard
-//! the others, and so does a node of release 0.4.0 at all times. Such a date is checked again by the proposer
-//! before each attempt, and by the leader.
+//! Dates commands by the [cluster's time](crate::clock), and keeps those with another time out of the log.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::clock::{TOLERANCE, now_ms};
-use crate::conversation::{Action, GroupCommand};
-use crate::shards::Unavailable;
+use bytes::Bytes;
 
-/// The time in a command, and when this node got the command.
-#[derive(Clone, Copy)]
-pub(in crate::shards) struct Stamp(Option<(u64, Instant)>);
+use super::attached::Attached;
+use super::attempt::Deadline;
+use super::placement::group_of;
+use super::search::Search;
+use crate::clock::{TOLERANCE, later_ms, now_ms};
+use crate::conversation::{Action, Command, GroupCommand, PROTOCOL_17};
+use crate::shards::{Shards, Unavailable};
 
-impl Stamp {
-    pub(in crate::shards) fn of(entry: &GroupCommand) -> Stamp {
-        Stamp(match entry {
-            // A restore has the time of the conversation's creation.
-            GroupCommand::Command(command, _) if !matches!(command.action, Action::Restore(_)) => {
-                Some((command.now_ms, Instant::now()))
+impl Shards {
+    /// Encodes a client's command with the current time. A node that has just started first waits for another
+    /// node's clock.
+    pub(in crate::shards) async fn stamped(&self, mut command: Command) -> Result<Bytes, Unavailable> {
+        let attached = self.attached()?;
+        let group = group_of(&command.id);
+        if !attached.local.knows_time_for(group) {
+            // Boxed, since nearly all writes do without it and should not take memory for it.
+            Box::pin(attached.await_time(group, Deadline::after(self.0.request_timeout))).await?;
+        }
+        command.now_ms = now_ms();
+        match later_ms() {
+            None => {}
+            Some(later_ms) if self.requires_protocol(PROTOCOL_17) => command.count_expiry_from(later_ms),
+            // Older nodes know only one time for each command.
+            Some(later_ms) => command.now_ms = later_ms,
+        }
+        Ok(command.encode())
+    }
+}
+
+impl Attached {
+    async fn await_time(&self, group: u16, deadline: Deadline) -> Result<(), Unavailable> {
+        let mut search = Search::new(self, group);
+        while !self.local.knows_time_for(group) {
+            if !search.wait_to_retry(None, &deadline).await {
+                return Err(self.why_no_leader(group));
             }
-            _ => None,
-        })
+        }
+        Ok(())
     }
 
-    /// `age_max` is how old the command may have been when this node got it.
-    pub(in crate::shards) fn check(self, age_max: Duration) -> Result<(), Unavailable> {
-        let Some((stamp_ms, got)) = self.0 else { return Ok(()) };
-        let got_ms = now_ms().saturating_sub(got.elapsed().as_millis() as u64);
+    /// Rejects a forwarded command whose time a majority of the members contradicts. Its proposer may not
+    /// reach them. `age_max` is how long the command may have been under way.
+    pub(in crate::shards) fn check_stamp(
+        &self,
+        entry: &GroupCommand,
+        age_max: Duration,
+    ) -> Result<(), Unavailable> {
+        let GroupCommand::Command(command, _) = entry else { return Ok(()) };
         // Each of two nodes may differ from the majority by the tolerance.
         let [earlier_ms, later_ms] = [2 * TOLERANCE + age_max, 2 * TOLERANCE].map(|by| by.as_millis() as u64);
-        let is_right = (got_ms.saturating_sub(earlier_ms)..=got_ms + later_ms).contains(&stamp_ms);
-        if is_right { Ok(()) } else { Err(Unavailable::WrongClock) }
+        let now_ms = now_ms();
+        let is_right = (now_ms.saturating_sub(earlier_ms)..=now_ms + later_ms).contains(&command.now_ms);
+        // A restore has the time of the conversation's creation.
+        if is_right || matches!(command.action, Action::Restore(_)) || !self.local.is_time_agreed() {
+            return Ok(());
+        }
+        Err(Unavailable::WrongClock)
     }
 }

@@ -1,7 +1,6 @@
 //! Sends writes to the group's leader, wherever it is. Retries them only if they certainly had no effect.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::timeout_at;
@@ -13,7 +12,6 @@ use super::local::LocalReplica;
 use super::placement::META_GROUP;
 use super::route::Route;
 use super::search::Search;
-use super::stamp::Stamp;
 use crate::conversation::{
     Action, ChunkWrite, Command, FrameLocation, GroupCommand, NewExpiry, Outcome, Put,
 };
@@ -32,7 +30,6 @@ impl Attached {
         &self,
         group: u16,
         command: Bytes,
-        stamp: Stamp,
         deadline: &Deadline,
     ) -> Result<Outcome, WriteError> {
         // Check before sending: otherwise a command that is too large would be sent to the leader again and
@@ -40,11 +37,7 @@ impl Attached {
         self.check_size(&command)?;
         let mut search = Search::new(self, group);
         loop {
-            let knows_time = self.local.knows_time_for(group);
-            stamp.check(Duration::ZERO)?;
             let (outcome, asked) = match search.leader() {
-                // A leader that has just restarted leads again before it has heard the others.
-                Route::Here if !knows_time => (WriteOutcome::NotApplied(Unavailable::NoMajority), None),
                 Route::Here => (self.write_here(group, command.clone(), deadline).await, None),
                 Route::To(node) => (self.write_at(node, group, &command, deadline).await, Some(node)),
                 Route::Nowhere => (WriteOutcome::NotApplied(self.why_no_leader(group)), None),

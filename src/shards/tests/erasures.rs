@@ -164,7 +164,11 @@ async fn an_erasure_is_done_once_all_members_have_wiped_their_files() {
     assert_eq!(cluster.metrics(1).erasures_open.get(), 1);
 
     // One of them left the cluster instead.
-    *members.0.lock() = MemberReports { reports: vec![wiped(3)], removed: vec![("c".to_owned(), u64::MAX)] };
+    *members.0.lock() = MemberReports {
+        reports: vec![wiped(3)],
+        removed: vec![("c".to_owned(), u64::MAX)],
+        ..MemberReports::default()
+    };
     let entries = cluster.group(&id).commands();
     some_rounds().await;
     let ErasureStatus { done_at_ms, waits_for, left_with, .. } = status().await;

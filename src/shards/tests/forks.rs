@@ -276,7 +276,7 @@ impl AskMembers for Members {
         let up = forking.map(|forking_ms| Ok(WipeReport { forking_ms, ..WipeReport::default() }));
         let down = self.is_one_down.load(Ordering::Relaxed).then(|| Err("out of reach".to_owned()));
         let reports = up.chain(down).map(|report| (String::new(), report)).collect();
-        Box::pin(async { Ok(MemberReports { reports, removed: Vec::new() }) })
+        Box::pin(async { Ok(MemberReports { reports, ..MemberReports::default() }) })
     }
 }
 

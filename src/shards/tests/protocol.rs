@@ -7,9 +7,11 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::sleep;
 
-use super::fake::{Cluster, id};
-use crate::conversation::PROTOCOL_17;
-use crate::shards::{RequireProtocol, Unavailable};
+use super::fake::{Cluster, id, say};
+use crate::clock::now_ms;
+use crate::conversation::{Command, Outcome, PROTOCOL_17};
+use crate::shards::routing::placement::group_of;
+use crate::shards::{RequireProtocol, Unavailable, WriteError};
 
 /// The rest of the cluster.
 #[derive(Default)]
@@ -59,6 +61,29 @@ async fn a_version_is_required_once_all_nodes_speak_it() {
     let results = join_all((0..5).map(|_| node.require_protocol(PROTOCOL_17))).await;
     assert!(results.iter().all(Result::is_ok) && node.requires_protocol(PROTOCOL_17));
     assert_eq!(others.asked.load(Ordering::Relaxed), asked + 1, "the result is remembered");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_command_waits_until_all_nodes_can_read_it() {
+    let cluster = Cluster::of_three();
+    let id = id("chat");
+    cluster.create(&id).await;
+    let node = cluster.node(1);
+    let others = Arc::new(Others::default());
+    node.require_protocol_by(others.clone());
+    let mut command = Command::new(id.clone(), now_ms(), say("hello"));
+    command.count_expiry_from(now_ms());
+    let command = command.encode();
+
+    others.are_older.store(true, Ordering::Relaxed);
+    let rejected = node.replicate(group_of(&id), command.clone()).await;
+    assert!(matches!(rejected, Err(WriteError::NotApplied(Unavailable::OlderNode { .. }))), "{rejected:?}");
+    assert_eq!(cluster.group(&id).commands(), 1);
+
+    others.are_older.store(false, Ordering::Relaxed);
+    let outcome = node.replicate(group_of(&id), command).await;
+    assert!(matches!(outcome, Ok(Outcome::Appended { .. })), "{outcome:?}");
+    assert!(node.requires_protocol(PROTOCOL_17), "the upgrade is final");
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,11 +8,11 @@ use tokio::time::{Instant, sleep};
 use super::fake::{CallFault, Cluster, FRESH, WriteFault, id, put, say};
 use crate::clock::now_ms;
 use crate::conversation::{Action, Command, FrameLocation, Outcome, Put};
+use crate::shards::WriteError;
 use crate::shards::remote::codec::forward_write;
 use crate::shards::remote::transport::Method;
 use crate::shards::routing::links::WriteOutcome;
 use crate::shards::routing::placement::group_of;
-use crate::shards::{Unavailable, WriteError};
 
 fn is_appended(outcome: &Result<Outcome, WriteError>) -> bool {
     matches!(outcome, Ok(Outcome::Appended { .. }))
@@ -275,13 +275,11 @@ async fn invalid_commands_stay_out_of_the_log() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn commands_with_a_wrong_time_stay_out_of_the_log() {
+async fn forwarded_commands_with_a_wrong_time_stay_out_of_the_log() {
     let cluster = Cluster::of_three();
     let id = id("chat");
     for time_ms in [now_ms() - 3_600_000, now_ms() + 3_600_000] {
         let command = Command::new(id.clone(), time_ms, put()).encode();
-        let proposed = cluster.node(1).replicate(group_of(&id), command.clone()).await;
-        assert!(matches!(proposed, Err(WriteError::NotApplied(Unavailable::WrongClock))), "{proposed:?}");
         let body = forward_write(group_of(&id), &command).concat();
         let response = cluster.node(1).serve(Method::ForwardWrite as u16, body.into()).await.unwrap();
         assert!(matches!(WriteOutcome::decode(response), Ok(WriteOutcome::NotApplied(_))));

@@ -112,6 +112,8 @@ pub trait AskMembers: Send + Sync + 'static {
 pub struct MemberReports {
     /// The name of each member, and its report or why there is none.
     pub reports: Vec<(String, Result<WipeReport, String>)>,
+    /// The name of the member that has asked.
+    pub own_name: String,
     /// The names of removed nodes, and when they were removed.
     pub removed: Vec<(String, u64)>,
 }
@@ -197,6 +199,7 @@ mod tests {
         ];
         let members = MemberReports {
             reports: reports.into_iter().map(|(name, report)| (name.to_owned(), report)).collect(),
+            own_name: "a".to_owned(),
             removed: vec![("y".to_owned(), 50), ("x".to_owned(), 40), ("w".to_owned(), 39)],
         };
         let expected = [

@@ -3,7 +3,8 @@
 //! The leader of their group proposes that. Each replica then judges by the conversation's record and by the
 //! time in the entry, so a conversation that was written to in the last moment stays.
 //!
-//! While no majority of the clocks agrees, a leader proposes nothing: it might end conversations too early.
+//! Unless the clocks of a majority of the members agree, a leader proposes nothing: it might end
+//! conversations too early.
 //!
 //! The store knows when the next conversation of each group ends. The node waits for the first of these
 //! times, or until the store tells of an earlier one.

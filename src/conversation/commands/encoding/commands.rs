@@ -13,12 +13,13 @@ use bytes::Bytes;
 use crate::ConversationId;
 use crate::codec::{CodecError, Reader, Writer, read_list, read_some, write_list, write_some};
 use crate::commands::checkpoints::{WriteCheckpoints, read_entries, write_entries};
-use crate::commands::command::{Action, Command, Idempotency, Put, Rules};
+use crate::commands::command::{Action, Command, Idempotency, Put};
 use crate::commands::edit::EditEvent;
 use crate::commands::guard::Guard;
 use crate::commands::patch_event::PatchEvent;
 use crate::commands::queue::TakeQueued;
 use crate::commands::replies::{BeginReply, ChangeReply};
+use crate::commands::rules::Rules;
 use crate::commands::switch::Switch;
 use crate::commands::write::Write;
 use crate::commands::{rewind, times};
@@ -41,6 +42,8 @@ const FORMAT_GUARDED: u8 = 2;
 const FORMAT_OF_PROTOCOL_8: u8 = 3;
 const FORMAT_OF_PROTOCOL_15: u8 = 4;
 const FORMAT_OF_PROTOCOL_16: u8 = 5;
+/// As the previous format, followed by the latest clock. It came with peer protocol 17.
+const FORMAT_WITH_CLOCK: u8 = 6;
 
 const PUT: u8 = 0;
 const PATCH_METADATA: u8 = 1;
@@ -341,6 +344,7 @@ impl Command {
     pub fn encode(&self) -> Bytes {
         let is_plain = self.guard.is_empty() && self.id.is_plain() && self.action.fits_format_1();
         let format = match self.rules {
+            _ if self.latest_clock_ms.is_some() => FORMAT_WITH_CLOCK,
             Rules::Protocol16 => FORMAT_OF_PROTOCOL_16,
             Rules::Protocol15 => FORMAT_OF_PROTOCOL_15,
             Rules::Protocol8 => FORMAT_OF_PROTOCOL_8,
@@ -372,32 +376,34 @@ impl Command {
             out.flag(*is_reset);
             write_entries(&mut out, entries);
         }
+        if let Some(latest_ms) = self.latest_clock_ms {
+            out.varint(latest_ms);
+        }
         out.finish()
     }
 
     /// The conversation that an encoded command names. `None` for other entries of a log.
     pub fn id_of(encoded: &Bytes) -> Option<ConversationId> {
-        let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_PROTOCOL_16).ok()?;
+        let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_WITH_CLOCK).ok()?;
         input.id().ok()
     }
 
     /// Whether an encoded entry begins a reply. Reads only its first bytes, since every write is looked at.
     pub fn begins_reply(encoded: &Bytes) -> bool {
         let ordinal = || {
-            let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_PROTOCOL_16)?;
+            let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_WITH_CLOCK)?;
             let _id = input.bytes()?;
             let _now_ms = input.varint()?;
             let _guard = Guard::read_from(&mut input)?;
             input.u8()
         };
-        matches!(encoded.first(), Some(&(FORMAT_GUARDED..=FORMAT_OF_PROTOCOL_16)))
-            && ordinal() == Ok(BEGIN_REPLY)
+        matches!(encoded.first(), Some(&(FORMAT_GUARDED..=FORMAT_WITH_CLOCK))) && ordinal() == Ok(BEGIN_REPLY)
     }
 
     /// Reads a command back. `base` is where its encoding begins in the journal. Also returns the location of
     /// every message body, in order.
     pub fn decode(bytes: Bytes, base: FrameLocation) -> Result<(Command, Vec<Location>), CodecError> {
-        let (mut input, format) = Reader::up_to(bytes, FORMAT_OF_PROTOCOL_16)?;
+        let (mut input, format) = Reader::up_to(bytes, FORMAT_WITH_CLOCK)?;
         let mut locations = Vec::new();
         let id = input.id()?;
         let now_ms = input.varint()?;
@@ -407,9 +413,10 @@ impl Command {
             return Err(CodecError::UnknownOrdinal { what: "action", value: ordinal.into() });
         }
         let action = Action::read_from(&mut input, ordinal, base, &mut locations)?;
+        let latest_clock_ms = (format == FORMAT_WITH_CLOCK).then(|| input.varint()).transpose()?;
         input.expect_end()?;
         let rules = match format {
-            FORMAT_OF_PROTOCOL_16 => Rules::Protocol16,
+            FORMAT_OF_PROTOCOL_16 | FORMAT_WITH_CLOCK => Rules::Protocol16,
             FORMAT_OF_PROTOCOL_15 => Rules::Protocol15,
             FORMAT_OF_PROTOCOL_8 => Rules::Protocol8,
             _ => Rules::Protocol7,
@@ -417,7 +424,7 @@ impl Command {
         if guard.stopped_at.is_some() && rules == Rules::Protocol7 {
             return Err(CodecError::Invalid("flag"));
         }
-        Ok((Command { id, now_ms, guard, action, rules }, locations))
+        Ok((Command { id, now_ms, guard, action, rules, latest_clock_ms }, locations))
     }
 
     /// Enough for a command whose messages have a few parts each.

@@ -10,7 +10,7 @@ use crate::replies::state::{Details, MAX_PIECES, OUTCOME_KEPT_MS, Piece, Reply};
 use crate::replies::{
     MAX_OPEN_REPLIES, MAX_REPLY_BYTES, MAX_REPLY_BYTES_OF_PROTOCOL_7, ReplyInfo, ReplyStatus,
 };
-use crate::{Conversation, ConversationId, ErasureRecord, EventId, Location, Outcome, Rejection, Rules};
+use crate::{Conversation, ConversationId, ErasureRecord, EventId, Location, Outcome, Rejection};
 
 impl ChangeTo<'_> {
     /// The locations of the entry are those of [`BeginReply::bodies`].
@@ -37,7 +37,7 @@ impl ChangeTo<'_> {
                 return Ok(self.repeating(Some(seq), rejected));
             }
             // Replacing an outdated revision would rewind all turns after it.
-            if entry.command.rules >= Rules::Protocol8 && !self.log().transcript()?.contains(seq) {
+            if self.rules().continues_only_transcript() && !self.log().transcript()?.contains(seq) {
                 let message = format!("event {seq} was rewound or replaced, so it cannot be continued");
                 return Err(Rejection::InvalidRange { message, covering: None }.into());
             }
@@ -77,7 +77,7 @@ impl ChangeTo<'_> {
             pieces: Vec::new(),
             packed: 0,
             redacted: None,
-            details: (entry.command.rules >= Rules::Protocol8).then_some(details),
+            details: self.rules().records_reply_details().then_some(details),
         };
         reply.add(&Chunks::new(&begin.chunks), 0, entry.locations[1]);
         if entry.command.guard.if_replying == IfReplying::Beside && self.conversation.open_replies() > 0 {

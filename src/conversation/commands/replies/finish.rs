@@ -10,7 +10,7 @@ use crate::record::unanswered::Unanswered;
 use crate::replies::{ReplyEnd, ReplyInfo, ReplyStatus};
 use crate::{
     ChangeKind, CompactRange, Counted, Gaps, Location, Outcome, QueueChange, Rejection, Relation,
-    RelationKind, Rules, Write,
+    RelationKind, Write,
 };
 
 impl ChangeTo<'_> {
@@ -41,7 +41,7 @@ impl ChangeTo<'_> {
             status = ReplyStatus::Stopped;
         }
         if status != ReplyStatus::Abandoned
-            && self.entry.command.rules >= Rules::Protocol16
+            && self.rules().records_empty_replies()
             && self.conversation.unanswered().is_some_and(|unanswered| unanswered.is_due())
         {
             appended.full_changes.extend(self.record(ChangeKind::Queue(QueueChange::Answered)));

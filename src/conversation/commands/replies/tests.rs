@@ -330,8 +330,6 @@ fn an_edit_passes_one_reply_unless_that_continues_a_message_and_needs_protocol_1
         rig.begin(BeginReply { continues, ..beginning("r") }).unwrap();
         assert!(rig.is_rejected_as_replying(guard(IfReplying::Reject), edit()));
         assert_eq!(rig.is_rejected_as_replying(guard(IfReplying::Proceed), edit()), is_rejected);
-        let encoded = rig.real.command(guard(IfReplying::Proceed), edit()).encode();
-        assert_eq!(GroupCommand::decode(encoded, FrameLocation::default()).unwrap().required_protocol(), 16);
     }
 }
 

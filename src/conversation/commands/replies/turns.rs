@@ -9,7 +9,7 @@ use crate::commands::apply::ChangeTo;
 use crate::messages::kinds::{is_silent, is_whole_exchange};
 use crate::record::rejection::Stopped;
 use crate::record::transcript::Transcript;
-use crate::{Action, Command, Conversation, NewMessage, Rejection, Revisions, RoleKind, Rules, ToolRef};
+use crate::{Action, Command, Conversation, NewMessage, Rejection, Revisions, RoleKind, ToolRef};
 
 /// What a beginning, a rewind or a message of the user does while a reply is open. The ordinals are
 /// persisted.
@@ -49,7 +49,7 @@ impl ChangeTo<'_> {
         let replies = open().map(|reply| reply.info.id.clone()).collect();
         // A stop replaces the message that a reply continues, so the command could not keep it.
         let keeps_continued = open().any(|reply| reply.continues.is_some() && reply.continues <= keeps);
-        if command.rules >= Rules::Protocol8 && command.stops_replies() && !keeps_continued {
+        if self.rules().judges_stop_by_version() && command.stops_replies() && !keeps_continued {
             return Err(Rejection::StopFirst { replies, version: self.conversation.version() });
         }
         Err(Rejection::Replying { replies })
@@ -115,12 +115,12 @@ impl Command {
         self.action.contents().closes || self.guard.if_replying == IfReplying::Stop
     }
 
-    /// Whether it is an edit that leaves an open reply open. Nodes before protocol 16 never propose one.
-    pub(crate) fn edits_during_reply(&self) -> bool {
+    /// Whether it is an edit that leaves an open reply open.
+    fn edits_during_reply(&self) -> bool {
         matches!(self.action, Action::Edit(_)) && self.guard.if_replying.proceeds()
     }
 
-    /// Prepares a command under [`Rules::Protocol7`] for another attempt. Its conditions held when it was
+    /// Prepares a command under [`Rules::Protocol7`](crate::Rules) for another attempt. Its conditions held when it was
     /// rejected, and then the stopped replies brought the conversation to `version`. So if it required a
     /// version, it now requires that one.
     pub fn follow_replies(&mut self, version: u64) {

@@ -299,6 +299,12 @@ fn commands_of_protocol_16() -> Vec<(&'static str, Command)> {
     ]
 }
 
+fn command_with_latest_clock() -> (&'static str, Command) {
+    let mut command = command(Action::Tombstone);
+    command.count_expiry_from(1_700_000_000_999);
+    ("with_latest_clock", command)
+}
+
 pub(super) fn all_commands() -> Vec<(&'static str, Command)> {
     commands()
         .into_iter()
@@ -314,6 +320,7 @@ pub(super) fn all_commands() -> Vec<(&'static str, Command)> {
         .chain(commands_with_copies())
         .chain(commands_that_edit())
         .chain(commands_of_protocol_16())
+        .chain([command_with_latest_clock()])
         .collect()
 }
 

@@ -1,0 +1,116 @@
+//! Answers the queue's question: can this tool call still get a result?
+//!
+//! Queued messages wait for the calls that can. Calls are given up from the oldest on, so the answer is one
+//! seq, `Queue::interrupted_upto`: no call up to it will get a result. That seq only rises.
+//!
+//! | A call gets no result if | Checked when | By |
+//! | --- | --- | --- |
+//! | its reply was stopped, has failed or was abandoned | the reply ends; a message is queued | `replies::finish`; `broken_off_upto`, and the proposer once the record has forgotten the reply |
+//! | it was redacted | the redaction is applied; a message is queued | `erase`; `redacted_upto` |
+//! | it has run or was denied, and that answer has left the transcript | a message is queued; a command copies or removes events | [`Log::closed_calls`] |
+//! | it lies before the last round, or before a result that has lost its call | the same | `passed_upto` |
+//! | it is a placeholder that a fork has inherited | the same | `placeholders_upto` |
+//!
+//! Under older [rules](super::rules), the last three rows apply in part or not at all.
+
+use super::apply::{ChangeTo, Effects};
+use super::command::Action;
+use super::pending_history::PendingHistory;
+use crate::messages::kinds::needs_result;
+use crate::record::closed_calls::{ALL_CALLS, Checked, NO_CALL};
+use crate::record::history::Log;
+use crate::record::queue::QueueState;
+use crate::record::runs::HistoryError;
+use crate::replies::ReplyStatus;
+
+impl ChangeTo<'_> {
+    /// The seq up to which calls will get no result, for a message that is about to be queued.
+    pub(super) fn interrupted_when_queuing(&self, seen_by_proposer: u64) -> Result<u64, HistoryError> {
+        if self.conversation.awaited_calls().next().is_none() {
+            return Ok(NO_CALL);
+        }
+        let closed = if self.rules().follows_copies() { self.closed_upto(self.log())? } else { NO_CALL };
+        let seen_by_proposer = seen_by_proposer.min(self.conversation.last_seq);
+        Ok(closed.max(self.redacted_upto()?).max(self.broken_off_upto()?).max(seen_by_proposer))
+    }
+
+    /// Gives up the calls that the queue waits for, if this command has closed them.
+    pub(super) fn interrupt_closed_calls(&mut self, effects: &Effects) -> Result<(), HistoryError> {
+        let checks_losses = self.rules().checks_all_calls();
+        let may_close = match &self.entry.command.action {
+            Action::Switch(_) => true,
+            Action::Write(write) => !write.copies.is_empty() || checks_losses && write.may_rewind(),
+            Action::Edit(_)
+            | Action::Rewind { .. }
+            | Action::RemoveRounds { .. }
+            | Action::Summarise { .. }
+            | Action::Redact { .. } => checks_losses,
+            _ => false,
+        };
+        let conversation = &mut *self.conversation;
+        let waits = conversation.queue_state() == Some(QueueState::AwaitsResults);
+        // A fork rejects copies until it has all its events, but not a retry.
+        if may_close && waits && conversation.unanswered().is_some() && !conversation.lacks_records() {
+            let history = PendingHistory { effects, stored: self.entry.outside };
+            let closed_upto = self.closed_upto(Log { history: &history, ..self.log() })?;
+            self.conversation.interrupt_calls(closed_upto);
+        }
+        Ok(())
+    }
+
+    /// The last seq at the end of the newest reply that did not complete, if the record still has that reply.
+    fn broken_off_upto(&self) -> Result<u64, HistoryError> {
+        let replies = &self.conversation.replies;
+        let remembered =
+            replies.list.iter().map(|reply| &reply.info).chain(replies.last.iter().map(|last| &last.0));
+        let broken_off = remembered.filter(|reply| reply.status != ReplyStatus::Completed);
+        let ended_at = broken_off.filter_map(|reply| Some(reply.end.as_ref()?.version)).max();
+        ended_at.map_or(Ok(NO_CALL), |version| self.log().last_seq_at(self.conversation.inner(version)))
+    }
+
+    /// The newest awaited call that was redacted.
+    fn redacted_upto(&self) -> Result<u64, HistoryError> {
+        let is_redacted = self.is_redacted()?;
+        Ok(self.conversation.awaited_calls().filter(|seq| is_redacted(*seq)).max().unwrap_or(NO_CALL))
+    }
+
+    /// The last three rows of the table.
+    fn closed_upto(&self, log: Log<'_>) -> Result<u64, HistoryError> {
+        let version = self.conversation.version;
+        let upto_seq = if self.rules().checks_all_calls() {
+            let closed = log.closed_calls(version, Checked::All)?.upto_seq;
+            closed.max(passed_upto(log)?).max(self.placeholders_upto(log)?)
+        } else {
+            log.closed_calls(version, Checked::Newest)?.upto_seq
+        };
+        Ok(upto_seq.min(self.conversation.last_seq))
+    }
+
+    /// The newest awaited event that contains no call any more. The changes of a fork do not name the
+    /// redactions that it has inherited, so only the event itself tells.
+    fn placeholders_upto(&self, log: Log<'_>) -> Result<u64, HistoryError> {
+        let mut events = log.events();
+        let mut upto_seq = NO_CALL;
+        for seq in self.conversation.awaited_calls() {
+            if !events.get(seq)?.parts.listed().unwrap_or_default().iter().any(needs_result) {
+                upto_seq = upto_seq.max(seq);
+            }
+        }
+        Ok(upto_seq)
+    }
+}
+
+/// A window awaits no result for the calls up to this seq. They lie before the last round, or before a result
+/// that has lost its call, which a window shows as a user message.
+fn passed_upto(log: Log<'_>) -> Result<u64, HistoryError> {
+    let transcript = log.transcript()?;
+    let Some(&(oldest, _)) = log.waiting(&transcript, Checked::All)?.last() else { return Ok(ALL_CALLS) };
+    let mut events = log.events();
+    let mut upto_seq = oldest - 1;
+    for seq in transcript.after(oldest) {
+        if events.get(seq)?.calls_of_results(seq).any(|call| !transcript.contains(call)) {
+            upto_seq = seq;
+        }
+    }
+    Ok(upto_seq)
+}
