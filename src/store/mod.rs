@@ -33,7 +33,9 @@ mod wipes;
 pub(crate) use self::damage::{Findings, file_name};
 pub use self::error::StoreError;
 pub use self::failure::{Failure, FailureReason};
-pub(crate) use self::group::{Found, KnownErasure, OpenErasures, OwnCopy, Replicas, UnlockedRead};
+pub(crate) use self::group::{
+    ConversationDigest, Found, KnownErasure, OpenErasures, OwnCopy, Replicas, UnlockedRead,
+};
 pub use self::group::{GroupStore, Trimmable};
 pub use self::index::{Applied, Batch, Copied, Index, IndexError, Records, SledIndex};
 pub(crate) use self::lists::{Label, Lists};
@@ -42,7 +44,7 @@ pub(crate) use self::readers::Reading;
 pub use self::shared::CacheSizes;
 pub(crate) use self::shared::SharedStore;
 pub(crate) use self::snapshots::arrivals::Arrivals;
-pub(crate) use self::snapshots::block::{Block, by_block, completes};
+pub(crate) use self::snapshots::block::{Block, by_block, completes, newest_erased};
 pub(crate) use self::snapshots::export::{Receiver, Resume};
 pub(crate) use self::snapshots::moves::Vacated;
 pub(crate) use self::snapshots::survey::{SealedUse, Survey};

@@ -1,6 +1,7 @@
 //! What all groups of a node share: the index, the lists of conversations, caches with their limits, and what
 //! has to be wiped.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -44,6 +45,9 @@ pub(crate) struct SharedStore {
     /// Notified when a conversation may end before all others of its group. See
     /// [`GroupStore::next_end_ms`](super::GroupStore::next_end_ms).
     pub(crate) earlier_ends: watch::Sender<()>,
+    /// The groups whose replica here is due to be compared with the others, because a snapshot has filled it
+    /// or a scrub has reached it. Whoever compares them takes them out.
+    pub(crate) to_compare: watch::Sender<BTreeSet<u16>>,
     pub(super) bodies: Bodies,
     pub(super) record_memory: RecordMemory,
     pub(super) runs: RunCaches,
@@ -60,6 +64,7 @@ impl SharedStore {
             compresses_snapshots: AtomicBool::new(false),
             new_pins: watch::Sender::new(()),
             earlier_ends: watch::Sender::new(()),
+            to_compare: watch::Sender::default(),
             bodies: Bodies::new(sizes.messages / 4 * 3, metrics.clone()),
             record_memory: RecordMemory::new(sizes.records, metrics.clone()),
             metrics,
@@ -78,6 +83,10 @@ impl SharedStore {
     pub(crate) fn forget_before(&self, segment: u32) {
         self.bodies.forget_before(segment);
         self.runs.clear();
+    }
+
+    pub(crate) fn ask_for_comparison(&self, group: u16) {
+        self.to_compare.send_if_modified(|groups| groups.insert(group));
     }
 
     /// Bytes of all conversation records in memory, saved or not.

@@ -131,7 +131,7 @@ impl Reclaimer {
                 let mut lost = known.lost.keys().filter(|id| (self.settings.group_of)(id) == store.group());
                 lost.try_for_each(|id| assess(store, id.clone()))?;
             } else {
-                store.all_ids(None).try_for_each(|id| assess(store, id?))?;
+                store.all_ids().try_for_each(|id| assess(store, id?))?;
             }
         }
         // A damaged segment leaves the journal in any case, since no index could be rebuilt from it.

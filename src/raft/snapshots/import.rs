@@ -4,6 +4,10 @@
 //! If a transfer breaks off, the conversations that have arrived completely are kept. The next transfer
 //! continues after them, whichever leader sends it. Conversations can change while a transfer runs. So those
 //! that have changed since the first transfer began are sent again at the end.
+//!
+//! The next sender may have applied less than the last one. It would then send a conversation that is older
+//! than an erasure of its ID that has arrived, which apply cannot handle. So nothing is kept from the first
+//! such erasure on.
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +20,7 @@ use crate::journal::{FrameKind, Position};
 use crate::raft::log::codec::{self, ImportBegin};
 use crate::raft::log::log_store::LogStore;
 use crate::raft::types;
-use crate::store::{Arrivals, GroupStore, Resume, completes};
+use crate::store::{Arrivals, GroupStore, Resume, completes, newest_erased};
 
 /// The blocks of one snapshot in this node's journal.
 pub(crate) struct Import {
@@ -34,6 +38,8 @@ pub(crate) struct Import {
     sealing: Sealing,
     /// How many of the frames belong to conversations that have arrived completely.
     whole: usize,
+    /// The progress before each block with erasures.
+    before_erasures: Vec<Progress>,
     /// What was already here when this transfer began, as its sender was told. `None` if it began from
     /// scratch.
     told: Option<Resume>,
@@ -42,6 +48,13 @@ pub(crate) struct Import {
     /// Whether the snapshot is being installed. The frames are then no longer given up when this value is
     /// dropped.
     taken: bool,
+}
+
+/// How far an import was before a block whose newest erasure has the log index `erased_at`.
+struct Progress {
+    erased_at: u64,
+    whole: usize,
+    upto: Option<ConversationId>,
 }
 
 /// Whether the bodies of an import are sealed.
@@ -76,6 +89,7 @@ impl Import {
             frames: Vec::new(),
             sealing: Arrivals::begin(store).map_or(Sealing::Off, |arrivals| Sealing::On(arrivals.into())),
             whole: 0,
+            before_erasures: Vec::new(),
             told: None,
             here: Resume { since: at, upto: None },
             taken: false,
@@ -86,6 +100,12 @@ impl Import {
     pub(crate) async fn resume(&mut self, at: u64) -> io::Result<()> {
         self.next = None;
         self.flush().await?;
+        if let Some(first) = self.before_erasures.iter().position(|before| before.erased_at > at)
+            && let Some(Progress { whole, upto, .. }) = self.before_erasures.drain(first..).next()
+        {
+            self.whole = whole;
+            self.here.upto = upto;
+        }
         self.frames.truncate(self.whole);
         let kept = self.whole as u32;
         self.from = self.log.begin_import(&ImportBegin { base: self.base, kept }).await?;
@@ -116,6 +136,12 @@ impl Import {
             self.frames.push((position, block.len() as u32));
             if let Some(id) = completes(block) {
                 self.arrived(id);
+            } else if let Some(erased_at) = newest_erased(block) {
+                self.before_erasures.push(Progress {
+                    erased_at,
+                    whole: self.whole,
+                    upto: self.here.upto.clone(),
+                });
             }
         }
         self.next = Some(number + 1);

@@ -32,11 +32,6 @@ impl IdRun {
         self.ids.extend(ids);
     }
 
-    /// Removes the ids of events from `seq` on.
-    pub(in crate::store) fn cut(&mut self, seq: u64) {
-        self.ids.retain(|at, _| *at < seq);
-    }
-
     pub(in crate::store) fn len(&self) -> u64 {
         self.ids.len() as u64
     }
@@ -130,7 +125,6 @@ mod tests {
         run.follow([(131, EventId { id: 1, content: 2 })]);
         let expected = [&[1_u8, 2][..], &1_u64.to_be_bytes(), &2_u64.to_be_bytes()].concat();
         assert_eq!(run.encode(), expected);
-        run.cut(131);
-        assert!(run.encode().is_empty());
+        assert!(IdRun::default().encode().is_empty());
     }
 }

@@ -139,7 +139,7 @@ impl GroupStore {
             match effects.hidden {
                 Some(erasure) => {
                     watchers.erase(id);
-                    self.note_erased(erasures, id, index, erasure, false);
+                    self.note_erased(erasures, id, index, erasure, false)?;
                 }
                 None if live.conversation().is_hidden() => {}
                 None => {

@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::GroupStore;
+use crate::clock::now_ms;
 use crate::conversation::{
     ChunkWrite, Command, Conversation, ConversationId, DoneErasures, DonePortion, Erasure, ErasureRecord,
     ErasuresDone, FrameLocation, MAX_CHUNK_WRITES, MAX_OVERDUE, MAX_RESTORED_ERASURES, MAX_TRIMS,
     MAX_WATERMARKS, Outcome, Rejection, RestoredErasures,
 };
-use crate::store::index::group_index::GroupIndex;
 use crate::store::index::runs::RunCounts;
 use crate::store::state::GroupState;
 use crate::store::state::erasures::ErasureLog;
@@ -60,11 +60,7 @@ impl GroupStore {
         self.shared.runs.forget_all(id, runs);
         watchers.erase(id);
         unarchived.erased(id, erased.unarchived());
-        // A snapshot may have brought this conversation as it was, and yet all erasures since.
-        if erasures.newest_of(id, &self.index)?.is_none_or(|(known, _)| known < at) {
-            self.note_erased(erasures, id, at, erasure, erased.archived_version().is_some());
-        }
-        Ok(())
+        self.note_erased(erasures, id, at, erasure, erased.archived_version().is_some())
     }
 
     /// Notes that the entry at log index `at` has erased a conversation. One that stays for its forks is
@@ -77,10 +73,14 @@ impl GroupStore {
         at: u64,
         erasure: Erasure,
         is_archived: bool,
-    ) {
-        let named_ms = erasure.at_ms;
-        let record = ErasureRecord { id: id.digest(), seq: 0, erasure, named_ms, is_archived };
-        self.note_erasure(erasures, at, record);
+    ) -> Result<(), StoreError> {
+        // Snapshots of release 0.5.0 and earlier have a conversation as it was, and yet all erasures since.
+        if erasures.newest_of(id, &self.index)?.is_none_or(|(known, _)| known < at) {
+            let named_ms = erasure.at_ms;
+            let record = ErasureRecord { id: id.digest(), seq: 0, erasure, named_ms, is_archived };
+            self.note_erasure(erasures, at, record);
+        }
+        Ok(())
     }
 
     /// What entries up to this log index have erased is not needed any more. A conversation that a later
@@ -125,7 +125,8 @@ impl GroupStore {
     pub(super) fn note_erasure(&self, erasures: &mut ErasureLog, at: u64, record: ErasureRecord) {
         erasures.add(at, record);
         self.may_have_erased.store(true, Ordering::Relaxed);
-        self.shared.wipes.schedule(record.named_ms, self.group(), at);
+        // The proposer's clock may be fast.
+        self.shared.wipes.schedule(record.named_ms.min(now_ms()), self.group(), at);
     }
 
     /// Applies an entry with erasures of another cluster. They need no wipe, so they are done immediately,
@@ -296,17 +297,5 @@ impl GroupStore {
     /// No erasure has a greater log index.
     pub(crate) fn newest_erasure(&self) -> Result<u64, StoreError> {
         Ok(self.lock_readable()?.erasures.newest())
-    }
-
-    /// Calls `look` with all that is known of erasures at one moment. What the index has of it does not
-    /// change meanwhile.
-    pub(in crate::store) fn with_erasures<T>(
-        &self,
-        look: impl FnOnce(&ErasureLog, &GroupIndex) -> Result<T, StoreError>,
-    ) -> Result<T, StoreError> {
-        let _index = self.index_lock.lock();
-        // Copied, so that entries are applied while the records are read.
-        let erasures = self.lock_readable()?.erasures.clone();
-        look(&erasures, &self.index)
     }
 }

@@ -17,6 +17,7 @@
 mod apply;
 mod bodies;
 mod checkpoint;
+mod contents;
 mod digest;
 mod due;
 mod erase;
@@ -40,9 +41,10 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
+pub(super) use self::contents::{Contents, Overview};
+pub(crate) use self::digest::ConversationDigest;
 pub(crate) use self::erase::{KnownErasure, OpenErasures};
 use self::exports::Exports;
-pub(super) use self::read::Contents;
 pub(super) use self::salvage::distinct;
 pub(crate) use self::salvage::{Found, OwnCopy, Replicas};
 pub use self::trimmable::Trimmable;

@@ -5,24 +5,13 @@ use std::iter;
 use std::sync::Arc;
 
 use super::GroupStore;
-use crate::conversation::{ApplyContext, Conversation, ConversationId, HistoryError};
+use crate::conversation::{ApplyContext, Conversation, ConversationId};
 use crate::store::StoreError;
-use crate::store::event_ids::id_runs::{IdRun, id_runs_of};
-use crate::store::idempotency::key_runs::{KeyRecord, key_runs_of};
 use crate::store::index::runs::FullRun;
 use crate::store::state::GroupState;
-use crate::store::state::view::{GroupView, ids_missing, keys_missing};
 
 /// How many ids [`GroupStore::all_ids`] reads at a time.
 const IDS_AT_A_TIME: usize = 256;
-
-/// A conversation's record, and what the store has of it other than the record and the full runs.
-pub(in crate::store) struct Contents {
-    pub(in crate::store) state: Conversation,
-    pub(in crate::store) keys: Vec<KeyRecord>,
-    /// Each with the number of its run. None is empty.
-    pub(in crate::store) event_ids: Vec<(u64, IdRun)>,
-}
 
 impl GroupStore {
     /// Calls `look` with a conversation, under the group's lock. Returns `None` if the conversation does not
@@ -100,9 +89,10 @@ impl GroupStore {
     }
 
     /// Calls `look` with the group's full runs, idempotency keys and ids of events, under the group's lock.
+    #[cfg(test)]
     pub(in crate::store) fn with_view<T>(
         &self,
-        look: impl FnOnce(&GroupView<'_>) -> Result<T, HistoryError>,
+        look: impl FnOnce(&super::GroupView<'_>) -> Result<T, crate::conversation::HistoryError>,
     ) -> Result<T, StoreError> {
         let state = self.lock_readable()?;
         Ok(look(&self.view(&state.unsaved, &state.erasures))?)
@@ -116,8 +106,20 @@ impl GroupStore {
         first_version: u64,
         number: u64,
     ) -> Result<Option<Arc<R>>, StoreError> {
-        let mut state = self.lock_readable()?;
-        if !self.is_in_generation(&mut state, id, first_version)? {
+        self.locked_run(&mut *self.lock_readable()?, id, first_version, number)
+    }
+
+    /// Like [`Self::run_in_generation`], for a caller that holds the lock.
+    pub(super) fn locked_run<R: FullRun>(
+        &self,
+        state: &mut GroupState,
+        id: &ConversationId,
+        first_version: u64,
+        number: u64,
+    ) -> Result<Option<Arc<R>>, StoreError> {
+        // A restore after an erasure begins the same generation again, without its runs.
+        let lacks_it = |conversation: &Conversation| !R::is_full_in(conversation, number);
+        if !self.is_in_generation(state, id, first_version)? || state.records.get(id).is_some_and(lacks_it) {
             return Ok(None);
         }
         Ok(Some(self.view(&state.unsaved, &state.erasures).run_uncached(id, number)?))
@@ -130,73 +132,16 @@ impl GroupStore {
         id: &ConversationId,
         first_version: u64,
     ) -> Result<bool, StoreError> {
-        if state.erasures.has_records() {
+        if !state.erasures.is_unused() {
             self.load(state, id)?;
         }
         Ok(state.is_in_generation(id, first_version))
     }
 
-    /// Returns a conversation's record with all its idempotency records and ids of events. If some were
-    /// removed since the record was read, or the conversation was erased, all are read again.
-    pub(in crate::store) fn contents(&self, id: &ConversationId) -> Result<Option<Contents>, StoreError> {
-        loop {
-            let Some(state) = self.read_also_hidden(id, |c, _| c.clone())? else { return Ok(None) };
-            let numbers = state.key_numbers();
-            let mut keys = Vec::new();
-            for run in key_runs_of(numbers.clone()) {
-                let run = self.with_view(|view| view.key_run(id, run))?.into_iter();
-                let counted = run.filter(|(number, _)| numbers.contains(number));
-                keys.extend(counted.map(|(number, (digest, record))| (number, digest, record.encode())));
-            }
-            let event_ids = self.id_runs(id, &state)?;
-            if numbers.is_empty() && state.events_with_id() == 0 {
-                return Ok(Some(Contents { state, keys, event_ids }));
-            }
-            let has_keys = keys.len() as u64 == numbers.end - numbers.start;
-            let has_ids = event_ids.iter().map(|(_, run)| run.len()).sum::<u64>() == state.events_with_id();
-            let generation = state.first_version();
-            let compare = |c: &Conversation| (c.first_version() == generation, c.key_numbers() == numbers);
-            match self.read_also_hidden(id, |c, _| compare(c))? {
-                Some((true, _)) if has_keys && has_ids => {
-                    return Ok(Some(Contents { state, keys, event_ids }));
-                }
-                Some((true, true)) => {
-                    let missing = if has_keys { ids_missing(id) } else { keys_missing(id) };
-                    return Err(missing.into());
-                }
-                _ => {}
-            }
-        }
-    }
-
-    /// Returns the ids of the events that `state` has. More may have come since it was read.
-    pub(in crate::store) fn id_runs(
-        &self,
-        id: &ConversationId,
-        state: &Conversation,
-    ) -> Result<Vec<(u64, IdRun)>, StoreError> {
-        let mut runs = Vec::new();
-        if state.events_with_id() == 0 {
-            return Ok(runs);
-        }
-        let seqs = state.recorded_seqs();
-        for number in id_runs_of(seqs.clone()) {
-            let mut run = self.with_view(|view| view.id_run(id, number))?;
-            run.cut(seqs.end);
-            if run.len() > 0 {
-                runs.push((number, run));
-            }
-        }
-        Ok(runs)
-    }
-
-    /// All conversations whose id is greater than `after`, in id order. The group's lock is not held in
-    /// between, so what is created or erased meanwhile may be among them or not.
-    pub(crate) fn all_ids(
-        &self,
-        after: Option<&ConversationId>,
-    ) -> impl Iterator<Item = Result<ConversationId, StoreError>> {
-        let mut last = after.cloned();
+    /// All conversations, in id order. The group's lock is not held in between, so what is created or erased
+    /// meanwhile may be among them or not.
+    pub(crate) fn all_ids(&self) -> impl Iterator<Item = Result<ConversationId, StoreError>> {
+        let mut last = None;
         let mut ids = Vec::new().into_iter();
         let mut next = move || -> Result<Option<ConversationId>, StoreError> {
             if ids.as_slice().is_empty() {

@@ -6,40 +6,36 @@ use crate::store::StoreError;
 use crate::store::index::runs::FullRun;
 
 impl GroupStore {
-    /// Calls `relocate` with each location in a conversation's record. Returns false if the conversation does
+    /// Calls `relocate` with each location in a conversation's record. Does nothing if the conversation does
     /// not exist.
     pub(in crate::store) fn relocate_in_record(
         &self,
         id: &ConversationId,
         relocate: &mut dyn FnMut(&mut Location),
-    ) -> Result<bool, StoreError> {
+    ) -> Result<(), StoreError> {
         let mut state = self.lock_verified_for([id])?;
         self.load(&mut state, id)?;
-        let Some(live) = state.records.get_mut(id) else { return Ok(false) };
+        let Some(live) = state.records.get_mut(id) else { return Ok(()) };
         live.relocate(&self.shared.record_memory, relocate);
         state.progress.note_change();
-        Ok(true)
+        Ok(())
     }
 
-    /// Calls `relocate` with each location in a full run, and returns the changed run. `None` if the
-    /// conversation is no longer in the generation that began with `first_version`: what was erased must not
-    /// get back into the index.
+    /// Calls `relocate` with each location in a full run. Does nothing if the conversation is no longer in
+    /// the generation that began with `first_version`: what was erased must not get back into the index.
     pub(in crate::store) fn relocate_in_run<R: FullRun>(
         &self,
         id: &ConversationId,
         first_version: u64,
         number: u64,
         relocate: &mut dyn FnMut(&mut Location),
-    ) -> Result<Option<R>, StoreError> {
+    ) -> Result<(), StoreError> {
         let mut state = self.lock_readable()?;
-        if !self.is_in_generation(&mut state, id, first_version)? {
-            return Ok(None);
-        }
-        let run = self.view(&state.unsaved, &state.erasures).run_uncached::<R>(id, number)?;
+        let Some(run) = self.locked_run::<R>(&mut state, id, first_version, number)? else { return Ok(()) };
         let mut run = R::clone(&run);
         run.visit_locations(relocate);
-        state.unsaved.replace(&self.shared.runs, id, run.clone());
+        state.unsaved.replace(&self.shared.runs, id, run);
         state.progress.note_change();
-        Ok(Some(run))
+        Ok(())
     }
 }

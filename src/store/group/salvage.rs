@@ -159,7 +159,7 @@ impl GroupStore {
 
     /// Reads every body of the group from the disk, and notes damage. Does IO.
     pub(crate) fn scrub(&self, pace: Pace<'_>) -> Result<(), StoreError> {
-        for id in self.all_ids(None) {
+        for id in self.all_ids() {
             self.for_each_document(&id?, &mut |locations| {
                 pace(RECORD_BYTES)?;
                 by_block(&locations, PORTION_BYTES).try_for_each(|portion| {

@@ -30,6 +30,8 @@ pub(in crate::store) trait FullRun: Clone + 'static {
     fn number(&self) -> u64;
     /// The runs of this kind up to this one.
     fn upto(&self) -> RunCounts;
+    /// Whether the conversation has reached the run with this number.
+    fn is_full_in(conversation: &Conversation, number: u64) -> bool;
     fn encode(&self) -> Bytes;
     fn decode(bytes: Bytes) -> Result<Self, CodecError>;
     /// Calls `visit` with each location, which it may change.
@@ -53,6 +55,10 @@ impl FullRun for EventRun {
 
     fn upto(&self) -> RunCounts {
         RunCounts { events: self.first_seq().div_ceil(EVENT_RUN), changes: 0 }
+    }
+
+    fn is_full_in(conversation: &Conversation, first_seq: u64) -> bool {
+        first_seq.div_ceil(EVENT_RUN) <= conversation.full_event_runs()
     }
 
     fn encode(&self) -> Bytes {
@@ -93,6 +99,10 @@ impl FullRun for ChangeRun {
 
     fn upto(&self) -> RunCounts {
         RunCounts { events: 0, changes: ChangeRun::number(self) + 1 }
+    }
+
+    fn is_full_in(conversation: &Conversation, number: u64) -> bool {
+        number < conversation.full_change_runs()
     }
 
     fn encode(&self) -> Bytes {
@@ -174,6 +184,14 @@ impl UnsavedRuns {
         R::unsaved_mut(self).insert(at, Arc::new(run));
     }
 
+    /// What there is of a conversation, which has these runs.
+    pub(in crate::store) fn of(&self, id: &ConversationId, runs: RunCounts) -> Self {
+        Self {
+            events: select(&self.events, id, runs.events_after(RunCounts::default())),
+            changes: select(&self.changes, id, runs.changes_after(RunCounts::default())),
+        }
+    }
+
     /// Drops what there is of a conversation, which has these runs.
     pub(in crate::store) fn forget(&mut self, id: &ConversationId, runs: RunCounts) {
         for number in runs.events_after(RunCounts::default()) {
@@ -188,6 +206,11 @@ impl UnsavedRuns {
         write_all(&self.events, group, writer)?;
         write_all(&self.changes, group, writer)
     }
+}
+
+fn select<R>(runs: &RunMap<R>, id: &ConversationId, numbers: impl Iterator<Item = u64>) -> RunMap<R> {
+    let keys = numbers.map(|number| (id.clone(), number));
+    keys.filter_map(|at| runs.get(&at).cloned().map(|run| (at, run))).collect()
 }
 
 fn write_all<R: FullRun>(runs: &RunMap<R>, group: u16, writer: &mut Writer<'_>) -> Result<(), IndexError> {

@@ -200,6 +200,13 @@ pub(crate) fn completes(block: &Bytes) -> Option<ConversationId> {
     read_id(&mut reader).ok()
 }
 
+/// The log index of the newest erasure of a whole conversation in this encoded block.
+pub(crate) fn newest_erased(block: &Bytes) -> Option<u64> {
+    let decoded = (block.get(1) == Some(&6)).then(|| Block::decode(block).ok())??;
+    let (Block::Erasures { records, .. }, _) = decoded else { return None };
+    records.iter().filter(|(_, record)| record.seq == 0).map(|(at, _)| *at).max()
+}
+
 /// The blocks with a conversation's idempotency keys and the ids of its events.
 pub(super) fn keys_and_ids(
     id: &ConversationId,

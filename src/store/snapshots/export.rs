@@ -3,25 +3,22 @@
 //! Messages travel with their bodies, since the receiver's journal will hold them elsewhere. A body that no
 //! replica can read is left out, so that it keeps no other conversation from being replicated.
 //!
-//! Blocks are not a view of one moment: a conversation may be newer than the snapshot says. Its
-//! `changed_index` tells apply which entries it already holds. It also tells which conversations changed
-//! after the last log index that a receiver has applied: only those are sent. [`super::erasures`] tells what
-//! is no longer there. [`super::install`] imports the blocks.
+//! Only the conversations are sent that have changed after the last log index that the receiver has applied.
+//! [`super::copy`] keeps them consistent with the log, and [`super::install`] imports the blocks.
 
 use std::collections::HashSet;
 
 use super::block::{Block, VisitLocations, by_block, keys_and_ids};
-use super::erasures::ToldErasures;
-use crate::conversation::{ChangeRun, ConversationId, EventRun, Location};
+use super::copy::{Emit, GroupCopy};
+use crate::conversation::{Conversation, ConversationId, Location};
 use crate::store::group::Contents;
 use crate::store::{GroupStore, StoreError};
 
 /// Bytes of message bodies to collect into one block before it is sent. A larger message gets a block of its
 /// own. With one more message, a block must still fit into the smallest segment of a journal.
 const BODIES_BLOCK_BYTES: usize = 256 << 10;
-
-/// Called with each block of an export.
-pub(super) type Emit<'a> = &'a mut dyn FnMut(Block) -> Result<(), StoreError>;
+/// Conversations in one block of those that exist.
+const GENERATIONS_PER_BLOCK: usize = if cfg!(test) { 3 } else { 10_000 };
 
 /// What the receiver has from an interrupted transfer of the same group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,78 +55,52 @@ struct Exporter<'a> {
 impl Exporter<'_> {
     fn all(&self, base: Option<u64>, resume: Option<&Resume>, emit: Emit<'_>) -> Result<(), StoreError> {
         let _reading = self.store.reading();
-        let told = &mut ToldErasures::begin(self.store, base.unwrap_or(0), emit)?;
-        match resume {
-            None => self.range(None, None, base, told, emit)?,
-            Some(Resume { since, upto }) => {
-                if upto.is_some() {
-                    self.range(upto.as_ref(), None, base, told, emit)?;
-                }
-                self.range(None, upto.as_ref(), Some(*since), told, emit)?;
-            }
+        let (mut copy, ids) = GroupCopy::begin(self.store, base.unwrap_or(0), emit)?;
+        let arrived = match resume {
+            None => 0,
+            Some(Resume { upto: None, .. }) => ids.len(),
+            Some(Resume { upto: Some(upto), .. }) => ids.partition_point(|id| id <= upto),
+        };
+        let since = resume.map(|resume| resume.since);
+        let (arrived, rest) = ids.split_at(arrived);
+        let mut generations = Vec::new();
+        for (id, since) in rest.iter().map(|id| (id, base)).chain(arrived.iter().map(|id| (id, since))) {
+            let unchanged = |c: &Conversation| (Some(c.changed_index()) <= since).then(|| c.first_version());
+            let generation = match self.store.read_also_hidden(id, |c, _| unchanged(c))?.flatten() {
+                None => copy.read(id, emit)?.map(|it| self.conversation(id, it, emit)).transpose()?,
+                unchanged => unchanged,
+            };
+            generations.extend(generation.map(|first_version| (id, first_version)));
         }
         // What the receiver has already is as of this log index or later.
-        let held = base.or(resume.map(|resume| resume.since));
+        let held = base.or(since);
         if held.is_some() && Some(self.store.newest_erasure()?) > held {
-            self.store.export_generations(emit)?;
-        }
-        told.follow(self.store, emit)
-    }
-
-    /// Exports conversations with an id in `(after, upto]` that changed after log index `since`.
-    fn range(
-        &self,
-        after: Option<&ConversationId>,
-        upto: Option<&ConversationId>,
-        since: Option<u64>,
-        told: &mut ToldErasures,
-        emit: Emit<'_>,
-    ) -> Result<(), StoreError> {
-        for id in self.store.all_ids(after) {
-            let id = id?;
-            if upto.is_some_and(|upto| id > *upto) {
-                break;
-            }
-            let changed = self.store.read_also_hidden(&id, |c, _| c.changed_index())?;
-            if changed.is_some() && changed > since {
-                self.conversation(&id, told, emit)?;
-            }
+            emit_generations(&generations, emit)?;
         }
         Ok(())
     }
 
-    /// If the conversation is erased before all of it is sent, its record is left out, which comes last. The
-    /// receiver then removes what has arrived.
+    /// Returns the first version of the conversation's generation.
     fn conversation(
         &self,
         id: &ConversationId,
-        told: &mut ToldErasures,
+        contents: Contents,
         emit: Emit<'_>,
-    ) -> Result<(), StoreError> {
-        let Some(Contents { mut state, keys, event_ids }) = self.store.contents(id)? else { return Ok(()) };
-        // The transfer may break off after this conversation. The receiver must then know of all erasures
-        // before this state: those of earlier generations, and of conversations that would have come before.
-        told.follow(self.store, emit)?;
-        let generation = state.first_version();
+    ) -> Result<u64, StoreError> {
+        let Contents { mut state, event_runs, change_runs, keys, event_ids } = contents;
         let sent = &mut state.has_relations().then(HashSet::new);
-        for first_seq in state.event_runs() {
-            let run = self.store.run_in_generation::<EventRun>(id, generation, first_seq)?;
-            let Some(run) = run else { return Ok(()) };
-            let mut run = EventRun::clone(&run);
+        for mut run in event_runs {
             self.emit_bodies(id, &mut |visit| run.visit_locations(visit), sent, emit)?;
             emit(Block::EventRun { id: id.clone(), run: run.encode() })?;
         }
-        for number in 0..state.full_change_runs() {
-            let Some(run) = self.store.run_in_generation::<ChangeRun>(id, generation, number)? else {
-                return Ok(());
-            };
-            let mut run = ChangeRun::clone(&run);
+        for mut run in change_runs {
             self.emit_bodies(id, &mut |visit| run.visit_locations(visit), sent, emit)?;
             emit(Block::ChangeRun { id: id.clone(), run: run.encode() })?;
         }
         keys_and_ids(id, &keys, &event_ids).try_for_each(&mut *emit)?;
         self.emit_bodies(id, &mut |visit| state.visit_locations(visit), sent, emit)?;
-        emit(Block::Conversation { id: id.clone(), record: state.encode() })
+        emit(Block::Conversation { id: id.clone(), record: state.encode() })?;
+        Ok(state.first_version())
     }
 
     /// `sent` has the positions of the conversation's bodies so far, unless every copy needs its own.
@@ -160,4 +131,13 @@ impl Exporter<'_> {
             emit(Block::Bodies(block.iter().map(body).map(Option::unwrap_or_default).collect()))
         })
     }
+}
+
+/// Tells a receiver with an older state which conversations the copy has, so that it removes the others.
+fn emit_generations(generations: &[(&ConversationId, u64)], emit: Emit<'_>) -> Result<(), StoreError> {
+    for some in generations.chunks(GENERATIONS_PER_BLOCK) {
+        let generations = some.iter().map(|(id, first_version)| (id.digest(), *first_version)).collect();
+        emit(Block::Generations { generations, is_last: false })?;
+    }
+    emit(Block::Generations { generations: Vec::new(), is_last: true })
 }

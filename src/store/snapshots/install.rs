@@ -3,9 +3,8 @@
 //! The blocks lie in this node's journal, so an import that a crash interrupted is repeated from there.
 //! - As the whole state: the group's index is emptied first and gets its meta record with the last batch.
 //! - Over an older state: every batch leaves index and tally in agreement, and changes a conversation's
-//!   record together with its keys. So a crash leaves the older state with some conversations newer. Both
-//!   apply and a repeated import can handle that. Runs and ids of events that are newer than their record do
-//!   no harm.
+//!   record together with its keys. So a crash leaves the older state with some conversations newer. The
+//!   start repeats the import before it applies any later entry.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -299,7 +298,7 @@ impl Importer<'_> {
     }
 
     /// Removes the conversation whose runs have arrived, unless it is this one. Its record did not follow, so
-    /// it was erased while it was sent.
+    /// it was erased while a node of release 0.5.0 or earlier sent it.
     fn drop_arriving_but(&mut self, id: &ConversationId) -> Result<(), StoreError> {
         if self.arriving.as_ref().is_none_or(|(arriving, _)| arriving == id) {
             Ok(())
@@ -457,12 +456,14 @@ mod tests {
         }
     }
 
-    /// The conversation as blocks, without its full runs, and the applied position.
+    /// The conversation as blocks, with its keys and ids first, and the applied position.
     fn local_snapshot(fixture: &Fixture) -> (Applied, Vec<Bytes>) {
         let id = id("c0");
-        let Contents { state, keys, event_ids } = fixture.store.contents(&id).unwrap().unwrap();
+        let Contents { state, event_runs, keys, event_ids, .. } =
+            fixture.store.contents(&id).unwrap().1.unwrap();
         let record = Block::Conversation { id: id.clone(), record: state.encode() };
-        let blocks = keys_and_ids(&id, &keys, &event_ids).chain([record]);
+        let runs = event_runs.iter().map(|run| Block::EventRun { id: id.clone(), run: run.encode() });
+        let blocks = keys_and_ids(&id, &keys, &event_ids).chain(runs).chain([record]);
         let blocks = blocks.map(|block| block.encode()).collect();
         (fixture.store.applied().unwrap(), blocks)
     }
@@ -493,7 +494,7 @@ mod tests {
         import(&target.store, Some(base), at, &blocks).unwrap();
         target.store.verify().unwrap();
         let [expected, found] =
-            [&source, &target].map(|fixture| fixture.store.contents(&id("c0")).unwrap().unwrap().keys);
+            [&source, &target].map(|fixture| fixture.store.contents(&id("c0")).unwrap().1.unwrap().keys);
         assert!(expected[0].0 > 64, "no run was forgotten");
         assert_eq!(found, expected);
     }
@@ -508,7 +509,7 @@ mod tests {
         }
         let (base, blocks) = local_snapshot(&source);
         import(&target.store, None, base, &blocks).unwrap();
-        let ids = |store: &GroupStore| store.contents(&id("c0")).unwrap().unwrap().event_ids;
+        let ids = |store: &GroupStore| store.contents(&id("c0")).unwrap().1.unwrap().event_ids;
         assert_eq!(ids(&source.store).len(), 3);
         assert_eq!(ids(&target.store), ids(&source.store));
 
@@ -544,6 +545,7 @@ mod tests {
         new.visit_locations(&mut |location| location.segment += 1);
         assert_ne!(new, *old);
         let (at, mut blocks) = local_snapshot(&fixture);
+        blocks.retain(|block| !matches!(Block::decode(block), Ok((Block::EventRun { .. }, _))));
         blocks.insert(0, Block::EventRun { id: id.clone(), run: new.encode() }.encode());
 
         let installed = store.read_unlocked(&id, 1, |_, history| {

@@ -2,7 +2,7 @@
 
 pub(super) mod arrivals;
 pub(super) mod block;
-mod erasures;
+mod copy;
 pub(super) mod export;
 mod install;
 mod local_snapshot;

@@ -37,7 +37,7 @@ impl GroupStore {
         pace: Pace<'_>,
     ) -> Result<(), StoreError> {
         let mut output = Output { store: self, files, draft: None, waiting: Vec::new(), pace };
-        for id in self.all_ids(None) {
+        for id in self.all_ids() {
             let id = id?;
             let moves = Moves::new(&id);
             Sealer { store: self, vacated, idle_before_ms, moves, output: &mut output }.conversation(&id)?;
@@ -74,7 +74,7 @@ impl Sealer<'_, '_> {
             self.document(state.updated_at_ms(), &mut |visit| state.visit_locations(visit))?
         {
             let id = id.clone();
-            let relocate = move || store.relocate_in_record(&id, &mut |at| moves.relocate(at)).map(drop);
+            let relocate = move || store.relocate_in_record(&id, &mut |at| moves.relocate(at));
             self.output.waiting.push(Box::new(relocate));
         }
         Ok(())
@@ -91,9 +91,8 @@ impl Sealer<'_, '_> {
         let mut run = R::clone(&run);
         if let Some(moves) = self.document(run.newest_ms(), &mut |visit| run.visit_locations(visit))? {
             let id = id.clone();
-            let relocate = move || {
-                store.relocate_in_run::<R>(&id, generation, number, &mut |at| moves.relocate(at)).map(drop)
-            };
+            let relocate =
+                move || store.relocate_in_run::<R>(&id, generation, number, &mut |at| moves.relocate(at));
             self.output.waiting.push(Box::new(relocate));
         }
         Ok(())

@@ -129,8 +129,11 @@ impl ErasureLog {
     }
 
     /// Applies the entry at log index `at`, which says that erasures are done. Returns how many entries had
-    /// made them.
+    /// made them. Does nothing if a snapshot has brought the effect of this entry.
     pub(in crate::store) fn finish(&mut self, at: u64, done: &ErasuresDone) -> u32 {
+        if at <= self.done.changed_index() {
+            return 0;
+        }
         let still_open = self.open.split_off(&done.upto_index.saturating_add(1));
         let finished = std::mem::replace(&mut self.open, still_open).len();
         self.done.finish(at, done, finished as u64);

@@ -64,7 +64,7 @@ impl GroupState {
     /// generation of its id, other runs have the same numbers.
     pub(super) fn is_in_generation(&self, id: &ConversationId, first_version: u64) -> bool {
         let is_in_generation = |conversation: &Conversation| conversation.first_version() == first_version;
-        !self.erasures.has_records() || self.records.get(id).is_some_and(is_in_generation)
+        self.erasures.is_unused() || self.records.get(id).is_some_and(is_in_generation)
     }
 
     /// Forgets the group's contents. The index must be emptied, too. What stays is whether the replica was

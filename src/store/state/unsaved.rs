@@ -69,6 +69,12 @@ impl Unsaved {
         erased.insert(id.clone());
     }
 
+    /// A copy of what is unsaved of one conversation, which has these runs.
+    pub(in crate::store) fn of(&self, id: &ConversationId, runs: RunCounts) -> Self {
+        let writing = self.writing.as_ref().map(|writing| Arc::new(writing.of(id, runs)));
+        Self { newest: self.newest.of(id, runs), writing }
+    }
+
     /// Whether the index may still have something under this id that was erased.
     pub(in crate::store) fn is_erased(&self, id: &ConversationId) -> bool {
         self.newest_first(id).any(|changes| changes.erased.contains(id))
@@ -124,6 +130,15 @@ impl Unsaved {
 }
 
 impl Changes {
+    fn of(&self, id: &ConversationId, runs: RunCounts) -> Self {
+        Self {
+            erased: self.erased.get(id).cloned().into_iter().collect(),
+            runs: self.runs.of(id, runs),
+            keys: self.keys.get(id).map(|keys| (id.clone(), keys.clone())).into_iter().collect(),
+            event_ids: self.event_ids.get(id).map(|ids| (id.clone(), ids.clone())).into_iter().collect(),
+        }
+    }
+
     /// Removes what was erased. Call it before anything else is written: a new generation may follow in the
     /// same batch.
     pub(in crate::store) fn erase(

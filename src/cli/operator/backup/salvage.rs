@@ -179,7 +179,7 @@ impl Backup {
         for (id, why) in groups.iter().flat_map(|group| &group.left_out) {
             self.leave_out(id, why)?;
         }
-        let mut ids: Vec<_> = groups.iter().map(|group| group.store.all_ids(None)).collect();
+        let mut ids: Vec<_> = groups.iter().map(|group| group.store.all_ids()).collect();
         let mut next_of =
             |at: usize| ids[at].next().transpose().map(|id| id.map(|id| (id, at))).map_err(text);
         let mut next = BTreeMap::<ConversationId, usize>::new();

@@ -116,14 +116,15 @@ pub(crate) async fn install(
     let (base, frames) = import.committed();
     let membership = commit[codec::SOME_LOG_ID_BYTES..].to_vec().into();
     let installed = Installed { base, applied: at, membership, frames };
-    let store = store.clone();
+    let installing = store.clone();
     let journal = log.journal().clone();
     let read = move |at: Position, len| journal.read(at.segment, at.offset, len);
-    let task = tokio::task::spawn_blocking(move || installed.load(&store, &read)).await;
+    let task = tokio::task::spawn_blocking(move || installed.load(&installing, &read)).await;
     task.map_err(|e| io::Error::other(format!("install task: {e}")))??;
     // The index refers to the sealed files now. A wipe that waits for this import must see them.
     drop(arrivals);
     log.end_import();
+    store.shared.ask_for_comparison(store.group());
     Ok(())
 }
 

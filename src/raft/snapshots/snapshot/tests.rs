@@ -187,6 +187,32 @@ async fn interrupt_a_transfer(carrier: u16) {
     cluster.stop().await;
 }
 
+/// The next sender would send the erased conversation, which must not follow the record of its erasure.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_continued_transfer_keeps_no_erasure_that_its_sender_has_not_applied() {
+    let cluster = Cluster::start().await;
+    cluster.cut(2);
+    cluster.fill(0..2).await;
+    let leader = cluster.leader();
+    leader.write(1, Action::Erase).await;
+    let erased_at = leader.group.store.applied().unwrap().index;
+    let mut blocks = Vec::new();
+    let mut collect = |block: Block| {
+        blocks.push(block.encode());
+        Ok(())
+    };
+    leader.group.store.export(&Receiver::default(), &mut collect).unwrap();
+    let target = &cluster.node(2).group;
+    let mut import = Import::begin(target.log.clone(), &target.store, None, erased_at).await.unwrap();
+    import.write(blocks).await.unwrap();
+    import.resume(erased_at).await.unwrap();
+    assert_eq!(import.told().unwrap().upto, Some(id(0)));
+    import.resume(erased_at - 1).await.unwrap();
+    assert_eq!(import.told(), None);
+    drop(import);
+    cluster.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_receiver_that_dies_between_blocks_begins_again() {
     let mut cluster = Cluster::start().await;

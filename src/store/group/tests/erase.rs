@@ -257,15 +257,19 @@ impl Generations {
         let unlocked = self.store.read_unlocked(&id, usize::MAX, look).unwrap();
         assert_eq!(unlocked, UnlockedRead::Done(expected));
         assert_eq!(self.store.read(&id, |c, history| look(c, history)).unwrap(), expected);
-        let contents = self.store.contents(&id).unwrap();
+        let ids = self.store.ids_after("", None, 10);
+        assert_eq!(ids.unwrap().len(), usize::from(self.exists));
+        // The contents wait for a checkpoint.
+        if self.store.index_lock.is_locked() {
+            return;
+        }
+        let (_, contents) = self.store.contents(&id).unwrap();
         let count = |contents: Contents| {
             let ids: u64 = contents.event_ids.iter().map(|(_, run)| run.len()).sum();
             (contents.keys.len(), ids as usize)
         };
         let known = self.exists.then_some((self.keys.len(), self.event_ids.len()));
         assert_eq!(contents.map(count), known);
-        let ids = self.store.ids_after("", None, 10);
-        assert_eq!(ids.unwrap().len(), usize::from(self.exists));
     }
 }
 

@@ -106,7 +106,7 @@ fn a_checkpoint_brings_records_within_their_limit() {
         assert_eq!(fixture.append(7, 1), (false, 1));
         for name in 0..100 {
             let id = id(&format!("c{name}"));
-            assert!(fixture.store.relocate_in_record(&id, &mut |_| {}).unwrap());
+            fixture.store.relocate_in_record(&id, &mut |_| {}).unwrap();
         }
         assert_eq!(fixture.store.shared.needs_checkpoint(), !is_kept);
     }

@@ -44,11 +44,7 @@ fn a_snapshot_has_what_a_fork_has_so_far() {
     };
     let first_seq = records_before - EVENT_RUN;
     assert!(first_seq > 1);
-    let before = here.store.read(&id("fork"), |c, _| c.clone()).unwrap().unwrap();
     here.command("fork", fill(FillPart::Records(records(&source, first_seq..records_before))));
-    // Records may come while the conversation is read for a snapshot.
-    let ids = here.store.id_runs(&id("fork"), &before).unwrap();
-    assert_eq!(ids.iter().map(|(_, run)| run.len()).sum::<u64>(), before.events_with_id());
 
     let mut blocks = Vec::new();
     let exported = here.store.export(&Default::default(), &mut |block| {

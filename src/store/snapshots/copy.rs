@@ -1,55 +1,79 @@
-//! Erasures in snapshots and local snapshots.
+//! What a snapshot or a local snapshot says about each conversation, while the group goes on.
 //!
-//! Blocks only say what exists. A conversation that was erased is simply missing, and its receiver may still
-//! get older entries of the log about it. To know better than to apply them, it needs the erasure.
+//! A copy is no view of one moment. Whoever installs it applies the log from an earlier index on, and must
+//! arrive at the same state as all other replicas. That holds because of one rule: **all that a copy has
+//! about one conversation's ID is of one moment.** That is its record, runs, keys and event IDs, and the
+//! records of its erasures. Apply skips the entries up to that moment, which it tells from the
+//! `changed_index` of the record or, if there is no record, from the newest erasure. Later entries find
+//! exactly what they found on the other replicas.
 //!
-//! A transfer can break off after any conversation and go on from another node. So erasures are sent before
-//! the conversations that follow them. [`super::install`] imports both.
+//! So a copy lists the IDs and the erasures at its beginning. A conversation that is created later is left to
+//! the log. A later erasure is included only if its conversation is read after it.
+
+use std::collections::HashMap;
 
 use super::block::Block;
-use super::export::Emit;
-use crate::conversation::{DoneErasures, ErasureRecord};
+use crate::conversation::{ConversationId, DoneErasures, ErasureRecord, IdDigest};
+use crate::store::group::{Contents, Overview};
 use crate::store::{GroupStore, StoreError};
 
 /// Erasures in one block.
 const ERASURES_PER_BLOCK: usize = if cfg!(test) { 2 } else { 1_000 };
-/// Conversations in one block of those that exist.
-const GENERATIONS_PER_BLOCK: usize = if cfg!(test) { 3 } else { 10_000 };
 
-/// Which erasures the receiver of a group's state has been sent.
-pub(super) struct ToldErasures {
-    /// As it was at the beginning. What was done later comes by the log: it may have made the group forget an
+/// Called with each block of a copy.
+pub(super) type Emit<'a> = &'a mut dyn FnMut(Block) -> Result<(), StoreError>;
+
+/// A copy of a group that is under way.
+pub(super) struct GroupCopy<'a> {
+    store: &'a GroupStore,
+    /// As it was at the beginning. What is done later comes by the log: it may have made the group forget an
     /// erasure that entries before it depend on.
     done: DoneErasures,
-    upto: u64,
+    /// The erasures since the beginning that are not in the copy, up to the log index `collected_upto`.
+    later: HashMap<IdDigest, Vec<(u64, ErasureRecord)>>,
+    collected_upto: u64,
 }
 
-impl ToldErasures {
-    /// Sends all that is remembered of erasures after log index `after`. A group that never erased anything
-    /// sends nothing, so that nodes of versions without erasures can read it.
-    pub(super) fn begin(store: &GroupStore, after: u64, emit: Emit<'_>) -> Result<Self, StoreError> {
-        let (told, records, is_unused) = store.with_erasures(|erasures, index| {
-            let told = Self { done: erasures.done().clone(), upto: erasures.newest() };
-            Ok((told, erasures.records_from(after + 1, usize::MAX, index)?, erasures.is_unused()))
-        })?;
-        if !is_unused {
-            told.send(&records, emit)?;
+impl<'a> GroupCopy<'a> {
+    /// Emits the erasures after the log index `after`, and returns the sorted IDs that belong into the copy.
+    pub(super) fn begin(
+        store: &'a GroupStore,
+        after: u64,
+        emit: Emit<'_>,
+    ) -> Result<(Self, Vec<ConversationId>), StoreError> {
+        let Overview { applied, ids, done, erasures } = store.overview(after)?;
+        let has_erased = done.is_some();
+        let copy =
+            Self { store, done: done.unwrap_or_default(), later: HashMap::new(), collected_upto: applied };
+        if has_erased {
+            copy.emit_erasures(&erasures, emit)?;
         }
-        Ok(told)
+        Ok((copy, ids))
     }
 
-    /// Sends the erasures since the last call. None of them is forgotten yet: they are remembered for days.
-    pub(super) fn follow(&mut self, store: &GroupStore, emit: Emit<'_>) -> Result<(), StoreError> {
-        let newest = store.newest_erasure()?;
-        if newest > self.upto {
-            let records = store.erasures_from(self.upto + 1, usize::MAX)?;
-            self.upto = records.last().map_or(newest, |(at, _)| newest.max(*at));
-            self.send(&records, emit)?;
+    /// Reads a conversation, and emits its erasures up to that moment. `None` if it no longer exists.
+    pub(super) fn read(
+        &mut self,
+        id: &ConversationId,
+        emit: Emit<'_>,
+    ) -> Result<Option<Contents>, StoreError> {
+        let (applied, contents) = self.store.contents(id)?;
+        if self.store.newest_erasure()? > self.collected_upto {
+            // None of them is forgotten yet: that takes a wipe on every node.
+            let erasures = self.store.erasures_from(self.collected_upto + 1, usize::MAX)?;
+            for (at, record) in erasures.into_iter().take_while(|(at, _)| *at <= applied) {
+                self.later.entry(record.id).or_default().push((at, record));
+            }
         }
-        Ok(())
+        self.collected_upto = applied;
+        if let Some(erasures) = self.later.remove(&id.digest()) {
+            self.emit_erasures(&erasures, emit)?;
+        }
+        Ok(contents)
     }
 
-    fn send(&self, records: &[(u64, ErasureRecord)], emit: Emit<'_>) -> Result<(), StoreError> {
+    /// Emits at least one block, since each also says which erasures are done.
+    fn emit_erasures(&self, records: &[(u64, ErasureRecord)], emit: Emit<'_>) -> Result<(), StoreError> {
         let mut rest = records;
         loop {
             let (records, more) = rest.split_at(rest.len().min(ERASURES_PER_BLOCK));
@@ -59,22 +83,6 @@ impl ToldErasures {
             }
             rest = more;
         }
-    }
-}
-
-impl GroupStore {
-    /// Sends which conversations exist, for a receiver that has others from an older state.
-    pub(super) fn export_generations(&self, emit: Emit<'_>) -> Result<(), StoreError> {
-        let mut generations = Vec::new();
-        for id in self.all_ids(None) {
-            let id = id?;
-            let first_version = self.read_also_hidden(&id, |c, _| c.first_version())?;
-            generations.extend(first_version.map(|first_version| (id.digest(), first_version)));
-            if generations.len() == GENERATIONS_PER_BLOCK {
-                emit(Block::Generations { generations: std::mem::take(&mut generations), is_last: false })?;
-            }
-        }
-        emit(Block::Generations { generations, is_last: true })
     }
 }
 
