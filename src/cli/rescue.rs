@@ -27,8 +27,10 @@ const CONCURRENT_PROBES: usize = 64;
 
 pub(super) struct Rescue<'a> {
     pub(super) client: &'a Client,
-    /// The groups that are read from any replica, because they have no leader.
+    /// The groups that have no leader.
     stale: BTreeSet<u16>,
+    /// The nodes that stale groups are read from. Any replica serves a stale group that has none.
+    pub(super) sources: BTreeMap<u16, String>,
     /// The groups that were given up, each with the reason.
     lost: Mutex<BTreeMap<u16, String>>,
     patience: Duration,
@@ -48,7 +50,8 @@ impl<'a> Rescue<'a> {
 
     /// Also reads the `stale` groups. Waits for nothing to return, since the operator knows of the outage.
     pub(super) fn after_outage(client: &'a Client, stale: BTreeSet<u16>) -> Rescue<'a> {
-        Rescue { client, stale, lost: Mutex::default(), patience: ATTEMPTS_APART, lasting: Mutex::default() }
+        let (sources, lost, lasting) = Default::default();
+        Rescue { client, stale, sources, lost, patience: ATTEMPTS_APART, lasting }
     }
 
     /// The groups that were given up and are `wanted`, each with the reason.
@@ -57,8 +60,11 @@ impl<'a> Rescue<'a> {
         lost.iter().filter(|(group, _)| wanted(**group)).map(|(group, why)| (*group, why.clone())).collect()
     }
 
-    pub(super) fn is_stale(&self, id: &str) -> bool {
-        group(id).is_some_and(|group| self.stale.contains(&group))
+    /// The parameters that make a read of this conversation go to the source of its group, if that is stale.
+    pub(super) fn source_query(&self, id: &str) -> String {
+        let Some(group) = group(id).filter(|group| self.stale.contains(group)) else { return String::new() };
+        let source = self.sources.get(&group).map(|node| format!("&source={node}"));
+        format!("&consistency=local{}", source.unwrap_or_default())
     }
 
     /// The groups that are left: those with a leader, and the stale ones.
@@ -133,7 +139,7 @@ impl<'a> Rescue<'a> {
     pub(super) async fn list(&self, query: &str) -> Result<Page, ClientError> {
         loop {
             let (current, stale) = self.groups();
-            let path = list_path(&current, &stale, query);
+            let path = self.list_path(&current, &stale, query);
             let error = match self.get(&path).await {
                 Ok(page) => return parse(&page, &path),
                 Err(error) if is_about_data(&error) => error,
@@ -164,8 +170,8 @@ impl<'a> Rescue<'a> {
     /// Lists each group alone, and gives up those for which that fails.
     async fn probe(&self, query: &str) -> Result<(), ClientError> {
         let (current, stale) = self.groups();
-        let current = current.into_iter().map(|group| (group, list_path(&[group], &[], query)));
-        let stale = stale.into_iter().map(|group| (group, list_path(&[], &[group], query)));
+        let current = current.into_iter().map(|group| (group, self.list_path(&[group], &[], query)));
+        let stale = stale.into_iter().map(|group| (group, self.list_path(&[], &[group], query)));
         let probes =
             stream::iter(current.chain(stale)).map(async |(group, path)| (group, self.get(&path).await));
         let mut probes = probes.buffer_unordered(CONCURRENT_PROBES);
@@ -177,6 +183,25 @@ impl<'a> Rescue<'a> {
             }
         }
         Ok(())
+    }
+
+    /// The public listing if it will do, since that needs fewer rights.
+    fn list_path(&self, current: &[u16], stale: &[u16], query: &str) -> String {
+        if current.len() == usize::from(GROUPS) {
+            return format!("{}?{query}", listing::PATH);
+        }
+        let list = |groups: &[u16]| groups.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
+        let mut path =
+            format!("/internal/conversations?{query}&current={}&stale={}", list(current), list(stale));
+        let mut by_source = BTreeMap::<&str, Vec<u16>>::new();
+        for (group, node) in self.sources.iter().filter(|(group, _)| stale.contains(group)) {
+            by_source.entry(node).or_default().push(*group);
+        }
+        if !by_source.is_empty() {
+            path += "&sources=";
+            path.extend(by_source.iter().map(|(node, groups)| format!("{node}:{};", list(groups))));
+        }
+        path
     }
 }
 
@@ -228,15 +253,6 @@ fn is_about_data(error: &ClientError) -> bool {
 /// The server's message, without the advice to retry.
 fn cause_of(error: &ClientError) -> String {
     error.to_string().trim_start_matches("Not applied, safe to retry: ").to_owned()
-}
-
-/// The public listing if it will do, since that needs fewer rights.
-fn list_path(current: &[u16], stale: &[u16], query: &str) -> String {
-    if current.len() == usize::from(GROUPS) {
-        return format!("{}?{query}", listing::PATH);
-    }
-    let list = |groups: &[u16]| groups.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
-    format!("/internal/conversations?{query}&current={}&stale={}", list(current), list(stale))
 }
 
 pub(super) fn group(id: &str) -> Option<u16> {

@@ -12,12 +12,13 @@ use support::messages::user;
 use support::process::{program, server};
 
 use crate::ONE_AT_A_TIME;
+use crate::damaged::{Harm, newest_segment};
 
 fn url(cluster: &Cluster, node: usize) -> String {
     format!("http://{}", cluster.addresses().all()[node])
 }
 
-fn run(cluster: &Cluster, node: usize, arguments: &[&str]) -> Output {
+pub(crate) fn run(cluster: &Cluster, node: usize, arguments: &[&str]) -> Output {
     let mut command = program(&server());
     command.args(arguments).env("FASTPACA_URL", url(cluster, node)).current_dir(cluster.dir());
     command.output().unwrap()
@@ -156,6 +157,49 @@ async fn a_rescue_takes_the_newer_of_a_replica_and_the_earlier_backup() {
     assert_eq!(saved(&cluster, 2, &["--local", "--fill-from", "third", "from-backup"]), [5, 12]);
     assert_eq!(saved(&cluster, 2, &["--local", "--fill-from", "first", "from-replica"]), [3, 8]);
     assert!(succeeds(&cluster, 2, &["backup", "verify", "from-backup"]).contains("is whole"));
+}
+
+/// Two nodes have lost their newest writes, so they cannot heal from the third alone.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rescue_through_a_healing_node_reads_the_whole_one() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let mut cluster = Cluster::prepare(Shape::of(3), 0).expect("loopback needs nothing special");
+    (0..3).for_each(|node| cluster.set(node, "FASTPACA_CHECKPOINT_INTERVAL_MS", "3600000"));
+    cluster.start_all();
+    cluster.wait_ready();
+    // This makes the last index checkpoint.
+    for node in [1, 2] {
+        cluster.terminate(node);
+        cluster.spawn(node);
+        cluster.wait_ready();
+    }
+    let ids = ids(10);
+    let word = support::word();
+    append_to_all(&cluster, &ids[..1], &word).await;
+    append_to_all(&cluster, &ids, "later").await;
+    (0..3).for_each(|node| cluster.kill(node));
+    for node in [1, 2] {
+        let (segment, _) = newest_segment(&cluster, node);
+        let at = memchr::memmem::find(&std::fs::read(&segment).unwrap(), word.as_bytes()).unwrap();
+        Harm::Flip.apply(&segment, at as u64).unwrap();
+    }
+    cluster.start_all();
+    let are_up = |view: &Value| view["nodes"].as_array().unwrap().iter().all(|node| node["link"] != "down");
+    for node in 0..3 {
+        cluster.wait_listening(node);
+        let is_settled = |response: &Response| response.status == 200 && are_up(&response.json);
+        let client = cluster.client(node);
+        client.ask_until(reqwest::Method::GET, "/v1/cluster", None, is_settled).await;
+        support::until("the replicas run", async || client.metric("fastpaca_groups_hosted").await >= 256.0)
+            .await;
+    }
+    let said = succeeds(&cluster, 1, &["backup", "--local", "whole"]);
+    assert!(said.contains(": 10 conversations") && !said.contains("LOST"), "{said}");
+
+    cluster.kill(0);
+    cluster.wait_view("without the whole node", |view| !are_up(view)).await;
+    let said = is_incomplete(&cluster, 1, &["backup", "--local", "damaged"]);
+    assert!(said.contains("LOST entries") && said.contains("salvage"), "{said}");
 }
 
 /// Some groups keep their quorum, some keep one replica, and some keep none.

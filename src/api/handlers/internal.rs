@@ -1,7 +1,7 @@
 //! `/internal/...`: for the commands that compare replicas, and that compare a cluster with its archive, back
 //! it up and restore it. Not in the API document: only a node's own command line uses these.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -53,10 +53,10 @@ pub(crate) async fn version_digests(
 /// An excerpt of a conversation's history as MessagePack.
 pub(crate) async fn history(
     State(scope): State<Scope>,
-    Params(HistoryFrom { cursor, id }): Params<HistoryFrom>,
+    Params(HistoryFrom { cursor, id, source }): Params<HistoryFrom>,
     Params(options): Params<ReadOptions>,
 ) -> Result<Response, ApiError> {
-    let excerpt = scope.app.shards.excerpt(&id, cursor, options).await?.ok_or(ApiError::NotFound)?;
+    let excerpt = scope.app.shards.excerpt(&id, cursor, options, source).await?.ok_or(ApiError::NotFound)?;
     let media = HeaderValue::from_static("application/vnd.msgpack");
     Ok(([(header::CONTENT_TYPE, media)], excerpt.encode()).into_response())
 }
@@ -64,11 +64,11 @@ pub(crate) async fn history(
 /// A page of the conversations of some groups, for backups of a cluster that has lost its quorum.
 pub(crate) async fn conversations(
     State(scope): State<Scope>,
-    Params(Groups { current, stale }): Params<Groups>,
+    Params(Groups { current, stale, sources }): Params<Groups>,
     uri: Uri,
 ) -> Result<Response, ApiError> {
     let query = listing::query(&scope, &uri)?;
-    let page = scope.app.shards.list_groups(current, stale, query).await?;
+    let page = scope.app.shards.list_groups(current, stale, sources, query).await?;
     listing::respond(&scope, &page)
 }
 
@@ -85,7 +85,7 @@ pub(crate) async fn erasures(
     State(scope): State<Scope>,
     Params(ErasuresSince(query)): Params<ErasuresSince>,
 ) -> Result<Response, ApiError> {
-    let ErasurePage { erased, next, forgotten_ms, applied_entries } =
+    let ErasurePage { erased, next, forgotten_ms, applied_entries, has_lost_entries, source } =
         scope.app.shards.erasures(query).await?;
     let mut json = Json::with_capacity(64 + 128 * erased.len());
     json.raw(r#"{"erasures":"#).list(&erased, |json, Erased { id, seq, below_version, at_ms }| {
@@ -97,7 +97,11 @@ pub(crate) async fn erasures(
         json.raw(r#","erased_at":"#).time(*at_ms).raw("}");
     });
     json.raw(r#","next":"#).optional(next).raw(r#","forgotten_ms":"#).number(forgotten_ms);
-    json.raw(r#","applied_entries":"#).optional(applied_entries).raw("}");
+    json.raw(r#","applied_entries":"#).optional(applied_entries);
+    if let Some(source) = source {
+        json.raw(format!(r#","source":"{source:x}","has_lost_entries":{has_lost_entries}"#));
+    }
+    json.raw("}");
     Ok(response::respond(StatusCode::OK, json))
 }
 
@@ -137,10 +141,11 @@ impl FromQuery for VersionRange {
     }
 }
 
-/// `?id=&version=&key=&keys=&epoch=&entry=&copies=`: where an excerpt starts.
+/// `?id=&version=&key=&keys=&epoch=&entry=&copies=&source=`: where an excerpt starts.
 pub(crate) struct HistoryFrom {
     cursor: Cursor,
     id: ConversationId,
+    source: Option<u128>,
 }
 
 impl FromQuery for HistoryFrom {
@@ -151,26 +156,37 @@ impl FromQuery for HistoryFrom {
         let seen = CheckpointCursor { epoch: number(params, "epoch")?, number: number(params, "entry")? };
         let checkpoints = (seen.epoch > 0).then_some(seen);
         let takes_copies = params.flag("copies", false)?;
-        Ok(HistoryFrom { cursor: Cursor { version, key, keys, checkpoints, takes_copies }, id: id(params)? })
+        let cursor = Cursor { version, key, keys, checkpoints, takes_copies };
+        Ok(HistoryFrom { cursor, id: id(params)?, source: params.text("source")?.map(node).transpose()? })
     }
 }
 
-/// `?current=&stale=`: group numbers, comma-separated.
+/// `?current=&stale=&sources=`: group numbers, comma-separated. `sources` has `NODE:GROUPS;` for each node.
 pub(crate) struct Groups {
     current: Vec<u16>,
     stale: Vec<u16>,
+    sources: BTreeMap<u128, Vec<u16>>,
 }
 
 impl FromQuery for Groups {
     fn from_query(params: &Query<'_>) -> Result<Groups, ApiError> {
-        let groups = |name| -> Result<BTreeSet<u16>, ApiError> {
-            let numbers = params.text(name)?.unwrap_or_default().split_terminator(',');
-            numbers.map(|number| whole_number(name, number, 0..=GROUPS - 1)).collect()
+        let groups = |name, text: &str| -> Result<BTreeSet<u16>, ApiError> {
+            text.split_terminator(',').map(|number| whole_number(name, number, 0..=GROUPS - 1)).collect()
         };
-        let current = groups("current")?;
-        let stale = groups("stale")?;
-        Ok(Groups { stale: stale.difference(&current).copied().collect(), current: Vec::from_iter(current) })
+        let current = groups("current", params.text("current")?.unwrap_or_default())?;
+        let stale = groups("stale", params.text("stale")?.unwrap_or_default())?;
+        let mut sources = BTreeMap::new();
+        for source in params.text("sources")?.unwrap_or_default().split_terminator(';') {
+            let (id, numbers) = source.split_once(':').unwrap_or((source, ""));
+            sources.insert(node(id)?, Vec::from_iter(groups("sources", numbers)?));
+        }
+        let stale = stale.difference(&current).copied().collect();
+        Ok(Groups { stale, current: Vec::from_iter(current), sources })
     }
+}
+
+fn node(hex: &str) -> Result<u128, ApiError> {
+    u128::from_str_radix(hex, 16).map_err(|_| ApiError::InvalidRequest("a source must be a node's ID".into()))
 }
 
 /// `?group=&after=&since_ms=&consistency=`.

@@ -1,14 +1,17 @@
 //! Lists what was erased, for backups that may still have it. The leader of a group is asked, because it has
-//! applied everything that is known. Only a rescue asks another replica.
+//! applied everything that is known. Only a rescue asks the other replicas, and so finds the best one.
+
+use futures_util::future::join_all;
 
 use crate::shards::blocking::run_blocking;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
+use crate::shards::routing::local::LocalReplica;
 use crate::shards::routing::placement::META_GROUP;
 use crate::shards::routing::route::Route;
 use crate::shards::routing::search::Search;
 use crate::shards::{Erased, ErasurePage, ErasuresQuery, ReadError, Shards, Unavailable};
-use crate::store::{GroupStore, StoreError};
+use crate::store::StoreError;
 
 /// About how many erasures to look at for one page.
 const PAGE: usize = 1_000;
@@ -23,12 +26,8 @@ impl Shards {
         let deadline = Deadline::after(self.0.request_timeout);
         let mut search = Search::new(attached, query.group);
         loop {
-            let route = match query.is_local {
-                false => search.leader(),
-                true if attached.readable(query.group).is_some() => Route::Here,
-                true => search.host(),
-            };
-            let page = match route {
+            let page = match search.leader() {
+                _ if query.is_local => attached.erasures_of_best(query, &deadline).await,
                 Route::Here => attached.erasures_here(query, &deadline).await,
                 Route::To(node) => attached.links.erasures(node, query, deadline.left()).await,
                 Route::Nowhere => Err(attached.why_no_leader(query.group).into()),
@@ -46,6 +45,29 @@ impl Shards {
 }
 
 impl Attached {
+    /// Asks all replicas in reach. Takes the one that has applied most, and among equals a whole one.
+    async fn erasures_of_best(
+        &self,
+        query: ErasuresQuery,
+        deadline: &Deadline,
+    ) -> Result<ErasurePage, Missed> {
+        let here = self.local.node_id();
+        let placement = self.placement();
+        let others =
+            placement.hosts(query.group).iter().filter(|node| **node != here && self.links.is_up(**node));
+        // This node is last, so that it wins a tie.
+        let pages = others.copied().chain([here]).map(async |node| {
+            let page = match node == here {
+                true => self.erasures_here(query, deadline).await,
+                false => self.links.erasures(node, query, deadline.left()).await,
+            };
+            Some(ErasurePage { source: Some(node), ..page.ok()? })
+        });
+        let pages = join_all(pages).await.into_iter().flatten();
+        let best = pages.max_by_key(|page| (page.applied_entries, !page.has_lost_entries));
+        best.ok_or_else(|| Unavailable::NoHost.into())
+    }
+
     /// Lists the erasures of the replica on this node.
     pub(in crate::shards) async fn erasures_here(
         &self,
@@ -58,12 +80,13 @@ impl Attached {
         } else {
             self.confirm_leader(&*replica, deadline).await?;
         }
-        let page = run_blocking(move || page(replica.store(), query)).await;
+        let page = run_blocking(move || page(&*replica, query)).await;
         page.map_err(|error| Unavailable::Reported(error.to_string()).into())
     }
 }
 
-fn page(store: &GroupStore, query: ErasuresQuery) -> Result<ErasurePage, StoreError> {
+fn page(replica: &dyn LocalReplica, query: ErasuresQuery) -> Result<ErasurePage, StoreError> {
+    let store = replica.store();
     let ErasuresQuery { after, since_ms, .. } = query;
     let records = store.erasures_from(after.saturating_add(1), PAGE)?;
     let erased = records.iter().filter(|(_, record)| !record.is_repeated_event());
@@ -73,5 +96,7 @@ fn page(store: &GroupStore, query: ErasuresQuery) -> Result<ErasurePage, StoreEr
         erased: erased.filter(|erased| erased.at_ms >= since_ms).collect(),
         forgotten_ms: store.done_erasures()?.forgotten_ms(),
         applied_entries: Some(store.applied().map_or(0, |at| at.index + 1)),
+        has_lost_entries: replica.has_lost_entries(),
+        source: None,
     })
 }

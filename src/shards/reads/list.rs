@@ -47,15 +47,27 @@ impl Shards {
     }
 
     /// Lists what is left of a cluster that has lost nodes: the `current` groups as the query says, the
-    /// `stale` ones from any reachable replica, and no others.
+    /// `stale` ones without a leader, and no others. `sources` names the nodes to read stale groups from. Any
+    /// reachable replica serves the other stale groups.
     pub async fn list_groups(
         &self,
         current: Vec<u16>,
-        stale: Vec<u16>,
+        mut stale: Vec<u16>,
+        sources: BTreeMap<u128, Vec<u16>>,
         query: ListQuery,
     ) -> Result<ListPage, ReadError> {
         let local = ListQuery { consistency: Consistency::Local, ..query.clone() };
         let mut shares = self.shares(current, &query).await?;
+        let attached = self.attached()?;
+        let deadline = Deadline::after(self.0.request_timeout);
+        for (node, named) in sources {
+            let groups: Vec<u16> = stale.extract_if(.., |group| named.contains(group)).collect();
+            if node == attached.local.node_id() {
+                shares.push(attached.list_here(&groups, &local, &deadline).await?);
+            } else if !groups.is_empty() {
+                shares.push(attached.list_at(node, &groups, &local, &deadline).await?);
+            }
+        }
         shares.extend(self.shares(stale, &local).await?);
         Ok(merge(shares, &query))
     }

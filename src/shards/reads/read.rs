@@ -192,14 +192,21 @@ impl Shards {
         }
     }
 
-    /// Returns a part of a conversation's history, from a cursor on, as commands that restore it.
+    /// Returns a part of a conversation's history, from a cursor on, as commands that restore it. With a
+    /// `source`, only the replica on that node is read.
     pub async fn excerpt(
         &self,
         id: &ConversationId,
         from: Cursor,
         options: ReadOptions,
+        source: Option<u128>,
     ) -> Result<Option<Excerpt>, ReadError> {
-        match self.ask(id, options, ReadRequest::Excerpt(from)).await? {
+        let request = ReadRequest::Excerpt(from);
+        let response = match source {
+            Some(node) => self.ask_node(node, id, request).await?,
+            None => self.ask(id, options, request).await?,
+        };
+        match response {
             Some(ReadResponse::Excerpt(excerpt)) => Ok(Some(excerpt)),
             other => none(other),
         }
@@ -226,6 +233,27 @@ impl Shards {
         request: ReadRequest,
     ) -> Result<Option<ReadResponse>, ReadError> {
         self.ask_within(MIN_VERSION_WAIT, id, options, request).await
+    }
+
+    /// Serves a request from whatever the replica on this node has applied. Makes one attempt.
+    async fn ask_node(
+        &self,
+        node: u128,
+        id: &ConversationId,
+        request: ReadRequest,
+    ) -> Result<Option<ReadResponse>, ReadError> {
+        let attached = self.attached()?;
+        if node == attached.local.node_id() {
+            let replica = attached.readable(group_of(id)).ok_or(Unavailable::NotHosted)?;
+            return self.serve_here(replica.store(), id, &request).await;
+        }
+        let deadline = Deadline::after(self.0.request_timeout);
+        let _permit = attached.call_limits.acquire_read(&deadline).await?;
+        let read = ForwardedRead { id, options: LOCAL, wait: None, request: &request };
+        match attached.links.read(node, read, deadline.left()).await? {
+            ReadOutcome::Responded(response) => response,
+            ReadOutcome::NotLeader(_) | ReadOutcome::Behind(_) => Err(Unavailable::PeerNotHost.into()),
+        }
     }
 
     /// As [`Shards::ask`], for a scan, which first waits for its searcher's turn.

@@ -263,8 +263,13 @@ fn the_state_of_an_erasure_survives_a_round_trip() {
 #[test]
 fn a_page_of_erasures_survives_a_round_trip() {
     let erased = Erased { id: [7; 16], seq: 0, below_version: 85, at_ms: 1 };
-    let page =
-        ErasurePage { erased: vec![erased], next: Some(9), forgotten_ms: 3, applied_entries: Some(10) };
+    let page = ErasurePage {
+        erased: vec![erased],
+        next: Some(9),
+        forgotten_ms: 3,
+        applied_entries: Some(10),
+        ..ErasurePage::default()
+    };
     survives(&ErasuresQuery { group: 1, after: 2, since_ms: 3, is_local: true });
     for response in [
         ErasuresResponse::Page(page),

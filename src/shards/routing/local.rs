@@ -35,9 +35,10 @@ pub(in crate::shards) trait Local: Send + Sync + 'static {
     fn missing_to_reclaim(&self) -> u64;
     /// Whether a write to the disk has been stuck for so long that other nodes should lead.
     fn disk_hangs(&self) -> bool;
-    /// Whether this node has compared its clock with another one, or is the group's only voter.
+    /// Whether this node has compared its clock with another one, or needs no other node to write to the
+    /// group.
     fn knows_time_for(&self, group: u16) -> bool;
-    /// Whether the clocks of most nodes agree on the time. Only then may anything end because of its date.
+    /// Whether the clocks of a majority of the members agree. Only then may anything end because of its date.
     fn is_time_agreed(&self) -> bool;
     /// This node's replica of a group, if it has one and it is running.
     fn replica(&self, group: u16) -> Option<Arc<dyn LocalReplica>>;
@@ -67,6 +68,8 @@ pub(in crate::shards) trait LocalReplica: Send + Sync + 'static {
     fn write(&self, command: Bytes) -> BoxFuture<'_, Result<Outcome, WriteFailure>>;
     /// Whether its state has every write that was acknowledged, and no other node needs to be asked for that.
     fn is_current(&self) -> bool;
+    /// Whether it knows that it may lack entries that it had acknowledged.
+    fn has_lost_entries(&self) -> bool;
     /// On the leader: returns a log index. State applied up to it includes every write acknowledged before
     /// the call.
     fn read_index(&self) -> BoxFuture<'_, Result<u64, ReadFailure>>;

@@ -120,6 +120,10 @@ impl LocalReplica for Group {
         Group::is_current(self)
     }
 
+    fn has_lost_entries(&self) -> bool {
+        Group::has_lost_entries(self)
+    }
+
     fn read_index(&self) -> BoxFuture<'_, Result<u64, ReadFailure>> {
         Box::pin(Group::read_index(self))
     }

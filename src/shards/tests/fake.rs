@@ -138,6 +138,10 @@ impl LocalReplica for FakeReplica {
         1
     }
 
+    fn has_lost_entries(&self) -> bool {
+        false
+    }
+
     fn leader(&self) -> Option<u128> {
         self.belief.read().unwrap_or(*self.group.leader.borrow())
     }

@@ -64,7 +64,7 @@ pub struct ErasuresQuery {
     pub after: u64,
     /// Only those since this time.
     pub since_ms: u64,
-    /// Any replica may respond, with what it has applied. Older nodes respond only if they lead.
+    /// No leader is needed: a replica responds with what it has applied.
     #[serde(default)]
     pub is_local: bool,
 }
@@ -80,6 +80,13 @@ pub struct ErasurePage {
     /// How many entries of the group's log the replica had applied. Older nodes do not report it.
     #[serde(default)]
     pub applied_entries: Option<u64>,
+    /// Whether the replica knows that it may lack entries that it had acknowledged. Release 0.5.0 does not
+    /// report it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_lost_entries: bool,
+    /// The node whose replica was chosen, for a query that needs no leader.
+    #[serde(skip)]
+    pub source: Option<u128>,
 }
 
 /// Something that was erased. Nothing here tells whose it was, since backups keep this.

@@ -82,7 +82,7 @@ pub enum Unavailable {
     NoHost,
     #[error("no node that hosts some of the groups can be reached")]
     NoHostOfSome,
-    #[error("a group is no longer hosted here")]
+    #[error("a group is not hosted here, or not filled yet")]
     NotHosted,
     #[error("the group moves")]
     Moving,

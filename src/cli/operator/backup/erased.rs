@@ -177,13 +177,6 @@ pub(in crate::cli) async fn since(rescue: &Rescue<'_>, since: Timestamp) -> Resu
     Ok(Remembered { erasures, applied, forgotten_ms })
 }
 
-/// How many entries of its log a replica of this group has applied. Needs no leader.
-pub(super) async fn applied_locally(rescue: &Rescue<'_>, group: u16) -> Result<Option<u64>, ClientError> {
-    let path = format!("/internal/erasures?group={group}&after={}&consistency=local", u64::MAX);
-    let page: Page = responses::parse(&rescue.get(&path).await?, &path)?;
-    Ok(page.applied_entries)
-}
-
 /// Returns what a group remembers of erasures since then, as one page. It begins after the position `after`,
 /// and its `next` is the position after which later erasures will follow.
 async fn of_group(

@@ -2,7 +2,7 @@
 //!
 //! Each group is read from the best source that remains:
 //! 1. its leader, as in any backup;
-//! 2. its surviving replica, unless that has applied less of the log than the earlier backup;
+//! 2. the reachable replica that has applied most of the log, unless the earlier backup has more;
 //! 3. an earlier backup, if the operator names one.
 //!
 //! A replica may be of any age. Its node may have been down for days. It may also have an entry in its log
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::earlier::Earlier;
-use super::erased::{Applied, applied_locally};
+use super::erased::Applied;
 use super::file::Header;
 use super::inventory::Inventory;
 use super::summary;
@@ -29,20 +29,25 @@ use crate::cli::client::{Client, ClientError};
 use crate::cli::missing::Missing;
 use crate::cli::quorum::STATUS_PATH;
 use crate::cli::rescue::Rescue;
-use crate::cli::{Failed, show};
+use crate::cli::{EXIT_INCOMPLETE, Failed, remark, responses, show};
 use crate::files;
 use crate::shards::placement::GROUPS;
 
 const NO_REPLICA: &str = "no replica is reachable";
 const OLDER_REPLICA: &str = "its replica is older than the earlier backup";
+const NO_CHOICE: &str = "warning: this node is too old to choose the best replicas, so it reads its own: ask a node \
+                         of this version";
 /// Number of replicas that are asked concurrently how far they have applied.
-const CONCURRENCY: usize = 16;
+const CONCURRENCY: usize = 64;
 
 /// The groups that a local backup could not read from a leader.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Gaps {
     /// Read from a replica without a leader.
     stale_groups: Vec<u16>,
+    /// Stale groups whose best replica is known to have lost entries.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    damaged_groups: Vec<u16>,
     /// Stale groups that may be older than the earlier backup.
     #[serde(default)]
     uncompared_groups: Vec<u16>,
@@ -70,6 +75,13 @@ impl fmt::Display for Gaps {
                 f,
                 "{stale} of {GROUPS} groups had no leader and were read from a surviving replica. Writes and erasures \
                  of the last seconds before the outage may be missing, or more if that node was down or lagging."
+            )?;
+        }
+        if let damaged @ 1.. = self.damaged_groups.len() {
+            writeln!(
+                f,
+                "{damaged} of these replicas are on a node that has LOST entries, and no better replica is reachable. \
+                 They may lack acknowledged writes, and contain erased conversations."
             )?;
         }
         if let uncompared @ 1.. = self.uncompared_groups.len() {
@@ -103,8 +115,19 @@ struct Status {
     groups_without_replica: Option<Vec<u16>>,
 }
 
-/// Returns the id of the cluster, and finds out which of its groups can be read.
-async fn survey(client: &Client) -> Result<(String, Rescue<'_>), String> {
+/// The best replica of a stale group. A node of release 0.5.0 describes its own, and only how far it is.
+#[derive(Deserialize)]
+struct Replica {
+    source: Option<String>,
+    applied_entries: Option<u64>,
+    #[serde(default)]
+    has_lost_entries: bool,
+}
+
+type Replicas = BTreeMap<u16, Replica>;
+
+/// Returns the id of the cluster, and finds out which of its groups can be read, and where.
+async fn survey(client: &Client) -> Result<(String, Rescue<'_>, Replicas), String> {
     let status: Status = client.read(STATUS_PATH).await?;
     let cluster =
         status.cluster_id.ok_or("the node belongs to no cluster: ask one that still has its data")?;
@@ -112,29 +135,48 @@ async fn survey(client: &Client) -> Result<(String, Rescue<'_>), String> {
         .groups_without_replica
         .ok_or("the node is too old for --local: restart it with this version")?;
     let leaderless = (0..GROUPS).filter(|group| !status.leaders_by_group.contains_key(group));
-    let rescue = Rescue::after_outage(client, leaderless.collect());
+    let mut rescue = Rescue::after_outage(client, leaderless.collect());
     rescue.lose(unreachable, NO_REPLICA)?;
+    let replicas = best_replicas(&rescue).await?;
+    let sources = replicas.iter().filter_map(|(group, replica)| Some((*group, replica.source.clone()?)));
+    rescue.sources = sources.collect();
+    if rescue.sources.len() < replicas.len() {
+        remark(NO_CHOICE);
+    }
     // A replica can be reachable and still serve nothing, as a halted one does.
     rescue.list("limit=1").await?;
-    Ok((cluster, rescue))
+    Ok((cluster, rescue, replicas))
 }
 
-/// Gives up the stale groups whose replica has applied less than the earlier backup, or cannot be read any
-/// more. Returns those that cannot be compared.
-async fn pass_over_older(rescue: &Rescue<'_>, earlier: &Applied) -> Result<Vec<u16>, ClientError> {
-    let (known, mut uncompared): (Vec<u16>, Vec<u16>) =
-        rescue.groups().1.into_iter().partition(|group| earlier.contains_key(group));
-    let replicas = stream::iter(known).map(async |group| (group, applied_locally(rescue, group).await));
-    let mut replicas = replicas.buffered(CONCURRENCY);
-    while let Some((group, applied)) = replicas.next().await {
-        match applied {
-            Ok(Some(applied)) if applied >= earlier[&group] => {}
-            Ok(Some(_)) => rescue.pass_over(group, OLDER_REPLICA.to_owned()),
-            Ok(None) => uncompared.push(group),
-            Err(error) => rescue.pass_over(group, rescue.reason(error).await?),
+/// Gives up the stale groups of which no replica responds.
+async fn best_replicas(rescue: &Rescue<'_>) -> Result<Replicas, ClientError> {
+    let asked = stream::iter(rescue.groups().1).map(async |group| {
+        let path = format!("/internal/erasures?group={group}&after={}&consistency=local", u64::MAX);
+        (group, rescue.get(&path).await.and_then(|response| responses::parse(&response, &path)))
+    });
+    let mut asked = asked.buffered(CONCURRENCY);
+    let mut replicas = Replicas::new();
+    while let Some((group, replica)) = asked.next().await {
+        match replica {
+            Ok(replica) => _ = replicas.insert(group, replica),
+            Err(error) => rescue.lose([group], &rescue.reason(error).await?)?,
         }
     }
-    Ok(uncompared)
+    Ok(replicas)
+}
+
+/// Gives up the stale groups whose replica has applied less than the earlier backup. Returns those that
+/// cannot be compared.
+fn pass_over_older(rescue: &Rescue<'_>, replicas: &Replicas, earlier: &Applied) -> Vec<u16> {
+    let mut uncompared = Vec::new();
+    for group in rescue.groups().1 {
+        match replicas.get(&group).and_then(|replica| replica.applied_entries).zip(earlier.get(&group)) {
+            Some((applied, saved)) if applied >= *saved => {}
+            Some(_) => rescue.pass_over(group, OLDER_REPLICA.to_owned()),
+            None => uncompared.push(group),
+        }
+    }
+    uncompared
 }
 
 pub(super) async fn run(
@@ -143,16 +185,19 @@ pub(super) async fn run(
     fill_from: &[PathBuf],
     json: bool,
 ) -> Result<(), Failed> {
-    let (cluster, rescue) = survey(client).await?;
+    let (cluster, rescue, replicas) = survey(client).await?;
     let mut earlier = if fill_from.is_empty() { None } else { Some(Earlier::open(fill_from, &cluster)?) };
     let mut uncompared_groups = Vec::new();
     if let Some(earlier) = &mut earlier {
-        uncompared_groups = pass_over_older(&rescue, &earlier.applied).await?;
+        uncompared_groups = pass_over_older(&rescue, &replicas, &earlier.applied);
         earlier.groups = rescue.lost(|_| true).into_keys().collect();
     }
     let lost_groups = rescue.lost(|_| true).into_keys().collect();
     let filled_from = earlier.as_ref().map(|earlier| earlier.begun_at().to_owned());
-    let gaps = Gaps { stale_groups: rescue.groups().1, uncompared_groups, lost_groups, filled_from };
+    let stale_groups = rescue.groups().1;
+    let is_damaged = |group: &u16| replicas.get(group).is_some_and(|replica| replica.has_lost_entries);
+    let damaged_groups = stale_groups.iter().copied().filter(is_damaged).collect();
+    let gaps = Gaps { stale_groups, damaged_groups, uncompared_groups, lost_groups, filled_from };
 
     // A name of its own, so that an ordinary backup never resumes this one.
     let partial = PathBuf::from(format!("{}.local.partial", path.display()));
@@ -167,13 +212,22 @@ pub(super) async fn run(
         format!("{}: {}, {bytes} bytes\n{gaps}", path.display(), walk.saved())
     };
     show::put(text.as_bytes())?;
-    walk.missing().check(path.display())
+    walk.missing().check(path.display())?;
+    if gaps.damaged_groups.is_empty() {
+        return Ok(());
+    }
+    let why = format!(
+        "{} is incomplete: {} groups come from a node that has lost entries. Start the other nodes and repeat this, \
+         or salvage the node's files (docs/cluster.md, \"Recover from a lost majority\")",
+        path.display(),
+        gaps.damaged_groups.len()
+    );
+    Err(Failed { why, code: EXIT_INCOMPLETE })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::EXIT_INCOMPLETE;
     use crate::cli::operator::backup::Walk;
     use crate::cli::operator::backup::file::Reader;
     use crate::cli::testing::node_with;
@@ -186,13 +240,14 @@ mod tests {
     #[tokio::test]
     async fn only_a_replica_that_has_applied_as_much_wins_over_the_earlier_backup() {
         for (applied, lost, uncompared) in
-            [("8", vec![0], vec![1]), ("9", vec![], vec![1]), ("null", vec![], vec![1, 0])]
+            [("8", vec![0], vec![1]), ("9", vec![], vec![1]), ("null", vec![], vec![0, 1])]
         {
             let page =
                 format!(r#"{{"erasures":[],"next":null,"forgotten_ms":0,"applied_entries":{applied}}}"#);
-            let (client, _) = node_with(&[(200, &page)]);
+            let (client, _) = node_with(&[(200, &page), (200, &page)]);
             let rescue = Rescue::after_outage(&client, [0, 1].into());
-            assert_eq!(pass_over_older(&rescue, &[(0, 9), (2, 9)].into()).await.unwrap(), uncompared);
+            let replicas = best_replicas(&rescue).await.unwrap();
+            assert_eq!(pass_over_older(&rescue, &replicas, &[(0, 9), (2, 9)].into()), uncompared);
             assert_eq!(Vec::from_iter(rescue.lost(|_| true).into_keys()), lost, "{applied}");
         }
     }
@@ -203,7 +258,10 @@ mod tests {
         let path = dir.path().join("rescue");
         let status = (200, STATUS);
         let page = (200, PAGE);
-        let (client, _) = node_with(&[status, page, page, BEING_COPIED, BEING_COPIED, status]);
+        let replicas = [(200, r#"{"source":"a"}"#); GROUPS as usize];
+        let responses =
+            [&[status][..], &replicas, &[page, page, BEING_COPIED, BEING_COPIED, status]].concat();
+        let (client, _) = node_with(&responses);
         let failed = run(&client, &path, &[], false).await.err().unwrap();
         assert_eq!(failed.code, EXIT_INCOMPLETE, "{}", failed.why);
         let mut reader = Reader::open(&path).unwrap();

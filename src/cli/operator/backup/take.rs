@@ -271,7 +271,7 @@ async fn excerpt(rescue: &Rescue<'_>, id: &str, from: Cursor) -> Result<Fetched,
     let Cursor { version, key, keys, checkpoints, .. } = from;
     let checkpoints =
         checkpoints.map_or(String::new(), |seen| format!("&epoch={}&entry={}", seen.epoch, seen.number));
-    let local = if rescue.is_stale(id) { "&consistency=local" } else { "" };
+    let local = rescue.source_query(id);
     let path = format!(
         "/internal/history?id={}&version={version}&key={key}&keys={keys}&copies=true{checkpoints}{local}",
         encoded(id)
