@@ -415,6 +415,7 @@ fn cluster_settings(config: &Config, node_id: u128, address: SocketAddr) -> Clus
         replace: config.replace,
         advertise: config.advertise_addr.clone(),
         listen: address.to_string(),
+        comparison_interval: config.reclaim_interval,
     }
 }
 

@@ -313,6 +313,14 @@ groups:
           summary: "{{ $labels.instance }}: conversations with a damaged message that no replica in reach has above 0"
           description: "Is {{ $value | humanize }}. replace no node: start those that are down, list the conversations with `fastpaca scrub`, and run `fastpaca repair --from-backup`."
           runbook_url: "docs/operations.md#lost_messages"
+      - alert: FastpacaReplicasDifferCritical
+        expr: "(fastpaca_differing_conversations) > 0"
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: conversations on which two replicas differ above 0"
+          description: "Is {{ $value | humanize }}. replace no node yet: `fastpaca scrub --list` names the nodes and the conversations; export them from each node first."
+          runbook_url: "docs/operations.md#replicas_differ"
       - alert: FastpacaErasureLate
         expr: "(fastpaca_erasure_late_seconds) > 0"
         labels:

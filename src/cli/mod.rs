@@ -43,7 +43,7 @@ use crate::{logging, server, trace, version};
 const EXIT_USAGE: u8 = 2;
 const EXIT_FAILURE: u8 = 1;
 /// A backup, an export or a list of erasures was written, but lacks what could not be read. Or a scrub or a
-/// repair has left damage.
+/// repair has left damage, or has found replicas that differ.
 const EXIT_INCOMPLETE: u8 = 3;
 
 /// A replicated conversation log: append, window, compact, replay, stream.
@@ -125,7 +125,7 @@ enum Command {
     /// Fill an empty cluster from a backup or an archive.
     Restore(backup::RestoreArgs),
     /// Verify the files of all nodes now, repair them from other replicas, and list the conversations that no
-    /// replica has whole.
+    /// replica has whole or on which replicas differ.
     Scrub(disks::ScrubArgs),
     /// Bring back messages that no replica has from a backup, or give them up.
     Repair(disks::RepairArgs),

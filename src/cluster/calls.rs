@@ -35,6 +35,9 @@ pub(super) const WIPED: u16 = 37;
 /// Carries a [`NodeTask`](crate::shards::NodeTask) and returns its report. Both are MessagePack on the bulk
 /// lane, since a task may have messages. Since protocol 15.
 pub(super) const TASK: u16 = 38;
+/// Returns digests of a replica's conversations, on the bulk lane. See [`super::comparison`]. Since protocol
+/// 17.
+pub(super) const DIGESTS: u16 = 39;
 
 /// A change may pass through one node that knows the leader of the meta group.
 pub(super) const HOPS_MAX: u8 = 2;

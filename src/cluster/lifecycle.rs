@@ -10,6 +10,7 @@ use tokio_util::task::TaskTracker;
 use super::bootstrap::Bootstrap;
 use super::bootstrap::protocol::Durable;
 use super::calls;
+use super::comparison::Comparisons;
 use super::control::{Control, StatusView, Tasks};
 use super::keeper::Keeper;
 use super::known_state::KnownState;
@@ -25,7 +26,7 @@ use super::service::ClusterService;
 use super::settings::{ClusterSettings, NodeParts};
 use super::share;
 use super::state::{ClusterId, NodeId};
-use super::upgrade::Upgrade;
+use super::upgrade::{Upgrade, renew_local_snapshots};
 use super::wiped::{AskAll, Wiped};
 use crate::shards::{ClusterControl, Placement};
 
@@ -57,18 +58,19 @@ impl Cluster {
         let bootstrap = Arc::new(Bootstrap::new(&settings, &parts, &file, membership, &own));
         let known = Arc::new(KnownState::new(me, &parts, &bootstrap, &last_seen, placement));
         let keeper = Arc::new(Keeper::new(me, &parts, &bootstrap, &known));
-        let reports = Arc::new(Reports::new(me, &parts, &last_seen, &own));
+        let comparisons = Arc::new(Comparisons::new(me, &parts, &known, &file));
+        let reports = Arc::new(Reports::new(me, &parts, &last_seen, &own, &comparisons));
         let writer = Arc::new(StateWriter::new(me, &parts, &known, &reports));
         let status = StatusView::new(me, &parts, &own, &bootstrap, &known, &reports);
         let upgrade = Arc::new(Upgrade {
             me,
             peers: parts.peers.clone(),
-            file,
+            file: file.clone(),
             own: own.clone(),
             known: known.clone(),
             writer: writer.clone(),
         });
-        let tasks = Arc::new(Tasks::new(me, &parts, &upgrade));
+        let tasks = Arc::new(Tasks::new(me, &parts, &upgrade, &comparisons));
         let control = Arc::new(Control::new(me, &parts, &known, &writer, status, &tasks));
         let wiped = Arc::new(Wiped::new(me, &parts, &known));
         let service =
@@ -93,6 +95,8 @@ impl Cluster {
         cluster.run(cluster.keeper.clone().keep());
         cluster.run(leading.run());
         cluster.run(upgrade.finalise());
+        cluster.run(renew_local_snapshots(parts.node, file));
+        cluster.run(comparisons.run(settings.comparison_interval));
         cluster
     }
 

@@ -180,8 +180,9 @@ mod tests {
     /// A member whose record is right rests until the state changes. The next check would come too late.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_member_at_rest_corrects_its_record_immediately() {
-        let LoneNode { me, parts, own, bootstrap, last_seen, known, .. } = &LoneNode::start().await;
-        let reports = Arc::new(Reports::new(*me, parts, last_seen, own));
+        let LoneNode { me, parts, own, bootstrap, last_seen, known, comparisons, .. } =
+            &LoneNode::start().await;
+        let reports = Arc::new(Reports::new(*me, parts, last_seen, own, comparisons));
         let writer = Arc::new(StateWriter::new(*me, parts, known, &reports));
         tokio::spawn(known.clone().follow());
         tokio::spawn(Meeting::new(*me, parts, Vec::new(), own, bootstrap, known, &writer).run());

@@ -17,6 +17,7 @@
 //! - `requirement` keeps older nodes out once the cluster needs what they do not know. `upgrade` decides
 //!   when that is, unless a request does.
 //! - `known_state` is the state that this node goes by. `last_seen` is when each node was last in reach.
+//! - `comparison` checks that the replicas of each group are the same.
 //! - `wiped` asks the members how far erased data is gone from their files.
 //! - `bootstrap` creates or joins a cluster.
 //! - `own` is this node's record in the state, and what it remembers on its disk.
@@ -25,6 +26,7 @@
 pub mod bootstrap;
 mod calls;
 pub mod change;
+mod comparison;
 mod control;
 mod document;
 mod keeper;

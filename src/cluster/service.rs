@@ -88,6 +88,7 @@ impl ClusterService {
             calls::REPORT => calls::encode(&self.reports.own(self.known.document().as_deref())),
             calls::WIPED => calls::encode(&self.wiped.own()),
             calls::TASK => self.tasks.serve(&body).await,
+            calls::DIGESTS => self.tasks.comparisons.serve(&body).await,
             _ => Err(Rejected(format!("there is no method {method}"))),
         }
     }

@@ -1,6 +1,7 @@
 //! What a node's membership in its cluster starts with.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::peer::Peers;
 use crate::raft::Node;
@@ -20,6 +21,8 @@ pub struct ClusterSettings {
     pub advertise: Option<String>,
     /// Listen address. Used until another node has reported the address it sees.
     pub listen: String,
+    /// The time between two rounds in which replicas are compared, as far as that is due.
+    pub comparison_interval: Duration,
 }
 
 /// The parts of the node that the cluster works with.

@@ -21,6 +21,7 @@ use super::own::record::OwnRecord;
 use super::state::{ClusterState, NodeId, NodeRecord};
 use crate::clock::now_ms;
 use crate::peer::{PROTOCOLS, Peers};
+use crate::raft::Node;
 
 /// How long an upgrade can be rolled back if no request needs the new version.
 const FINAL_AFTER: Duration = Duration::from_secs(24 * 3_600);
@@ -57,6 +58,17 @@ impl UpgradeReport {
 /// The version that an upgrade of this node leads to.
 pub(super) fn newest_protocol(peers: &Peers) -> u16 {
     peers.protocols().1.min(PROTOCOLS.1)
+}
+
+/// Replaces the local snapshots that an earlier release has written. They may have parts of a conversation
+/// that are newer than its record, so a rebuild of the index from them could change its history.
+pub(super) async fn renew_local_snapshots(node: Arc<Node>, file: Arc<DurableFile>) {
+    if file.open_checks().local_snapshots && node.renew_local_snapshots().await {
+        info!(event = "local_snapshots_renewed");
+        // After a failure, the next start renews them again.
+        let note = move || file.change_open_checks(|checks| checks.local_snapshots = false);
+        let _ = tokio::task::spawn_blocking(note).await;
+    }
 }
 
 impl Upgrade {

@@ -474,8 +474,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "reclaim_interval_ms",
         default: Some("60000"),
         example: "",
-        doc: "How often the node looks for journal segments to reclaim. After a \
-              slow scan, it waits nine times as long as the scan took.",
+        doc: "How often the node looks for journal segments to reclaim, and for replicas that are due to be \
+              compared. After a slow scan for segments, it waits nine times as long as the scan took.",
         field: |c| Field::Millis(&mut c.reclaim_interval, 100..=86_400_000),
     },
     Setting {

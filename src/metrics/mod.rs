@@ -177,8 +177,8 @@ metrics! {
     archive_read_failures_total: Counter() = "fastpaca_archive_read_failures_total",
     /// Heartbeats sent to other nodes; one covers all groups.
     heartbeats_total: Counter() = "fastpaca_heartbeats_total",
-    /// 1 while this node's clock differs by 5 seconds or more from the majority's. It then uses the
-    /// majority's time.
+    /// 1 while this node's clock differs by 5 seconds or more from most of the others. It then uses the
+    /// time that a majority of the members has confirmed, if there is one.
     clock_wrong: Gauge() = "fastpaca_clock_wrong",
     /// Conversations that expired, of the groups that this node leads.
     expired_conversations_total: Counter() = "fastpaca_expired_conversations_total",
@@ -296,6 +296,10 @@ metrics! {
     salvaged_messages_total: Counter() = "fastpaca_salvaged_messages_total",
     /// Conversations on this node with a damaged message that no replica in reach has.
     lost_conversations: Gauge() = "fastpaca_lost_conversations",
+    /// Conversations on which a replica on this node differs from another replica.
+    differing_conversations: Gauge() = "fastpaca_differing_conversations",
+    /// Groups whose replica on this node could not be compared in full with another one, at the last attempt.
+    uncompared_groups: Gauge() = "fastpaca_uncompared_groups",
     /// Bytes of messages and segments that scrubs have verified.
     scrubbed_bytes_total: Counter() = "fastpaca_scrubbed_bytes_total",
     /// How much of the current scrub is done, in percent.

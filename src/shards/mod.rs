@@ -46,6 +46,7 @@ pub use self::forks::ForkError;
 pub use self::handle::Shards;
 pub use self::history::archive::{ErasuresHere, Lagging, LaggingPage, SettledErasures};
 pub use self::history::digests::ReplicaDigest;
+pub(crate) use self::history::digests::{DigestQuery, Digests};
 pub use self::history::page::{HistoryLimits, HistoryPage};
 pub use self::history::restore_pieces::{Piece, Pieces, digest_of_digests, new_message};
 pub use self::history::salvaged::SalvagedHistory;

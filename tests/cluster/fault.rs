@@ -4,9 +4,10 @@ use crate::damaged::{Harm, newest_segment, scrub_until_whole, sealed_files};
 use crate::run::group_of;
 use fastpaca::peer::PROTOCOLS;
 use reqwest::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
+use support::client::{Response, message};
 use support::cluster::Cluster;
 use support::faults::{Injected, can_trace};
 use support::rng::Rng;
@@ -63,6 +64,8 @@ pub(crate) enum Fault {
     DamageAllBut(usize),
     /// The next node's sealed files are damaged, and the third node loses its disk and is replaced.
     ReplaceWithDamageAllBut(usize),
+    /// The node loses its disk and is replaced. Its snapshots take so long that clients change much meanwhile.
+    ReplaceSlowly(usize),
     /// SIGKILL, then a new start with this damage near the end of the journal.
     KillAndDamage(Target, Harm),
     /// Each node in turn is stopped gracefully and started again.
@@ -88,8 +91,8 @@ impl Fault {
 /// Applies faults to a cluster.
 pub(crate) struct Nemesis {
     pub(crate) cluster: Cluster,
-    /// [`Target::Leader`] is the leader of this group.
-    pub(crate) group: u16,
+    /// The groups of the clients' conversations. [`Target::Leader`] is the leader of the first.
+    pub(crate) groups: Vec<u16>,
     pub(crate) rng: Rng,
     /// Makes a node's disk hang until it is dropped.
     pub(crate) injected: Option<Injected>,
@@ -153,10 +156,11 @@ impl Nemesis {
             Fault::ReplaceWithDamageAllBut(spared) => {
                 let replaced = (spared + 2) % 3;
                 self.damage((spared + 1) % 3).await;
-                self.cluster.kill(replaced);
-                self.cluster.wipe(replaced);
-                self.cluster.set(replaced, "FASTPACA_REPLACE", "true");
-                replaced
+                self.lose_disk(replaced)
+            }
+            Fault::ReplaceSlowly(node) => {
+                self.slow_down_snapshots().await;
+                self.lose_disk(node)
             }
             Fault::KillAndDamage(target, harm) => {
                 let node = self.on(target, Cluster::kill).await;
@@ -188,6 +192,11 @@ impl Nemesis {
     pub(crate) async fn heal(&mut self, fault: Fault, node: usize) {
         match fault {
             Fault::Kill(_) => self.cluster.spawn(node),
+            Fault::ReplaceSlowly(_) => {
+                self.cluster.spawn(node);
+                self.cluster.wait_ready();
+                self.cluster.wait_view("at rest", |view| !is_moving(view)).await;
+            }
             Fault::KillAll => self.cluster.start_all(),
             Fault::Pause(_) => self.cluster.resume(node),
             Fault::Isolate(_) | Fault::Deafen(_) | Fault::Mute(_) | Fault::Lossy { .. } => {
@@ -231,7 +240,7 @@ impl Nemesis {
     }
 
     async fn choose(&mut self, target: Target) -> usize {
-        let leader = self.cluster.leader_of(self.group).await;
+        let leader = self.cluster.leader_of(self.groups[0]).await;
         let nodes: Vec<usize> = match (target, leader) {
             (Target::Leader, Some(leader)) => vec![leader],
             (Target::Follower, Some(leader)) if self.cluster.members.len() > 1 => {
@@ -257,6 +266,31 @@ impl Nemesis {
             }
         }
         files
+    }
+
+    fn lose_disk(&mut self, node: usize) -> usize {
+        self.cluster.kill(node);
+        self.cluster.wipe(node);
+        self.cluster.set(node, "FASTPACA_REPLACE", "true");
+        node
+    }
+
+    /// Sets the lowest rate, and adds a large conversation to each group that the clients use. Its ID is
+    /// first in order, so the clients' conversations are sent well after the snapshot has begun.
+    async fn slow_down_snapshots(&mut self) {
+        let client = self.cluster.client(0);
+        let body = json!({"create": {}, "event": message(&"ballast ".repeat(25_000))});
+        for group in &self.groups {
+            let id = (0..).map(|n| format!("0-{n}")).find(|id| group_of(id) == *group).unwrap();
+            for _ in 0..3 {
+                let path = format!("/v1/conversations/{id}/events");
+                client.ask_until(Method::POST, &path, Some(&body), Response::is_success).await;
+            }
+        }
+        for node in 0..self.cluster.members.len() {
+            self.cluster.set(node, "FASTPACA_SNAPSHOT_BYTES_PER_SECOND", "1MiB");
+        }
+        self.restart_each();
     }
 
     fn restart_each(&mut self) {
@@ -333,7 +367,7 @@ pub(crate) fn speak(cluster: &mut Cluster, node: usize, (oldest, newest): Versio
 }
 
 /// Whether groups are moving between nodes.
-fn is_moving(view: &Value) -> bool {
+pub(crate) fn is_moving(view: &Value) -> bool {
     view["moving"].as_u64() > Some(0)
 }
 

@@ -10,6 +10,7 @@
 mod bootstrap;
 mod checker;
 mod clocks;
+mod compared;
 mod copies;
 mod damaged;
 mod disaster;

@@ -3,6 +3,7 @@
 
 use crate::checker::{self, Final};
 use crate::clocks;
+use crate::compared;
 use crate::fault::{Fault, Nemesis};
 use crate::follower::{Followed, follow};
 use crate::history::{History, Operation, Outcome, Request, Shown, Time, write_down};
@@ -69,8 +70,8 @@ pub(crate) async fn run(seed: u64, plan: Plan) {
         client.put(&format!("/v1/conversations/{id}"), &settings()).await.expect(201);
     }
     let load = Load::start(&cluster, ids, &rng);
-    let mut nemesis =
-        Nemesis { cluster, group: group_of(&load.run.ids[0]), rng: rng.split(u64::MAX), injected: None };
+    let groups = load.run.ids.iter().map(|id| group_of(id)).collect();
+    let mut nemesis = Nemesis { cluster, groups, rng: rng.split(u64::MAX), injected: None };
 
     let graceful = plan.faults.iter().all(|fault| matches!(fault, Fault::RollingRestart));
     let outvotes_clocks = plan.shape.clocks && plan.shape.size >= 3;
@@ -293,8 +294,8 @@ impl Load {
     }
 }
 
-/// Checks that replicas with the same applied index have the same digest, and that all nodes show clients the
-/// same.
+/// Checks that replicas with the same applied index have the same digest, that all nodes show clients the
+/// same, and that the nodes' own comparisons find no difference.
 async fn compare_replicas(cluster: &Cluster, ids: &[String], ends: &[Final]) -> Vec<String> {
     let mut findings = Vec::new();
     for (id, end) in ids.iter().zip(ends) {
@@ -308,6 +309,7 @@ async fn compare_replicas(cluster: &Cluster, ids: &[String], ends: &[Final]) -> 
         }
     }
     findings.extend(cluster.compare_digests().await);
+    findings.extend(compared::alarms(cluster).await);
     findings
 }
 

@@ -76,6 +76,11 @@ async fn damage_while_nodes_are_replaced() {
     scenario("damage-replaced", Shape { seals: true, ..ON_LOOPBACK }, &faults).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_replaced_slowly() {
+    scenario("replaced", ON_LOOPBACK, &[Fault::ReplaceSlowly(2)]).await;
+}
+
 /// A node stops for longer than its lease, or is starved. With a starved leader, followers may have applied
 /// entries that it has not applied yet.
 #[tokio::test(flavor = "multi_thread")]

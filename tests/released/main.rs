@@ -16,11 +16,11 @@ mod keep;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
 use support::client::Client;
+use support::files::unpack;
 use support::process::{Node, Process, program};
 
 /// The folders, oldest first.
@@ -51,12 +51,6 @@ fn has_sealed_files(dir: &Path) -> bool {
             path.extension().is_some_and(|it| it == "sealed")
         }
     })
-}
-
-fn unpack(archive: &Path, dir: &Path) {
-    let mut tar = Command::new("tar").args(["-x", "-C"]).arg(dir).stdin(Stdio::piped()).spawn().unwrap();
-    zstd::stream::copy_decode(File::open(archive).unwrap(), tar.stdin.take().unwrap()).unwrap();
-    assert!(tar.wait().unwrap().success());
 }
 
 /// Starts a node on the data of that version. Without its index, it applies the whole log again.

@@ -4,6 +4,7 @@ use memchr::memmem;
 use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 /// All files below a directory, in order.
 pub fn files(dir: &Path) -> Vec<PathBuf> {
@@ -77,4 +78,13 @@ pub fn copy_dir(from: &Path, to: &Path) {
             false => drop(fs::copy(entry.path(), to).expect("there is room")),
         }
     }
+}
+
+/// Unpacks a `.tar.zst` into a directory.
+pub fn unpack(archive: &Path, dir: &Path) {
+    let mut tar = Command::new("tar");
+    let mut tar = tar.args(["-x", "-C"]).arg(dir).stdin(Stdio::piped()).spawn().expect("tar is installed");
+    let archive = fs::File::open(archive).expect("the archive is there");
+    zstd::stream::copy_decode(archive, tar.stdin.take().expect("it is piped")).expect("the archive is whole");
+    assert!(tar.wait().expect("it was started").success());
 }

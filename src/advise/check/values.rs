@@ -49,6 +49,7 @@ fn value(node: &NodeSamples, signal: Signal) -> Option<Result<f64, Unseen>> {
         // Use the total: a repair is over within moments, but the disk may be failing.
         Signal::DiskDamage => after.get("fastpaca_damaged_reads_total"),
         Signal::LostMessages => after.get("fastpaca_lost_conversations"),
+        Signal::ReplicasDiffer => after.get("fastpaca_differing_conversations"),
         Signal::ErasureLate => after.get("fastpaca_erasure_late_seconds"),
         Signal::GroupsHalted => after.get("fastpaca_groups_halted"),
         Signal::ClockWrong => after.get("fastpaca_clock_wrong"),

@@ -33,6 +33,7 @@ pub enum Signal {
     EntriesLost,
     DiskDamage,
     LostMessages,
+    ReplicasDiffer,
     ErasureLate,
     GroupsHalted,
     ClockWrong,

@@ -318,6 +318,18 @@ pub static THRESHOLDS: &[Threshold] = &[
         ..DEFAULTS
     },
     Threshold {
+        signal: Signal::ReplicasDiffer,
+        id: "replicas_differ",
+        title: "conversations on which two replicas differ",
+        unit: Unit::Count,
+        expr: Some("fastpaca_differing_conversations"),
+        now: Some(0.0),
+        minutes: 0,
+        action: "replace no node yet: `fastpaca scrub --list` names the nodes and the conversations; export them from each node first",
+        source: "either replica may have the only copy of an acknowledged write, or serve a redacted message",
+        ..DEFAULTS
+    },
+    Threshold {
         signal: Signal::ErasureLate,
         id: "erasure_late",
         title: "seconds that an erasure is overdue",

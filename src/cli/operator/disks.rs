@@ -1,7 +1,7 @@
-//! `fastpaca scrub` and `fastpaca repair`: find damage on all nodes now, and deal with messages that no
-//! replica has.
+//! `fastpaca scrub` and `fastpaca repair`: find damage and differences between replicas on all nodes now, and
+//! deal with messages that no replica has.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ pub(crate) async fn repair(args: &RepairArgs, config: &Config) -> Result<String,
     report(&client, &until_idle(&client, "repairing").await?).await
 }
 
-/// Has all members do a task.
+/// Runs a task on every member.
 pub(super) async fn delegate(
     client: &Client,
     method: Method,
@@ -181,7 +181,8 @@ async fn until_idle(client: &Client, doing: &'static str) -> Result<Value, Faile
     }
 }
 
-/// Prints the state of each disk, and the conversations that no replica has whole. Fails unless all is well.
+/// Prints the state of each disk, the conversations that no replica has whole, and those on which replicas
+/// differ. Fails unless all is well.
 async fn report(client: &Client, status: &Value) -> Result<String, Failed> {
     let reports = list_lost(client).await?;
     let mut text = String::new();
@@ -198,8 +199,23 @@ async fn report(client: &Client, status: &Value) -> Result<String, Failed> {
     for (id, files) in &lost {
         text += &format!("lost\t{}\t{}\n", on_one_line(id), on_one_line(&files.join("; ")));
     }
+    let differing = differing(&reports);
+    for (id, pairs) in &differing {
+        let pairs = Vec::from_iter(pairs.iter().map(|[one, other]| format!("{one} and {other}")));
+        text += &format!("differs\t{}\t{}\n", on_one_line(id), on_one_line(&pairs.join("; ")));
+    }
+    for (name, report) in &reports {
+        for (why, groups) in &report.uncompared {
+            text += &on_one_line(&format!("{name}: {} groups were not compared with {why}", groups.len()));
+            text.push('\n');
+        }
+    }
     show::put(text.as_bytes())?;
     let mut problems = errors(&reports);
+    if !differing.is_empty() {
+        let runbook = "see replicas_differ in docs/operations.md";
+        problems.push(format!("conversations on which replicas differ: {} ({runbook})", differing.len()));
+    }
     if !lost.is_empty() {
         let runbook = "see lost_messages in docs/operations.md";
         problems
@@ -211,6 +227,18 @@ async fn report(client: &Client, status: &Value) -> Result<String, Failed> {
         return Ok(String::new());
     }
     Err(Failed { why: problems.join("; "), code: EXIT_INCOMPLETE })
+}
+
+/// For each conversation, the pairs of nodes that differ on it. Usually both nodes of a pair report that.
+fn differing(reports: &Reports) -> BTreeMap<&str, BTreeSet<[&str; 2]>> {
+    let mut differing = BTreeMap::<_, BTreeSet<_>>::new();
+    for (name, report) in reports {
+        for (other, ids) in &report.differing {
+            let pair = [name.min(other).as_str(), name.max(other).as_str()];
+            ids.iter().for_each(|id| _ = differing.entry(id.as_str()).or_default().insert(pair));
+        }
+    }
+    differing
 }
 
 fn nodes(status: &Value) -> impl Iterator<Item = &Value> {

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 
 use crate::cluster::calls;
+use crate::cluster::comparison::Comparisons;
 use crate::cluster::settings::NodeParts;
 use crate::cluster::state::{ClusterState, NodeId, NodeRecord};
 use crate::cluster::upgrade::Upgrade;
@@ -31,11 +32,17 @@ pub(in crate::cluster) struct Tasks {
     me: NodeId,
     parts: NodeParts,
     upgrade: Arc<Upgrade>,
+    pub(in crate::cluster) comparisons: Arc<Comparisons>,
 }
 
 impl Tasks {
-    pub(in crate::cluster) fn new(me: NodeId, parts: &NodeParts, upgrade: &Arc<Upgrade>) -> Tasks {
-        Tasks { me, parts: parts.clone(), upgrade: upgrade.clone() }
+    pub(in crate::cluster) fn new(
+        me: NodeId,
+        parts: &NodeParts,
+        upgrade: &Arc<Upgrade>,
+        comparisons: &Arc<Comparisons>,
+    ) -> Tasks {
+        Tasks { me, parts: parts.clone(), upgrade: upgrade.clone(), comparisons: comparisons.clone() }
     }
 
     /// Has the members do a task.
@@ -88,10 +95,14 @@ impl Tasks {
         let node = &self.parts.node;
         let mut report = TaskReport::default();
         match task {
-            NodeTask::Scrub => node.scrub(),
+            NodeTask::Scrub => {
+                node.scrub();
+                self.comparisons.hurry();
+            }
             NodeTask::ListLost => {
                 let lost = node.lost_conversations().take(LISTED_MAX);
                 report.lost = lost.map(|(id, files)| (id.as_str().to_owned(), files)).collect();
+                self.comparisons.report(&mut report);
             }
             NodeTask::Repair(piece) => report.repaired = self.repair(piece).await?,
             NodeTask::GiveUp(id) => return self.give_up(&id).await,

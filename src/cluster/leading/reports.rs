@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use crate::cluster::calls::{self, Report};
+use crate::cluster::comparison::Comparisons;
 use crate::cluster::document::Document;
 use crate::cluster::keeper::Keeper;
 use crate::cluster::last_seen::LastSeen;
@@ -30,6 +31,7 @@ pub(in crate::cluster) struct Reports {
     peers: Peers,
     last_seen: Arc<LastSeen>,
     own: Arc<OwnRecord>,
+    comparisons: Arc<Comparisons>,
 }
 
 impl Reports {
@@ -38,9 +40,17 @@ impl Reports {
         parts: &NodeParts,
         last_seen: &Arc<LastSeen>,
         own: &Arc<OwnRecord>,
+        comparisons: &Arc<Comparisons>,
     ) -> Reports {
         let NodeParts { node, peers, .. } = parts.clone();
-        Reports { me, node, peers, last_seen: last_seen.clone(), own: own.clone() }
+        Reports {
+            me,
+            node,
+            peers,
+            last_seen: last_seen.clone(),
+            own: own.clone(),
+            comparisons: comparisons.clone(),
+        }
     }
 
     /// Gathers the reports of all nodes that respond in time, and of this one.
@@ -71,9 +81,10 @@ impl Reports {
         let lost = known.filter(|node| self.last_seen.reachability(*node) == Reachability::Dead).collect();
         let version = document.map_or(0, |document| document.version);
         let hosted = conversations.count() as u32;
-        let disk = Some(self.node.disk_status());
+        let mut disk = self.node.disk_status();
+        disk.is_busy |= self.comparisons.is_hurrying();
         let upgrade = Some(UpgradeReport::of(self.own.upgrade()));
-        Report { version, led, terms, hosted, unapplied, reached, lost, disk, upgrade }
+        Report { version, led, terms, hosted, unapplied, reached, lost, disk: Some(disk), upgrade }
     }
 
     /// Gathers what the nodes report for a state, and which nodes are up.

@@ -1,5 +1,6 @@
 //! What this node must remember of its membership: one small file that is always replaced as a whole.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,6 +9,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::bootstrap::protocol::Durable;
+use crate::cluster::state::META_GROUP;
 use crate::files;
 use crate::peer::RestoreMarker;
 
@@ -26,6 +28,9 @@ struct Saved {
     /// Release 0.3.0 drops the field, so the time begins again after a rollback.
     #[serde(default)]
     upgrade: UpgradeNotes,
+    /// Release 0.5.0 and earlier ones drop the field at each start, which tells that they have run.
+    #[serde(default = "OpenChecks::after_upgrade")]
+    open_checks: OpenChecks,
     /// Releases before 0.5.0 drop the field.
     #[serde(default)]
     crc: Option<u32>,
@@ -48,6 +53,22 @@ pub(in crate::cluster) struct UpgradeNotes {
     pub(in crate::cluster) held_at: Option<u16>,
 }
 
+/// What this node still has to do to trust its data.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::cluster) struct OpenChecks {
+    /// The groups whose replica must be compared with the others.
+    pub(in crate::cluster) groups: BTreeSet<u16>,
+    /// Whether the local snapshots must be renewed.
+    pub(in crate::cluster) local_snapshots: bool,
+}
+
+impl OpenChecks {
+    fn after_upgrade() -> Self {
+        Self { groups: (0..=META_GROUP).collect(), local_snapshots: true }
+    }
+}
+
 /// The membership file of a node. A save returns once the file is on disk.
 pub struct DurableFile {
     path: PathBuf,
@@ -68,6 +89,7 @@ impl DurableFile {
                 membership: Durable::Nothing,
                 markers: Vec::new(),
                 upgrade: UpgradeNotes::default(),
+                open_checks: OpenChecks::default(),
                 crc: None,
             },
             Err(error) => return Err(error),
@@ -119,6 +141,17 @@ impl DurableFile {
         self.change(|saved| change(&mut saved.upgrade)).map(|saved| saved.upgrade)
     }
 
+    pub(in crate::cluster) fn open_checks(&self) -> OpenChecks {
+        self.saved.lock().open_checks.clone()
+    }
+
+    pub(in crate::cluster) fn change_open_checks(
+        &self,
+        change: impl FnOnce(&mut OpenChecks),
+    ) -> io::Result<()> {
+        self.change(|saved| change(&mut saved.open_checks)).map(drop)
+    }
+
     fn change(&self, change: impl FnOnce(&mut Saved)) -> io::Result<Saved> {
         let mut saved = self.saved.lock();
         let mut changed = saved.clone();
@@ -161,6 +194,7 @@ mod tests {
         fs::write(dir.path().join(FILE), text).unwrap();
         let (file, _) = DurableFile::open(dir.path()).unwrap();
         assert_eq!((file.incarnation(), file.markers()), (4, Vec::new()));
+        assert_eq!(file.open_checks(), OpenChecks::after_upgrade());
     }
 
     #[test]

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::cluster::bootstrap::Bootstrap;
 use crate::cluster::bootstrap::protocol::Durable;
+use crate::cluster::comparison::Comparisons;
 use crate::cluster::known_state::KnownState;
 use crate::cluster::last_seen::LastSeen;
 use crate::cluster::own::file::DurableFile;
@@ -32,6 +33,7 @@ pub(in crate::cluster) struct LoneNode {
     pub bootstrap: Arc<Bootstrap>,
     pub last_seen: Arc<LastSeen>,
     pub known: Arc<KnownState>,
+    pub comparisons: Arc<Comparisons>,
     _dir: TempDir,
 }
 
@@ -56,6 +58,7 @@ impl LoneNode {
             replace: false,
             advertise: None,
             listen: "127.0.0.1:0".into(),
+            comparison_interval: PATIENCE,
         };
         let file = Arc::new(DurableFile::open(dir.path()).unwrap().0);
         let own = Arc::new(OwnRecord::new(&settings, &parts, &file));
@@ -63,7 +66,8 @@ impl LoneNode {
         let bootstrap = Arc::new(Bootstrap::new(&settings, &parts, &file, member, &own));
         let last_seen = Arc::new(LastSeen::new(me, &parts));
         let known = Arc::new(KnownState::new(me, &parts, &bootstrap, &last_seen, placement));
-        LoneNode { me, parts, own, bootstrap, last_seen, known, _dir: dir }
+        let comparisons = Arc::new(Comparisons::new(me, &parts, &known, &file));
+        LoneNode { me, parts, own, bootstrap, last_seen, known, comparisons, _dir: dir }
     }
 }
 

@@ -31,6 +31,17 @@ impl Node {
         self.scrubber.hurry();
     }
 
+    /// Waits until a scrub may have read this many bytes.
+    pub(crate) async fn keep_scrub_pace(&self, bytes: usize) {
+        self.scrubber.pace.take(bytes).await;
+    }
+
+    /// Replaces the local snapshots of all groups with ones of the current state. Returns false if the node
+    /// has stopped before that.
+    pub(crate) async fn renew_local_snapshots(&self) -> bool {
+        self.services.spawn(self.reclaimer.clone().renew_local_snapshots()).await.unwrap_or(false)
+    }
+
     pub fn disk_status(&self) -> DiskStatus {
         let damage = &self.shared.damage;
         let metrics = &self.shared.metrics;

@@ -80,7 +80,7 @@ impl Journal {
         self.survey.live.values().sum::<u64>() + self.local_snapshot_bytes()
     }
 
-    fn local_snapshot_bytes(&self) -> u64 {
+    pub(super) fn local_snapshot_bytes(&self) -> u64 {
         self.survey.record_bytes * (100 + LOCAL_SNAPSHOT_OVERHEAD_PERCENT) / 100
     }
 

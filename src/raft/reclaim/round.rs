@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
+use tracing::info;
 
 use super::plan::{self, Plan};
 use super::{ReclaimError, Reclaimer};
@@ -24,6 +25,8 @@ const READERS_POLL: Duration = Duration::from_millis(20);
 /// Once this many sealed files are vacated, they are removed before the next group is handled. So rewriting
 /// needs little room, however many files have something erased.
 const VACATED_FILES_MAX: usize = if cfg!(test) { 2 } else { 32 };
+/// The longest pause between two attempts to renew the local snapshots.
+const RENEWAL_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
 /// The bounds of a round.
 #[derive(Debug, Default)]
@@ -78,6 +81,39 @@ impl Reclaimer {
         damage.forget(is_removed);
         self.shared.metrics.reclaimed_bytes_total.inc_by(plan.frees + seen.obsolete.dead_bytes);
         Ok(segments)
+    }
+
+    /// Writes a new local snapshot of every group, and removes nothing. Tries until that has succeeded, or the
+    /// node stops. Returns whether it has.
+    pub(crate) async fn renew_local_snapshots(self: Arc<Self>) -> bool {
+        let mut pause = self.settings.interval;
+        loop {
+            match self.write_local_snapshots().await {
+                Ok(()) => return true,
+                Err(ReclaimError::Stopped) => return false,
+                Err(error) => info!(event = "local_snapshots_wait", %error),
+            }
+            if self.unless_stopped(sleep(pause)).await.is_err() {
+                return false;
+            }
+            pause = (pause * 2).min(RENEWAL_PAUSE_MAX);
+        }
+    }
+
+    async fn write_local_snapshots(self: &Arc<Self>) -> Result<(), ReclaimError> {
+        let _one_at_a_time = self.passing.lock().await;
+        let seen = self.look().await?;
+        if let missing_bytes @ 1.. =
+            (seen.local_snapshot_bytes() + seen.reserve_bytes).saturating_sub(self.room())
+        {
+            return Err(ReclaimError::NoRoom { missing_bytes });
+        }
+        let vacated = Vacated::new(self.journal.stats().oldest_segment, BTreeSet::new());
+        let round = Arc::new(Round { vacated, least_room: seen.reserve_bytes, ..Round::default() });
+        for slot in self.slots.iter() {
+            self.local_snapshot(slot, &round).await?;
+        }
+        self.release(BTreeSet::new(), &round).await
     }
 
     /// Makes the local snapshots so far and their locations durable, waits for the readers of the old

@@ -3,7 +3,7 @@
 //! A scrub has one step for each group. A step verifies the group's bodies against their records, wherever
 //! they lie, and its share of the segments frame by frame. It only notes damage; [`super::repair`] does the
 //! rest. Segments and sealed blocks are read past the page cache, so the repair may still find a good copy
-//! there.
+//! there. `cluster/comparison/` then compares the group's replicas.
 //!
 //! In the background, the steps are spread evenly over the interval, and `scrubbed.json` lets them continue
 //! after a restart. A scrub that an operator has asked for takes them without a pause. Either reads no faster
@@ -30,7 +30,7 @@ pub(crate) struct Scrubber {
     reclaimer: Arc<Reclaimer>,
     file: PathBuf,
     steps: u32,
-    pace: Pace,
+    pub(in crate::raft) pace: Pace,
     progress: Mutex<Progress>,
     asked: Notify,
 }
@@ -129,6 +129,10 @@ impl Scrubber {
         let stepped_ms = now_ms();
         let verified = self.verify(before.step);
         self.reclaimer.go_on()?;
+        // An operator's scrub has asked for all comparisons at its beginning.
+        if !before.is_asked_for {
+            self.reclaimer.shared.ask_for_comparison(before.step as u16);
+        }
         let is_last = before.step + 1 >= self.steps;
         let mut after = Progress { step: before.step + 1, stepped_ms, ..before };
         if is_last {

@@ -1,11 +1,40 @@
-//! Digests of the replicas here, for operators to compare with those of other nodes.
+//! Digests of the replicas here, to compare them with those of other nodes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use serde::{Deserialize, Serialize};
+
+use crate::conversation::ConversationId;
 use crate::shards::blocking::run_blocking;
+use crate::shards::routing::attempt::Deadline;
 use crate::shards::routing::local::LocalReplica;
-use crate::shards::{ReadError, Shards};
-use crate::store::StoreError;
+use crate::shards::routing::search::Search;
+use crate::shards::{ReadError, Shards, Unavailable};
+use crate::store::{ConversationDigest, GroupStore, StoreError};
+
+/// Conversations in a page of digests.
+const PAGE: usize = 128;
+
+/// Which conversations of a group to digest. Nodes exchange it as JSON.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum DigestQuery {
+    /// A page of those that exist, hidden ones included.
+    After(Option<ConversationId>),
+    /// These, whether they exist or not.
+    Ids(Vec<ConversationId>),
+}
+
+/// The digests of a [`DigestQuery`]. Nodes exchange it as JSON.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Digests {
+    pub(crate) conversations: BTreeMap<ConversationId, ConversationDigest>,
+    /// The ID after which the next page begins. `None` after the last.
+    pub(crate) next: Option<ConversationId>,
+    /// How long reading them took.
+    pub(crate) work: Duration,
+}
 
 /// The state of one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +62,43 @@ impl Shards {
         };
         run_blocking(digest).await
     }
+
+    /// Reads digests from the replica here, once it has applied every write that was acknowledged before.
+    pub(crate) async fn conversation_digests(
+        &self,
+        group: u16,
+        query: DigestQuery,
+    ) -> Result<Digests, ReadError> {
+        let attached = self.attached()?;
+        let replica = attached.readable(group).ok_or(Unavailable::NotHosted)?;
+        let deadline = Deadline::after(self.0.request_timeout);
+        let mut search = Search::new(attached, group);
+        while let Err(missed) = attached.refresh(&replica, &mut search, &deadline).await {
+            if !search.wait_to_retry(missed.leader, &deadline).await {
+                return Err(missed.why.into());
+            }
+        }
+        let store = replica.store().clone();
+        let digests = run_blocking(move || digest_some(&store, query)).await?;
+        // All replicas of a group on this node share one store, and a new one begins empty.
+        let is_same = attached.readable(group).is_some_and(|now| now.id() == replica.id());
+        if is_same { Ok(digests) } else { Err(Unavailable::NotHosted.into()) }
+    }
+}
+
+fn digest_some(store: &GroupStore, query: DigestQuery) -> Result<Digests, StoreError> {
+    let begun = Instant::now();
+    let (ids, next) = match query {
+        DigestQuery::Ids(ids) => (ids, None),
+        DigestQuery::After(after) => {
+            let ids = store.ids_after("", after.as_ref().map(ConversationId::as_str), PAGE)?;
+            let next = ids.get(PAGE - 1).cloned();
+            (ids, next)
+        }
+    };
+    let digests = ids.into_iter().map(|id| store.conversation_digest(&id).map(|digest| (id, digest)));
+    let conversations = digests.collect::<Result<_, _>>()?;
+    Ok(Digests { conversations, next, work: begun.elapsed() })
 }
 
 fn digest_all(hosted: &[Arc<dyn LocalReplica>]) -> Result<Vec<ReplicaDigest>, StoreError> {

@@ -1,7 +1,7 @@
 //! What the API asks of the cluster, as plain types and a trait. So the API does not depend on the code that
 //! implements it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,9 +28,9 @@ pub trait ClusterControl: Send + Sync + 'static {
 /// What an operator asks of every member. Nodes exchange it as MessagePack. Each task is safe to repeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeTask {
-    /// Begin a scrub.
+    /// Begin a scrub, and compare all replicas.
     Scrub,
-    /// Name the conversations with a damaged message that no replica has.
+    /// Name the conversations with a damaged message that no replica has, and those on which replicas differ.
     ListLost,
     /// Repair lost messages from this encoded command of a backup.
     Repair(Bytes),
@@ -50,6 +50,10 @@ pub struct TaskReport {
     pub error: Option<String>,
     /// The conversations with lost messages, each with the damaged files.
     pub lost: BTreeMap<String, Vec<String>>,
+    /// The conversations on which its replicas differ from those of another node, by that node's name.
+    pub differing: BTreeMap<String, BTreeSet<String>>,
+    /// The groups that it could not compare in full, by the other node and the reason.
+    pub uncompared: BTreeMap<String, Vec<u16>>,
     /// How many messages it has taken from the backup.
     pub repaired: u64,
     /// The seqs that it has redacted.

@@ -1,0 +1,161 @@
+//! Compares two replicas of a group, conversation by conversation, while both go on applying entries.
+//!
+//! Every read is linearizable, so reads that follow each other never go back in the log. If a conversation
+//! has not changed on this replica between two reads, a read of the other replica in between must therefore
+//! find the same. Only a contradiction to that counts as a difference, so lag and load never cause one.
+
+use std::collections::BTreeSet;
+
+use crate::conversation::ConversationId;
+use crate::shards::{DigestQuery, Digests};
+
+/// How often to read conversations again that keep changing.
+const ATTEMPTS_MAX: usize = 16;
+/// Most differing conversations that one comparison names. It ends there.
+const NAMED_MAX: usize = 1_000;
+
+/// One replica of the group.
+pub(super) trait Side {
+    /// The error is for people.
+    async fn digests(&self, query: DigestQuery) -> Result<Digests, String>;
+
+    /// Waits until the replica has had its rest from this read. It is no part of the read, since the reads of
+    /// changing conversations must follow each other closely.
+    async fn rest(&self, _read: &Digests) {}
+}
+
+/// What a comparison has found.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Findings {
+    pub(super) differing: BTreeSet<ConversationId>,
+    /// How many conversations changed during every attempt.
+    pub(super) changing: usize,
+}
+
+impl Findings {
+    /// Compares all conversations. After an error, the findings so far remain.
+    pub(super) async fn compare(&mut self, own: &impl Side, other: &impl Side) -> Result<(), String> {
+        let mut after = None;
+        loop {
+            // The other replica first, since nothing needs to be read if it is out of reach.
+            let there = other.digests(DigestQuery::After(after.clone())).await?;
+            let here = own.digests(DigestQuery::After(after)).await?;
+            after = here.next.iter().chain(&there.next).min().cloned();
+            let ids = here.conversations.keys().chain(there.conversations.keys());
+            let ids = ids.filter(|id| after.as_ref().is_none_or(|last| *id <= last));
+            let suspects: BTreeSet<_> = ids.filter(|id| differ(&here, &there, id)).cloned().collect();
+            other.rest(&there).await;
+            own.rest(&here).await;
+            self.settle(suspects.into_iter().collect(), own, other).await?;
+            if after.is_none() || self.differing.len() >= NAMED_MAX {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Finds out which of the conversations differ, and which have only changed between the reads.
+    async fn settle(
+        &mut self,
+        mut suspects: Vec<ConversationId>,
+        own: &impl Side,
+        other: &impl Side,
+    ) -> Result<(), String> {
+        for _ in 0..ATTEMPTS_MAX {
+            if suspects.is_empty() {
+                break;
+            }
+            let query = DigestQuery::Ids(suspects.clone());
+            let before = own.digests(query.clone()).await?;
+            let there = other.digests(query.clone()).await?;
+            let after = own.digests(query).await?;
+            suspects.retain(|id| differ(&before, &there, id) && differ(&after, &there, id));
+            let is_unchanged =
+                |id: &mut ConversationId| before.conversations.get(id) == after.conversations.get(id);
+            self.differing.extend(suspects.extract_if(.., is_unchanged));
+            other.rest(&there).await;
+            own.rest(&after).await;
+        }
+        self.changing += suspects.len();
+        Ok(())
+    }
+}
+
+fn differ(one: &Digests, other: &Digests, id: &ConversationId) -> bool {
+    let digest = |digests: &Digests| digests.conversations.get(id).and_then(|found| found.digest);
+    digest(one) != digest(other)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+    use crate::store::ConversationDigest;
+
+    const IDS: u64 = 9;
+
+    fn id(number: u64) -> ConversationId {
+        ConversationId::parse(&format!("c{number}")).unwrap()
+    }
+
+    /// `state` gives the index of the last change and the digest of a conversation, after so many reads of
+    /// both replicas. A page has three conversations.
+    struct Replica<'a, F> {
+        reads: &'a Cell<u64>,
+        state: F,
+    }
+
+    impl<F: Fn(u64, u64) -> (u64, Option<u64>)> Side for Replica<'_, F> {
+        async fn digests(&self, query: DigestQuery) -> Result<Digests, String> {
+            let reads = self.reads.replace(self.reads.get() + 1);
+            let all = (0..IDS).map(|number| {
+                let (changed_index, digest) = (self.state)(number, reads);
+                (id(number), ConversationDigest { changed_index, digest, records: 1 })
+            });
+            let mut digests = Digests::default();
+            match query {
+                DigestQuery::Ids(ids) => digests.conversations.extend(all.filter(|(id, _)| ids.contains(id))),
+                DigestQuery::After(after) => {
+                    let existing =
+                        all.filter(|(id, found)| found.digest.is_some() && Some(id) > after.as_ref());
+                    digests.conversations.extend(existing.take(3));
+                    digests.next = digests.conversations.keys().nth(2).cloned();
+                }
+            }
+            Ok(digests)
+        }
+    }
+
+    async fn compare(
+        own: impl Fn(u64, u64) -> (u64, Option<u64>),
+        other: impl Fn(u64, u64) -> (u64, Option<u64>),
+    ) -> Findings {
+        let reads = &Cell::new(0);
+        let mut findings = Findings::default();
+        findings.compare(&Replica { reads, state: own }, &Replica { reads, state: other }).await.unwrap();
+        findings
+    }
+
+    #[tokio::test]
+    async fn conversations_that_differ_or_exist_on_one_side_are_named() {
+        let own = |number, _| (1, (number != 1 && number != 2).then_some(number));
+        let other = |number, _| (1, (number != 8).then_some(number + u64::from(number == 4)));
+        let differing = [1, 2, 4, 8].map(id).into();
+        assert_eq!(compare(own, other).await, Findings { differing, changing: 0 });
+    }
+
+    #[tokio::test]
+    async fn changes_between_the_reads_are_no_difference() {
+        // Conversation 0 changes before every read. The others change less often, and some are erased and
+        // created in turns.
+        let state = |number: u64, reads: u64| {
+            let changes = reads / (number + 1);
+            (changes, (number.is_multiple_of(2) || changes.is_multiple_of(2)).then_some(changes))
+        };
+        assert_eq!(compare(state, state).await, Findings { differing: BTreeSet::new(), changing: 1 });
+        for offset in 0..3 {
+            let recreated = |_, reads: u64| (reads, (reads % 3 == offset).then_some(reads));
+            assert_eq!(compare(recreated, recreated).await.differing, BTreeSet::new());
+        }
+    }
+}
