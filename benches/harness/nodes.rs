@@ -1,6 +1,8 @@
 //! The servers under measurement: a single node, or a cluster of nodes that share only a list of addresses.
 
 use crate::Error;
+use crate::driver::block_on;
+use crate::http::Connection;
 use crate::load::{Endpoints, Id};
 use fastpaca::conversation::ConversationId;
 use fastpaca::shards::placement::{GROUPS, group_of};
@@ -276,6 +278,19 @@ fn get(address: SocketAddr, path: &str) -> Result<String, Error> {
 
 pub(crate) fn get_json(address: SocketAddr, path: &str) -> Result<Value, Error> {
     Ok(serde_json::from_str(&get(address, path)?)?)
+}
+
+/// Has all nodes of a cluster begin a scrub.
+pub(crate) fn begin_scrub(address: SocketAddr) -> Result<(), Error> {
+    block_on(async {
+        Connection::open(address).await?.call(format_args!("POST /internal/scrub"), "", b"").await?;
+        Ok(())
+    })
+}
+
+pub(crate) fn is_scrubbing(address: SocketAddr) -> Result<bool, Error> {
+    let status = get_json(address, "/v1/cluster")?;
+    Ok(status["nodes"].as_array().into_iter().flatten().any(|node| node["disk"]["busy"] == true))
 }
 
 /// Finds a metric in the text of `/metrics`. It is summed over its labels, unless `name` includes them.

@@ -1,5 +1,6 @@
 //! The scenarios, in the order in which they run.
 
+mod compare;
 mod faults;
 mod idle;
 mod replace;
@@ -38,6 +39,8 @@ pub(crate) enum Scenario {
     Stop,
     /// A node that lost its data
     Replace,
+    /// Appends while all nodes compare their replicas
+    Compare,
 }
 
 #[derive(Clone)]
@@ -144,6 +147,9 @@ impl Bench {
         }
         if wanted(Scenario::Replace) {
             self.replace()?;
+        }
+        if wanted(Scenario::Compare) {
+            self.compare()?;
         }
         Ok(())
     }

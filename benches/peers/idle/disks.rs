@@ -4,10 +4,8 @@ use super::chats::{self, Chats};
 use super::node::{IdleNode, POLL, WAIT_MAX, segment_settings};
 use super::{Options, ratio};
 use crate::arguments::Common;
-use crate::driver::block_on;
-use crate::http::Connection;
 use crate::load::{APPEND_UNCOUNTED, CONNECTIONS};
-use crate::nodes::{bytes_below, get_json, with_settings};
+use crate::nodes::{begin_scrub, bytes_below, is_scrubbing, with_settings};
 use crate::report::{Report, megabytes, seconds};
 use crate::run::{Measured, median_by};
 use crate::{Error, machine};
@@ -83,21 +81,16 @@ fn appends_while_scrubbing(
     node.0.at().create(active.clone(), CONNECTIONS)?;
     let appends =
         || node.0.at().load(APPEND_UNCOUNTED, active.clone(), CONNECTIONS).timed(common.longest()).measure();
-    let is_scrubbing =
-        || Ok::<_, Error>(get_json(address, "/v1/cluster")?["nodes"][0]["disk"]["busy"] == true);
     // The node has just started, and its first seconds are slow.
     appends()?;
     let mut rounds = Vec::new();
     let mut ended_early = 0;
     for _ in 0..common.rounds() {
         let without = appends()?;
-        block_on(async {
-            Connection::open(address).await?.call(format_args!("POST /internal/scrub"), "", b"").await?;
-            Ok(())
-        })?;
+        begin_scrub(address)?;
         rounds.push([without, appends()?]);
-        ended_early += usize::from(!is_scrubbing()?);
-        while is_scrubbing()? {
+        ended_early += usize::from(!is_scrubbing(address)?);
+        while is_scrubbing(address)? {
             std::thread::sleep(POLL);
         }
     }
