@@ -24,6 +24,8 @@ const TEXT_TOKENS_MIN: u64 = 256;
 const GROWTH_FACTOR: u64 = 4;
 /// What a chat template may add to the text between two calls.
 const FRAMING_TOKENS_MAX: u64 = 64;
+/// Fewer billed inputs may follow the text by chance.
+const REASONING_CALLS_MIN: usize = 5;
 /// Less unread reasoning is not worth a warning.
 const REASONING_TOKENS_MIN: u64 = 1_024;
 
@@ -152,7 +154,8 @@ impl<'c> Series<'c> {
             let growth = call.billed.saturating_sub(before.billed);
             2 * growth > before.text && growth <= 2 * before.text + FRAMING_TOKENS_MAX
         };
-        let is_unread = reasoning >= REASONING_TOKENS_MIN.max(text)
+        let is_unread = self.0.len() >= REASONING_CALLS_MIN
+            && reasoning >= REASONING_TOKENS_MIN.max(text)
             && self.steps().all(follows_text)
             && 2 * (self.billed_growth() + self.hidden_growth()?) <= text + reasoning;
         is_unread.then_some(reasoning)

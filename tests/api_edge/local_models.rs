@@ -268,7 +268,7 @@ async fn reasoning_that_an_unknown_model_drops_is_no_truncation_but_suggests_the
             .expect(200)
             .json;
         assert_eq!(window["truncation"], Value::Null, "turn {turn}");
-        assert_eq!(window["unread_reasoning_tokens"].is_u64(), turn >= 3, "turn {turn}");
+        assert_eq!(window["unread_reasoning_tokens"].is_u64(), turn >= 5, "turn {turn}");
         let mut reply = thinking(&"word ".repeat(40));
         reply["metadata"] =
             json!({"usage": {"prompt_tokens": 3_010 + 50 * turn}, "window": {"receipt": window["receipt"]}});
