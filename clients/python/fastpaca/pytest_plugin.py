@@ -13,6 +13,8 @@ import pytest
 from . import AsyncFastpaca, Fastpaca, Json, Refused
 from ._http import Http
 
+__all__ = ["async_fastpaca", "fastpaca", "fastpaca_server"]
+
 
 @pytest.fixture(scope="session")
 def fastpaca_server() -> Iterator[Fastpaca]:
