@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use clap::Args;
-use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, header};
+use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -22,7 +22,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::responses::parse;
+use super::node_url::{NodeUrl, authority, without_password};
+use super::responses::{is_confirmation, parse};
 use super::{EXIT_USAGE, Failed, quorum, remark, show};
 use crate::config::Config;
 use crate::tls::{self, Dialler};
@@ -75,7 +76,7 @@ impl NodeArgs {
 /// Why a request failed, as one line for people.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ClientError {
-    #[error("{0:?} is no http://HOST:PORT or https://HOST:PORT")]
+    #[error("{0:?} is no http://HOST:PORT or https://HOST:PORT, with or without a path")]
     Url(String),
     #[error("https needs --ca or FASTPACA_TLS_CA, to know whom to trust")]
     NoAuthority,
@@ -91,6 +92,10 @@ pub(super) enum ClientError {
     HasNoTls { to: String },
     #[error("the response to {what} cannot be read: {why}")]
     Unreadable { what: String, why: String },
+    #[error("{url} redirects to {to}: give that URL instead")]
+    Redirected { url: String, to: String },
+    #[error("{url} did not respond as Fastpaca does, so the write may not have happened")]
+    Unconfirmed { url: String },
     /// Too little of the cluster works for the command. The text says why.
     #[error("{0}")]
     Outage(String),
@@ -120,8 +125,7 @@ impl From<ClientError> for String {
 
 /// Sends requests to one node and keeps idle connections for the next ones.
 pub(super) struct Client {
-    host: String,
-    port: u16,
+    node: NodeUrl,
     tls: Option<Dialler>,
     key: Option<String>,
     response_max: Duration,
@@ -142,11 +146,12 @@ impl Client {
         let url = url.or(config.url.as_deref());
         let given = url.map_or_else(|| url_of(config), str::to_owned);
         let authority = ca.or(config.tls_ca.as_deref()).or(config.tls_cert.as_deref());
-        let (https, host, port) = split(&given, authority.is_some()).ok_or(ClientError::Url(given))?;
-        let tls = match (https, authority) {
+        let node = NodeUrl::parse(&given, authority.is_some());
+        let node = node.ok_or_else(|| ClientError::Url(without_password(&given)))?;
+        let tls = match (node.is_https, authority) {
             (false, _) => None,
             (true, None) => return Err(ClientError::NoAuthority),
-            (true, Some(ca)) if url.is_some() => Some(Dialler::new(ca, std::slice::from_ref(&host))?),
+            (true, Some(ca)) if url.is_some() => Some(Dialler::new(ca, std::slice::from_ref(&node.host))?),
             // Nodes are dialled by address, but their certificates carry the names from the settings.
             (true, Some(ca)) => Some(Dialler::new(ca, &config.tls_names())?),
         };
@@ -155,8 +160,7 @@ impl Client {
         let idle = Mutex::default();
         let was_reached = AtomicBool::new(false);
         Ok(Client {
-            host,
-            port,
+            node,
             tls,
             key,
             response_max,
@@ -269,8 +273,8 @@ impl Client {
         body: Bytes,
     ) -> Result<Bytes, ClientError> {
         let exchanged = async {
-            let (response, sender) = self.respond(method, path, "*/*", body).await?;
-            let body = self.body_of(response).await?;
+            let (response, sender) = self.respond(method.clone(), path, "*/*", body).await?;
+            let body = self.confirmed(&method, path, response).await?;
             if !sender.is_closed() {
                 self.idle.lock().push(sender);
             }
@@ -305,7 +309,7 @@ impl Client {
         if response.status().is_success() {
             return Ok((response, sender));
         }
-        Err(self.rejected(response.status(), &self.body_of(response).await?))
+        Err(self.failure(path, response).await?)
     }
 
     /// Sends server-sent events as they come, for as long as that takes. Returns the response's bytes.
@@ -313,13 +317,43 @@ impl Client {
         let request = self.request(Method::POST, path).header(header::CONTENT_TYPE, "text/event-stream");
         let request = request.body(events).map_err(|error| self.no_response(&error))?;
         let (response, _sender) = self.first_response(request).await?;
+        if !response.status().is_success() {
+            return Err(self.failure(path, response).await?);
+        }
+        self.confirmed(&Method::POST, path, response).await
+    }
+
+    /// The body of a successful response.
+    async fn confirmed(
+        &self,
+        method: &Method,
+        path: &str,
+        response: Response<Incoming>,
+    ) -> Result<Bytes, ClientError> {
         let status = response.status();
         let body = self.body_of(response).await?;
-        if status.is_success() { Ok(body) } else { Err(self.rejected(status, &body)) }
+        let is_write = method != Method::GET && path.starts_with("/v1/conversations/");
+        let is_deleted = method == Method::DELETE && status == StatusCode::NO_CONTENT;
+        if is_write && !is_deleted && !is_confirmation(&body) {
+            return Err(ClientError::Unconfirmed { url: self.node.with(path) });
+        }
+        Ok(body)
+    }
+
+    /// The error that a response stands for.
+    async fn failure(&self, path: &str, response: Response<Incoming>) -> Result<ClientError, ClientError> {
+        let status = response.status();
+        match response.headers().get(header::LOCATION).and_then(|location| location.to_str().ok()) {
+            Some(to) if status.is_redirection() => {
+                Ok(ClientError::Redirected { url: self.node.with(path), to: without_password(to) })
+            }
+            _ => Ok(self.rejected(path, status, &self.body_of(response).await?)),
+        }
     }
 
     fn request(&self, method: Method, path: &str) -> http::request::Builder {
-        let request = Request::builder().method(method).uri(path).header(header::HOST, self.name());
+        let uri = format!("{}{path}", self.node.path);
+        let request = Request::builder().method(method).uri(uri).header(header::HOST, self.name());
         match &self.key {
             Some(key) => request.header(header::AUTHORIZATION, format!("Bearer {key}")),
             None => request,
@@ -360,7 +394,7 @@ impl Client {
         }
     }
 
-    fn rejected(&self, status: StatusCode, body: &[u8]) -> ClientError {
+    fn rejected(&self, path: &str, status: StatusCode, body: &[u8]) -> ClientError {
         let value: Value = serde_json::from_slice(body).unwrap_or(Value::Null);
         let state = || Some(format!("{}: {}", value["status"].as_str()?, value["reason"].as_str()?));
         let said = value["message"].as_str().map(str::to_owned).or_else(state);
@@ -374,7 +408,7 @@ impl Client {
                     self.name()
                 )
             }
-            _ => said.unwrap_or_else(|| format!("{} responded with {status}", self.name())),
+            _ => said.unwrap_or_else(|| format!("{} responded with {status}", self.node.with(path))),
         };
         let current_version = value["current_version"].as_u64();
         let code = value["error"].as_str().unwrap_or_default().to_owned();
@@ -387,7 +421,7 @@ impl Client {
 
     async fn connect(&self) -> Result<Sender, ClientError> {
         let unreachable = |why: String| ClientError::Unreachable { to: self.name(), why };
-        let addresses = tokio::net::lookup_host((self.host.as_str(), self.port)).await;
+        let addresses = tokio::net::lookup_host((self.node.host.as_str(), self.node.port)).await;
         let addresses = addresses.map_err(|error| unreachable(error.to_string()))?;
         let mut why = "the name has no address".to_owned();
         for address in addresses {
@@ -427,7 +461,7 @@ impl Client {
 
     /// `host:port` of the node.
     pub(super) fn name(&self) -> String {
-        authority(&self.host, self.port)
+        authority(&self.node.host, self.node.port)
     }
 }
 
@@ -481,10 +515,6 @@ pub(super) fn encoded(text: &str) -> impl std::fmt::Display {
     utf8_percent_encode(text, ENCODED)
 }
 
-fn authority(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
 /// The URL at which a node with these settings is reached from its own machine.
 pub(super) fn url_of(config: &Config) -> String {
     let listen = config.listen;
@@ -497,22 +527,6 @@ pub(super) fn url_of(config: &Config) -> String {
     format!("{scheme}://{}", authority(&host, listen.port()))
 }
 
-/// Splits a URL into whether it is https, the host and the port. Returns `None` for other URLs, and for those
-/// with a path or a query. `HOST:PORT` without a scheme means https if TLS is configured.
-fn split(url: &str, has_tls: bool) -> Option<(bool, String, u16)> {
-    let url = url.trim();
-    let uri: Uri = if url.contains("://") { url } else { url.trim_end_matches('/') }.parse().ok()?;
-    let (https, default_port) = match uri.scheme_str() {
-        None => (has_tls, uri.port_u16()?),
-        Some("http") => (false, 80),
-        Some("https") => (true, 443),
-        _ => return None,
-    };
-    let is_bare = matches!(uri.path(), "" | "/") && uri.query().is_none();
-    let host = uri.host()?.trim_start_matches('[').trim_end_matches(']').to_owned();
-    is_bare.then(|| (https, host, uri.port_u16().unwrap_or(default_port)))
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -521,23 +535,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-
-    #[test]
-    fn urls_name_a_scheme_and_a_host() {
-        assert_eq!(split("a.example:4000", true), Some((true, "a.example".to_owned(), 4000)));
-        let split = |url| split(url, false);
-        let http = |host: &str, port| Some((false, host.to_owned(), port));
-        assert_eq!(split("http://a.example:4000"), http("a.example", 4000));
-        assert_eq!(split("http://a.example/"), http("a.example", 80));
-        assert_eq!(split("http://[::1]:4000"), http("::1", 4000));
-        assert_eq!(split("https://10.0.0.1"), Some((true, "10.0.0.1".to_owned(), 443)));
-        for short in ["localhost:4000", "localhost:4000/", " HTTP://localhost:4000\r"] {
-            assert_eq!(split(short), http("localhost", 4000), "{short:?}");
-        }
-        for bad in ["", "a:4000/v1", "localhost", "ftp://a", "http://", "http://a/v1", "http://a?b"] {
-            assert_eq!(split(bad), None, "{bad}");
-        }
-    }
+    use crate::cli::testing::node_with;
 
     #[tokio::test]
     async fn a_wrong_scheme_is_named_with_the_right_url() {
@@ -571,6 +569,21 @@ mod tests {
         served.await.expect("both were served");
     }
 
+    #[tokio::test]
+    async fn a_write_fails_unless_fastpaca_confirms_it() {
+        let foreign = [(200, "<html>"), (200, ""), (200, r#"{"ok":true,"version":"2"}"#), (204, "")];
+        let (client, _) = node_with(&[&foreign[..], &[(201, r#"{"version":2}"#)]].concat());
+        let append = async || client.exchange(Method::POST, "/v1/conversations/a/events", Bytes::new()).await;
+        for _ in foreign {
+            let said = append().await.expect_err("not confirmed").to_string();
+            assert!(
+                said.starts_with(&format!("http://{}/v1/conversations/a/events ", client.name())),
+                "{said}"
+            );
+        }
+        append().await.expect("confirmed");
+    }
+
     #[test]
     fn usual_ids_stand_in_a_path_as_they_are() {
         assert_eq!(path_of("chat-2_b"), "/v1/conversations/chat-2_b");
@@ -587,7 +600,7 @@ mod tests {
         ] {
             config.listen = listen.parse().expect("an address");
             assert_eq!(url_of(&config), url);
-            assert!(split(url, false).is_some());
+            assert!(NodeUrl::parse(url, false).is_some());
         }
         config.tls_cert = Some("cert.pem".into());
         assert_eq!(url_of(&config), "https://10.0.0.1:80");

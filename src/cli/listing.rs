@@ -86,6 +86,13 @@ impl<'a> Listing<'a> {
     }
 }
 
+/// An unset variable of the shell gives an empty `--prefix`.
+pub(super) fn warn_if_empty(prefix: Option<&str>) {
+    if prefix == Some("") {
+        super::remark("--prefix is empty, so it selects every conversation");
+    }
+}
+
 /// The reasons for which a search has left out messages so far.
 #[derive(Default)]
 pub(super) struct Unsearched(Vec<&'static str>);

@@ -10,6 +10,7 @@ mod conversations;
 mod input;
 mod listing;
 mod missing;
+mod node_url;
 mod operator;
 mod progress;
 mod quorum;

@@ -18,6 +18,17 @@ pub(super) fn parse<'a, T: Deserialize<'a>>(response: &'a [u8], what: &str) -> R
         .map_err(|error| ClientError::Unreadable { what: what.to_owned(), why: error.to_string() })
 }
 
+/// Whether this is Fastpaca's response to a write. A gateway or another service may also respond with `200`.
+pub(super) fn is_confirmation(response: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Numbers {
+        version: Option<u64>,
+        next: Option<u64>,
+        erasure: Option<u64>,
+    }
+    serde_json::from_slice(response).is_ok_and(|it: Numbers| it.version.or(it.next).or(it.erasure).is_some())
+}
+
 /// A conversation without the fields that clients fill, such as its metadata.
 #[derive(Debug, Deserialize)]
 pub(super) struct Conversation {

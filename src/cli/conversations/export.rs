@@ -20,7 +20,7 @@ use super::events::{NDJSON, RANGE_PATIENCE};
 use super::queue::Exported;
 use super::references::References;
 use crate::cli::client::{Client, ClientError, NodeArgs, path_of};
-use crate::cli::listing::{Amount, Listing};
+use crate::cli::listing::{Amount, Listing, warn_if_empty};
 use crate::cli::missing::Missing;
 use crate::cli::rescue::Rescue;
 use crate::cli::responses::{Conversation, Described, parse};
@@ -58,6 +58,7 @@ pub(crate) struct ExportArgs {
 
 pub(crate) async fn run(args: &ExportArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
+    warn_if_empty(args.prefix.as_deref());
     let rescue = Rescue::begin(&client).await?;
     let listing = || {
         let listing = Listing::of_readable(&rescue);

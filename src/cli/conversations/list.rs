@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 
 use crate::cli::arguments::{number, pair};
 use crate::cli::client::NodeArgs;
-use crate::cli::listing::Listing;
+use crate::cli::listing::{Listing, warn_if_empty};
 use crate::cli::{Failed, show};
 use crate::config::Config;
 
@@ -64,6 +64,7 @@ pub(crate) async fn run(args: &ListArgs, config: &Config) -> Result<String, Fail
     if let Some(words) = &args.search {
         listing = listing.with("q", words);
     }
+    warn_if_empty(args.prefix.as_deref());
     if let Some(prefix) = &args.prefix {
         listing = listing.with("prefix", prefix);
     }
