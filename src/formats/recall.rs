@@ -26,6 +26,8 @@ const HEADING_OFFSET_MAX: usize = 40;
 /// That ends with the first argument after the lower of these sizes.
 const CALL_BYTES_MIN: usize = 40;
 const CALL_BYTES_MAX: usize = 150;
+/// With a day alone, an evening in America would seem to be the next day.
+const DATE: &str = "%a %Y-%m-%d %H:%M UTC";
 /// Room for the heading and the last lines.
 const FRAME_TOKENS: u64 = 90;
 
@@ -66,14 +68,14 @@ impl Recallable {
 
     /// Introduces a page that begins at this character.
     fn page_label(&self, offset: usize) -> String {
-        let date = self.written_at.strftime("%a %Y-%m-%d %H:%M UTC");
+        let date = self.written_at.strftime(DATE);
         let length = self.text.chars().count();
         format!("\n\nseq {} ({date}), from offset {offset} of {length} characters:\n", self.seq)
     }
 
-    /// Introduces a hit that begins at this byte. It is shorter, so that more hits fit.
+    /// Introduces a hit that begins at this byte.
     fn hit_label(&self, start: usize, context: &str) -> String {
-        let date = self.written_at.strftime("%a %Y-%m-%d");
+        let date = self.written_at.strftime(DATE);
         let offset = self.text[..start].chars().count();
         format!("\n\nseq {} ({date}), offset {offset}{context}:\n", self.seq)
     }

@@ -27,7 +27,11 @@ const SWITCH_BACK: &str = r#"curl -s -o /dev/null "$changed/switch" --json "{\"t
 const NAME_A_STATE: [&str; 5] =
     ["api/queue.md", "api/recovery.md", "api/sync.md", "api/versions.md", "quickstart.md"];
 /// Pages that show a text for models, which a later release has reworded. They only have to succeed.
-const REWORDED: [&str; 1] = ["manual-0.3.0.txt/docs/api/recall.md"];
+const REWORDED: [&str; 3] = [
+    "manual-0.3.0.txt/docs/api/recall.md",
+    "manual-0.4.0.txt/docs/api/recall.md",
+    "manual-0.5.0.txt/docs/api/recall.md",
+];
 
 /// The pages of each release.
 fn manuals() -> Vec<Vec<(PathBuf, String)>> {

@@ -3,6 +3,7 @@
 
 mod fold;
 pub(crate) mod rank;
+mod terms;
 
 use std::borrow::Cow;
 use std::ops::Range;

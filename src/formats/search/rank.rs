@@ -5,17 +5,18 @@
 //! words, also in a long output of a tool.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::ops::Range;
 
-use memchr::memmem::Finder;
-
-use super::QUOTES;
 use super::fold::{Folded, Markup};
+use super::terms::{self, Script, Term, is_separator};
 
-/// Further terms of a query are ignored, and so are further passages.
-const TERMS_MAX: usize = 48;
+/// Further passages are ignored.
 const PASSAGES_MAX: usize = 256;
-const CHUNK_BYTES: usize = 100;
+/// The size of a chunk, which is about 25 to 40 tokens in any script.
+const CHUNK_LETTERS: usize = 100;
+/// A character that stands for a syllable costs a model about as much as this many letters.
+const LETTERS_PER_SYLLABLE: usize = 3;
 /// BM25's `k1`: how soon more occurrences of a word stop raising the score. Passages are about equally long,
 /// so the score ignores their length.
 const SATURATION: f32 = 0.6;
@@ -24,20 +25,15 @@ const SATURATION: f32 = 0.6;
 const LENGTH_POWER: f32 = 0.15;
 /// What an occurrence in a neighbouring chunk counts, so that the best passage has the words in its middle.
 const NEIGHBOUR_WEIGHT: f32 = 0.8;
-/// What two words of the query add if they follow each other in the text too.
-const PAIR_WEIGHT: f32 = 0.7;
+/// What a term counts that a passage lacks, but that its text has within this many chunks. A paragraph names
+/// its subject only once.
+const CONTEXT_WEIGHT: f32 = 0.15;
+const CONTEXT_CHUNKS: usize = 5;
 /// The share of its score that the end of a text passes on to the beginning of the next. An answer often has
 /// no word of its question, nor a result one of its call.
 const ANSWER_SHARE: f32 = 0.6;
 /// Each further passage of one text counts this much of the one before, so that no file fills a page.
 const FURTHER_SHARE: f32 = 0.5;
-/// The longest ending that [`stem`] removes from most words.
-const ENDING_BYTES_MAX: usize = 4;
-/// A shorter word that ends with a digit is more likely a year or an amount than an ID.
-const ID_BYTES_MIN: usize = 5;
-/// A conversation may be too short to show that these words are common.
-const COMMON: &str = "a about an and are as at be by did do does for from had has have how i in is it me my of \
-                      on or our that the their this to was we were what when where which who why with you your";
 
 /// A passage by the position of its text, and that of its middle chunk.
 type Place = (usize, usize);
@@ -50,58 +46,12 @@ pub(crate) struct Passage {
     pub(crate) bytes: Range<usize>,
 }
 
-/// The stem of a word, a phrase, or the stems of two words in a row.
-struct Term {
-    first: Finder<'static>,
-    second: Option<String>,
-    /// It matches no longer ID.
-    is_whole: bool,
-}
-
 /// The terms of a query.
 pub(crate) struct Query(Vec<Term>);
 
 impl Query {
     pub(crate) fn parse(query: &str) -> Query {
-        let fold = |text: &str| String::from_utf8_lossy(&Folded::of(text, Markup::Kept)).trim().to_owned();
-        // The words of each token. A name such as `AgentSession` or `agent-session.ts` has several.
-        let mut tokens: Vec<Vec<String>> = Vec::new();
-        let mut phrases = Vec::new();
-        for (at, piece) in query.split(QUOTES).enumerate() {
-            let is_quoted = at % 2 == 1;
-            phrases.extend(is_quoted.then(|| fold(piece)));
-            for token in piece.split_whitespace().map(|token| token.trim_matches(is_separator)) {
-                phrases.extend(token.contains(is_separator).then(|| fold(token)));
-                let words = token.split(is_separator).flat_map(camel_case_words);
-                tokens.push(words.flat_map(without_spaces_as_pairs).map(fold).collect());
-            }
-        }
-        let words: Vec<&str> = tokens.iter().flatten().map(String::as_str).collect();
-        let has_rare = !words.iter().all(|word| is_common(word) || word.is_empty());
-        let singles = words.iter().copied().filter(|word| !(has_rare && is_common(word)));
-        let singles = singles.chain(phrases.iter().map(String::as_str)).map(|word| (stem(word), None));
-        let of_names = tokens.iter().flat_map(|token| token.windows(2)).map(|pair| [&*pair[0], &*pair[1]]);
-        let of_rare = words
-            .windows(2)
-            .map(|pair| [pair[0], pair[1]])
-            .filter(|pair| !pair.iter().any(|word| is_common(word)));
-        let pairs = of_names.chain(of_rare).map(|[first, second]| (stem(first), Some(stem(second))));
-
-        let mut seen = BTreeSet::new();
-        let terms = singles
-            .chain(pairs)
-            .filter(|term| !term.0.is_empty() && term.1 != Some("") && seen.insert(*term));
-        let terms: Vec<_> = terms.take(TERMS_MAX).collect();
-        let term = |&(first, second): &(&str, Option<&str>), is_whole| Term {
-            first: Finder::new(first).into_owned(),
-            second: second.map(str::to_owned),
-            is_whole,
-        };
-        // `order7` also finds `order71`, so such an ID counts once more where it is whole.
-        let is_id =
-            |word: &str| word.len() >= ID_BYTES_MIN && word.ends_with(|last: char| last.is_ascii_digit());
-        let ids = terms.iter().filter(|(first, second)| second.is_none() && is_id(first));
-        Query(terms.iter().map(|it| term(it, false)).chain(ids.map(|it| term(it, true))).collect())
+        Query(terms::of_query(query))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -122,7 +72,7 @@ impl Query {
                 return None;
             }
             let new: Vec<_> =
-                around(middle, chunks[text].len()).filter(|at| shown.insert((text, *at))).collect();
+                around(middle, 1, chunks[text].len()).filter(|at| shown.insert((text, *at))).collect();
             let bytes = span(&chunks[text], *new.first()?..*new.last()? + 1);
             let score = score * shares[text];
             shares[text] *= FURTHER_SHARE;
@@ -135,35 +85,33 @@ impl Query {
 
     /// `chunks` has the ends of each text's chunks.
     fn scores(&self, texts: &[&str], chunks: &[Vec<usize>]) -> BTreeMap<Place, f32> {
-        // The weighted occurrences of each term.
-        let mut counts = vec![BTreeMap::<Place, f32>::new(); self.0.len()];
-        for (at, (text, ends)) in texts.iter().zip(chunks).enumerate() {
-            let mut folded = Folded::new(Markup::Kept, text.len());
-            let mut folded_ends = Vec::with_capacity(ends.len());
-            for chunk in 0..ends.len() {
-                folded.push(&text[span(ends, chunk..chunk + 1)], false);
-                folded_ends.push(folded.bytes.len());
+        let (folded, places) = fold(texts, chunks);
+        // Of each passage: what its own words score, and what those near it add.
+        let mut sums = vec![(0.0, 0.0); places.len()];
+        let mut found = vec![Found::default(); places.len()];
+        for term in &self.0 {
+            let mut at = 0;
+            for offset in term.find_in(&folded) {
+                at += places[at..].partition_point(|(_, end)| *end <= offset);
+                let ((text, chunk), _) = places[at];
+                for middle in around(chunk, CONTEXT_CHUNKS, chunks[text].len()) {
+                    found[at + middle - chunk].add(middle.abs_diff(chunk));
+                }
             }
-            for (term, counts) in self.0.iter().zip(&mut counts) {
-                for offset in term.first.find_iter(&folded.bytes).filter(|at| term.is_at(&folded.bytes, *at))
-                {
-                    let chunk = folded_ends.partition_point(|end| *end <= offset);
-                    for middle in around(chunk, ends.len()) {
-                        let weight = if middle == chunk { 1.0 } else { NEIGHBOUR_WEIGHT };
-                        *counts.entry((at, middle)).or_default() += weight;
-                    }
+            let passages = found.iter().filter(|found| found.count > 0.0).count();
+            let weight = term.weight * ((places.len() as f32 + 1.0) / (passages as f32 + 0.5)).ln();
+            for ((own, near), Found { count, is_near }) in
+                sums.iter_mut().zip(found.iter_mut().map(mem::take))
+            {
+                *own += weight * count / (count + SATURATION);
+                if is_near && count == 0.0 {
+                    *near += weight * CONTEXT_WEIGHT;
                 }
             }
         }
-        let passages: usize = chunks.iter().map(Vec::len).sum();
-        let mut scores = BTreeMap::<Place, f32>::new();
-        for (term, counts) in self.0.iter().zip(&counts) {
-            let rarity = ((passages as f32 + 1.0) / (counts.len() as f32 + 0.5)).ln();
-            let weight = if term.second.is_some() { PAIR_WEIGHT } else { 1.0 };
-            for (place, count) in counts {
-                *scores.entry(*place).or_default() += weight * rarity * count / (count + SATURATION);
-            }
-        }
+        let hits = places.iter().zip(sums).filter(|(_, (own, _))| *own > 0.0);
+        let mut scores: BTreeMap<Place, f32> =
+            hits.map(|((place, _), (own, near))| (*place, own + near)).collect();
         for ((text, _), score) in &mut scores {
             *score /= (chunks[*text].len() as f32 / 3.0).max(1.0).powf(LENGTH_POWER);
         }
@@ -178,27 +126,38 @@ impl Query {
     }
 }
 
-impl Term {
-    /// Whether a folded text has the term, given that it has its first bytes here. A short word must begin a
-    /// word, or `port` would be found in `report`, and a very short one must be the whole word or its plural.
-    fn is_at(&self, text: &[u8], at: usize) -> bool {
-        let first = self.first.needle();
-        let end = at + first.len();
-        let is_in_word = |at: usize| text.get(at).is_some_and(u8::is_ascii_alphanumeric);
-        if let Some(second) = &self.second {
-            let ending = (end..end + ENDING_BYTES_MAX).take_while(|at| is_in_word(*at)).count();
-            let last = end + ending + usize::from(!is_in_word(end + ending));
-            return (end..=last)
-                .any(|at| text.get(at..).is_some_and(|rest| rest.starts_with(second.as_bytes())));
+/// The occurrences of one term in and near a passage.
+#[derive(Clone, Copy, Default)]
+struct Found {
+    /// Weighted.
+    count: f32,
+    is_near: bool,
+}
+
+impl Found {
+    /// Adds an occurrence that is this many chunks from the middle of the passage.
+    fn add(&mut self, distance: usize) {
+        match distance {
+            0 => self.count += 1.0,
+            1 => self.count += NEIGHBOUR_WEIGHT,
+            _ => self.is_near = true,
         }
-        if self.is_whole {
-            return !is_in_word(end);
-        }
-        let follows_escape = text[..at].ends_with(br"\n") || text[..at].ends_with(br"\t");
-        let begins = at == 0 || !is_in_word(at - 1) || follows_escape;
-        let ends = !is_in_word(end) || text[end] == b's' && !is_in_word(end + 1);
-        !first.is_ascii() || first.len() >= 6 || begins && (first.len() >= 4 || ends)
     }
+}
+
+/// All texts as one folded text, and where each chunk ends in it.
+fn fold(texts: &[&str], chunks: &[Vec<usize>]) -> (Vec<u8>, Vec<(Place, usize)>) {
+    let mut folded = Folded::new(Markup::Kept, texts.iter().map(|text| text.len() + 2).sum());
+    let mut places = Vec::new();
+    for (at, (text, ends)) in texts.iter().zip(chunks).enumerate() {
+        for chunk in 0..ends.len() {
+            folded.push(&text[span(ends, chunk..chunk + 1)], false);
+            places.push(((at, chunk), folded.bytes.len()));
+        }
+        // No term has these bytes, so neither a term nor a pair continues in the next text.
+        folded.bytes.extend([0xff; 2]);
+    }
+    (folded.bytes, places)
 }
 
 /// Moves a passage to the end if better ones have over a third of its text. Agents read files repeatedly.
@@ -221,68 +180,37 @@ fn repetitions_last(passages: impl Iterator<Item = Passage>, texts: &[&str]) -> 
     new
 }
 
-fn is_common(word: &str) -> bool {
-    COMMON.split_whitespace().any(|common| common == word)
-}
-
-/// `AgentSession` has two words. `iPhone` has one, and so has an ID with digits.
-fn camel_case_words(name: &str) -> Vec<&str> {
-    let bytes = name.as_bytes();
-    let is_name = bytes.iter().all(u8::is_ascii_alphabetic);
-    let is_start =
-        |at: &usize| is_name && bytes[*at].is_ascii_uppercase() && bytes[at - 1].is_ascii_lowercase();
-    let starts: Vec<usize> =
-        [0].into_iter().chain((2..bytes.len()).filter(is_start)).chain([bytes.len()]).collect();
-    starts.windows(2).map(|pair| &name[pair[0]..pair[1]]).collect()
-}
-
-fn is_separator(char: char) -> bool {
-    char.is_ascii_punctuation() || char.is_whitespace() || "、。，！？…«»¿¡".contains(char)
-}
-
-/// Chinese, Japanese and Thai have no spaces between words, so each pair of characters stands for one.
-fn without_spaces_as_pairs(word: &str) -> Vec<&str> {
-    let is_unspaced = |char| matches!(char, '\u{e00}'..='\u{eff}' | '\u{3040}'..='\u{9fff}');
-    if !word.contains(is_unspaced) {
-        return vec![word];
-    }
-    let starts: Vec<usize> = word.char_indices().map(|(at, _)| at).chain([word.len()]).collect();
-    let pairs = starts.windows(starts.len().min(3)).map(|pair| &word[pair[0]..pair[pair.len() - 1]]);
-    let others = word.split(is_unspaced);
-    pairs.filter(|pair| pair.chars().all(is_unspaced)).chain(others).collect()
-}
-
-/// The beginning that the forms of a word share. Cutting long words short serves most languages.
-fn stem(word: &str) -> &str {
-    if !word.chars().all(char::is_alphabetic) {
-        return word;
-    }
-    let without = |ending: &&str| word.strip_suffix(*ending).filter(|rest| rest.len() >= 4);
-    let word = ["ing", "ies", "ed", "es", "e", "y"].iter().find_map(without).unwrap_or(word);
-    let word = word.strip_suffix('s').filter(|rest| rest.len() >= 3 && !rest.ends_with('s')).unwrap_or(word);
-    let length = word.chars().count();
-    let kept = length.saturating_sub(3).max(6);
-    word.char_indices().nth(kept).map_or(word, |(end, _)| &word[..end])
-}
-
-/// Where the chunks of a text end: after whitespace if possible. There is at least one.
+/// Where the chunks of a text end: after a word if possible. There is at least one.
 fn chunk_ends(text: &str) -> Vec<usize> {
-    let mut ends = Vec::with_capacity(text.len() / CHUNK_BYTES + 1);
+    let mut ends = Vec::with_capacity(text.len() / CHUNK_LETTERS + 1);
     let mut start = 0;
-    while text.len() - start > CHUNK_BYTES {
-        let longest = &text[start..text.floor_char_boundary(start + CHUNK_BYTES)];
-        let late = |at: &usize| *at >= CHUNK_BYTES / 2;
-        let last = longest.rfind([' ', '\n']).filter(late).or_else(|| longest.rfind(',').filter(late));
-        start += last.map_or(longest.len(), |at| at + 1);
+    while let Some(longest) = longest_chunk(&text[start..]) {
+        let late = |at: &usize| *at >= longest.len() / 2;
+        let after = |ends: fn(char) -> bool| {
+            longest.rfind(ends).filter(late).map(|at| longest.ceil_char_boundary(at + 1))
+        };
+        let space = after(|char| matches!(char, ' ' | '\n'));
+        let clause = || after(|char| char == ',' || !char.is_ascii() && is_separator(char));
+        start += space.or_else(clause).unwrap_or(longest.len());
         ends.push(start);
     }
     ends.push(text.len());
     ends
 }
 
-/// A chunk and its neighbours, among `count` chunks.
-fn around(chunk: usize, count: usize) -> Range<usize> {
-    chunk.saturating_sub(1)..count.min(chunk + 2)
+/// `None` if all of the text fits into one chunk.
+fn longest_chunk(text: &str) -> Option<&str> {
+    let mut letters = 0;
+    let exceeds = |(_, char): &(usize, char)| {
+        letters += if Script::of(*char) == Script::Syllabic { LETTERS_PER_SYLLABLE } else { 1 };
+        letters > CHUNK_LETTERS
+    };
+    text.char_indices().find(exceeds).map(|(end, _)| &text[..end])
+}
+
+/// A chunk and this many neighbours on each side, among `count` chunks.
+fn around(chunk: usize, neighbours: usize, count: usize) -> Range<usize> {
+    chunk.saturating_sub(neighbours)..count.min(chunk + neighbours + 1)
 }
 
 /// The bytes of these chunks.
@@ -324,6 +252,33 @@ mod tests {
     }
 
     #[test]
+    fn other_forms_of_a_word_are_found_in_every_script() {
+        let pairs = [
+            ("Где кошка?", "Нашу кошку зовут Мурка."),
+            ("أين المفتاح؟", "وضعت مفتاحي تحت السجادة."),
+            ("चाबी।", "चाबियाँ दराज़ में हैं"),
+            ("Πού είναι το διαβατήριο;", "Η λήξη του διαβατηρίου μου."),
+            ("Anahtarlarımızdan", "Anahtar çekmecede."),
+            ("개가", "우리 개는 세 살이다."),
+            ("猫的名字", "我家有只猫。"),
+            ("รหัสผ่านคืออะไร", "ฉันเปลี่ยนรหัสผ่านแล้ว"),
+        ];
+        let texts: Vec<&str> = pairs.iter().map(|(_, text)| *text).collect();
+        for (query, text) in pairs {
+            assert_eq!(ranked(query, &texts).first(), Some(&text), "{query}");
+        }
+    }
+
+    #[test]
+    fn passages_cost_about_the_same_in_every_script() {
+        for (word, chars) in [("word ", 300), ("речь ", 300), ("ภาษา", 300), ("语言", 99)] {
+            let text = format!("{0}77 {0}", word.repeat(200));
+            let length = ranked("77", &[&text])[0].chars().count();
+            assert!(length.abs_diff(chars) <= chars / 4, "{word}: {length}");
+        }
+    }
+
+    #[test]
     fn a_name_is_found_in_another_spelling_and_repetitions_come_last() {
         let file = "The class is in core/agent-session.ts now.";
         let texts =
@@ -362,6 +317,9 @@ mod tests {
     fn a_passage_of_a_long_text_has_the_words_in_its_middle() {
         let text = format!("{0}the invoice is R-77 {0}", "wörd ".repeat(300));
         let best = ranked("invoice", &[&text])[0];
-        assert!(best.contains("wörd the invoice is R-77 wörd") && best.len() <= 3 * CHUNK_BYTES, "{best}");
+        assert!(
+            best.contains("wörd the invoice is R-77 wörd") && best.chars().count() <= 3 * CHUNK_LETTERS,
+            "{best}"
+        );
     }
 }
