@@ -137,8 +137,7 @@ impl Counter<'_> {
         let parts: Vec<&str> = message.parts.iter().map(|part| &*part.json).collect();
         let mut measured = estimator.measure(&message.role, &parts, message.token_count);
         if message.token_count.is_none() {
-            let other_text = message.extra_text().map(|words| estimator.count(&words));
-            measured.total = other_text.fold(measured.total, u32::saturating_add);
+            measured.total = measured.total.saturating_add(estimator.count_extra_fields(&message));
         }
         let body = message.body();
         let role = RoleKind::of(&message.role);

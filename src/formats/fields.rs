@@ -172,10 +172,10 @@ pub(super) fn literal(text: &str) -> String {
     serde_json::to_string(text).expect("writing text to memory cannot fail")
 }
 
-/// JSON as a literal, for a model to read. Python writes all but ASCII as escapes, which take many tokens and
-/// are hard to read. So these become characters again.
+/// JSON as a literal, for a model to read. Python writes all but ASCII as escapes, and PHP slashes too. They
+/// take many tokens and are hard to read, so they become characters again.
 pub(super) fn json_as_text(json: &str) -> String {
-    if !json.contains("\\u") {
+    if !json.contains("\\u") && !json.contains("\\/") {
         return literal(json);
     }
     let mut text = String::with_capacity(json.len());

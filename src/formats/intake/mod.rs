@@ -24,10 +24,11 @@ use super::date::is_date;
 use super::event_id::event_id;
 use super::hints::hints;
 use super::json::{self, string};
+use super::providers::ai_sdk::v4::Outside;
 use super::shape::{self, Shape};
 use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, text_alone};
 use super::tokens::BilledInput;
-use fastpaca_conversation::{EventId, Hints, PartFacts};
+use fastpaca_conversation::{EventId, Hints, PartFacts, Speaker};
 
 /// Why a message is rejected. The text begins with a field's name, such as `.role must be ...`, so that it
 /// can follow the name of the message.
@@ -192,6 +193,13 @@ impl<'a> Message<'a> {
         crate::stored::extra_text(self.extra_fields.iter().copied(), self.sent_as)
     }
 
+    /// What a message of AI SDK 4 has outside its parts.
+    pub(crate) fn outside(&self) -> Option<Outside<'a>> {
+        let is_one_text = || matches!(&self.parts[..], [only] if text_alone(&only.json).is_some());
+        let extra_fields = self.extra_fields.iter().flat_map(|field| json::fields_of(field));
+        Outside::of(Speaker::of(self.role.as_bytes())?, is_one_text, extra_fields)
+    }
+
     /// The same as [`hints_of`](crate::hints::hints_of) its body.
     pub fn hints(&self) -> Hints {
         if self.metadata == NO_METADATA && self.extra_fields.is_empty() {
@@ -211,7 +219,8 @@ impl<'a> Message<'a> {
         match (self.token_count, self.parts.len()) {
             (None, _) => {
                 let extra: usize = self.extra_text().map(|words| words.len()).sum();
-                self.role.len() + extra + parts() + markers
+                let outside = self.outside().map_or(0, |outside| outside.json().len());
+                self.role.len() + extra + outside + parts() + markers
             }
             (Some(_), 0 | 1) => markers,
             (Some(_), _) => parts() + markers,

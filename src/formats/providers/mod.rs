@@ -11,7 +11,7 @@
 //! and most differ only in names. The AI SDK adds a `read.rs` for its tool parts, and files for continued
 //! messages and attempts.
 
-mod ai_sdk;
+pub(super) mod ai_sdk;
 mod anthropic;
 mod bedrock;
 mod gemini;

@@ -47,7 +47,9 @@ fn reductions(note: &Note<'_>) -> Reductions {
         {
             Reductions::PARTS_SKIPPED
         }
-        Change::UnsupportedMedia | Change::DisplacedMedia => Reductions::FILES_REPLACED,
+        Change::UndecodableText | Change::UnsupportedMedia | Change::DisplacedMedia => {
+            Reductions::FILES_REPLACED
+        }
         Change::ForeignPart
         | Change::ForeignReasoning
         | Change::ForeignTool

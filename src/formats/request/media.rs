@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::charset::{Decoded, decode};
 use crate::Format;
 use crate::fields::{inner, literal};
 use crate::tokens::base64::Base64;
@@ -75,6 +76,8 @@ pub(crate) struct Media<'a> {
     pub(crate) kind: Kind,
     /// Such as `image/png`. Empty if unknown.
     pub(crate) mime: Cow<'a, str>,
+    /// The declared encoding of a file of text.
+    pub(crate) charset: Option<String>,
     /// Whether the part declared a media type that its content contradicts.
     pub(crate) is_mislabelled: bool,
     pub(crate) name: Option<Cow<'a, str>>,
@@ -83,7 +86,7 @@ pub(crate) struct Media<'a> {
     pub(crate) body: Body<'a>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Body<'a> {
     /// As it was sent. See [`Media::normalise`].
     Base64(Cow<'a, str>),
@@ -93,6 +96,9 @@ pub(crate) enum Body<'a> {
     /// The content is in the provider's own store.
     Stored,
 }
+
+/// A file has the media type of a text, but is text in no encoding.
+pub(crate) struct Undecodable;
 
 /// The media type for a file extension.
 pub(crate) fn type_of_extension(extension: &str) -> Option<&'static str> {
@@ -133,11 +139,15 @@ impl Media<'_> {
     pub(crate) fn content(&self) -> Option<Cow<'_, str>> {
         match &self.body {
             Body::Text(text) => Some(Cow::Borrowed(*text)),
-            Body::Base64(data) if self.is_text() => {
-                Some(Cow::Owned(literal(&String::from_utf8_lossy(&Base64::of(data)?.decoded()))))
-            }
-            _ => None,
+            _ => Some(Cow::Owned(literal(&self.decoded()?.ok()?.text))),
         }
+    }
+
+    /// Decodes a file of text. `None` for other media.
+    pub(crate) fn decoded(&self) -> Option<Result<Decoded, Undecodable>> {
+        let Body::Base64(data) = &self.body else { return None };
+        let bytes = self.is_text().then(|| Base64::of(data))??.decoded();
+        Some(decode(bytes, self.charset.as_deref()).ok_or(Undecodable))
     }
 
     /// The name and content of a file of text, as a JSON string.

@@ -21,6 +21,7 @@
 pub(super) mod arrange;
 pub(super) mod block;
 mod breakpoints;
+mod charset;
 mod losses;
 pub(super) mod media;
 pub(super) mod note;

@@ -34,6 +34,8 @@ pub enum Change {
     CallId,
     Name,
     MediaType,
+    GuessedEncoding,
+    UndecodableText,
     UnsupportedMedia,
     DisplacedMedia,
     Unpaired,
@@ -76,6 +78,8 @@ impl Change {
             Change::CallId => "The call id `{}` is replaced: the provider would reject it.",
             Change::Name => "The name `{}` is replaced: the provider would reject it.",
             Change::MediaType => "The media type is corrected to `{}`.",
+            Change::GuessedEncoding => "The encoding of a text file is unknown: it is read as {}.",
+            Change::UndecodableText => "A text file cannot be decoded, so it becomes {}.",
             Change::UnsupportedMedia => "The provider does not accept this file here, so it becomes {}.",
             Change::DisplacedMedia => {
                 "The request has more media than the provider accepts, so this becomes {}."

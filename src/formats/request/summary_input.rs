@@ -20,6 +20,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use serde::de::IgnoredAny;
+
 use super::block::{Block, Input, MessagePart, Output, ToolResult};
 use super::media::{Kind, Media};
 use super::read::{Content, Reader, Speaker};
@@ -109,7 +111,7 @@ impl<C: Fn(&str) -> u64> SummaryInput<C> {
                     let name = short_name(&call.name);
                     let input = match &call.input {
                         Input::Json(json) => readable(json),
-                        Input::Encoded(text) | Input::Free(text) => unquoted(text).into_owned(),
+                        Input::Encoded(text) | Input::Free(text) => readable_text(text),
                     };
                     let id = call.id.as_deref().unwrap_or_default().to_owned();
                     let tool = Some(ToolPart::Call(id.clone()));
@@ -133,7 +135,7 @@ impl<C: Fn(&str) -> u64> SummaryInput<C> {
         let called = || self.tools.get(result.id.as_deref().unwrap_or_default()).cloned();
         let name = result.name.as_deref().map(short_name).or_else(called).unwrap_or_else(|| "a tool".into());
         let output = match &result.output {
-            Output::Text(text) => unquoted(text).into_owned(),
+            Output::Text(text) => readable_text(text),
             Output::Json(json) => readable(json),
             Output::Pieces(parts) => words(parts),
         };
@@ -241,6 +243,13 @@ fn short_name(name: &str) -> String {
 
 fn unquoted(literal: &str) -> Cow<'_, str> {
     content(literal).unwrap_or(Cow::Borrowed(literal))
+}
+
+/// The text of a call or a result. It is often JSON, in which a search would miss the escaped letters.
+fn readable_text(literal: &str) -> String {
+    let text = unquoted(literal);
+    let is_escaped_json = text.contains("\\u") && serde_json::from_str::<IgnoredAny>(&text).is_ok();
+    if is_escaped_json { readable(&text) } else { text.into_owned() }
 }
 
 fn readable(json: &str) -> String {

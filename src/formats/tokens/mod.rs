@@ -45,8 +45,11 @@ pub use spec::{EstimatorError, EstimatorSpec};
 use visible::Visible;
 
 use crate::family::ThinkTags;
+use crate::intake::Message;
+use crate::providers::ai_sdk::v4::{self, Outside};
 use crate::reduce::{END_TAG, is_reasoning, is_silent, without_reasoning};
 use crate::stored::{Stored, extra_text};
+use fastpaca_conversation::Speaker;
 
 /// Longer texts should be counted on a thread that may block. Counting this much takes 0.1 ms for English
 /// prose, 0.5 ms for code or Chinese, and up to 5 ms for text made to be slow.
@@ -177,7 +180,24 @@ impl Estimator {
         let measured = self.measure(&stored.role, &stored.parts, None);
         let extra = extra_text(stored.extra_fields.iter().map(|field| field.text), stored.sent_as);
         let total = extra.map(|text| self.count(&text)).fold(measured.total, u32::saturating_add);
-        Some(Measured { total, ..measured })
+        let is_one_text = || v4::is_one_text(&stored.parts);
+        let outside = Speaker::of(stored.role.as_bytes())
+            .and_then(|speaker| Outside::of(speaker, is_one_text, stored.extra_fields.iter().cloned()));
+        Some(Measured { total: total.saturating_add(self.count_outside(outside)), ..measured })
+    }
+
+    /// Counts what a model is shown of the extra fields of a new message.
+    pub fn count_extra_fields(&self, message: &Message<'_>) -> u32 {
+        let texts = message.extra_text().map(|text| self.count(&text));
+        texts.fold(self.count_outside(message.outside()), u32::saturating_add)
+    }
+
+    fn count_outside(&self, outside: Option<Outside<'_>>) -> u32 {
+        let count = |part: String| {
+            let visible = Visible::of(&part, &self.model);
+            self.count(&visible.text).saturating_add(visible.other_tokens)
+        };
+        outside.into_iter().flat_map(Outside::as_parts).map(count).fold(0, u32::saturating_add)
     }
 
     /// Counts a stored reply [without its reasoning](without_reasoning), given its `whole` count by any

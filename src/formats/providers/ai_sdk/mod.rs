@@ -6,6 +6,7 @@ pub(super) mod rebuild;
 mod rules;
 pub(super) mod steps;
 mod stream;
+pub(crate) mod v4;
 mod write;
 
 use super::{BreakpointLimits, CallShape, Provider, UNLIMITED};

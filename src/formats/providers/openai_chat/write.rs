@@ -3,7 +3,7 @@
 //!
 //! A strict request also suits chat templates: user and assistant alternate, and texts are strings.
 
-use crate::fields::literal;
+use crate::fields::{json_as_text, literal};
 use crate::request::arrange::{Arranged, Seam, Turn, TurnContent};
 use crate::request::block::{Block, Input, MessagePart, Output};
 use crate::request::media::{Kind, Media};
@@ -81,7 +81,7 @@ fn write_part(out: &mut Out, piece: &MessagePart<'_>) {
             let (kind, field, input) = match call.input {
                 Input::Free(_) => ("custom", "input", input.to_owned()),
                 Input::Encoded(_) => ("function", "arguments", input.to_owned()),
-                Input::Json(_) => ("function", "arguments", literal(input)),
+                Input::Json(_) => ("function", "arguments", json_as_text(input)),
             };
             entry(out, &["{\"id\":", &id, ",\"type\":\"", kind, "\",\"", kind, "\":{\"name\":", &name]);
             push(out, &[",\"", field, "\":", &input, "}"]);

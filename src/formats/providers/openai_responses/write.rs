@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 
 use crate::family::Roles;
-use crate::fields::literal;
+use crate::fields::{json_as_text, literal};
 use crate::json::{fields_of, get_field};
 use crate::reduce::BLANK_IMAGE;
 use crate::request::Target;
@@ -130,7 +130,7 @@ fn write_part(out: &mut Out, piece: &MessagePart<'_>, is_assistant: bool) {
             let (kind, field, input) = match call.input {
                 Input::Free(_) => ("custom_tool_call", "input", input.to_owned()),
                 Input::Encoded(_) => ("function_call", "arguments", input.to_owned()),
-                Input::Json(_) => ("function_call", "arguments", literal(input)),
+                Input::Json(_) => ("function_call", "arguments", json_as_text(input)),
             };
             entry(out, &["{\"type\":\"", kind, "\",\"call_id\":", &id, ",\"name\":", &name]);
             push(out, &[",\"", field, "\":", &input, "}"]);

@@ -24,8 +24,13 @@ impl<'a> Reader<'a> {
         {
             return;
         }
+        let outside = self.source.outside(message.speaker);
+        if let Some(outside) = outside {
+            self.add_outside(outside, own_content);
+        }
+        let is_read = |field: &Field<'_>| outside.is_some_and(|outside| field.name == outside.field());
         let mut kept = String::new();
-        for field in fields_of(extra).filter(|field| field.value != "null") {
+        for field in fields_of(extra).filter(|field| field.value != "null" && !is_read(field)) {
             if field.name == "name" {
                 kept.extend(self.name(field.value, message.speaker, own_content));
             } else if self.keeps(&field, message.speaker) {

@@ -41,8 +41,14 @@ pub(super) fn kind_of_part(kind: &str) -> Option<Kind> {
 
 /// Reads the media of a part whose nested objects were opened.
 pub(super) fn media<'a>(kind: Kind, part: &Object<'a>) -> Media<'a> {
+    typed_by(&["media_type", "mediaType", "mimeType", "mime_type"], kind, part)
+}
+
+/// The same, given the fields that may have the media type.
+pub(crate) fn typed_by<'a>(fields: &[&str], kind: Kind, part: &Object<'a>) -> Media<'a> {
     let name = part.text(&["filename", "title", "name", "displayName", "display_name"]);
-    let mut declared = part.text(&["media_type", "mediaType", "mimeType", "mime_type"]);
+    let mut declared = part.text(fields);
+    let charset_of_field = declared.as_deref().and_then(charset);
     let body = match part.literal(&["text"]) {
         Some(text) => Body::Text(text),
         None if part.is("type", r#""text""#) => part.literal(&["data"]).map_or(Body::Stored, Body::Text),
@@ -77,10 +83,18 @@ pub(super) fn media<'a>(kind: Kind, part: &Object<'a>) -> Media<'a> {
         kind,
         is_mislabelled: found.is_some() && found != declared.as_deref(),
         mime: mime.unwrap_or_default(),
+        charset: declared.as_deref().and_then(charset).or(charset_of_field),
         name: name.filter(|name| !name.is_empty()),
         detail: part.literal(&["detail"]),
         body,
     }
+}
+
+/// The parameter `charset` of a media type.
+fn charset(mime: &str) -> Option<String> {
+    let mut parameters = mime.split(';').filter_map(|parameter| parameter.split_once('='));
+    let (_, label) = parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case("charset"))?;
+    Some(label.trim().trim_matches('"').to_owned())
 }
 
 /// The usual spelling of a media type. `None` if it does not name a type, as `image` and `image/*` do not.

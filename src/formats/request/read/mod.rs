@@ -4,7 +4,7 @@
 //! knows the format of the request, and leaves out with a note what that format cannot carry.
 
 mod extra_fields;
-mod media;
+pub(crate) mod media;
 mod native;
 mod part;
 mod prose;
@@ -21,7 +21,8 @@ use super::note::{Change, Notes};
 use super::{Section, Shown, Target, Unready};
 use crate::Format;
 use crate::fields::{Object, is_blank, scalar};
-use crate::json::{Walk, get_field, string_len};
+use crate::json::{Walk, fields_of, get_field, string_len};
+use crate::providers::ai_sdk::v4::{self, Outside};
 use crate::shape::Shape;
 use crate::stored::{SentAs, Stored};
 pub(crate) use fastpaca_conversation::Speaker;
@@ -194,7 +195,7 @@ impl<'a> Reader<'a> {
             message.follows = false;
         } else if message.speaker == Speaker::Tool && (had_whitespace || !pieces.is_empty() || names_call()) {
             self.tool_message(&mut pieces, metadata, message);
-        } else if had_whitespace && pieces.is_empty() {
+        } else if had_whitespace && pieces.is_empty() && self.source.outside(message.speaker).is_none() {
             self.notes.add(message.seq, Change::EmptyMessage);
         }
         pieces
@@ -290,6 +291,13 @@ impl<'a> Source<'a> {
     fn shape(&mut self) -> Option<Shape> {
         self.shape = self.shape.or_else(|| Some(Shape::of(&Stored::read(self.body)?)));
         self.shape
+    }
+
+    /// What a message of AI SDK 4 has outside its parts.
+    fn outside(&self, speaker: Speaker) -> Option<Outside<'a>> {
+        // `body` is empty for a message of one text.
+        let is_one_text = || Stored::read(self.body).is_none_or(|stored| v4::is_one_text(&stored.parts));
+        Outside::of(speaker, is_one_text, fields_of(self.extra))
     }
 
     /// The format of the message, if it is known or only one format has this shape.

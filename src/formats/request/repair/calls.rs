@@ -14,7 +14,7 @@ use super::super::note::{Change, Notes};
 use super::super::round::CallOutcome;
 use crate::Format;
 use crate::family::Tools;
-use crate::fields::{content, is_blank, is_object, literal};
+use crate::fields::{content, is_blank, is_object, json_as_text, literal};
 use crate::providers::Path;
 
 /// Longest name of a tool that every provider accepts, in bytes.
@@ -118,7 +118,10 @@ impl<'a> Calls<'a> {
             let is_own_text = piece.is_native && matches!(call.input, Input::Free(_));
             if !is_own_text && let Some((object, is_wrapped)) = as_object(&call.input, is_encoded) {
                 if piece.is_native {
-                    piece.set(input_path, Some(&if is_encoded { literal(&object) } else { object.clone() }));
+                    piece.set(
+                        input_path,
+                        Some(&if is_encoded { json_as_text(&object) } else { object.clone() }),
+                    );
                 }
                 if is_wrapped || piece.is_native {
                     notes.about(seq, Change::Arguments, call.name.clone());

@@ -7,9 +7,13 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 use super::super::arrange::{Arranged, Turn, TurnContent};
 use super::super::block::{Block, MessagePart, Output};
-use super::super::media::{Body, Kind, Media};
+use super::super::charset::Decoded;
+use super::super::media::{Body, Kind, Media, Undecodable};
 use super::super::note::{Change, Notes};
 use super::super::read::{Message, Speaker};
 use crate::Format;
@@ -45,8 +49,9 @@ pub(super) fn fit<'a>(
     let mut attached = Vec::new();
     each_media(arranged, |at, speaker, piece| {
         let seq = messages[at].seq;
-        let Block::Media(media) = &mut piece.block else { return false };
         notes.dependencies.add_limited(seq);
+        let is_transcoded = transcode(piece, seq, notes);
+        let Block::Media(media) = &mut piece.block else { return is_transcoded };
         let kind = media.kind;
         let bytes = media.bytes();
         let side = match &media.body {
@@ -70,7 +75,7 @@ pub(super) fn fit<'a>(
             return true;
         }
         attached.push(Attached { at, kind, is_large: side > SIDE_OF_MANY_MAX, is_displaced: false });
-        correct_type(piece, speaker, format, seq, notes)
+        correct_type(piece, speaker, format, seq, notes) || is_transcoded
     });
     if attached.is_empty() {
         return 0;
@@ -119,6 +124,24 @@ fn each_media<'a>(
             }
         }
     }
+}
+
+/// Converts a file of text to UTF-8, which is all that providers read. Returns whether the part has changed.
+fn transcode<'a>(piece: &mut MessagePart<'a>, seq: u64, notes: &mut Notes<'a>) -> bool {
+    let Block::Media(media) = &mut piece.block else { return false };
+    match media.decoded() {
+        None | Some(Ok(Decoded { is_utf8: true, .. })) => return false,
+        Some(Ok(Decoded { text, guess, .. })) => {
+            media.body = Body::Base64(STANDARD.encode(text).into());
+            media.charset = None;
+            piece.is_native = false;
+            if let Some(encoding) = guess {
+                notes.about(seq, Change::GuessedEncoding, encoding);
+            }
+        }
+        Some(Err(Undecodable)) => replace(piece, seq, Change::UndecodableText, notes),
+    }
+    true
 }
 
 /// Whether the provider accepts such media from this speaker.

@@ -3,6 +3,7 @@
 mod breakpoints;
 mod changed;
 mod fallback;
+mod letters;
 mod models;
 mod odd;
 mod open;
