@@ -143,6 +143,22 @@ describe("the hook", { concurrency: true }, () => {
     await assert.rejects(app.post({ id: app.id, trigger: "queue-message" }), { status: 400, message: /enqueue/ });
   });
 
+  test("a message is stored after the request for the queue's reply could not be made", async (t) => {
+    const pause = new Pause();
+    const app = new App([says("One", pause)]);
+    let hasToken = true;
+    const tab = await Tab.open(t, app, { body: () => (hasToken ? {} : Promise.reject(new Error("no token"))) });
+    void tab.ask("Count");
+    await tab.shows("Count", "One");
+    await tab.chat.queueMessage({ text: "More" });
+    hasToken = false;
+    pause.release();
+    await until(() => tab.errors.length > 0);
+    hasToken = true;
+    await tab.ask("Next");
+    await tab.endsWith("Count", "One", "More", "Next", "Fine.");
+  });
+
   test("a tool that two tabs approve runs once", async (t) => {
     const app = new App([calls("pay"), says("Paid")]);
     const tabs = [await Tab.open(t, app), await Tab.open(t, app)];
@@ -214,7 +230,7 @@ describe("the hook", { concurrency: true }, () => {
     assert.equal(tab.chat.status, "error");
   });
 
-  test("with a limit, the page keeps its older messages", async (t) => {
+  test("with a limit, the page keeps its older messages, and never calls them unsent", async (t) => {
     const load = (client, id) => history(client, id, { limit: 3 });
     const app = new App([], { serve: { load } });
     const [tab, other] = [await Tab.open(t, app), await Tab.open(t, app)];
@@ -224,6 +240,12 @@ describe("the hook", { concurrency: true }, () => {
       expected.push(text, "Fine.");
       await other.endsWith(...expected);
     }
+    other.isOffline = true;
+    for (const text of ["D", "E"]) await tab.ask(text);
+    other.isOffline = false;
+    await other.shows("Fine.", "E", "Fine.");
+    await other.looksAgain();
+    assert.deepEqual(other.chat.unsent, []);
   });
 });
 

@@ -42,8 +42,9 @@ export function merge<Message extends UIMessage>(
     ? [...older, ...transcript.map((message) => withResponses(message, shown.get(message.id)))]
     : // The stored copy of a stopped reply says so in its metadata.
       page.map((message) => (isSame(message, now.get(message.id)) ? now.get(message.id)! : message));
-  const isUnsent = ({ id, role }: Message) => role === "user" && id && !now.has(id) && !before.has(id);
-  const unsent = isChanged ? page.slice(older.length).filter(isUnsent) : [];
+  // What precedes a stored message was stored too, even if it is beyond the `limit` or was redacted.
+  const storedCount = page.map(({ id }) => now.has(id) || before.has(id)).lastIndexOf(true) + 1;
+  const unsent = isChanged ? page.slice(storedCount).filter(({ id, role }) => role === "user" && id) : [];
   const last = transcript.at(-1);
   const isWhole = last?.role === "assistant" && !Object(last.metadata).interrupted;
   return { messages, isChanged, unsent, isComplete: isWhole && unsent.length === 0 && isSame(last, messages.at(-1)) };

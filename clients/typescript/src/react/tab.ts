@@ -251,7 +251,8 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
       if (chat.lastMessage?.role === "assistant") return;
       this.requestedAt = this.stored.version;
       this.isForQueue = true;
-      await chat.regenerate();
+      // If this fails before its request, the user's next message must not count as one for the queue.
+      await chat.regenerate().finally(() => (this.isForQueue = false));
     }
   }
 
