@@ -91,6 +91,24 @@ const forgetful = new OpenAIResponsesModel(new OpenAI({ fetch: through(shop) }),
 await assert.rejects(run(agent.clone({ model: forgetful }), "Who am I?"), /moved_on/);
 assert.equal(wordsOf(await shop.messages())?.length, 8);
 
+// A chat continues after its newest turn was redacted, be that the first or a later one.
+for (const tell of [ask, say]) {
+  const redacted = fp.conversation(`redacted-${tell.name}`, options);
+  for (const text of ["BLOCKED", "Again", "BLOCKED", "Again"]) {
+    const { last_seq } = await redacted.get().catch(() => ({ last_seq: 0 }));
+    await tell(redacted.id, text);
+    if (text !== "BLOCKED") continue;
+    for await (const { seq } of fp.events(redacted.id, last_seq + 1)) await redacted.redact(seq);
+  }
+  assert.deepEqual(wordsOf(await redacted.messages()), ["Again", "Seven", "Again", "Seven"]);
+}
+
+// The result with which a run ends is stored.
+agent.toolUseBehavior = "stop_on_first_tool";
+await say("ends-with-tool", "Is A-19 in stock?");
+assert.equal((await fp.conversation("ends-with-tool", options).messages()).at(-1).output, "7");
+agent.toolUseBehavior = "run_llm_again";
+
 // Without the abort, the result of the tool would wait for a minute.
 for (const tell of [ask, say]) {
   const stop = new AbortController();
