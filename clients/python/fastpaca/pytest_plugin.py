@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Any
+from urllib.parse import unquote
 
 import pytest
 
 from . import AsyncFastpaca, Fastpaca, Json, Refused
 from ._http import Http
 
-__all__ = ["async_fastpaca", "fastpaca", "fastpaca_server"]
+__all__ = ["async_fastpaca", "fastpaca", "fastpaca_server", "reuse_ids"]
 
 
 @pytest.fixture(scope="session")
@@ -29,7 +30,7 @@ def fastpaca(fastpaca_server: Fastpaca, _fastpaca_erased: set[str]) -> Iterator[
     with Fastpaca(
         fastpaca_server.url, fastpaca_server.key, key_name=fastpaca_server.key_name, trust_env=False
     ) as client:
-        client._http = ReusingHttp(client, _fastpaca_erased)
+        reuse_ids(client, _fastpaca_erased)
         yield client
 
 
@@ -37,21 +38,24 @@ def fastpaca(fastpaca_server: Fastpaca, _fastpaca_erased: set[str]) -> Iterator[
 def async_fastpaca(fastpaca_server: Fastpaca, _fastpaca_erased: set[str]) -> AsyncFastpaca:
     """An asynchronous client of the same server. Close it to wait for its background work."""
     client = AsyncFastpaca(fastpaca_server.url, fastpaca_server.key, key_name=fastpaca_server.key_name, trust_env=False)
-    client._http = ReusingHttp(client, _fastpaca_erased)
+    reuse_ids(client, _fastpaca_erased)
     return client
 
 
 @pytest.fixture
 def _fastpaca_erased(fastpaca_server: Fastpaca) -> Iterator[set[str]]:
-    """The paths of the conversations that the current test has erased. Erases all others after it."""
+    """The IDs that the current test has erased. Erases all others after it."""
     yield set()
     for conversation in list(fastpaca_server.conversations()):
         fastpaca_server.erase(conversation["id"])
 
 
-class ReusingHttp(Http):
+def reuse_ids(client: Fastpaca | AsyncFastpaca, erased: set[str]) -> None:
     """Lets writes create the IDs of earlier tests again. IDs that this test erases are rejected, as in production."""
+    client._http = ReusingHttp(client, erased)
 
+
+class ReusingHttp(Http):
     def __init__(self, client: Fastpaca | AsyncFastpaca, erased: set[str]) -> None:
         vars(self).update(vars(client._http))
         self._erased = erased
@@ -60,13 +64,14 @@ class ReusingHttp(Http):
         self, method: str, path: str, body: Json | bytes | None, query: Json, *more: Any, **options: Any
     ) -> tuple[Any, int]:
         conversation = "/".join(path.split("/")[:4])
+        id = unquote(conversation.rpartition("/")[2])
         if query.get("erase"):
-            self._erased.add(conversation)
+            self._erased.add(id)
         try:
             return await super().exchange(method, path, body, query, *more, **options)
         except Refused as rejection:
             create = body.get("create") if isinstance(body, dict) else None
-            if rejection.code != "erased" or conversation in self._erased or create is None:
+            if rejection.code != "erased" or id in self._erased or create is None:
                 raise
         await self.json("PUT", conversation, create)
         return await super().exchange(method, path, body, query, *more, **options)

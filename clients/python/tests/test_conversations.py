@@ -7,7 +7,8 @@ from decimal import Decimal
 import httpx2
 import pytest
 from anthropic.types import Message
-from fastpaca import Fastpaca, Refused
+from fastpaca import AsyncFastpaca, Fastpaca, Refused
+from fastpaca.pytest_plugin import reuse_ids
 from support import assistant, user
 
 
@@ -90,6 +91,17 @@ def test_a_fork_continues_alone(fp):
     fork = chat.fork("fork")
     fork.append(user("c"))
     assert (len(chat.messages()), len(fork.messages()), len(chat.fork("short", 1).messages())) == (2, 3, 1)
+
+
+@pytest.mark.asyncio
+async def test_an_applications_own_fixture_may_reuse_ids(fastpaca):
+    fastpaca.conversation("chat", token_budget=1_000).append(user("Hi."))
+    fastpaca.erase("chat")
+    async with AsyncFastpaca(fastpaca.url, fastpaca.key, key_name=fastpaca.key_name) as client:
+        reuse_ids(client, erased := set())
+        await client.conversation("chat", token_budget=1_000).append(user("Again."))
+        await client.erase("chat")
+    assert erased == {"chat"}
 
 
 def test_an_erased_conversation_stays_erased(fp):
