@@ -339,6 +339,45 @@ async def test_only_the_blocked_result_of_a_failed_run_is_withheld(fastpaca, cha
     assert "secret" not in world.requests.read_text() + str(list(chat.events()))
 
 
+@pytest.mark.parametrize("jumps", [False, True])
+async def test_a_limit_on_steps_ends_only_its_own_run(fastpaca, jumps):
+    @before_model(can_jump_to=["end"])
+    def limit(state, runtime):
+        if sum(message.type == "tool" for message in state["messages"]) < 2:
+            return None
+        return {"jump_to": "end"} if jumps else fail()
+
+    shop = Shop(fastpaca, limit).will(calls("pay"), calls("notify", first_id=1))
+    with suppress(OutageError):
+        shop.ask("Pay.")
+    shop.ask("Well?")
+    assert shop.seen() == ["Pay.", "c0:pay", "c0=paid 1", "c1:notify", "c1=sent", "Well?"]
+
+
+@pytest.mark.parametrize("error", [BlockedError, ValueError, TimeoutError])
+@pytest.mark.parametrize("kind", [LangChain, PydanticAI])
+async def test_a_hook_that_stops_at_every_result_ends_no_chat(fastpaca, chat, world, kind, error):
+    def guard(text):
+        if is_failing and text in ("Paid.", WITHHELD):
+            raise error
+        return text
+
+    is_failing = True
+    app = kind(world, "before_model blocks" if kind is LangChain else "in_place blocks", fastpaca, redact_guarded=True)
+    app.guard = guard
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "Paid."})], "Done.", [], "run", None, 0)
+    with pytest.raises(error):
+        await app.run("Pay.")
+    assert "Paid." in str(texts(chat))
+    with suppress(error):
+        await app.run("Well?")
+    # Only an outage ends by itself.
+    is_failing = error is not TimeoutError
+    await app.run("Now?")
+    assert "Now?" in last_request(world) and ("Paid." in last_request(world)) != is_failing
+    assert "Paid." in str(list(chat.events()))
+
+
 @pytest.mark.parametrize(
     ("hook", "is_listed", "is_withheld"), [("event", False, False), ("event", True, True), ("stream", False, True)]
 )

@@ -19,7 +19,7 @@ from .._outage import Outage
 from .._types import EditOptions, Format, Json
 from .chat import Chat
 from .run import overtakes, patience_of
-from .tool_parts import has_results
+from .tool_parts import has_results, parts_of
 
 WITHHELD = "The tool has run, but a guard has withheld its result."
 # In LangChain's metadata of a response: a hook has given it in the model's place, so messages before it still wait.
@@ -31,6 +31,8 @@ class Stop(NamedTuple):
 
     error: Exception | None = None
     refusal: Sequence[Any] = ()
+    # False if they have stopped at a round of tools, whatever its results say.
+    is_at_text: bool = True
 
 
 class Verdict(NamedTuple):
@@ -71,6 +73,11 @@ def is_response(event: Json) -> bool:
 
 def is_from_model(event: Json) -> bool:
     return is_response(event) and not event["metadata"].get("langchain", {}).get(BY_HOOK)
+
+
+def is_notice(result: Json, *others: str) -> bool:
+    """Whether the adapter has written it in a result's place, so that no guard needs to pass it."""
+    return all(part.get("text") in (WITHHELD, *others) for part in parts_of(result))
 
 
 async def carry_out(chat: Chat, verdicts: Iterable[Verdict]) -> None:
@@ -115,6 +122,8 @@ async def handle_original(chat: Chat, verdict: Verdict) -> None:
     error = verdict.stop and verdict.stop.error
     if not verdict.is_own:
         advice = "It is from an earlier run: redact it."
+    elif verdict.stop and not verdict.stop.is_at_text:
+        advice = "The hooks have also stopped at a notice in its place, so the text may be harmless."
     elif not chat.redacts_guarded:
         advice = "To redact such text, pass redact_guarded=True."
     elif error and not isinstance(error, chat.guard_errors):

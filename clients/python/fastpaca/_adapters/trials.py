@@ -6,6 +6,7 @@ stand-in, and then the text again. Only "stop, pass, stop" shows that the text i
 
 from __future__ import annotations
 
+import asyncio
 import difflib
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
@@ -98,16 +99,27 @@ async def stop_again(hooks: Hooks[T], history: list[T], message: T, stand_ins: S
     return None
 
 
-async def blocked_results(results: Sequence[str], ask: Callable[[set[str]], Awaitable[object]]) -> dict[str, Stop]:
+async def blocked_results(
+    results: Sequence[str],
+    ask: Callable[[set[str]], Awaitable[object]],
+    ask_without: Callable[[], Awaitable[object]] | None,
+) -> dict[str, Stop]:
     """After the hooks have stopped at a round: the results that are the cause.
 
-    `ask` passes the round through the hooks, with a notice in place of the given results.
+    `ask` passes the round through the hooks, with a notice in place of the given results. A hook that counts or parses
+    results stops at notices too, and would stop every later run. So a later run also gives `ask_without`, which passes
+    the messages before the round.
     """
     blocked: dict[str, Stop] = {}
     if results and not isinstance(await ask(set(results)), Stop):
         for at, result in enumerate(results):
             if isinstance(left := await ask({*blocked, *results[at + 1 :]}), Stop):
                 blocked[result] = left
+    elif results and ask_without and not isinstance(await ask_without(), Stop):
+        left = await ask(set())
+        # A service that checks only results may be down, and can come back.
+        if isinstance(left, Stop) and not isinstance(left.error, OSError | asyncio.TimeoutError):
+            blocked = dict.fromkeys(results, left._replace(is_at_text=False))
     return blocked
 
 

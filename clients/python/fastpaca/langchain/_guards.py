@@ -135,7 +135,7 @@ class Screen:
         if not (results and self._step.is_first):
             return []
         known = {*(message.id for message in self._step.messages), *self._passed}
-        return [event for event in results if event["id"] not in known]
+        return [event for event in results if event["id"] not in known and not guards.is_notice(event)]
 
     def _history(self) -> list[BaseMessage]:
         """What the hooks get before a run's input. The window may have more, which they never see in a real run."""
@@ -143,11 +143,15 @@ class Screen:
         end = max((at for at, message in enumerate(messages, 1) if role_of(message) != "user"), default=0)
         return messages[:end] if self._step.has_history else []
 
+    def _history_with(self, events: list[Json]) -> list[BaseMessage]:
+        return list(updated({"messages": clone(self._history())}, {"messages": from_events(events)})["messages"])
+
     async def _try_results(self) -> Stop | None:
         """Returns a stop that no result is the cause of."""
         events = [event for event in self._window if event["seq"] <= self._results[-1]["seq"]]
         asked = max((at for at, event in enumerate(events) if event["role"] == "user"), default=0)
-        history = updated({"messages": clone(self._history())}, {"messages": from_events(events[asked:])})["messages"]
+        called = max((at for at, event in enumerate(events) if guards.is_response(event)), default=0)
+        history = self._history_with(events[asked:])
         ids = [event["id"] for event in self._results]
         notice = {"content": guards.WITHHELD, "artifact": None}
 
@@ -155,8 +159,16 @@ class Screen:
             messages = [each.model_copy(update=notice) if each.id in withheld else each for each in history]
             return await self._try(messages, "before_model")
 
+        async def ask_without() -> list[BaseMessage] | Stop:
+            return await self._try(self._history_with(events[asked : asked + 1]), "before_model")
+
+        left = await ask(set())
+        if isinstance(left, Stop) and called > asked + 1 and isinstance(await ask(set(ids)), Stop):
+            # A limit on a run's steps stops at the whole turn, whatever its results say.
+            history = self._history_with([events[asked], *events[called:]])
+            left = await ask(set())
         blocked: dict[str, Stop] = {}
-        if isinstance(left := await ask(set()), Stop) and (blocked := await trials.blocked_results(ids, ask)):
+        if isinstance(left, Stop) and (blocked := await trials.blocked_results(ids, ask, ask_without)):
             # Other hooks may mask the results that are left.
             left = await ask(set(blocked)) if len(blocked) < len(ids) else []
         if isinstance(left, Stop):

@@ -193,7 +193,8 @@ class RunHistory(AbstractCapability[Any]):
         """After a hook has failed. The results that are the cause are withheld when the run ends."""
         trial = Trial(ctx, around_request=guards_of(ctx), request=request)
         recorder = self._recorder
-        recorder.blocked = await trial.of_results(recorder.request(ctx.messages), recorder.window.kept())
+        sent = recorder.request(ctx.messages)
+        recorder.blocked = await trial.of_results(sent, recorder.window.kept(), are_new=recorder.has_new_results)
 
     async def _check_admitted(self, ctx: RunContext[Any]) -> None:
         if not self._screen.unadmitted(ctx, self._recorder.window.events):

@@ -71,7 +71,7 @@ class Recorder:
         # The ID of the call that holds the run's output.
         self.output_call: str | None = None
         # Whether the log has results that no request's hooks have accepted.
-        self._has_new_results = False
+        self.has_new_results = False
         self._is_read_ahead = False
         # The calls whose results the hooks of a request have objected to.
         self.blocked: dict[str, guards.Stop] = {}
@@ -120,7 +120,7 @@ class Recorder:
         await self._writer.write(self.unsaved.pop())
         round = self.unsaved.round
         round.resume(response)
-        self._has_new_results = True
+        self.has_new_results = True
         await self._writer.claim()
         round.has_crashed = await self._writer.were_started(round.called_at)
 
@@ -154,7 +154,7 @@ class Recorder:
         events = self.unsaved.events([result], content)
         round = self.unsaved.round
         round.stored_content += [part.content for part in content]
-        self._has_new_results = True
+        self.has_new_results = True
         with self._run.saving_results():
             await (self._writer.write_and_release if round.ends_with(call) else self._writer.write)(events)
 
@@ -185,7 +185,7 @@ class Recorder:
         events, is_as_given = self._input_events(messages)
         is_changed = self._describe(call, messages) or bool(events) or not writer.has_written
         await (writer.write(events) if writer.has_written else writer.begin_turn(events))
-        self._has_new_results = False
+        self.has_new_results = False
         is_changed |= await self._changes.store(given, messages)
         is_changed |= await writer.release()
         await self._run.check()
@@ -243,7 +243,7 @@ class Recorder:
                 is_blocked = is_blocked_by(error, source, self._chat.guard_errors)
                 await writer.write_last(await self._interrupted(is_blocked or source is Source.RUN, is_blocked))
                 await self._changes.store(messages)
-                if is_blocked and source is not Source.HOOK and self._has_new_results and isinstance(error, Exception):
+                if is_blocked and source is not Source.HOOK and self.has_new_results and isinstance(error, Exception):
                     # Code that reads events cannot be asked which result it has met.
                     self.blocked = {call.tool_call_id: guards.Stop(error) for call in self.unsaved.round.calls}
             await self._changes.withhold(self.blocked)
@@ -254,7 +254,8 @@ class Recorder:
 
     def _ends_with_unseen_results(self) -> bool:
         results = [event for event in guards.unseen(self.window.kept_events()) if event["role"] == "tool"]
-        return bool(results) and not is_finished(results[-1])
+        are_notices = all(guards.is_notice(result, m.INTERRUPTED_TOOL_RETURN_CONTENT) for result in results)
+        return not (are_notices or is_finished(results[-1]))
 
     def _describe(self, call: ModelCall, messages: list[m.ModelMessage]) -> bool:
         """Has the next window read for this call. Returns whether the last one was read for another."""

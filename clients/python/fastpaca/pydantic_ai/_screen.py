@@ -60,8 +60,10 @@ class Trial:
         said = [asking(content) for content in (*(prompt.content for prompt in prompts), self.ctx.prompt) if content]
         return await trials.try_messages(self, history, waiting, said, asking(trials.GREETING))
 
-    async def of_results(self, request: list[m.ModelMessage], window: list[m.ModelMessage]) -> dict[str, Stop]:
-        """The calls whose results are why the hooks have failed at this request."""
+    async def of_results(
+        self, request: list[m.ModelMessage], window: list[m.ModelMessage], *, are_new: bool
+    ) -> dict[str, Stop]:
+        """The calls whose results are why the hooks have failed at this request. `are_new`: they are this run's."""
         start = after_last_response(request)
         parts = [part for message in request[start:] for part in message.parts]
         results: dict[str, Any] = {part.tool_call_id: part for part in parts if isinstance(part, m.ToolReturnPart)}
@@ -76,7 +78,10 @@ class Trial:
             last = replace(cast(m.ModelRequest, request[-1]), parts=[*shown, *content])
             return await self._stop(replace(self.ctx, messages=clone([*request[:start], last])))
 
-        return await trials.blocked_results(list(results), ask)
+        async def ask_without() -> Stop | None:
+            return await self._stop(replace(self.ctx, messages=clone(request[: start - 1])))
+
+        return await trials.blocked_results(list(results), ask, None if are_new else ask_without)
 
     async def ask(self, history: list[m.ModelMessage], message: m.ModelMessage) -> m.ModelMessage | Stop:
         given = prompts_of([message])[0]
