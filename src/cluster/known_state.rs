@@ -184,7 +184,9 @@ impl KnownState {
             self.parts.node.compress_snapshots();
         }
         self.parts.peers.set_markers(markers::of(&document.state));
-        self.parts.node.set_members(document.state.members().map(|(node, _)| node.0));
+        // A drained member may be switched off, which must not stop the others' time.
+        let replicas = document.state.groups.iter().flat_map(|placement| &placement.replicas);
+        self.parts.node.set_members(replicas.map(|replica| replica.node.0));
         self.last_seen.expect_members(&document.state);
         let hosts = (0..).zip(&document.state.groups).map(|(group, placement)| {
             (group, placement.replicas.iter().map(|replica| replica.node.0).collect())

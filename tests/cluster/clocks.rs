@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use crate::ONE_AT_A_TIME;
 use crate::erased::{erase, erasure_becomes};
-use crate::fault::led_by;
+use crate::fault::{groups_of, is_moving, led_by};
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Client;
@@ -61,6 +61,21 @@ async fn one_wrong_clock_changes_no_date_and_no_expiry() {
     for path in lasting {
         right.get_served(&path).await.expect(200);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drained_member_is_not_needed_to_confirm_the_time() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let mut cluster = Cluster::start(Shape::of(2)).expect("loopback needs nothing special");
+    cluster.drain(1).await;
+    cluster.wait_view("drained", |view| groups_of(view, "node-2") == Some(0) && !is_moving(view)).await;
+    // After its restart, the other node has never heard this one's clock.
+    (0..2).rev().for_each(|node| cluster.terminate(node));
+    cluster.spawn(0);
+    cluster.wait_ready();
+    let client = cluster.client(0);
+    let brief = create(&client, "brief", 1).await;
+    until("the expiry", async || client.get(&brief).await.status == 404).await;
 }
 
 /// The unit tests of `raft::leaders::clocks` try each order of starts.

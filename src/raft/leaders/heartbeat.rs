@@ -142,6 +142,7 @@ impl Heartbeats {
         let mut hung = false;
         let mut stuck = false;
         let mut wrong = false;
+        let mut carried = false;
         loop {
             let up: BTreeSet<(u128, u64)> = {
                 let links = links.borrow_and_update();
@@ -164,7 +165,7 @@ impl Heartbeats {
                 () = peers.beats().wait(HEARTBEAT) => {
                     self.log_change_of_disk(&mut hung);
                     self.log_change_of_pulse(&mut stuck);
-                    self.log_change_of_clock(&mut wrong);
+                    self.log_change_of_clock(&mut wrong, &mut carried);
                     if !linked.is_empty() {
                         let body = self.encode();
                         linked.iter().for_each(|(node, _)| self.send(&peers, *node, body.clone(), &stop));
@@ -230,8 +231,12 @@ impl Heartbeats {
         }
     }
 
-    fn log_change_of_clock(&self, wrong: &mut bool) {
-        match (std::mem::replace(wrong, self.compare_clocks().is_wrong), *wrong) {
+    fn log_change_of_clock(&self, wrong: &mut bool, carried: &mut bool) {
+        let Comparison { is_wrong, time, .. } = self.compare_clocks();
+        if !std::mem::replace(carried, matches!(time, Time::Carried(_))) && *carried {
+            warn!(event = "time_unconfirmed", "nothing expires until the clocks of most members agree again");
+        }
+        match (std::mem::replace(wrong, is_wrong), *wrong) {
             (false, true) => warn!(event = "clock_wrong", "the clock differs from those of most nodes"),
             (true, false) => info!(event = "clock_right", "the clock agrees with those of most nodes again"),
             _ => {}
