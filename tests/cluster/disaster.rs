@@ -200,6 +200,7 @@ async fn a_rescue_through_a_healing_node_reads_the_whole_one() {
     cluster.wait_view("without the whole node", |view| !are_up(view)).await;
     let said = is_incomplete(&cluster, 1, &["backup", "--local", "damaged"]);
     assert!(said.contains("LOST entries") && said.contains("salvage"), "{said}");
+    is_incomplete(&cluster, 1, &["backup", "verify", "damaged"]);
 }
 
 /// Some groups keep their quorum, some keep one replica, and some keep none.

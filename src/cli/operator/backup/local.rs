@@ -63,6 +63,20 @@ impl Gaps {
         let groups = self.lost_groups.iter().filter(|_| self.filled_from.is_none());
         Missing::of_groups(groups.map(|group| (*group, NO_REPLICA.to_owned())).collect())
     }
+
+    /// Fails if a source was known to have lost entries.
+    pub(super) fn check(&self, path: &Path) -> Result<(), Failed> {
+        if self.damaged_groups.is_empty() {
+            return Ok(());
+        }
+        let why = format!(
+            "{} is incomplete: {} groups come from a node that has lost entries. Start the other nodes and make \
+             another backup, or salvage the node's files (docs/cluster.md, \"Recover from a lost majority\")",
+            path.display(),
+            self.damaged_groups.len()
+        );
+        Err(Failed { why, code: EXIT_INCOMPLETE })
+    }
 }
 
 /// One line for each kind of gap.
@@ -213,16 +227,7 @@ pub(super) async fn run(
     };
     show::put(text.as_bytes())?;
     walk.missing().check(path.display())?;
-    if gaps.damaged_groups.is_empty() {
-        return Ok(());
-    }
-    let why = format!(
-        "{} is incomplete: {} groups come from a node that has lost entries. Start the other nodes and repeat this, \
-         or salvage the node's files (docs/cluster.md, \"Recover from a lost majority\")",
-        path.display(),
-        gaps.damaged_groups.len()
-    );
-    Err(Failed { why, code: EXIT_INCOMPLETE })
+    gaps.check(path)
 }
 
 #[cfg(test)]

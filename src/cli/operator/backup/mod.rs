@@ -144,6 +144,8 @@ fn verify(paths: &[PathBuf], json: bool) -> Result<(), Failed> {
     }
     let header = chain.header();
     header.doubts.iter().for_each(|doubt| remark(&format!("warning: {doubt}")));
+    let is_complete = walk.missing().check(path.display());
+    let is_complete = is_complete.and(header.local.as_ref().map_or(Ok(()), |gaps| gaps.check(path)));
     let text = if json {
         let more =
             json!({"cluster_id": header.cluster_id, "begun_at": header.begun_at, "local": header.local});
@@ -153,7 +155,7 @@ fn verify(paths: &[PathBuf], json: bool) -> Result<(), Failed> {
             "{}{} is {}: {}, of cluster {}, begun at {}\n{}",
             if paths.len() > 1 { "the chain up to " } else { "" },
             path.display(),
-            if walk.missing().is_empty() { "whole" } else { "undamaged but incomplete" },
+            if is_complete.is_ok() { "whole" } else { "undamaged but incomplete" },
             walk.saved(),
             header.cluster_id,
             header.begun_at,
@@ -161,7 +163,7 @@ fn verify(paths: &[PathBuf], json: bool) -> Result<(), Failed> {
         )
     };
     show::put(text.as_bytes())?;
-    walk.missing().check(path.display())
+    is_complete
 }
 
 /// Describes the contents of a backup as a line of JSON.
