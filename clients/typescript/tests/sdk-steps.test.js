@@ -72,6 +72,20 @@ test("steps that the adapter has not prepared, or that the application has chang
   }
 });
 
+test("the console is not certain of a preliminary output, nor of the reason for a denial", () => {
+  const ranges = [{ from_seq: 1, to_seq: 1, state: "whole", reasons: [] }];
+  const sent = { format: "ai-sdk", summaries: [], events: [], ranges };
+  const call = { type: "tool-pay", toolCallId: "c1", input: {} };
+  for (const part of [
+    { ...call, state: "output-available", output: "E4711", preliminary: true },
+    { ...call, state: "output-denied", approval: { id: "a1", approved: false, reason: "E4711" } },
+  ]) {
+    const log = { events: [{ seq: 1, role: "assistant", parts: [part] }], isWhole: true };
+    const reply = { seq: 2, role: "assistant", parts: [], metadata: {} };
+    assert.equal(findWord({ sent, reply, isLast: false, log }, /E4711/).verdict, "perhaps");
+  }
+});
+
 for (const seed of seeds) {
   test(`no yes or no of the console contradicts a random agent's requests: FASTPACA_SEED=${seed}`, async (t) => {
     t.mock.method(console, "warn", () => {});

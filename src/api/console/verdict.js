@@ -57,7 +57,10 @@ function textsOf({ role, parts }) {
     const blocks = blocksOf({ role, parts: [part] });
     const tool = part.toolName ?? blocks[0]?.name;
     const modelOutput = part.toolMetadata?.modelOutput;
-    const texts = blocks.flatMap(read);
+    // A model gets no preliminary output, and the reason for a decision only if that was a denial.
+    const doubtful = (text) => (part.preliminary && text.kind === "result" ? { ...text, kind: "other" } : text);
+    const texts = blocks.flatMap(read).map(doubtful);
+    if (typeof part.approval?.reason === "string") texts.push({ kind: "other", text: part.approval.reason });
     if (typeof modelOutput !== "string") return texts.map((text) => ({ ...text, tool }));
     const forModel = { kind: "result", text: modelOutput, isForModel: true };
     return [...texts, forModel].map((text) => ({ ...text, tool, modelOutput }));
