@@ -47,7 +47,7 @@ const EXIT_FAILURE: u8 = 1;
 /// repair has left damage, or has found replicas that differ.
 const EXIT_INCOMPLETE: u8 = 3;
 
-/// A replicated conversation log: append, window, compact, replay, stream.
+/// Stores the conversations of LLM applications, and builds the next request for the model.
 ///
 /// Every setting is a FASTPACA_* variable or a key of the file given by --config; the environment wins.
 /// Commands that ask a node send the first of FASTPACA_API_KEY.
@@ -95,7 +95,7 @@ enum Command {
     Window(window::WindowArgs),
     /// Replace a range of the window by a summary.
     Compact(compact::CompactArgs),
-    /// Remove the newest events from the window. The log keeps them.
+    /// Take the newest events out of the transcript. The log keeps them.
     Rewind(rewind::RewindArgs),
     /// Go back to another version of a message, and to what followed it.
     Switch(switch::SwitchArgs),
