@@ -104,13 +104,15 @@ fn newest_calls(messages: &[PlannedMessage], log: Log<'_>, reserved: u64) -> Res
     Ok(calls)
 }
 
+type SeqAndLocation = (u64, Location);
+
 /// The message at `seq` if it has a usage. Otherwise an item of the same response that has one, among those
 /// after `shown_before`, which the window leaves out: a response may begin with its reasoning.
 fn with_usage(
     events: &mut Events<'_>,
     seq: u64,
     shown_before: u64,
-) -> Result<Option<((u64, Location), Hints)>, HistoryError> {
+) -> Result<Option<(SeqAndLocation, Hints)>, HistoryError> {
     let Some(receipt) = events.get(seq)?.hints.window() else { return Ok(None) };
     for seq in (shown_before + 1..=seq).rev().take(MESSAGES_MAX) {
         let meta = events.get(seq)?;
