@@ -64,7 +64,8 @@ pub(crate) enum Fault {
     DamageAllBut(usize),
     /// The next node's sealed files are damaged, and the third node loses its disk and is replaced.
     ReplaceWithDamageAllBut(usize),
-    /// The node loses its disk and is replaced. Its snapshots take so long that clients change much meanwhile.
+    /// The node loses its disk and is replaced. Its snapshots take so long that clients change much
+    /// meanwhile.
     ReplaceSlowly(usize),
     /// SIGKILL, then a new start with this damage near the end of the journal.
     KillAndDamage(Target, Harm),

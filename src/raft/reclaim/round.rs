@@ -83,8 +83,8 @@ impl Reclaimer {
         Ok(segments)
     }
 
-    /// Writes a new local snapshot of every group, and removes nothing. Tries until that has succeeded, or the
-    /// node stops. Returns whether it has.
+    /// Writes a new local snapshot of every group, and removes nothing. Tries until that has succeeded, or
+    /// the node stops. Returns whether it has.
     pub(crate) async fn renew_local_snapshots(self: Arc<Self>) -> bool {
         let mut pause = self.settings.interval;
         loop {

@@ -120,9 +120,9 @@ impl Command {
         matches!(self.action, Action::Edit(_)) && self.guard.if_replying.proceeds()
     }
 
-    /// Prepares a command under [`Rules::Protocol7`](crate::Rules) for another attempt. Its conditions held when it was
-    /// rejected, and then the stopped replies brought the conversation to `version`. So if it required a
-    /// version, it now requires that one.
+    /// Prepares a command under [`Rules::Protocol7`](crate::Rules) for another attempt. Its conditions held
+    /// when it was rejected, and then the stopped replies brought the conversation to `version`. So if it
+    /// required a version, it now requires that one.
     pub fn follow_replies(&mut self, version: u64) {
         let named_revisions = self.guard.one_of.take_if(|one_of| *one_of != Revisions::Any);
         if self.guard.version.is_some() || named_revisions.is_some() {
