@@ -32,6 +32,12 @@ def is_empty(value: object) -> bool:
     return (is_missing(value) and not isinstance(value, bool)) or value == ""
 
 
+def has_owner(metadata: Json, owner: Json) -> bool:
+    found = {key: metadata.get(key) for key in owner}
+    # As JSON, since Python takes `True` for 1.
+    return json.dumps(found, sort_keys=True) == json.dumps(owner, sort_keys=True)
+
+
 def with_owner(settings: Mapping[str, Any], owner: Json) -> Json:
     return {**settings, "metadata": {**(settings.get("metadata") or {}), **owner}}
 
@@ -58,9 +64,7 @@ class OwnedHttp:
             if rejection.code != "not_found" or create is None:
                 raise
             return await self._create(create)
-        found = {key: metadata.get(key) for key in self.owner}
-        # As JSON, since Python takes `True` for 1.
-        if json.dumps(found, sort_keys=True) != json.dumps(self.owner, sort_keys=True):
+        if not has_owner(metadata, self.owner):
             raise Refused(403, {"error": "not_owner", "message": f"{self._id!r} has another owner than `owned_by`"})
         self.is_checked = True
 

@@ -16,6 +16,7 @@ from langchain.agents import create_agent
 from langchain_core.language_models import FakeListChatModel
 from pydantic_ai import Agent
 from pydantic_ai.models.test import TestModel
+from support import user
 
 
 def langchain(fp, id, owner, text, *, has_middleware=True, has_saver=False):
@@ -68,6 +69,29 @@ def test_an_adapter_may_have_one_owner_for_all_runs(fastpaca, adapter):
     with pytest.raises(Refused, match="not_owner"):
         other.ask("Hello")
     assert not other.inputs
+
+
+def test_a_runs_owner_is_required_even_if_the_adapters_has_the_same_key(fastpaca):
+    history = FastpacaMiddleware(fastpaca, owned_by={"tenant": "acme"})
+    fastpaca.conversation("chat", "openai-chat", owned_by={"tenant": "acme", "user": 1}).append(user("Code 5150"))
+    assert len(history.messages("chat", owned_by={"tenant": "acme", "user": 1})) == 1
+    with pytest.raises(Refused, match="not_owner"):
+        history.messages("chat", owned_by={"tenant": "other", "user": 1})
+
+
+def test_a_savers_owner_is_checked_again_in_each_run(fastpaca):
+    def agent_of(tenant):
+        saver = FastpacaSaver(fastpaca, owned_by={"tenant": tenant})
+        return create_agent(FakeListChatModel(responses=["Done."]), checkpointer=saver)
+
+    config = {"configurable": {"thread_id": "chat"}}
+    former = agent_of("acme")
+    former.invoke({"messages": ["Hello"]}, config)
+    fastpaca.erase("chat")
+    fastpaca.put("chat", metadata={"tenant": "other"})
+    agent_of("other").invoke({"messages": ["Code 5150"]}, config)
+    with pytest.raises(Refused, match="not_owner"):
+        former.get_state(config)
 
 
 def test_a_missing_id_or_prefix_is_rejected(fastpaca):

@@ -20,10 +20,10 @@ from .._conversation import Summarise
 from .._http import Refused, patient
 from .._ids import conversation_id, id_prefix
 from .._outage import Outage
-from .._owner import owner_of
+from .._owner import has_owner, owner_of
 from .._reply import IDLE_SECONDS, AsyncReply, current
 from .._runtime import Threads, Work, finish, running_loop
-from .._types import ConversationOptions, ReplyOptions
+from .._types import ConversationOptions, Json, ReplyOptions
 from .chat import Chat
 from .family import is_claude
 from .run import patience_of
@@ -60,8 +60,7 @@ class Store:
         self.prefix = id_prefix(prefix)
         self.keeps_messages = keeps_messages
         self._options = options
-        if "owned_by" in options:
-            owner_of(options["owned_by"])
+        self._owner = owner_of(options["owned_by"]) if "owned_by" in options else {}
         self._summarise = summarise
         self._redact_guarded = redact_guarded
         self.guard_errors = tuple(guard_errors)
@@ -78,11 +77,18 @@ class Store:
     def id_of(self, frameworks_id: object) -> str:
         return conversation_id(frameworks_id, self.prefix)
 
+    def owner(self, of_run: Mapping[str, Any] | None) -> Json:
+        """The adapter's `owned_by` together with that in the options `of_run`. Empty if neither has one."""
+        given = owner_of(of_run["owned_by"]) if of_run and "owned_by" in of_run else {}
+        owner = given | self._owner
+        if not has_owner(owner, given):
+            raise Refused(403, {"error": "not_owner", "message": "the run's `owned_by` contradicts the adapter's"})
+        return owner
+
     def conversation(self, id: str, of_run: Mapping[str, Any] | None = None) -> Chat:
-        """If the options `of_run` have `owned_by`, it is required in addition to the adapter's own."""
         options = self._options
-        if of_run and "owned_by" in of_run:
-            options = {**options, "owned_by": {**owner_of(of_run["owned_by"]), **options.get("owned_by", {})}}
+        if owner := self.owner(of_run):
+            options = {**options, "owned_by": owner}
         chat = Chat(self.client, id, None, self._summarise, options)
         chat.redacts_guarded = self._redact_guarded
         chat.guard_errors = self.guard_errors

@@ -7,7 +7,6 @@ agent = create_agent(model, tools, middleware=[history], checkpointer=FastpacaSa
 from __future__ import annotations
 
 import builtins
-import copy
 import sys
 import threading
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -220,13 +219,13 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         return await self._get(config) if await self._check_owner(config) else None
 
     async def _check_owner(self, config: RunnableConfig, *, writes: bool = False) -> bool:
-        """Raises unless the thread has the run's `owned_by`. Returns false if it has no owner yet, and so nothing."""
+        """Raises unless the thread has the required owner. Returns false if it has no owner yet, and so nothing."""
         of_run = config["configurable"]
-        if "owned_by" not in of_run:
+        if not (owner := self._store.owner(of_run)):
             return True
         thread = self._thread(of_run["thread_id"])
         # A run begins with a read, so its many writes need not ask again.
-        if not (writes and thread.owner and thread.owner == of_run["owned_by"]):
+        if not (writes and thread.owner == owner):
             thread.owner = None
             try:
                 chat = self._store.conversation(self._store.id_of(of_run["thread_id"]), of_run)
@@ -235,7 +234,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
                 if rejection.code != "not_found":
                     raise
                 return False
-            thread.owner = copy.deepcopy(of_run["owned_by"])
+            thread.owner = owner
         return True
 
     async def _select(
@@ -246,7 +245,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         limit: int | None,
     ) -> builtins.list[RunnableConfig]:
         given = (config or {}).get("configurable", {})
-        if "owned_by" in given and not await self._check_owner({"configurable": given}):
+        if given.keys() & {"thread_id", "owned_by"} and not await self._check_owner({"configurable": given}):
             return []
         namespace = given.get("checkpoint_ns")
         id = given.get("checkpoint_id")
