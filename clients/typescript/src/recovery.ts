@@ -70,6 +70,8 @@ export class Recovery {
   overflow?: Overflow;
   /** Whether the last error is a rejection that a plainer request may cure. */
   mayFallBack = false;
+  /** Whether a smaller request may cure it. A gateway may respond to one that is far too large with any error. */
+  mayBeTooLarge = false;
   /** Whether the application's function is running. An error in the stream that it has returned is the provider's. */
   isInFunction = false;
   private firstRejection: unknown;
@@ -92,6 +94,7 @@ export class Recovery {
     const advice = isOwn ? undefined : await this.advice(error, fallback).catch(() => undefined);
     this.wasProbe = advice?.probe === true;
     this.mayFallBack = advice?.reason === "invalid" && fallback;
+    this.mayBeTooLarge = this.mayFallBack || (advice?.reason === "other" && fallback);
     if (advice === undefined) return false;
     this.overflow = advice.overflow;
     if (advice.message) this.caller.http.warnOnce(advice.message);

@@ -162,12 +162,12 @@ test("a step that is rejected as too long is shortened and sent once more, and n
 });
 
 /** Lets the model reject prompts for a reason that the server does not know. */
-function rejects(app, isBad) {
+function rejects(app, isBad, statusCode = 400) {
   const { doStream } = app.model;
   app.model.doStream = (call) => {
     if (!isBad(JSON.stringify(call.prompt))) return doStream(call);
     app.rejected.push("E1234");
-    throw new ai.APICallError({ message: "E1234", statusCode: 400, url: "", requestBodyValues: {} });
+    throw new ai.APICallError({ message: "E1234", statusCode, url: "", requestBodyValues: {}, isRetryable: false });
   };
 }
 
@@ -227,14 +227,16 @@ for (const [what, cause, kept] of [
   });
 }
 
-for (const isLasting of [false, true]) {
-  test(`the limit of half applies to later steps only if its cause lasts: ${isLasting}`, async (t) => {
+for (const laterStatus of [undefined, 400, 502]) {
+  const isLasting = laterStatus !== undefined;
+  test(`the limit of half applies to later steps only if its cause lasts: ${laterStatus}`, async (t) => {
     t.mock.method(console, "warn", () => {});
     const rounds = Array.from({ length: 8 }, (_, at) => calls(use("look", `c${at}`)));
     const { app, page } = await open([says(lines("Long", 300)), ...rounds, says("Done.")]);
     app.tools.look.execute = () => lines("Shelf", 80);
     await page.ask("One");
-    rejects(app, (prompt) => /Long line 150/.test(prompt) || (isLasting && count(prompt, /Shelf line 40/g) > 5));
+    rejects(app, (prompt) => /Long line 150/.test(prompt));
+    rejects(app, (prompt) => isLasting && count(prompt, /Shelf line 40/g) > 5, laterStatus);
     await page.ask("Two");
     assert.equal(page.lastMessage.parts.at(-1).text, "Done.");
     assert.equal(count(app.prompts.at(-1), /Shelf line 40/g) === 8, !isLasting);

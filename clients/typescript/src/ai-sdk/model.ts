@@ -29,7 +29,7 @@ export function withRecovery(model: Model, recovery: Recovery, retries: Retries)
   let shorter: Prompt | undefined;
   const shouldRetry = async (error: unknown) => {
     const isAdvised = await recovery.shouldRetry(error);
-    shorter = recovery.mayFallBack && !lastResort ? await retries.withinLimit(isAdvised) : undefined;
+    shorter = recovery.mayBeTooLarge && !lastResort ? await retries.withinLimit(isAdvised) : undefined;
     if (shorter || (isAdvised && !lastResort)) return true;
     if (!recovery.mayFallBack) return false;
     const next = lastResorts.next();
