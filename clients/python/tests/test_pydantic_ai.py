@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
@@ -184,6 +186,28 @@ def test_a_run_stores_its_end_if_the_event_loop_ends_just_before(fastpaca, async
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(run())
     assert words(FastpacaHistory(fastpaca).messages_sync("chat")) == ["Pay.", "slow", INTERRUPTED]
+    assert fastpaca.append("chat", {"role": "user", "content": "The turn is free."})
+
+
+def test_a_run_stores_its_end_if_the_event_loop_ends_while_that_waits_for_a_thread(fastpaca, monkeypatch):
+    shop = Shop(fastpaca, ["slow"])
+    has_ended = threading.Event()
+
+    async def run(threads):
+        running = asyncio.create_task(shop.run("Pay."))
+        await shop.waits.wait()
+        threads.submit(has_ended.wait, 30)
+        submit = threads.submit
+        is_queued = asyncio.Event()
+        threads.submit = lambda *work: is_queued.set() or submit(*work)
+        running.cancel()
+        await is_queued.wait()
+
+    with ThreadPoolExecutor(1) as threads:
+        monkeypatch.setattr("fastpaca._adapters.store.threads", lambda _: threads)
+        asyncio.run(run(threads))
+        has_ended.set()
+    assert words(shop.history.messages_sync("chat")) == ["Pay.", "slow", INTERRUPTED]
     assert fastpaca.append("chat", {"role": "user", "content": "The turn is free."})
 
 

@@ -10,7 +10,7 @@ import os
 import uuid
 import weakref
 from collections.abc import Callable, Iterable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, TypeVar, cast
 
 from .._blocking import Fastpaca, Reply
@@ -169,7 +169,18 @@ async def for_adapter(work: Work[T]) -> T:
 async def on_own_thread(work: Work[T]) -> T:
     """The work may wait for a reply on the event loop, which needs the loop's own threads to resolve a host name."""
     run = contextvars.copy_context().run
-    return await asyncio.get_running_loop().run_in_executor(threads(os.getpid()), lambda: run(finish, work))
+    outcome: Future[T] = Future()
+    # A cancellation must not drop work that still waits for its thread: it may store the end of the run.
+    outcome.set_running_or_notify_cancel()
+
+    def do() -> None:
+        try:
+            outcome.set_result(run(finish, work))
+        except BaseException as error:
+            outcome.set_exception(error)
+
+    threads(os.getpid()).submit(do)
+    return await asyncio.wrap_future(outcome)
 
 
 @functools.cache
