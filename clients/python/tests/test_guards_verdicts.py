@@ -339,6 +339,98 @@ async def test_only_the_blocked_result_of_a_failed_run_is_withheld(fastpaca, cha
     assert "secret" not in world.requests.read_text() + str(list(chat.events()))
 
 
+class LastPart(PydanticAI):
+    def overwrite(self, message):
+        super().overwrite(replace(message, parts=message.parts[-1:]))
+
+
+NEWEST_ONLY = [(LastPart, "in_place"), (LangChainWithSaver, "before_model")]
+
+
+async def fail_at_results(app, *rounds):
+    def time_out():
+        if len(app.world.paid()) == sum(map(len, rounds)):
+            raise TimeoutError
+
+    app.world.turn = Turn("Pay.", [("Wait.", each) for each in rounds], "Done.", [], "run", None, 0)
+    app.world.on_guard = time_out
+    with pytest.raises(TimeoutError):
+        await app.run("Pay.")
+    app.world.on_guard = lambda: None
+
+
+@pytest.mark.parametrize("action", ["masks", "blocks"])
+@pytest.mark.parametrize(
+    ("kind", "hook", "follows"),
+    [*((*each, follows) for each in NEWEST_ONLY for follows in ("input", "reply")), (*NEWEST_ONLY[0], "appended")],
+)
+async def test_a_guard_of_the_newest_text_gets_a_failed_runs_result(fastpaca, chat, world, kind, hook, action, follows):
+    app = kind(world, f"{hook} {action}", fastpaca, redact_guarded=True)
+    await fail_at_results(app, {"k0": "Paid.", "k2": "Card secret1"})
+    if follows == "appended":
+        chat.append(user("Well?"))
+    if follows == "input":
+        await app.run("Well?")
+    else:
+        await (await app.reply("Well?" if follows == "reply" else None)).wait()
+    await app.run("Thanks.")
+    assert all(text in last_request(world) for text in ("Paid.", "Card ***" if action == "masks" else WITHHELD))
+    assert texts(chat)[-4:] == ["Well?", "Done.", "Thanks.", "Done."] and texts(chat).count("Well?") == 1
+    assert "secret" not in world.requests.read_text() + str(list(chat.events()))
+    assert set(world.paid().values()) == {1}
+
+
+@pytest.mark.parametrize(("kind", "hook"), NEWEST_ONLY)
+async def test_a_failed_runs_result_waits_while_its_guard_is_down_and_then_costs_one_call(fastpaca, world, kind, hook):
+    def guard(text):
+        asked.append(text)
+        if is_down and text in ("Paid.", WITHHELD):
+            raise TimeoutError
+        return text
+
+    app = kind(world, f"{hook} blocks", fastpaca, redact_guarded=True)
+    await fail_at_results(app, {"k0": "Paid."})
+    app.guard = guard
+    asked = []
+    is_down = True
+    with pytest.raises(TimeoutError):
+        await app.run("Well?")
+    if kind is LangChainWithSaver:
+        with pytest.raises(TimeoutError):
+            await app.retry("Well?")
+    assert "Paid." not in world.requests.read_text()
+    asked = []
+    is_down = False
+    for text in ("Now?", "Thanks."):
+        await app.run(text)
+    assert sorted(asked) == ["Now?", "Paid.", "Thanks."] and "Paid." in last_request(world)
+
+
+@pytest.mark.parametrize("objects_to", ["steps", "old input"])
+@pytest.mark.parametrize("kind", [PydanticAI, LangChainWithSaver])
+async def test_a_hook_that_objects_to_a_failed_turn_ends_no_chat(fastpaca, chat, world, kind, objects_to):
+    def check(said):
+        turn = said[max(at for at, text in enumerate(said) if text in ("Pay.", "Well?")) :]
+        if is_strict and (turn.count("Wait.") > 1 if objects_to == "steps" else "Pay." in turn):
+            raise BlockedError
+
+    async def before_request(ctx, request):
+        check(pydantic_ai.words(request.messages))
+        return request
+
+    class App(kind):
+        def others(self):
+            on_state = before_model(lambda state, _: check([message.text for message in state["messages"]]))
+            return [Hooks(before_model_request=before_request) if kind is PydanticAI else on_state]
+
+    is_strict = False
+    app = App(world, "in_place blocks" if kind is PydanticAI else "before_model blocks", fastpaca, redact_guarded=True)
+    await fail_at_results(app, {"k0": "Paid."}, {"k2": "Sent."})
+    is_strict = True
+    await app.run("Well?")
+    assert ("Sent." in last_request(world)) == (objects_to == "steps") and "Sent." in str(list(chat.events()))
+
+
 @pytest.mark.parametrize("jumps", [False, True])
 async def test_a_limit_on_steps_ends_only_its_own_run(fastpaca, jumps):
     @before_model(can_jump_to=["end"])

@@ -30,6 +30,8 @@ MARK = "fastpaca"
 # In a mark and next to an original: the digest of the message's parts before any guard. A guard may change a message
 # in place after a checkpoint has saved it, and that outdated form is no edit.
 UNGUARDED = "unguarded"
+# What `FastpacaSaver` has in place of a redacted message.
+ERASED = "erased"
 # How the ID begins of a message that is the input of a run that was given none. Such a message is not stored.
 NO_INPUT = "fastpaca-no-input"
 # Where models keep what they must get back during a tool round: Claude directly and on Bedrock, and Gemini.

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import difflib
+import functools
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -99,6 +100,29 @@ async def stop_again(hooks: Hooks[T], history: list[T], message: T, stand_ins: S
     return None
 
 
+async def try_results(
+    results: Sequence[str],
+    histories: Sequence[list[T]],
+    ask: Callable[[list[T], set[str]], Awaitable[list[T] | Stop]],
+    ask_without: Callable[[], Awaitable[object]],
+) -> tuple[list[T] | Stop, dict[str, Stop]]:
+    """Tries a failed run's last round as the newest message. Returns what the hooks leave, and the results they block.
+
+    A limit on a run's steps stops at the whole turn, whatever its results say. So if the turn has earlier rounds, the
+    second of the `histories` lacks them.
+    """
+    for history in histories:
+        left = await ask(history, set())
+        if not isinstance(left, Stop):
+            return left, {}
+        if history is histories[-1] or not isinstance(await ask(history, set(results)), Stop):
+            break
+    if blocked := await blocked_results(results, functools.partial(ask, history), ask_without):
+        # Other hooks may mask the results that are left.
+        left = await ask(history, set(blocked)) if len(blocked) < len(results) else []
+    return left, blocked
+
+
 async def blocked_results(
     results: Sequence[str],
     ask: Callable[[set[str]], Awaitable[object]],
@@ -108,7 +132,7 @@ async def blocked_results(
 
     `ask` passes the round through the hooks, with a notice in place of the given results. A hook that counts or parses
     results stops at notices too, and would stop every later run. So a later run also gives `ask_without`, which passes
-    the messages before the round.
+    the newest user message without the round.
     """
     blocked: dict[str, Stop] = {}
     if results and not isinstance(await ask(set(results)), Stop):

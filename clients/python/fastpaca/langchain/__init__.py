@@ -57,7 +57,7 @@ from .._types import ConversationOptions, OwnerOption, ReplyOptions
 from . import _framework
 from ._call import as_requested, describe, repaired_state, shape_of, unsafe_steps, with_cache
 from ._framework import is_blocking, shown
-from ._guards import Screen
+from ._guards import Screen, note_overtaken
 from ._output import Output
 from ._parallel import alone
 from ._roles import Messages
@@ -73,6 +73,8 @@ RESPONSE_FIELDS = {field.name for field in dataclasses.fields(ModelResponse)}
 
 class State(AgentState[Any]):
     fastpaca_stored: NotRequired[Annotated[Json, PrivateStateAttr]]
+    # The IDs of results that a run's input has followed before any model had seen them.
+    fastpaca_overtaken: NotRequired[Annotated[list[str], PrivateStateAttr]]
     # Whether this run has called the model. Checkpoints do not keep it.
     fastpaca_running: NotRequired[Annotated[bool, UntrackedValue, PrivateStateAttr]]
 
@@ -220,7 +222,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     def before_agent(self, state: State, runtime: Runtime[Any]) -> Json | None:
         """Makes a message that no run has brought the input of a run that has none, once the guards have passed it."""
         if not (step := self._start(state, runtime)):
-            return None
+            return note_overtaken(state["messages"])
         start = Start(step, state, blocks=True)
         with self._storing(step):
             if not self._store.run_blocking(start.begin()):
@@ -231,7 +233,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     @hook_config(can_jump_to=["end"])
     async def abefore_agent(self, state: State, runtime: Runtime[Any]) -> Json | None:
         if not (step := self._start(state, runtime)):
-            return None
+            return note_overtaken(state["messages"])
         start = Start(step, state, blocks=False)
         with self._storing(step):
             if not await self._store.run(start.begin()):

@@ -1,4 +1,4 @@
-"""Tries what the graph's state lacks on the agent's `before_agent` and `before_model` hooks, which see only that state.
+"""Tries what they would miss on the agent's `before_agent` and `before_model` hooks, which see only the graph's state.
 
 These are the user messages that no run has brought, and the last results of a run that has failed. The trials use a
 copy of the state, so no checkpoint has a text that a guard would hide.
@@ -6,8 +6,9 @@ copy of the state, so no checkpoint has a text that a guard would hide.
 
 from __future__ import annotations
 
+import itertools
 import weakref
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from langchain_core.messages import BaseMessage, HumanMessage
@@ -18,10 +19,13 @@ from langgraph.graph import add_messages
 from langgraph.types import Command, Overwrite
 
 from .._adapters import guards, trials
+from .._adapters.events import digest
 from .._adapters.guards import Stop, Verdict
 from .._adapters.langchain_messages import (
     FRAMEWORK,
+    MARK,
     NO_INPUT,
+    UNGUARDED,
     as_input,
     from_events,
     input_id,
@@ -32,11 +36,12 @@ from .._adapters.langchain_messages import (
 from .._cache import clone
 from .._types import Format, Json
 from . import _framework
-from ._step import Step, is_edited, masked
+from ._step import Step, ends_turn, is_edited, masked
 
 # A guard may ask a model, whose text is not the agent's.
 HIDDEN: RunnableConfig = {"tags": [TAG_NOSTREAM]}
 State = dict[str, Any]
+OVERTAKEN = "fastpaca_overtaken"
 
 # For each run: the identities of the messages, and the IDs of the results, that its hooks have passed.
 passed_in: weakref.WeakKeyDictionary[object, set[str]] = weakref.WeakKeyDictionary()
@@ -130,11 +135,12 @@ class Screen:
         return trials.unpassed(waiting, self._passed)
 
     def _lost_results(self, events: list[Json]) -> list[Json]:
-        """The results that no model has seen, and that the graph lacks."""
+        """The results that no model has seen, and that the graph lacks, or has only before a later run's input."""
         results = [e for e in guards.unseen(events) if e["role"] == "tool" and FRAMEWORK in e["metadata"] and "id" in e]
         if not (results and self._step.is_first):
             return []
-        known = {*(message.id for message in self._step.messages), *self._passed}
+        overtaken = () if ends_turn(results[-1]) else self._state.get(OVERTAKEN, ())
+        known = {*(message.id for message in self._step.messages if message.id not in overtaken), *self._passed}
         return [event for event in results if event["id"] not in known and not guards.is_notice(event)]
 
     def _history(self) -> list[BaseMessage]:
@@ -143,42 +149,38 @@ class Screen:
         end = max((at for at, message in enumerate(messages, 1) if role_of(message) != "user"), default=0)
         return messages[:end] if self._step.has_history else []
 
-    def _history_with(self, events: list[Json]) -> list[BaseMessage]:
-        return list(updated({"messages": clone(self._history())}, {"messages": from_events(events)})["messages"])
-
     async def _try_results(self) -> Stop | None:
         """Returns a stop that no result is the cause of."""
         events = [event for event in self._window if event["seq"] <= self._results[-1]["seq"]]
         asked = max((at for at, event in enumerate(events) if event["role"] == "user"), default=0)
         called = max((at for at, event in enumerate(events) if guards.is_response(event)), default=0)
-        history = self._history_with(events[asked:])
+        turns = [events[asked:], [events[asked], *events[called:]]] if called > asked + 1 else [events[asked:]]
+        in_turn = {message.id for message in from_events(turns[0])} - {None}
+        earlier = list(itertools.takewhile(lambda message: message.id not in in_turn, self._history()))
+        histories = [[*earlier, *from_events(turn)] for turn in turns]
         ids = [event["id"] for event in self._results]
         notice = {"content": guards.WITHHELD, "artifact": None}
 
-        async def ask(withheld: set[str]) -> list[BaseMessage] | Stop:
+        async def ask(history: list[BaseMessage], withheld: set[str]) -> list[BaseMessage] | Stop:
             messages = [each.model_copy(update=notice) if each.id in withheld else each for each in history]
             return await self._try(messages, "before_model")
 
         async def ask_without() -> list[BaseMessage] | Stop:
-            return await self._try(self._history_with(events[asked : asked + 1]), "before_model")
+            own = [message for message in self._step.messages if role_of(message) == "user" and self._step.has_input]
+            return await self._try([*earlier, *(own[-1:] or from_events([events[asked]]))], "before_model")
 
-        left = await ask(set())
-        if isinstance(left, Stop) and called > asked + 1 and isinstance(await ask(set(ids)), Stop):
-            # A limit on a run's steps stops at the whole turn, whatever its results say.
-            history = self._history_with([events[asked], *events[called:]])
-            left = await ask(set())
-        blocked: dict[str, Stop] = {}
-        if isinstance(left, Stop) and (blocked := await trials.blocked_results(ids, ask, ask_without)):
-            # Other hooks may mask the results that are left.
-            left = await ask(set(blocked)) if len(blocked) < len(ids) else []
+        left, blocked = await trials.try_results(ids, histories, ask, ask_without)
         if isinstance(left, Stop):
             return left
-        withheld = [each.model_copy(update=notice) for each in history if each.id in blocked]
+        withheld = [each.model_copy(update=notice) for each in histories[0] if each.id in blocked]
         results = {each.id: each for each in [*left, *withheld]}
         for event in self._results:
             if (result := results.get(event["id"])) and is_edited(event, result):
-                verdict = Verdict(event["seq"], masked(event, result), self.format, blocked.get(event["id"]))
-                self._result_verdicts.append(verdict)
+                edit = masked(event, result)
+                # The graph keeps its own copy, which a later step must not take for a newer edit.
+                if own := next((each for each in self._step.messages if each.id == result.id), None):
+                    edit["metadata"][FRAMEWORK][UNGUARDED] = digest(to_parts(own))
+                self._result_verdicts.append(Verdict(event["seq"], edit, self.format, blocked.get(event["id"])))
         self._passed.update(ids)
         return None
 
@@ -197,6 +199,15 @@ class Screen:
         except Exception as error:
             return Stop(error)
         return list(state["messages"])
+
+
+def note_overtaken(messages: Sequence[BaseMessage]) -> State | None:
+    """Notes the results that a run's input follows. Later on, a hook's message could not be told from that input."""
+    start = max((at for at, message in enumerate(messages, 1) if message.type == "ai"), default=0)
+    if not start or MARK not in messages[start - 1].response_metadata or messages[-1].type == "tool":
+        return None
+    results = [message.id for message in messages[start:] if message.type == "tool"]
+    return {OVERTAKEN: results} if results else None
 
 
 def hidden(hook: Runnable[Any, Any]) -> Runnable[Any, Any]:

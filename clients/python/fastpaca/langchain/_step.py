@@ -22,6 +22,7 @@ from langchain_core.messages import BaseMessage, ToolMessage
 from .._adapters import Chat, Run, guards
 from .._adapters import events as shared
 from .._adapters.langchain_messages import (
+    ERASED,
     FRAMEWORK,
     MARK,
     NO_INPUT,
@@ -581,7 +582,13 @@ def is_edited(event: Json, message: BaseMessage) -> bool:
     kept = event["metadata"].get(FRAMEWORK)
     if not kept or event.get("taken_back"):
         return False
-    return shared.digest(to_parts(message)) not in (kept["digest"], kept.get(UNGUARDED))
+    return shared.digest(to_parts(message)) != kept["digest"] and not is_unguarded(message, event)
+
+
+def is_unguarded(message: BaseMessage, event: Json) -> bool:
+    """Whether the message is what a guard has replaced by this event, or what a redaction has left of that."""
+    form = event["metadata"].get(FRAMEWORK, {}).get(UNGUARDED)
+    return form is not None and (message.content == ERASED or form == shared.digest(to_parts(message)))
 
 
 def transcript(log: list[Json]) -> list[Json]:
@@ -613,7 +620,7 @@ def stored_again(message: BaseMessage, saves: list[Json]) -> Json:
     """
     own = {event["metadata"][FRAMEWORK]["digest"] for event in saves if FRAMEWORK in event["metadata"]}
     form = shared.digest(to_parts(message))
-    is_guarded = form == saves[-1]["metadata"].get(FRAMEWORK, {}).get(UNGUARDED)
+    is_guarded = is_unguarded(message, saves[-1])
     if is_guarded or (not shared.is_whole(FRAMEWORK, saves[-1]) and (not own or form in own)):
         return {name: value for name, value in saves[-1].items() if name not in shared.LOG_FIELDS}
     event = to_event(message)

@@ -19,7 +19,7 @@ from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, System
 from langgraph.checkpoint.serde.base import SerializerProtocol
 from langgraph.types import Overwrite, Send
 
-from .._adapters.langchain_messages import MARK, as_input, base_of, input_id, original
+from .._adapters.langchain_messages import ERASED, MARK, as_input, base_of, input_id, original
 from .._adapters.run import EVENTS_MAX
 from .._cache import clone, derived
 from .._http import Refused
@@ -59,7 +59,6 @@ COPY_BYTES_MAX = 16 << 10
 # So many small values stay in memory, so that the next run need not fetch them.
 RECENT_MAX = 16
 RECENT_BYTES_MAX = 2_048
-ERASED = "erased"
 # Looking up a member of an enum is slow.
 MESSAGE = Kind.MESSAGE
 SCALARS = {str, int, float, bool, bytes, type(None)}

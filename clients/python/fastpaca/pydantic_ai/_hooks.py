@@ -31,7 +31,7 @@ from pydantic_ai.capabilities import (
 )
 from pydantic_ai.models import ModelRequestContext
 
-from .._adapters import Chat, Run, Store, guards
+from .._adapters import Chat, Run, Store, guards, trials
 from .._adapters.cancellation import to_the_end
 from .._http import Refused, log
 from .._outage import Outage
@@ -53,7 +53,7 @@ from ._loads import loaded, without_old_removals
 from ._messages import FRAMEWORK, copies, storable
 from ._roles import lay_out
 from ._run import Drift, Recorder
-from ._screen import RESPONSES, Screen, Trial, drop_repeats, follow_verdicts
+from ._screen import RESPONSES, LastRound, Screen, Trial, drop_repeats, follow_verdicts
 from ._turn import after_last_response
 
 T = TypeVar("T")
@@ -193,8 +193,25 @@ class RunHistory(AbstractCapability[Any]):
         """After a hook has failed. The results that are the cause are withheld when the run ends."""
         trial = Trial(ctx, around_request=guards_of(ctx), request=request)
         recorder = self._recorder
-        sent = recorder.request(ctx.messages)
-        recorder.blocked = await trial.of_results(sent, recorder.window.kept(), are_new=recorder.has_new_results)
+        round = LastRound(recorder.request(ctx.messages), recorder.window.kept())
+        recorder.blocked = await trial.of_results(round, are_new=recorder.has_new_results)
+
+    async def _screen_lost_results(self, ctx: RunContext[Any], request: ModelRequestContext) -> None:
+        """A guard that checks only the newest part would miss a failed run's results, once a prompt follows them."""
+        recorder = self._recorder
+        if not (recorder.has_lost_results() and guards_of(ctx)):
+            return
+        round = LastRound(recorder.request(ctx.messages), recorder.window.kept())
+        if not round.prompts:
+            return
+        left, blocked = await Trial(ctx, around_request=guards_of(ctx), request=request).of_lost_results(round)
+        if isinstance(left, guards.Stop):
+            raise left.error or guards.nothing_left(self._chat)
+        before = guards.unguarded(FRAMEWORK, recorder.window.events)
+        await self._do(recorder.after_results(left, blocked))
+        after = guards.unguarded(FRAMEWORK, recorder.window.events)
+        # An edit gives the later messages new timestamps.
+        follow_verdicts(ctx.messages[-1], before, after, trials.Findings())
 
     async def _check_admitted(self, ctx: RunContext[Any]) -> None:
         if not self._screen.unadmitted(ctx, self._recorder.window.events):
@@ -253,6 +270,7 @@ class RunHistory(AbstractCapability[Any]):
         call = describe(request_context, ctx.messages)
         self._recorder.unsaved.loaded = loaded(ctx)
         await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
+        await self._screen_lost_results(ctx, request_context)
         await self._screen_in_request(ctx, request_context)
         request_context.messages = request = self._recorder.request(ctx.messages)
         self._outgoing = Outgoing(ctx.messages[-1], request[-1], storable(request[-1:]), list(request))

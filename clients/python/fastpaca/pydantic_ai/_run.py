@@ -201,6 +201,21 @@ class Recorder:
         await guards.carry_out(self._chat, verdicts)
         await self._writer.read_window()
 
+    def has_lost_results(self) -> bool:
+        """Whether the run's first request follows results of an earlier run, which it neither resumes nor replaces."""
+        if self._writer.has_written or self.has_new_results or self.turn.open_calls or self.turn.replaces:
+            return False
+        return self._ends_with_unseen_results() and FRAMEWORK in self._unseen_results()[-1]["metadata"]
+
+    async def after_results(self, left: list[m.ModelMessage], blocked: dict[str, guards.Stop]) -> None:
+        """Stores what a trial has made of those results."""
+        await self._changes.withhold(blocked)
+        for message in left:
+            if isinstance(message, m.ModelRequest):
+                message.parts = [part for part in message.parts if getattr(part, "tool_call_id", None) not in blocked]
+        if await self._changes.store(left) or blocked:
+            await self._writer.read_window()
+
     async def after_error(self, recovery: Recovery, error: Exception) -> Drift | None:
         """Reads a shorter or plainer window. Returns `None` if that could not help."""
         window = self.window
@@ -252,8 +267,11 @@ class Recorder:
             self._failure = RuntimeError("the run has ended")
             await writer.release()
 
+    def _unseen_results(self) -> list[Json]:
+        return [event for event in guards.unseen(self.window.kept_events()) if event["role"] == "tool"]
+
     def _ends_with_unseen_results(self) -> bool:
-        results = [event for event in guards.unseen(self.window.kept_events()) if event["role"] == "tool"]
+        results = self._unseen_results()
         are_notices = all(guards.is_notice(result, m.INTERRUPTED_TOOL_RETURN_CONTENT) for result in results)
         return not (are_notices or is_finished(results[-1]))
 

@@ -1,4 +1,4 @@
-"""Tries the user messages that no run has brought, and results at which a hook has failed, on an agent's capabilities.
+"""Tries the user messages that no run has brought, and the last results of a failed run, on an agent's capabilities.
 
 In the real run, a guard that checks `ctx.prompt` or the newest message would miss them. A trial ends where the model
 would be called.
@@ -37,6 +37,39 @@ class Passed(BaseException):
     """No `Exception`, which a wrapper might take for a failed request, and retry."""
 
 
+class LastRound:
+    """The results after the last response of a request, apart from the user messages that follow them."""
+
+    def __init__(self, request: list[m.ModelMessage], window: list[m.ModelMessage]) -> None:
+        start = after_last_response(request)
+        self.history = request[:start]
+        self._last = cast(m.ModelRequest, request[-1])
+        parts = [part for message in request[start:] for part in message.parts]
+        self.results: dict[str, Any] = {p.tool_call_id: p for p in parts if isinstance(p, m.ToolReturnPart)}
+        # A stored result is followed by the `content` of its tool.
+        self._content: dict[str, Sequence[Any]] = {
+            part.tool_call_id: x.parts[1:] for x in window for part in x.parts if isinstance(part, m.ToolReturnPart)
+        }
+        content = {part.timestamp for id in self.results for part in self._content.get(id, ())}
+        self.prompts = [part for part in prompts_of(request[start:]) if part.timestamp not in content]
+
+    def request(self, withheld: set[str]) -> m.ModelRequest:
+        shown = [replace(p, content=guards.WITHHELD) if id in withheld else p for id, p in self.results.items()]
+        content = [part for id in self.results if id not in withheld for part in self._content.get(id, ())]
+        return replace(self._last, parts=[*shown, *content])
+
+    def histories(self) -> list[list[m.ModelMessage]]:
+        """The whole one, and one without the turn's earlier rounds, if it has any."""
+        end = len(self.history) - 1
+        while end > 2 and any(isinstance(part, m.ToolReturnPart) for part in self.history[end - 1].parts):
+            end -= 2
+        shorter = [*self.history[:end], self.history[-1]]
+        return [self.history, shorter] if len(shorter) < len(self.history) else [self.history]
+
+    def without(self) -> list[m.ModelMessage]:
+        return [*self.history[:-1], *(m.ModelRequest([prompt]) for prompt in self.prompts[-1:])]
+
+
 @dataclass
 class Trial:
     """The hooks that a text has to pass."""
@@ -60,28 +93,22 @@ class Trial:
         said = [asking(content) for content in (*(prompt.content for prompt in prompts), self.ctx.prompt) if content]
         return await trials.try_messages(self, history, waiting, said, asking(trials.GREETING))
 
-    async def of_results(
-        self, request: list[m.ModelMessage], window: list[m.ModelMessage], *, are_new: bool
-    ) -> dict[str, Stop]:
+    async def of_results(self, round: LastRound, *, are_new: bool) -> dict[str, Stop]:
         """The calls whose results are why the hooks have failed at this request. `are_new`: they are this run's."""
-        start = after_last_response(request)
-        parts = [part for message in request[start:] for part in message.parts]
-        results: dict[str, Any] = {part.tool_call_id: part for part in parts if isinstance(part, m.ToolReturnPart)}
-        # A stored result is followed by the `content` of its tool.
-        stored: dict[str, Sequence[Any]] = {
-            part.tool_call_id: x.parts[1:] for x in window for part in x.parts if isinstance(part, m.ToolReturnPart)
-        }
 
-        async def ask(withheld: set[str]) -> Stop | None:
-            shown = [replace(part, content=guards.WITHHELD) if id in withheld else part for id, part in results.items()]
-            content = [part for id in results if id not in withheld for part in stored.get(id, ())]
-            last = replace(cast(m.ModelRequest, request[-1]), parts=[*shown, *content])
-            return await self._stop(replace(self.ctx, messages=clone([*request[:start], last])))
+        async def ask(withheld: set[str]) -> list[m.ModelMessage] | Stop:
+            return await self._left([*round.history, round.request(withheld)], self.ctx.run_step)
 
-        async def ask_without() -> Stop | None:
-            return await self._stop(replace(self.ctx, messages=clone(request[: start - 1])))
+        ask_without = functools.partial(self._left, round.without(), self.ctx.run_step)
+        return await trials.blocked_results(list(round.results), ask, None if are_new else ask_without)
 
-        return await trials.blocked_results(list(results), ask, None if are_new else ask_without)
+    async def of_lost_results(self, round: LastRound) -> tuple[list[m.ModelMessage] | Stop, dict[str, Stop]]:
+        async def ask(history: list[m.ModelMessage], withheld: set[str]) -> list[m.ModelMessage] | Stop:
+            # A hook may expect a prompt at a run's first step.
+            return await self._left([*history, round.request(withheld)], self.ctx.run_step + 1)
+
+        ask_without = functools.partial(self._left, round.without(), self.ctx.run_step)
+        return await trials.try_results(list(round.results), round.histories(), ask, ask_without)
 
     async def ask(self, history: list[m.ModelMessage], message: m.ModelMessage) -> m.ModelMessage | Stop:
         given = prompts_of([message])[0]
@@ -98,6 +125,10 @@ class Trial:
 
     def parts(self, message: m.ModelMessage) -> list[Json]:
         return prompt_parts(prompts_of([message])[0])
+
+    async def _left(self, messages: list[m.ModelMessage], step: int) -> list[m.ModelMessage] | Stop:
+        ctx = replace(self.ctx, messages=clone(messages), run_step=step)
+        return await self._stop(ctx) or ctx.messages
 
     async def _stop(self, ctx: RunContext[Any]) -> Stop | None:
         handler: Callable[[], Any] = functools.partial(self._run, ctx)
