@@ -34,11 +34,18 @@ impl Retry {
         let Attempt { recipe: tried, passed_on, probe, .. } = attempt;
         let held = if let Limit::Held(_) = passed_on.limit { passed_on.limit } else { Limit::None };
         let exactly = |step, has_overflowed| Retry::Exactly(Recipe::new(step, has_overflowed), held);
+        let held_again = match passed_on.limit {
+            Limit::Lifted(budget) => {
+                Some(Retry::Exactly(Recipe::new(Step::First, tried.has_overflowed), Limit::Held(budget)))
+            }
+            _ => None,
+        };
         let (lowest, lowest_files, to) = match rejection {
             Rejection::Content => return None,
             // A gateway may respond to a request that is far too large with any error.
             _ if probe != Probe::None => return Some(exactly(Step::First, false)),
-            Rejection::Account | Rejection::Other => return None,
+            Rejection::Other => return held_again,
+            Rejection::Account => return None,
             Rejection::Overflow(_) => return (!tried.has_overflowed).then_some(exactly(Step::First, true)),
             Rejection::Invalid if tried.step == Step::First => {
                 return Some(exactly(Step::Same, tried.has_overflowed));
@@ -48,8 +55,8 @@ impl Retry {
             Rejection::TooLarge => (Step::Clean, Files::Linked, Step::Half),
             Rejection::Forbidden => (Step::Files, Files::Recent, Step::Files),
         };
-        if let Limit::Lifted(budget) = passed_on.limit {
-            return Some(Retry::Exactly(Recipe::new(Step::First, tried.has_overflowed), Limit::Held(budget)));
+        if held_again.is_some() {
+            return held_again;
         }
         let (next, files) = match (tried.step, tried.files.next()) {
             // The reasoning that was kept may be bound to the hidden files.
