@@ -227,7 +227,8 @@ def test_an_error_that_no_step_helps_is_raised_and_leaves_no_trace(chat, streams
 
     rejected = []
     chat.provider.hidden_rule = reject
-    assert 4 <= len(chat.ask_plainly(streams=streams)) <= 7 and "E1!" in chat.error
+    # For Claude, the last attempt is without the server's cache breakpoints.
+    assert 4 <= len(chat.ask_plainly(streams=streams)) <= 8 and "E1!" in chat.error
     chat.provider.hidden_rule = None
     [call] = chat.ask_plainly()
     assert call.prompt.blocks[: len(rejected[0].blocks)] == rejected[0].blocks
