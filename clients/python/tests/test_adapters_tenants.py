@@ -94,6 +94,16 @@ def test_a_savers_owner_is_checked_again_in_each_run(fastpaca):
         former.get_state(config)
 
 
+def test_a_saver_lists_only_the_threads_of_its_owner(fastpaca):
+    for tenant in ("acme", "other"):
+        saver = FastpacaSaver(fastpaca, owned_by={"tenant": tenant})
+        agent = create_agent(FakeListChatModel(responses=["Done."]), checkpointer=saver)
+        agent.invoke({"messages": ["Hello"]}, {"configurable": {"thread_id": tenant}})
+    of_run = FastpacaSaver(fastpaca).list({"configurable": {"owned_by": {"tenant": "other"}}})
+    for listed in (saver.list(None), of_run):
+        assert {each.config["configurable"]["thread_id"] for each in listed} == {"other"}
+
+
 def test_a_missing_id_or_prefix_is_rejected(fastpaca):
     for call in (
         lambda: FastpacaSession(None, fastpaca),

@@ -245,8 +245,6 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         limit: int | None,
     ) -> builtins.list[RunnableConfig]:
         given = (config or {}).get("configurable", {})
-        if given.keys() & {"thread_id", "owned_by"} and not await self._check_owner({"configurable": given}):
-            return []
         namespace = given.get("checkpoint_ns")
         id = given.get("checkpoint_id")
         end = get_checkpoint_id(before) if before else None
@@ -254,10 +252,19 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         def wanted(place: Place) -> bool:
             return namespace in (None, place[0]) and (not id or place[1] == id) and (not end or place[1] < end)
 
+        async def is_owned(thread_id: str) -> bool:
+            try:
+                return await self._check_owner({"configurable": {**given, "thread_id": thread_id}})
+            except Refused as rejection:
+                # A listing of all threads leaves out those of others.
+                if rejection.code != "not_owner" or "thread_id" in given:
+                    raise
+                return False
+
         found: builtins.list[RunnableConfig] = []
         count = sys.maxsize if limit is None else max(limit, 0)
         for thread_id in [given["thread_id"]] if "thread_id" in given else await self._thread_ids():
-            if len(found) < count:
+            if len(found) < count and await is_owned(thread_id):
                 places = await self._thread(thread_id).select(self.serde, wanted, filter or {})
                 found += [config_of(thread_id, *place) for place in places]
         return found[:count]
