@@ -55,7 +55,7 @@ test("requests follow the leader that responses name, but only among the given U
           label === down ? 503 : 200,
           label === old ? {} : { "fastpaca-node": label, "fastpaca-leader": leader },
         )
-        .end("{}");
+        .end(JSON.stringify({ version: 0 }));
     });
     await once(server.listen(0, "127.0.0.1"), "listening");
     t.after(() => (server.close(), server.closeAllConnections()));
