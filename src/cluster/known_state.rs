@@ -15,7 +15,7 @@ use super::document::{self, Document, DocumentError};
 use super::last_seen::LastSeen;
 use super::own::markers;
 use super::settings::NodeParts;
-use super::state::{ClusterState, META_GROUP, NodeId, NodeState};
+use super::state::{ClusterState, META_GROUP, NodeId, NodeState, Role};
 use crate::conversation::OLDEST_PROTOCOL;
 use crate::shards::Placement;
 
@@ -186,7 +186,8 @@ impl KnownState {
         self.parts.peers.set_markers(markers::of(&document.state));
         // A drained member may be switched off, which must not stop the others' time.
         let replicas = document.state.groups.iter().flat_map(|placement| &placement.replicas);
-        self.parts.node.set_members(replicas.map(|replica| replica.node.0));
+        let voters = replicas.filter(|replica| replica.role == Role::Voter);
+        self.parts.node.set_members(voters.map(|replica| replica.node.0));
         self.last_seen.expect_members(&document.state);
         let hosts = (0..).zip(&document.state.groups).map(|(group, placement)| {
             (group, placement.replicas.iter().map(|replica| replica.node.0).collect())

@@ -1,18 +1,20 @@
 //! The runbooks of `docs/cluster.md` for lost disks, step by step.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use fastpaca::conversation::ConversationId;
 use fastpaca::shards::placement::group_of;
+use memchr::memmem;
 use serde_json::{Value, json};
 use support::client::Response;
 use support::cluster::{Cluster, Shape};
+use support::files::files;
 use support::messages::user;
 use support::process::{program, server};
 
 use crate::ONE_AT_A_TIME;
-use crate::damaged::{Harm, newest_segment};
+use crate::damaged::Harm;
 
 fn url(cluster: &Cluster, node: usize) -> String {
     format!("http://{}", cluster.addresses().all()[node])
@@ -164,7 +166,10 @@ async fn a_rescue_takes_the_newer_of_a_replica_and_the_earlier_backup() {
 async fn a_rescue_through_a_healing_node_reads_the_whole_one() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = Cluster::prepare(Shape::of(3), 0).expect("loopback needs nothing special");
-    (0..3).for_each(|node| cluster.set(node, "FASTPACA_CHECKPOINT_INTERVAL_MS", "3600000"));
+    for node in 0..3 {
+        cluster.set(node, "FASTPACA_CHECKPOINT_INTERVAL_MS", "3600000");
+        cluster.set(node, "FASTPACA_CHECKPOINT_BYTES", "64GiB");
+    }
     cluster.start_all();
     cluster.wait_ready();
     // This makes the last index checkpoint.
@@ -179,8 +184,9 @@ async fn a_rescue_through_a_healing_node_reads_the_whole_one() {
     append_to_all(&cluster, &ids, "later").await;
     (0..3).for_each(|node| cluster.kill(node));
     for node in [1, 2] {
-        let (segment, _) = newest_segment(&cluster, node);
-        let at = memchr::memmem::find(&std::fs::read(&segment).unwrap(), word.as_bytes()).unwrap();
+        let find = |file: PathBuf| Some((memmem::find(&std::fs::read(&file).ok()?, word.as_bytes())?, file));
+        let journal = cluster.members[node].node.data_dir().join("journal");
+        let (at, segment) = files(&journal).into_iter().find_map(find).unwrap();
         Harm::Flip.apply(&segment, at as u64).unwrap();
     }
     cluster.start_all();

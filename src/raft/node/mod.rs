@@ -394,7 +394,7 @@ impl Node {
         self.heartbeats.show_ready(ready);
     }
 
-    /// Sets the members that have replicas, whose majority confirms the time.
+    /// Sets the members that vote in any group, whose majority confirms the time.
     pub fn set_members(&self, members: impl Iterator<Item = u128>) {
         self.heartbeats.set_other_members(members.filter(|node| *node != self.node_id()).collect());
     }
