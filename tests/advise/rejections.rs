@@ -75,6 +75,6 @@ fn files_to_be_written_for_the_wrong_hosts() {
 #[test]
 fn rules_and_nodes_that_do_not_exist() {
     rejected(&["explain", "nonsense"], "nonsense");
-    rejected(&["check", "--url", "127.0.0.1:1/v1"], "--node");
+    rejected(&["check", "--url", "ftp://127.0.0.1:1"], "--node");
     rejected(&["check", "--node", "http://127.0.0.1:1", "--prometheus", "ftp://x"], "--prometheus");
 }
