@@ -182,8 +182,10 @@ async fn a_rescue_through_a_healing_node_reads_the_whole_one() {
     let word = support::word();
     append_to_all(&cluster, &ids[..1], &word).await;
     append_to_all(&cluster, &ids, "later").await;
-    (0..3).for_each(|node| cluster.kill(node));
+    // After a kill, it might not know that the last write is committed.
+    cluster.terminate(0);
     for node in [1, 2] {
+        cluster.kill(node);
         let find = |file: PathBuf| Some((memmem::find(&std::fs::read(&file).ok()?, word.as_bytes())?, file));
         let journal = cluster.members[node].node.data_dir().join("journal");
         let (at, segment) = files(&journal).into_iter().find_map(find).unwrap();
