@@ -109,3 +109,21 @@ async fn a_wrong_clock_that_starts_first_shortens_no_expiry_and_delays_no_wipe()
         right.get_served(&lasting).await.expect(200);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_says_that_it_waits_for_the_clocks() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let Some(cluster) = Cluster::start(Shape { clocks: true, seals: true, ..Shape::of(3) }) else { return };
+    let clocks = Vec::from_iter(cluster.members.iter().filter_map(|member| member.clock.clone()));
+    let client = cluster.client(0);
+    client.create("erased").await;
+    clocks[1].shift(6);
+    clocks[2].shift(12);
+    for node in 0..3 {
+        cluster.wait_logged(node, &["time_unconfirmed"]).await;
+    }
+    let number = erase(&client, "/v1/conversations/erased?erase=true").await;
+    erasure_becomes(&client, &number, |erasure| erasure["waits_for"].to_string().contains("clocks")).await;
+    clocks.iter().for_each(|clock| clock.shift(0));
+    erasure_becomes(&client, &number, |erasure| erasure["done_at"].is_string()).await;
+}
