@@ -211,12 +211,12 @@ def test_thoughts_between_tags_take_no_room_either(start, fp, caplog, server):
     assert shop.chat.messages()[1]["content"].startswith("<think>")
 
 
-@pytest.mark.parametrize("server", ["ollama", "litellm"])
-def test_a_silent_truncation_is_noticed(start, fp, caplog, server):
-    shop = Shop(fp, start(server), "openai-chat", context_tokens=2 * CONTEXT_TOKENS)
+@pytest.mark.parametrize(("server", "format"), [*(("ollama", each) for each in FORMATS), ("litellm", "openai-chat")])
+def test_a_silent_truncation_is_noticed(start, fp, caplog, server, format):
+    shop = Shop(fp, start(server), format, context_tokens=2 * CONTEXT_TOKENS)
     for _ in range(16):
         shop.chat.append({"role": "user", "content": f"{QUESTION * 25}Tell me: apples"})
         shop.respond()
     [warning] = warnings(caplog)
     assert f"only {CONTEXT_TOKENS} tokens" in warning
-    assert json.loads(shop.calls[-1].request)["messages"].count(shop.chat.messages()[0]) == 16, "nothing is cut"
+    assert shop.calls[-1].request.count("Tell me: apples") == 16, "nothing is cut"
