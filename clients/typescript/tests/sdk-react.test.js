@@ -86,6 +86,8 @@ class Tab {
     await this.shows(...expected);
     await this.app.settled();
     await this.looksAgain();
+    // The response's stream ends after the reply is stored.
+    await until(() => this.chat.status === "ready");
     const { messages, status, queued } = this.chat;
     assert.deepEqual([visible(messages), status, queued], [visible(await this.app.stored()), "ready", []]);
     assert.deepEqual(texts(messages), expected);
@@ -103,7 +105,7 @@ describe("the hook", { concurrency: true }, () => {
     await reloaded.shows("Count", "One");
     await second.chat.stop();
     await Promise.all([second, reloaded].map((tab) => tab.endsWith("Count", "One")));
-    assert.equal(second.chat.messages[1].metadata.interrupted, "stopped");
+    await until(() => second.chat.messages[1].metadata?.interrupted === "stopped");
     assert.deepEqual([app.prompts.length, second.errors, reloaded.errors], [1, [], []]);
   });
 
@@ -198,6 +200,7 @@ describe("the hook", { concurrency: true }, () => {
     const app = new App([says("Hi"), calls(use("pay", "a"), use("pay", "b"))]);
     const [tab, stale] = [await Tab.open(t, app), await Tab.open(t, app, { poll_ms: Infinity })];
     await tab.ask("Hello");
+    await tab.looksAgain();
     await stale.ask("First");
     await stale.shows("Hello", "Hi");
     await until(() => stale.chat.unsent.length > 0);
