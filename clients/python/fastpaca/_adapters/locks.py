@@ -29,7 +29,7 @@ async def lock(chat: Chat, options: ReplyOptions, prefix: str = "") -> AsyncRepl
 
 async def unlock(reply: AsyncReply) -> None:
     reply._end_of_stream()
-    # The server ends the lock by itself then. An error here would hide the run's own, or its cancellation.
+    # If this fails, the lock expires. An error here would hide the run's own, or its cancellation.
     with suppress(Refused, Unreachable):
         await reply._wait()
 
@@ -43,7 +43,8 @@ async def unlock_with(reply: AsyncReply, events: list[Json], format: Format | No
         reply._end_of_stream()
 
     # A lock gives up before a result does. If this request was applied, the result's ID makes its append a retry.
-    with suppress(Refused, *[Unreachable] * any(map(has_result, events))):
+    ignored = (Refused, Unreachable) if any(map(has_result, events)) else (Refused,)
+    with suppress(*ignored):
         await reply._http.runtime.wait(reply._step(end))
     return reply._outcome["version"] if reply._outcome.get("status") == "completed" else None
 
