@@ -46,7 +46,7 @@ pub(crate) struct SharedStore {
     /// [`GroupStore::next_end_ms`](super::GroupStore::next_end_ms).
     pub(crate) earlier_ends: watch::Sender<()>,
     /// The groups whose replica here is due to be compared with the others, because a snapshot has filled it
-    /// or a scrub has reached it. Whoever compares them takes them out.
+    /// or a scrub has reached it. `cluster/comparison` removes them.
     pub(crate) to_compare: watch::Sender<BTreeSet<u16>>,
     pub(super) bodies: Bodies,
     pub(super) record_memory: RecordMemory,

@@ -93,7 +93,7 @@ class OwnedHttp:
         except Refused as rejection:
             if not (rejection.code == "not_found" and is_own and method == "PUT"):
                 raise
-            # A fork creates the conversation by itself, unless another user is first.
+            # The PUT of a fork creates the conversation, and must fail if another user is first.
             headers = headers or {"if-none-match": "*"}
         response = await self._http.exchange(method, url, body, query, headers, **options)
         if is_own and method == "DELETE":

@@ -463,7 +463,7 @@ async def test_a_hook_that_stops_at_every_result_ends_no_chat(fastpaca, chat, wo
     assert "Paid." in str(texts(chat))
     with suppress(error):
         await app.run("Well?")
-    # Only an outage ends by itself.
+    # Only an outage is transient.
     is_failing = error is not TimeoutError
     await app.run("Now?")
     assert "Now?" in last_request(world) and ("Paid." in last_request(world)) != is_failing

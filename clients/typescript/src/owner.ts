@@ -70,7 +70,7 @@ export class Owner {
       await this.check(Object(body).create);
     } catch (error) {
       if (!(isRefused(error, "not_found") && isOwn && method === "PUT")) throw error;
-      // A fork creates the conversation by itself, unless another user is first.
+      // The PUT of a fork creates the conversation, and must fail if another user is first.
       return this.http.json(method, url, body, { headers: { "if-none-match": "*" } });
     }
     const response = await this.http.json<T>(...request);

@@ -1,6 +1,6 @@
 //! What a snapshot or a local snapshot says about each conversation, while the group goes on.
 //!
-//! A copy is no view of one moment. Whoever installs it applies the log from an earlier index on, and must
+//! A copy is not a point-in-time view. Its receiver applies the log from an earlier index on, and must
 //! arrive at the same state as all other replicas. That holds because of one rule: **all that a copy has
 //! about one conversation's ID is of one moment.** That is its record, runs, keys and event IDs, and the
 //! records of its erasures. Apply skips the entries up to that moment, which it tells from the

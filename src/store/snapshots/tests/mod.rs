@@ -1,5 +1,5 @@
-//! Copies of a group that goes on: entries of every kind are applied between any two blocks. Whoever installs
-//! the copy and applies the rest of the log must end with the same digest, and the same reads.
+//! Copies of a group that keeps changing: entries of every kind are applied between any two blocks. A replica
+//! that installs the copy and applies the rest of the log must end with the same digest, and the same reads.
 
 mod forks;
 mod traffic;
