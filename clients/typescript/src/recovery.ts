@@ -56,6 +56,7 @@ interface Advice {
 export interface RetryQuery {
   retry?: string;
   probe?: boolean;
+  probe_in_turn?: boolean;
 }
 
 /** The attempts of one model call. The server ends them, so a caller needs no limit of its own. */
@@ -155,7 +156,7 @@ export class Recovery {
 }
 
 export function firstQuery({ fallback }: Pick<Caller, "fallback">): RetryQuery {
-  return fallback === false ? {} : { probe: true };
+  return fallback === false ? {} : { probe: true, probe_in_turn: true };
 }
 
 /** Resolves to the server's record, if it has made one. Without an `error`, it takes the caller's word. Never rejects. */

@@ -265,6 +265,8 @@ export interface WindowOptions extends ReadOptions, Room {
   retry?: string;
   /** You retry a rejected call, so the window may ignore the steps of the fallback. `complete` and `reply` set it. */
   probe?: boolean;
+  /** You also report a `5xx` or a lost connection, so probes may come within an agent's turn. */
+  probe_in_turn?: boolean;
 }
 
 export interface RequestOptions extends WindowOptions {

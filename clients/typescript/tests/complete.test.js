@@ -3,7 +3,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { all, assistant, fp, user } from "./support.js";
+import { Fastpaca } from "fastpaca";
+
+import { all, assistant, fp, KEY, proxy, user } from "./support.js";
 
 const rejection = (message) => Object.assign(new Error(message), { status: 400 });
 const notFound = (fields) => Object.assign(new Error("Not found"), { status: 404, ...fields });
@@ -154,4 +156,17 @@ test("a probe is retried after an outage, but not after the function's own error
     await chat.complete(failing(error)).catch(() => {});
     assert.equal(calls, expected);
   }
+});
+
+test("only a read whose call can be retried allows probes, also within a turn", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const reads = [];
+  const { url } = await proxy(
+    t,
+    ({ url }) => void (url.includes("/window") && reads.push(url.match(/probe\w*=true/g))),
+  );
+  const chat = new Fastpaca(url, KEY).conversation((await begun()).id, { format: "openai-chat" });
+  await chat.request();
+  await chat.complete(() => ({ choices: [{ message: assistant("Yes") }] }));
+  assert.deepEqual([reads, warn.mock.calls], [[null, ["probe=true", "probe_in_turn=true"]], []]);
 });
