@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { describe, test } from "node:test";
 
-import { history } from "fastpaca/ai-sdk";
+import { branches, history } from "fastpaca/ai-sdk";
 import { useStoredChat } from "fastpaca/react";
 import { createElement, StrictMode } from "react";
 import { createRoot } from "react-dom/client";
@@ -213,6 +213,58 @@ describe("the hook", { concurrency: true }, () => {
     await app.chat.redact(hello.id);
     await tab.shows("Hi", "Pay", "");
     assert.ok(tab.call("approval-responded") && tab.call("approval-requested"));
+  });
+
+  for (const [name, takeOut, expected] of [
+    ["its redaction", (chat) => chat.redact(1), ["Fine."]],
+    ["its removal", (chat) => chat.remove(1), ["Fine."]],
+    ["the redaction of its reply", (chat) => chat.redact(2), ["Secret"]],
+    ["the redaction of its turn", (chat) => chat.redact(1).then(() => chat.redact(2)), []],
+    ["an erasure", (chat) => chat.erase(), []],
+  ]) {
+    test(`a tab that has not loaded its own message learns of ${name}, and keeps one that never arrived`, async (t) => {
+      for (const [load, unsent] of [
+        [history, []],
+        [history, ["Lost"]],
+        [branches, []],
+      ]) {
+        const app = new App([], { serve: { load } });
+        const tab = await Tab.open(t, app, { stored: await load(fp, app.id) });
+        const routes = app.routes.bind(app);
+        app.routes = (request) => ((tab.isOffline ||= request.method === "POST"), routes(request));
+        await tab.ask("Secret");
+        await app.settled();
+        for (const text of unsent) await tab.ask(text);
+        await tab.shows("Secret", "Fine.", ...unsent);
+        await takeOut(app.chat);
+        tab.isOffline = false;
+        await tab.shows(...expected);
+        await tab.looksAgain();
+        assert.deepEqual([texts(tab.chat.messages), texts(tab.chat.unsent)], [expected, unsent]);
+      }
+    });
+  }
+
+  test("of two messages whose requests have failed, only the one that was stored and redacted goes", async (t) => {
+    const app = new App([]);
+    const tab = await Tab.open(t, app);
+    const routes = app.routes.bind(app);
+    app.routes = async (request) => {
+      const response = await routes(request);
+      if (request.method !== "POST") return response;
+      await app.settled();
+      for (const seq of [1, 2]) await app.chat.redact(seq);
+      throw new TypeError("Failed to fetch");
+    };
+    await tab.ask("Secret");
+    await tab.looksAgain();
+    await tab.shows();
+    tab.isOffline = true;
+    await tab.ask("Lost");
+    await app.chat.note("handover", {});
+    tab.isOffline = false;
+    await tab.looksAgain();
+    assert.deepEqual([texts(tab.chat.messages), tab.chat.unsent], [["Lost"], []]);
   });
 
   test("the error of a lost connection ends with the outage, and that of the model stays", async (t) => {

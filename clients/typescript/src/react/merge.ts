@@ -11,6 +11,8 @@ export type Call = Extract<Part, { toolCallId: string }>;
 
 /** The states of a call that awaits a decision or a result from the page. */
 const OPEN = ["input-available", "approval-requested", "approval-responded"];
+/** Their IDs must fit into a URL. */
+const UNLOADED_MAX = 50;
 
 export interface Merged<Message> {
   messages: Message[];
@@ -22,10 +24,12 @@ export interface Merged<Message> {
   isComplete: boolean;
 }
 
+/** `gone` names messages of the page that were stored, but that no load has had. */
 export function merge<Message extends UIMessage>(
   page: Message[],
   previous: Loaded<Message>,
   stored: Loaded<Message>,
+  gone: string[],
 ): Merged<Message> {
   const transcript = transcriptOf(stored);
   // With a `limit`, the load lacks the older messages.
@@ -35,6 +39,7 @@ export function merge<Message extends UIMessage>(
   const isKnown = (message: Message, key: string) =>
     isSame(message, before.get(key)) || isSame(withResponses(message, shown.get(key)), shown.get(key));
   const isChanged =
+    gone.some((id) => !now.has(id)) ||
     [...now].some(([key, message]) => !isKnown(message, key)) ||
     [...before.keys()].slice(Math.max(0, startIn(messagesOf(previous)))).some((key) => !now.has(key));
 
@@ -43,11 +48,18 @@ export function merge<Message extends UIMessage>(
     : // The stored copy of a stopped reply says so in its metadata.
       page.map((message) => (isSame(message, now.get(message.id)) ? now.get(message.id)! : message));
   // What precedes a stored message was stored too, even if it is beyond the `limit` or was redacted.
-  const storedCount = page.map(({ id }) => now.has(id) || before.has(id)).lastIndexOf(true) + 1;
+  const storedCount = page.map(({ id }) => now.has(id) || before.has(id) || gone.includes(id)).lastIndexOf(true) + 1;
   const unsent = isChanged ? page.slice(storedCount).filter(({ id, role }) => role === "user" && id) : [];
   const last = transcript.at(-1);
   const isWhole = last?.role === "assistant" && !Object(last.metadata).interrupted;
   return { messages, isChanged, unsent, isComplete: isWhole && unsent.length === 0 && isSame(last, messages.at(-1)) };
+}
+
+/** The IDs of the page's messages after the last one that a load has had. */
+export function unloadedIds<Message extends UIMessage>(page: Message[], stored: Loaded<Message>): string[] {
+  const loaded = byKey(messagesOf(stored));
+  const ids = page.map(({ id }) => id).filter(Boolean);
+  return ids.slice(ids.map((id) => loaded.has(id)).lastIndexOf(true) + 1).slice(-UNLOADED_MAX);
 }
 
 /** Those of all branches. */

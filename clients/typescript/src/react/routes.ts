@@ -29,7 +29,7 @@ export class Routes {
   }
 
   /** To the route of `serveChat`. */
-  request(query: Record<string, string>, init: RequestInit): Promise<Response> {
+  request(query: Record<string, string> | string[][], init: RequestInit): Promise<Response> {
     return this.send(`/${encodeURIComponent(this.id)}?${new URLSearchParams(query)}`, init);
   }
 
