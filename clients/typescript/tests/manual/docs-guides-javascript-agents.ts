@@ -109,6 +109,37 @@ await say("ends-with-tool", "Is A-19 in stock?");
 assert.equal((await fp.conversation("ends-with-tool", options).messages()).at(-1).output, "7");
 agent.toolUseBehavior = "run_llm_again";
 
+// An agent with an ordinary client takes over. The model calls the first tool that it is offered, which is the handoff.
+const { tools } = agent;
+const ordinary = new OpenAIResponsesModel(new OpenAI(), "gpt-5.5");
+Object.assign(agent, { tools: [], handoffs: [new Agent({ name: "Billing", model: ordinary })] });
+async function sayStreamed(id: string, text: string) {
+  const chat = fp.conversation(id, options);
+  const model = new OpenAIResponsesModel(new OpenAI({ fetch: through(chat, []) }), "gpt-5.5");
+  const result = await run(agent.clone({ model }), text, { stream: true });
+  await result.completed;
+  await chat.sync(await converted(text, result.newItems), { rewind: true });
+}
+for (const tell of [say, sayStreamed]) {
+  const handed = fp.conversation(`handoff-${tell.name}`, options);
+  await tell(handed.id, "My bill?");
+  const kinds = (await handed.messages()).map(({ role, name, type }) => role ?? name ?? type);
+  assert.deepEqual(kinds, ["user", "transfer_to_Billing", "function_call_output", "assistant"]);
+  assert.deepEqual([(await handed.get()).last_seq, (await handed.sent(2)).status], [4, "recorded"]);
+  await say(handed.id, "Again");
+  assert.deepEqual(wordsOf(requests.at(-1).input), ["Seven", "Again"]);
+  assert.equal((await handed.sent(6)).status, "recorded");
+}
+
+// A call that awaits its approval stays.
+Object.assign(agent, {
+  tools: [agentTool({ ...stock, parameters: schema, execute, needsApproval: true })],
+  handoffs: [],
+});
+await say("awaits-approval", "Is A-19 in stock?");
+assert.equal((await fp.conversation("awaits-approval", options).messages()).at(-1).type, "function_call");
+agent.tools = tools;
+
 // Without the abort, the result of the tool would wait for a minute.
 for (const tell of [ask, say]) {
   const stop = new AbortController();
