@@ -23,7 +23,7 @@ use crate::api::wire::shape::must_be;
 use crate::conversation::{ConversationId, Revision, WindowQuery};
 use crate::formats::Format;
 use crate::formats::converted::ConvertedTools;
-use crate::formats::fallback::Retry;
+use crate::formats::fallback::{Probing, Retry};
 use crate::formats::family::{Model, NAME_BYTES_MAX, OldReasoning};
 use crate::formats::request::{CacheTtl, Target};
 use crate::formats::unread::Truncation;
@@ -188,6 +188,11 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
             Kind::Flag,
             "You retry a rejected call, so the window may ignore the fallback's steps.",
         )
+        .query(
+            "probe_in_turn",
+            Kind::Flag,
+            "With `probe`: you report outages too, so it may do that within a turn.",
+        )
         .converted()
         .freshness()
         .responds(200, "The messages, or the request made of them.", body::<schema::Window>())
@@ -252,7 +257,11 @@ impl FromQuery for WindowRequest {
                 whole: None,
                 model: Model::default(),
                 retry,
-                may_probe: params.flag("probe", false)?,
+                probing: match (params.flag("probe", false)?, params.flag("probe_in_turn", false)?) {
+                    (false, _) => Probing::Never,
+                    (true, false) => Probing::BetweenTurns,
+                    (true, true) => Probing::WithinTurns,
+                },
             },
             converted: params.converted()?,
             model: params.text("model")?.map(str::to_owned),

@@ -11,7 +11,7 @@ use crate::conversation::ConversationId;
 use crate::formats::Format;
 use crate::formats::converted::ConvertedTools;
 use crate::formats::fallback::{
-    Fallback, Limit, ModelKey, Plain, Recipe, Recorded, Retry, Step, Steps, newest_user_message,
+    Fallback, Limit, ModelKey, Plain, Probing, Recipe, Recorded, Retry, Step, Steps, newest_user_message,
 };
 use crate::formats::json::get_field;
 use crate::formats::request::Shown;
@@ -58,12 +58,9 @@ impl Read<'_> {
         full: Window,
         recorded: &Recorded,
     ) -> Result<WindowResponse, ApiError> {
-        let in_force = Fallback::in_force(recorded, false);
-        let has_changed_messages = in_force.changes_messages();
-        let mut fallback = match self.params.may_probe {
-            true => Fallback::probing(recorded, &shown(&full), full.binds_reasoning),
-            false => in_force,
-        };
+        let has_changed_messages = Fallback::in_force(recorded, Probing::Never).changes_messages();
+        let mut fallback =
+            Fallback::first(recorded, &shown(&full), self.params.probing, full.binds_reasoning);
         let is_salted = fallback.is_probe() && full.binds_reasoning && has_changed_messages;
         let mut planned = self.planned(&full, &mut fallback).await?;
         if is_salted {
@@ -79,10 +76,7 @@ impl Read<'_> {
     pub(super) async fn retry(&self, retry: Retry) -> Result<WindowResponse, ApiError> {
         let full = read(self.shards, self.id, self.params, self.asked, Vec::new(), self.version).await?;
         let recorded = recorded(&full, self.params, self.asked);
-        let fallback = match self.params.may_probe {
-            true => Fallback::growing(&recorded, &shown(&full)),
-            false => Fallback::in_force(&recorded, false),
-        };
+        let fallback = Fallback::growing(&recorded, &shown(&full), self.params.probing);
         match retry {
             Retry::Exactly(recipe, limit) => {
                 let mut fallback = fallback.trying(recipe, limit);
@@ -128,8 +122,9 @@ impl Read<'_> {
         if budget_tokens == 0 {
             return Ok(None);
         }
+        let may_probe = self.params.probing != Probing::Never;
         // An overflow has one limit for the whole window, so it may have to shorten the newest message.
-        let half = if self.params.may_probe {
+        let half = if may_probe {
             self.within(full, Some(budget_tokens)).await?
         } else {
             self.with_budget(full, budget_tokens.into()).await?
@@ -138,8 +133,7 @@ impl Read<'_> {
         if over_budget.is_some() || messages.is_empty() || *used_tokens >= rejected_tokens {
             return Ok(None);
         }
-        let limit =
-            if self.params.may_probe { Limit::Held(budget_tokens) } else { Limit::Once(budget_tokens) };
+        let limit = if may_probe { Limit::Held(budget_tokens) } else { Limit::Once(budget_tokens) };
         self.respond(half, &fallback.clone().trying(Recipe::new(Step::Half, steps.has_overflowed), limit))
             .map(Some)
     }

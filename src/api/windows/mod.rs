@@ -63,7 +63,7 @@ use super::error::ApiError;
 use super::wire::{self, response::RequestSizes};
 use crate::conversation::{ConversationId, OverBudget, WindowQuery};
 use crate::formats::converted::ConvertedTools;
-use crate::formats::fallback::{Fallback, Retry};
+use crate::formats::fallback::{Fallback, Probing, Retry};
 use crate::formats::family::{Model, Roles};
 use crate::formats::request::{self, Boundary, Caching, Gap, Request, RequestInput, Shown, Target};
 use crate::shards::{Consistency, ReadOptions, SectionKey, Shards, Window, WindowRead};
@@ -80,8 +80,7 @@ pub(crate) struct WindowParams {
     pub model: Model,
     /// If set, a provider has rejected the last request.
     pub retry: Option<Retry>,
-    /// Whether the client retries a rejected call, and so may get a probe.
-    pub may_probe: bool,
+    pub probing: Probing,
 }
 
 /// What else a response depends on. Responses that differ in it share an entry of the cache, and so their
@@ -93,7 +92,7 @@ struct Asked {
     model: Option<String>,
     family: Model,
     converted: ConvertedTools,
-    may_probe: bool,
+    probing: Probing,
 }
 
 impl Asked {
@@ -116,11 +115,11 @@ pub(crate) async fn render(
     converted: ConvertedTools,
     version: u64,
 ) -> Result<WindowResponse, ApiError> {
-    let WindowParams { query, target, whole, retry, may_probe, .. } = params;
+    let WindowParams { query, target, whole, retry, probing, .. } = params;
     let is_cached = query.at_version.is_none() && !query.explain;
     let budget = if whole.is_some() { Budget::OfWholeRequest } else { Budget::OfWindow(query.budget_tokens) };
     let key = is_cached.then(|| (id.clone(), budget, target));
-    let asked = Asked { query, whole, model, family: params.model, converted, may_probe };
+    let asked = Asked { query, whole, model, family: params.model, converted, probing };
     let with_fallback = fallback::Read { shards, id, params, asked: &asked, version };
     if let Some(retry) = retry {
         return Box::pin(with_fallback.retry(retry)).await;
@@ -139,7 +138,7 @@ pub(crate) async fn render(
         let gaps = window.gaps(&sections).ok_or_else(unknown)?;
         let recorded = fallback::recorded(&window, params, &asked);
         if !recorded.has_steps() {
-            let fallback = Fallback::in_force(&recorded, may_probe);
+            let fallback = Fallback::in_force(&recorded, probing);
             // A rewind can bring back a step that has ended.
             window.keep_out_of_sections(recorded.marks());
             if let Some(response) = write(window, gaps, params, &asked, &fallback, is_cached)? {

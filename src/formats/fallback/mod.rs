@@ -29,7 +29,7 @@ use self::in_force::InForce;
 pub use self::in_force::{Limit, PassedOn, Recorded};
 use self::plain::Rewrite;
 pub use self::plain::{Plain, newest_user_message};
-pub use self::probe::Probe;
+pub use self::probe::{Probe, Probing};
 pub use self::recipe::{Files, Recipe, Step};
 pub use self::rejection::Rejection;
 pub use self::retry::{Retry, Steps};
@@ -65,22 +65,34 @@ pub struct Fallback {
 
 impl Fallback {
     /// The request with all steps in force, in which a lifted limit is held again.
-    pub fn in_force(recorded: &Recorded, may_probe: bool) -> Fallback {
-        Fallback { records_limit: may_probe, ..Fallback::with(recorded, recorded.in_force.clone()) }
+    pub fn in_force(recorded: &Recorded, probing: Probing) -> Fallback {
+        Fallback {
+            records_limit: probing != Probing::Never,
+            ..Fallback::with(recorded, recorded.in_force.clone())
+        }
     }
 
-    /// As [`Self::in_force`] for a client that can retry, in the window with these messages. Within a turn,
-    /// that may lift the limit.
-    pub fn growing(recorded: &Recorded, messages: &[Shown<'_>]) -> Fallback {
-        let fallback = Fallback::in_force(recorded, true);
-        OpenTurn::of(messages).iter().fold(fallback, |fallback, turn| fallback.lifted(recorded, turn))
+    /// As [`Self::in_force`], in the window with these messages. Within a turn, that may lift the limit.
+    pub fn growing(recorded: &Recorded, messages: &[Shown<'_>], probing: Probing) -> Fallback {
+        let fallback = Fallback::in_force(recorded, probing);
+        let turn = OpenTurn::of(messages).filter(|_| probing == Probing::WithinTurns);
+        turn.iter().fold(fallback, |fallback, turn| fallback.lifted(recorded, turn))
     }
 
-    /// The first attempt of a client that can retry. `binds_reasoning` says that the model rejects its
-    /// reasoning once anything before it has changed.
-    pub fn probing(recorded: &Recorded, messages: &[Shown<'_>], binds_reasoning: bool) -> Fallback {
-        let in_force = Fallback::in_force(recorded, true);
-        let Some(turn) = OpenTurn::of(messages) else {
+    /// The first attempt of a call. `binds_reasoning` says that the model rejects its reasoning once anything
+    /// before it has changed.
+    pub fn first(
+        recorded: &Recorded,
+        messages: &[Shown<'_>],
+        probing: Probing,
+        binds_reasoning: bool,
+    ) -> Fallback {
+        let in_force = Fallback::in_force(recorded, probing);
+        let turn = OpenTurn::of(messages);
+        if probing < if turn.is_some() { Probing::WithinTurns } else { Probing::BetweenTurns } {
+            return in_force;
+        }
+        let Some(turn) = turn else {
             let probe = probe::due(recorded, messages);
             let steps = match (probe, &recorded.before_newest) {
                 (Probe::None, _) => return in_force,

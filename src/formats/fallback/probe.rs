@@ -28,6 +28,18 @@ pub enum Probe {
     Newest,
 }
 
+/// When a client may get a probe.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Probing {
+    /// It does not retry a rejected call.
+    #[default]
+    Never,
+    /// On the first call of a turn. It may not report an outage, so a probe may cost it that turn.
+    BetweenTurns,
+    /// It reports every error, so a probe cannot end an [agent's](super::agent) run.
+    WithinTurns,
+}
+
 /// The probe that is due in the window with these messages.
 pub(super) fn due(recorded: &Recorded, messages: &[Shown<'_>]) -> Probe {
     let probe = scheduled(recorded, messages);

@@ -15,7 +15,7 @@ struct Chat {
     bodies: Vec<String>,
     /// How many messages have left the window.
     cut: usize,
-    may_probe: bool,
+    probing: Probing,
     binds_reasoning: bool,
     /// The open request. `None` once the client has given up.
     request: Option<Fallback>,
@@ -49,10 +49,7 @@ impl Chat {
     fn append(&mut self, body: &str) {
         self.bodies.push(body.into());
         let recorded = self.recorded();
-        self.request = Some(match self.may_probe {
-            true => Fallback::probing(&recorded, &self.window(), self.binds_reasoning),
-            false => Fallback::in_force(&recorded, false),
-        });
+        self.request = Some(Fallback::first(&recorded, &self.window(), self.probing, self.binds_reasoning));
     }
 
     fn accept(&mut self, parts: &str, next: &str) {
@@ -65,17 +62,17 @@ impl Chat {
         let tried = Attempt::in_receipt(&self.receipt()).unwrap_or_default();
         let tokens = self.tokens(self.request.as_ref().unwrap());
         let retry = Retry::after(tried, tokens, Rejection::classify(Some(status), error));
-        let fallback = match self.may_probe {
-            true => Fallback::growing(&self.recorded(), &self.window()),
-            false => Fallback::in_force(&self.recorded(), false),
-        };
+        let fallback = Fallback::growing(&self.recorded(), &self.window(), self.probing);
         self.request = retry.and_then(|retry| match Retry::parse(&retry.to_string()).unwrap() {
             Retry::Exactly(recipe, limit) => Some(fallback.trying(recipe, limit)),
             Retry::FirstOf(steps) => match steps.recipes().find(|recipe| fallback.may_try(*recipe)) {
                 Some(recipe) => Some(fallback.held().trying(recipe, Limit::None)),
                 None if steps.contains(Step::Half) => {
-                    let limit =
-                        if self.may_probe { Limit::Held(tokens / 2) } else { Limit::Once(tokens / 2) };
+                    let limit = if self.probing == Probing::Never {
+                        Limit::Once(tokens / 2)
+                    } else {
+                        Limit::Held(tokens / 2)
+                    };
                     Some(fallback.trying(Recipe::new(Step::Half, steps.has_overflowed), limit))
                 }
                 None => {
@@ -88,8 +85,13 @@ impl Chat {
 
     fn run(&mut self, event: &str) {
         match event.split(' ').collect::<Vec<_>>()[..] {
-            [client @ ("chat" | "reader")] => {
-                *self = Chat { may_probe: client == "chat", ..Chat::default() };
+            [client @ ("chat" | "cautious" | "reader")] => {
+                let probing = match client {
+                    "chat" => Probing::WithinTurns,
+                    "cautious" => Probing::BetweenTurns,
+                    _ => Probing::Never,
+                };
+                *self = Chat { probing, ..Chat::default() };
                 self.append(USER);
             }
             ["binding"] => self.binds_reasoning = true,
