@@ -26,11 +26,13 @@ pub struct Stall {
     pub calls: Vec<StalledCall>,
 }
 
+type SeqAndLocation = (u64, Location);
+
 /// A request that has led to a reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StalledCall {
     /// The message that has its usage.
-    pub reply: (u64, Location),
+    pub reply: SeqAndLocation,
     /// What the next call's request has added to it. Empty for the newest call.
     pub followed_by: Vec<PlannedMessage>,
     /// Whether it may have had reasoning that the newest request lacked.
@@ -42,7 +44,7 @@ pub struct StalledCall {
 struct Call {
     /// The position in the window at which its reply begins.
     end: usize,
-    reply: (u64, Location),
+    reply: SeqAndLocation,
     receipt: Receipt,
     sent: u64,
     billed: u64,
@@ -103,8 +105,6 @@ fn newest_calls(messages: &[PlannedMessage], log: Log<'_>, reserved: u64) -> Res
     }
     Ok(calls)
 }
-
-type SeqAndLocation = (u64, Location);
 
 /// The message at `seq` if it has a usage. Otherwise an item of the same response that has one, among those
 /// after `shown_before`, which the window leaves out: a response may begin with its reasoning.
