@@ -26,12 +26,12 @@ pub enum CodecError {
 }
 
 /// Appends primitives to a buffer.
-pub(crate) struct Writer {
+pub struct Writer {
     out: Vec<u8>,
 }
 
 impl Writer {
-    pub(crate) fn new(version: u8, capacity: usize) -> Writer {
+    pub fn new(version: u8, capacity: usize) -> Writer {
         let mut out = Vec::with_capacity(capacity);
         out.push(version);
         Writer { out }
@@ -60,7 +60,7 @@ impl Writer {
         self.out.extend_from_slice(&value.to_le_bytes());
     }
 
-    pub(crate) fn varint(&mut self, mut value: u64) {
+    pub fn varint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.out.push(value as u8 | 0x80);
             value >>= 7;
@@ -90,7 +90,7 @@ impl Writer {
         self.raw(value);
     }
 
-    pub(crate) fn finish(self) -> Bytes {
+    pub fn finish(self) -> Bytes {
         Bytes::from(self.out)
     }
 }
@@ -184,7 +184,7 @@ impl Reader {
         Ok(u128::from_le_bytes(self.array()?))
     }
 
-    pub(crate) fn varint(&mut self) -> Result<u64, CodecError> {
+    pub fn varint(&mut self) -> Result<u64, CodecError> {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
             let byte = self.u8()?;

@@ -29,7 +29,7 @@ mod restore;
 mod retention;
 mod window;
 
-pub use codec::{CodecError, Reader};
+pub use codec::{CodecError, Reader, Writer};
 pub use commands::apply::{ApplyContext, Effects, apply};
 pub use commands::checkpoints::WriteCheckpoints;
 pub use commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, PROTOCOL_17, Put};

@@ -42,6 +42,7 @@
 //! - [`edit`] says what a message keeps when it is edited in place.
 //! - [`approvals`] takes the approvals of tool calls out of a message that somebody else continues.
 //! - [`recall`] writes what a model gets back of the messages that have left its window.
+//! - [`others`] writes what a model gets of the other chats of its user.
 //! - [`tokens`] counts what a message costs in a model's context window.
 //! - `providers` has a folder for each format, with all that is particular to it.
 
@@ -62,6 +63,7 @@ pub mod json_check;
 mod json_digest;
 pub mod manifest;
 pub mod original;
+pub mod others;
 pub mod overflow;
 mod providers;
 pub mod recall;

@@ -13,7 +13,7 @@ use crate::converted::ConvertedTools;
 use crate::date::date;
 use crate::fields::literal;
 use crate::request::{SummaryInput, ToolPart};
-use crate::search::rank::Query;
+use crate::search::rank::{Query, Text};
 use crate::stored::Stored;
 
 /// The name of the tool.
@@ -27,7 +27,7 @@ const HEADING_OFFSET_MAX: usize = 40;
 const CALL_BYTES_MIN: usize = 40;
 const CALL_BYTES_MAX: usize = 150;
 /// With a day alone, an evening in America would seem to be the next day.
-const DATE: &str = "%a %Y-%m-%d %H:%M UTC";
+pub(crate) const DATE: &str = "%a %Y-%m-%d %H:%M UTC";
 /// Room for the heading and the last lines.
 const FRAME_TOKENS: u64 = 90;
 
@@ -144,7 +144,7 @@ impl<C: Fn(&str) -> u64> Recalled<C> {
     /// The passages that suit a query best, after the first `offset` of them, as far as there is room.
     pub fn search(mut self, query: &str, mut searched: Searched, offset: usize) -> String {
         searched.messages.reverse();
-        let texts: Vec<&str> = searched.messages.iter().map(|message| &*message.text).collect();
+        let texts = Vec::from_iter(searched.messages.iter().map(|message| Text::plain(&message.text)));
         let passages = Query::parse(query).rank(&texts);
         let calls = calls_of(&searched.messages);
 

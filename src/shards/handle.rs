@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::bodies::archive::{Archive, ColdStore};
 use super::bodies::memory::ResponseMemory;
+use super::others::OthersState;
 use super::protocol::RequiredProtocol;
 use super::reads::recount::CountCache;
 use super::reads::reduced::PlaceholderCache;
@@ -44,6 +45,7 @@ pub(super) struct ShardsState {
     pub placeholders: PlaceholderCache,
     pub counts: Arc<CountCache>,
     pub scan_turns: ScanTurns,
+    pub others: OthersState,
     window_bytes_max: OnceLock<u64>,
     fork_bytes_max: OnceLock<u64>,
     command_bytes_max: OnceLock<usize>,
@@ -83,6 +85,7 @@ impl Shards {
             placeholders: PlaceholderCache::new(),
             counts: Arc::new(CountCache::new()),
             scan_turns: ScanTurns::new(crate::workers::available_cores()),
+            others: OthersState::new(),
             window_bytes_max: OnceLock::new(),
             fork_bytes_max: OnceLock::new(),
             command_bytes_max: OnceLock::new(),

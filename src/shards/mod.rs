@@ -9,8 +9,8 @@
 //! The modules, from top to bottom:
 //! - `readiness` and `attach`: starting to serve.
 //! - `remote`: calls between nodes.
-//! - `forks`, `writes`, `replies`, `history` and `reads`: what is done for a request, on this node or by
-//!   asking another one.
+//! - `forks`, `writes`, `replies`, `history`, `others` and `reads`: what is done for a request, on this node
+//!   or by asking another one.
 //! - `protocol`: keeps commands from nodes that cannot read them.
 //! - `upkeep`: what leaders do without a request.
 //! - `handle`: [`Shards`] itself. The modules above it add its methods.
@@ -26,6 +26,7 @@ mod forks;
 mod handle;
 mod history;
 mod message_pack;
+mod others;
 mod protocol;
 mod readiness;
 mod reads;
@@ -51,6 +52,7 @@ pub use self::history::page::{HistoryLimits, HistoryPage};
 pub use self::history::restore_pieces::{Piece, Pieces, digest_of_digests, new_message};
 pub use self::history::salvaged::SalvagedHistory;
 pub use self::history::version::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
+pub use self::others::{Expanded, Others, Period, Scanned};
 pub use self::protocol::RequireProtocol;
 pub use self::readiness::Readiness;
 pub use self::reads::compared::{COMPARED_MAX, ComparedLog, ComparedQuery};

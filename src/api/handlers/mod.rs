@@ -17,6 +17,7 @@ pub(super) mod log_changes;
 pub(super) mod log_pages;
 pub(super) mod node_tasks;
 pub(super) mod one_event;
+pub(super) mod others;
 pub(super) mod overflow;
 pub(crate) mod plan_summary;
 pub(super) mod queue;

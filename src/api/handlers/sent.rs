@@ -20,6 +20,7 @@ use crate::api::wire::response;
 use crate::api::wire::viewed::Viewer;
 use crate::conversation::{ConversationId, Fate, Gaps, Reductions};
 use crate::formats::manifest::{Recorded, StoredCall};
+use crate::formats::others::has_reference;
 use crate::formats::receipt::RequestReceipt;
 use crate::formats::steps::last_call;
 use crate::shards::{EventsQuery, ReadOptions, SentPage, SentQuery, SentSummary, WindowMessage};
@@ -73,6 +74,9 @@ struct Sent {
     events: Vec<Box<RawValue>>,
     /// The seqs of those `events` that were removed since.
     removed: Vec<u64>,
+    /// The seqs of those `events` whose tool results stand for excerpts of other chats. For the last step,
+    /// that may include the reply itself.
+    excerpts: Vec<u64>,
     /// The `cursor` for more `events`.
     next_cursor: Option<u64>,
 }
@@ -164,6 +168,7 @@ pub(crate) async fn read(
     if has_last && wants_last_step {
         // The receipt covers only the window. The adapter has added the reply's earlier steps to it.
         (sent.input_tokens, sent.output_tokens) = (None, None);
+        sent.excerpts.extend(has_reference(&reply.body).then_some(reply.seq));
     }
     let (status, message) = if receipt.starts_with("changed") {
         (
@@ -272,6 +277,7 @@ impl Sent {
         self.next_cursor = page.events.last().filter(|_| page.has_more).map(|event| event.seq);
         self.ranges = page.ranges.into_iter().map(SentRange::from).collect();
         self.removed = page.removed;
+        self.excerpts = page.events.iter().filter(|it| has_reference(&it.body)).map(|it| it.seq).collect();
         Ok(())
     }
 }

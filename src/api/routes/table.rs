@@ -12,8 +12,8 @@ use crate::api::access::Right::{
 };
 use crate::api::handlers::{
     append, checkpoints, cluster, conversations, erasures, event_metadata, files, fingerprint, health,
-    internal, listing, log_changes, log_pages, node_tasks, one_event, overflow, plan_summary, queue, recall,
-    recovery, replace_message, rewind, root, sent, store_summary, switch, sync, transcript, window,
+    internal, listing, log_changes, log_pages, node_tasks, one_event, others, overflow, plan_summary, queue,
+    recall, recovery, replace_message, rewind, root, sent, store_summary, switch, sync, transcript, window,
 };
 use crate::api::replies::{read, replay, write};
 use crate::api::{console, stream};
@@ -63,6 +63,12 @@ pub(super) fn api() -> Vec<Route> {
             .doc(recovery::report_doc)
             .without_aliases(),
         route(GET, "/v1/conversations/{id}/recall", Inspect, Work, recall::recall).doc(recall::recall_doc),
+        route(GET, "/v1/conversations/{id}/others", Read, Work, others::search)
+            .doc(others::search_doc)
+            .without_aliases(),
+        route(POST, "/v1/conversations/{id}/others/expand", Read, Work, others::expand)
+            .doc(others::expand_doc)
+            .without_aliases(),
         route(GET, "/v1/conversations/{id}/compaction", Inspect, Work, plan_summary::plan)
             .doc(plan_summary::plan_doc),
         route(POST, "/v1/conversations/{id}/compaction", Inspect, Work, plan_summary::plan_to_fit)

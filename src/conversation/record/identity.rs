@@ -112,7 +112,7 @@ impl Relations {
     }
 
     /// The newest instance of an event's message in a transcript. The cost depends only on that transcript.
-    pub(crate) fn instance_in(&self, seq: u64, transcript: &Transcript<'_>) -> Option<u64> {
+    pub fn instance_in(&self, seq: u64, transcript: &Transcript<'_>) -> Option<u64> {
         let original = self.original(seq);
         let runs = self.runs(original, transcript.last_seq, &transcript.skipped);
         let run = runs.iter().rfind(|run| (run.original..run.original + run.len).contains(&original))?;

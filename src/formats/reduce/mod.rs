@@ -21,7 +21,7 @@ pub(crate) use self::reasoning::{
 };
 pub use self::reasoning::{without_reasoning, without_think_block};
 pub use self::results::with_shortened;
-pub(super) use self::results::{OMITTED, ends};
+pub(super) use self::results::{OMITTED, ends, output_of, unwrapped};
 
 /// Values that are nested deeper are left alone. Each level scans its content again.
 const DEPTH_MAX: usize = 16;

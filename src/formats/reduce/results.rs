@@ -2,7 +2,8 @@
 //!
 //! The size is proportional to the token counts: the estimator that counted the message is not known here.
 //! If one string makes up most of a result, only that string is cut, and the structure stays. Otherwise the
-//! result becomes one text, which is cut: that of its parts, or else its JSON.
+//! result becomes one text, which is cut: that of its parts, or else its JSON. A [`Reference`] stands for far
+//! more than its text, and is useless in part, so it is replaced.
 
 use std::borrow::Cow;
 
@@ -10,6 +11,7 @@ use super::media::part_without_media;
 use super::{DEPTH_MAX, Patch};
 use crate::fields::{is_object, literal};
 use crate::json::{fields_of, get_field, items, string};
+use crate::others::Reference;
 use crate::recall::TOOL;
 use crate::stored::kind;
 use fastpaca_conversation::Shortened;
@@ -20,6 +22,8 @@ const OVERHEAD_TOKENS: u32 = 40;
 const RECALL_TOKENS: u32 = 12;
 /// Every marker has these words.
 pub(crate) const OMITTED: &str = " characters omitted";
+/// Replaces a reference. It is JSON.
+const WITHOUT_EXCERPTS: &str = r#""[excerpts of other chats omitted]""#;
 /// Fields that wrap a result or a call.
 const ENVELOPES: [&str; 9] = [
     "toolResult",
@@ -43,24 +47,38 @@ const FIXED_INPUTS: [&str; 2] = ["operation", "action"];
 /// rest.
 pub fn with_shortened(body: &str, results: &[Shortened], names_recall: bool) -> String {
     let mut patch = Patch::new(body);
+    let role = get_field(body, "role").and_then(string).unwrap_or_default();
     for (part, index) in items(get_field(body, "parts").unwrap_or_default()).zip(0..) {
-        if let Some(result) = results.iter().find(|result| result.part == index) {
-            patch.replace(part, shortened(&part_without_media(part), result, names_recall));
+        let Some(result) = results.iter().find(|result| result.part == index) else { continue };
+        match Reference::in_part(&role, part).and_then(|_| output_of(unwrapped(part))) {
+            Some(output) => patch.replace(output, as_output(&kind(part), output, WITHOUT_EXCERPTS)),
+            None => patch.replace(part, shortened(&part_without_media(part), result, names_recall)),
         }
     }
     patch.apply()
 }
 
-fn shortened(part: &str, result: &Shortened, names_recall: bool) -> String {
+/// The object that has the fields of a call or a result: the part itself, or the content of its envelope.
+pub(crate) fn unwrapped(part: &str) -> &str {
     let is_envelope = |json: &&str| json.starts_with('{');
-    let holder = ENVELOPES.iter().find_map(|name| get_field(part, name).filter(is_envelope)).unwrap_or(part);
-    let largest = |names: &[&str]| {
-        let named = fields_of(holder).filter(|field| names.contains(&&*field.name));
-        named.map(|field| field.value).max_by_key(|value| value.len())
-    };
-    let output = largest(&OUTPUTS);
-    let input = largest(&INPUTS);
-    let fixed = if input.is_none() && output.is_none() { largest(&FIXED_INPUTS) } else { None };
+    ENVELOPES.iter().find_map(|name| get_field(part, name).filter(is_envelope)).unwrap_or(part)
+}
+
+/// The output or the text of an [`unwrapped`] part.
+pub(crate) fn output_of(holder: &str) -> Option<&str> {
+    largest(holder, &OUTPUTS)
+}
+
+fn largest<'a>(holder: &'a str, names: &[&str]) -> Option<&'a str> {
+    let named = fields_of(holder).filter(|field| names.contains(&&*field.name));
+    named.map(|field| field.value).max_by_key(|value| value.len())
+}
+
+fn shortened(part: &str, result: &Shortened, names_recall: bool) -> String {
+    let holder = unwrapped(part);
+    let output = output_of(holder);
+    let input = largest(holder, &INPUTS);
+    let fixed = if input.is_none() && output.is_none() { largest(holder, &FIXED_INPUTS) } else { None };
     let whole_bytes: usize = [output, input, fixed].into_iter().flatten().map(str::len).sum();
     let overhead = OVERHEAD_TOKENS + if names_recall { RECALL_TOKENS } else { 0 };
     let tokens = u64::from(result.tokens.saturating_sub(overhead));

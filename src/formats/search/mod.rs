@@ -12,6 +12,7 @@ use memchr::memmem::{self, Finder};
 use serde::{Deserialize, Serialize};
 
 use self::fold::{Folded, Markup, is_markup};
+use super::fields::is_empty;
 use super::files::without_files;
 use super::json::{Walk, fields_of, get_field, items, string, strings};
 use super::view::{View, plain_text};
@@ -228,27 +229,45 @@ fn chat_texts(body: &str) -> Vec<&str> {
     }
     let has_parts = walk.enter(b'[');
     while has_parts && walk.has_item() && walk.enter(b'{') {
-        let before = texts.len();
-        let mut is_text = false;
-        while let Some(name) = walk.name() {
-            let value = walk.value();
-            let text_of = |object| get_field(object, "text");
-            match &*name {
-                "type" => is_text = string(value).is_some_and(|kind| TEXT_PARTS.contains(&&*kind)),
-                "text" | "refusal" => texts.push(value),
-                "guardContent" => texts.extend(text_of(value).and_then(text_of)),
-                "parts" => texts.extend(items(value).filter_map(text_of)),
-                "citationsContent" => {
-                    texts.extend(get_field(value, "content").into_iter().flat_map(items).filter_map(text_of));
-                }
-                _ => {}
-            }
-        }
-        if !is_text {
-            texts.truncate(before);
+        add_texts(&mut walk, &mut texts);
+    }
+    texts
+}
+
+/// As [`chat_texts`], for a message that has been read.
+pub(crate) fn texts_of<'a>(parts: &[&'a str]) -> Vec<&'a str> {
+    let mut texts = Vec::new();
+    for mut walk in parts.iter().map(|part| Walk::new(part)) {
+        if walk.enter(b'{') {
+            add_texts(&mut walk, &mut texts);
         }
     }
     texts
+}
+
+/// Reads the fields of a part, and adds its texts if they were said.
+fn add_texts<'a>(walk: &mut Walk<'a>, texts: &mut Vec<&'a str>) {
+    let before = texts.len();
+    let (mut is_text, mut is_thought) = (false, false);
+    while let Some(name) = walk.name() {
+        let value = walk.value();
+        let text_of = |object| get_field(object, "text");
+        match &*name {
+            "type" => is_text = string(value).is_some_and(|kind| TEXT_PARTS.contains(&&*kind)),
+            // Gemini marks reasoning so.
+            "thought" => is_thought = !is_empty(value),
+            "text" | "refusal" => texts.push(value),
+            "guardContent" => texts.extend(text_of(value).and_then(text_of)),
+            "parts" => texts.extend(items(value).filter_map(text_of)),
+            "citationsContent" => {
+                texts.extend(get_field(value, "content").into_iter().flat_map(items).filter_map(text_of));
+            }
+            _ => {}
+        }
+    }
+    if !is_text || is_thought {
+        texts.truncate(before);
+    }
 }
 
 /// The strings in some JSON that people could read.

@@ -46,6 +46,22 @@ pub(crate) struct Passage {
     pub(crate) bytes: Range<usize>,
 }
 
+/// A text to rank.
+pub(crate) struct Text<'t> {
+    pub(crate) text: &'t str,
+    /// What the scores of its passages count.
+    pub(crate) weight: f32,
+    /// Whether it may be the answer to the text before it.
+    pub(crate) follows_previous: bool,
+}
+
+impl<'t> Text<'t> {
+    /// One of the messages of a conversation, which all count alike.
+    pub(crate) fn plain(text: &'t str) -> Text<'t> {
+        Text { text, weight: 1.0, follows_previous: true }
+    }
+}
+
 /// The terms of a query.
 pub(crate) struct Query(Vec<Term>);
 
@@ -60,8 +76,8 @@ impl Query {
 
     /// The passages that have any of the words or follow them, the best first. None overlaps another. `texts`
     /// are in the order in which they were written, and the newer wins a tie.
-    pub(crate) fn rank(&self, texts: &[&str]) -> Vec<Passage> {
-        let chunks: Vec<Vec<usize>> = texts.iter().map(|text| chunk_ends(text)).collect();
+    pub(crate) fn rank(&self, texts: &[Text<'_>]) -> Vec<Passage> {
+        let chunks: Vec<Vec<usize>> = texts.iter().map(|it| chunk_ends(it.text)).collect();
         let mut places: Vec<(Place, f32)> = self.scores(texts, &chunks).into_iter().rev().collect();
         places.sort_by(|(_, one), (_, other)| other.total_cmp(one));
 
@@ -84,7 +100,7 @@ impl Query {
     }
 
     /// `chunks` has the ends of each text's chunks.
-    fn scores(&self, texts: &[&str], chunks: &[Vec<usize>]) -> BTreeMap<Place, f32> {
+    fn scores(&self, texts: &[Text<'_>], chunks: &[Vec<usize>]) -> BTreeMap<Place, f32> {
         let (folded, places) = fold(texts, chunks);
         // Of each passage: what its own words score, and what those near it add.
         let mut sums = vec![(0.0, 0.0); places.len()];
@@ -116,12 +132,13 @@ impl Query {
             *score /= (chunks[*text].len() as f32 / 3.0).max(1.0).powf(LENGTH_POWER);
         }
         // Backwards, so that no text passes on what it has inherited.
-        for at in (1..texts.len()).rev() {
+        for at in (1..texts.len()).rev().filter(|at| texts[*at].follows_previous) {
             if let Some(&score) = scores.get(&(at - 1, chunks[at - 1].len() - 1)) {
                 let beginning = scores.entry((at, usize::from(chunks[at].len() > 1))).or_default();
                 *beginning = beginning.max(ANSWER_SHARE * score);
             }
         }
+        scores.iter_mut().for_each(|((text, _), score)| *score *= texts[*text].weight);
         scores
     }
 }
@@ -146,10 +163,10 @@ impl Found {
 }
 
 /// All texts as one folded text, and where each chunk ends in it.
-fn fold(texts: &[&str], chunks: &[Vec<usize>]) -> (Vec<u8>, Vec<(Place, usize)>) {
-    let mut folded = Folded::new(Markup::Kept, texts.iter().map(|text| text.len() + 2).sum());
+fn fold(texts: &[Text<'_>], chunks: &[Vec<usize>]) -> (Vec<u8>, Vec<(Place, usize)>) {
+    let mut folded = Folded::new(Markup::Kept, texts.iter().map(|it| it.text.len() + 2).sum());
     let mut places = Vec::new();
-    for (at, (text, ends)) in texts.iter().zip(chunks).enumerate() {
+    for (at, (Text { text, .. }, ends)) in texts.iter().zip(chunks).enumerate() {
         for chunk in 0..ends.len() {
             folded.push(&text[span(ends, chunk..chunk + 1)], false);
             places.push(((at, chunk), folded.bytes.len()));
@@ -161,11 +178,11 @@ fn fold(texts: &[&str], chunks: &[Vec<usize>]) -> (Vec<u8>, Vec<(Place, usize)>)
 }
 
 /// Moves a passage to the end if better ones have over a third of its text. Agents read files repeatedly.
-fn repetitions_last(passages: impl Iterator<Item = Passage>, texts: &[&str]) -> Vec<Passage> {
+fn repetitions_last(passages: impl Iterator<Item = Passage>, texts: &[Text<'_>]) -> Vec<Passage> {
     let mut seen = BTreeSet::new();
     let (mut new, repeated): (Vec<_>, Vec<_>) = passages.partition(|passage| {
         // The arguments of a call are JSON, in which the same text has escapes.
-        let lines = texts[passage.text][passage.bytes.clone()].split("\\n");
+        let lines = texts[passage.text].text[passage.bytes.clone()].split("\\n");
         let words = lines.flat_map(|line| line.split("\\t")).flat_map(|piece| piece.split(is_separator));
         let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
         let triples: BTreeSet<[&str; 3]> =
@@ -200,6 +217,10 @@ fn chunk_ends(text: &str) -> Vec<usize> {
 
 /// `None` if all of the text fits into one chunk.
 fn longest_chunk(text: &str) -> Option<&str> {
+    // Decoding each character would take a third of the time of a search.
+    if text.get(..=CHUNK_LETTERS).is_some_and(str::is_ascii) {
+        return Some(&text[..CHUNK_LETTERS]);
+    }
     let mut letters = 0;
     let exceeds = |(_, char): &(usize, char)| {
         letters += if Script::of(*char) == Script::Syllabic { LETTERS_PER_SYLLABLE } else { 1 };
@@ -223,7 +244,8 @@ mod tests {
     use super::*;
 
     fn ranked<'t>(query: &str, texts: &[&'t str]) -> Vec<&'t str> {
-        Query::parse(query).rank(texts).into_iter().map(|hit| &texts[hit.text][hit.bytes]).collect()
+        let plain = Vec::from_iter(texts.iter().map(|text| Text::plain(text)));
+        Query::parse(query).rank(&plain).into_iter().map(|hit| &texts[hit.text][hit.bytes]).collect()
     }
 
     #[test]

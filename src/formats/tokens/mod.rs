@@ -46,6 +46,7 @@ use visible::Visible;
 
 use crate::family::ThinkTags;
 use crate::intake::Message;
+use crate::others::Reference;
 use crate::providers::ai_sdk::v4::{self, Outside};
 use crate::reduce::{END_TAG, is_reasoning, is_silent, without_reasoning};
 use crate::stored::{Stored, extra_text};
@@ -133,6 +134,19 @@ impl Estimator {
         Estimator::new(&name.parse()?)
     }
 
+    /// Counts as OpenAI's newest models do. Its vocabulary is built in.
+    pub(crate) fn newest_gpt() -> Estimator {
+        Estimator { method: Loaded::Bpe(&bpe::O200K), model: Model::of(Method::NewestGpt, "") }
+    }
+
+    /// How many more tokens a model gets in place of a reference to other chats.
+    fn count_expansion(&self, reference: Option<Reference>) -> u32 {
+        reference.map_or(0, |reference| {
+            let expanded = (reference.tokens * self.model.text_percent).div_ceil(100);
+            expanded.saturating_sub(self.count(&reference.to_string()))
+        })
+    }
+
     /// Tokens of a text.
     pub fn count(&self, text: &str) -> u32 {
         u32::try_from(self.hundredths(text).div_ceil(100)).unwrap_or(u32::MAX)
@@ -166,7 +180,8 @@ impl Estimator {
             if visible.is_citable {
                 overhead = MESSAGE_OVERHEAD_TOKENS + CITATIONS_TOKENS;
             }
-            self.count(&visible.text).saturating_add(visible.other_tokens)
+            let expansion = self.count_expansion(Reference::in_part(role, part));
+            self.count(&visible.text).saturating_add(visible.other_tokens).saturating_add(expansion)
         };
         let parts: Vec<u32> = parts.iter().map(count).collect();
         let framing = overhead.saturating_add(self.count(role));

@@ -12,6 +12,7 @@ use super::visible::{Visible, take_binaries};
 use super::{CITATIONS_TOKENS, Estimator, billed_input};
 use crate::fields::{content, inner, literal};
 use crate::json::{fields_of, strings};
+use crate::others::Reference;
 use crate::reply::draft::field;
 use crate::reply::report::Usage;
 use crate::request::Shown;
@@ -202,14 +203,23 @@ impl Estimator {
     }
 
     fn result(&self, output: &Output<'_>, is_quoted: bool) -> u64 {
-        match output {
+        let reference = match output {
+            Output::Text(json) => Reference::in_output(json),
+            Output::Json(json) => Reference::in_output(json),
+            Output::Pieces(parts) => parts.first().and_then(|part| match &part.block {
+                Block::Text(json) => Reference::in_output(json),
+                _ => None,
+            }),
+        };
+        let stored = match output {
             Output::Text(text) if is_quoted => {
                 self.count_closely(inner(&literal(&content(text).unwrap_or_default())))
             }
             Output::Text(text) => self.literal(text),
             Output::Json(json) => self.json(json),
             Output::Pieces(parts) => parts.iter().map(|part| self.part(part)).sum(),
-        }
+        };
+        stored + u64::from(self.count_expansion(reference))
     }
 
     fn part(&self, part: &MessagePart<'_>) -> u64 {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 
@@ -40,6 +41,13 @@ struct Parts {
     nowhere: Vec<u16>,
 }
 
+/// The parts of a page that could be collected in time.
+struct Collected {
+    shares: Vec<ListShare>,
+    /// The groups that are not among them, and why.
+    missed: Option<(Vec<u16>, ReadError)>,
+}
+
 impl Shards {
     /// Returns the conversations after the cursor that match the query, in the order that it names.
     pub async fn list(&self, query: ListQuery) -> Result<ListPage, ReadError> {
@@ -72,17 +80,37 @@ impl Shards {
         Ok(merge(shares, &query))
     }
 
+    /// Lists as many of these groups as can be reached within `limit`. Also returns the others.
+    pub(in crate::shards) async fn list_within(
+        &self,
+        limit: Duration,
+        groups: Vec<u16>,
+        query: &ListQuery,
+    ) -> Result<(ListPage, Vec<u16>), ReadError> {
+        let Collected { shares, missed } = self.collect(limit, groups, query).await?;
+        Ok((merge(shares, query), missed.map(|(groups, _)| groups).unwrap_or_default()))
+    }
+
+    async fn shares(&self, groups: Vec<u16>, query: &ListQuery) -> Result<Vec<ListShare>, ReadError> {
+        let Collected { shares, missed } = self.collect(self.0.request_timeout, groups, query).await?;
+        missed.map_or(Ok(shares), |(_, why)| Err(why))
+    }
+
     /// Collects the parts of a page from the nodes that host these groups.
-    async fn shares(&self, mut open: Vec<u16>, query: &ListQuery) -> Result<Vec<ListShare>, ReadError> {
+    async fn collect(
+        &self,
+        limit: Duration,
+        mut open: Vec<u16>,
+        query: &ListQuery,
+    ) -> Result<Collected, ReadError> {
         let attached = self.attached()?;
         if attached.local.is_alone_in(&open) {
             match attached.share(open.clone(), query).await {
                 // It is tried again below.
                 Err(ReadError::Unavailable(_)) => {}
-                share => return Ok(vec![share?]),
+                share => return Ok(Collected { shares: vec![share?], missed: None }),
             }
         }
-        let limit = self.0.request_timeout;
         // At any time one of all groups may be without a leader for a moment. The rest of the time is for the
         // last attempt.
         let deadline = Deadline::with_retries(limit, limit * 9 / 10);
@@ -115,12 +143,12 @@ impl Shards {
             if open.is_empty() {
                 break;
             }
-            open.iter().try_for_each(|group| attached.check_not_halted(*group))?;
-            if !search.wait_to_retry(None, &deadline).await {
-                return Err(missed.into());
+            let halted = open.iter().find_map(|group| attached.check_not_halted(*group).err());
+            if halted.is_some() || !search.wait_to_retry(None, &deadline).await {
+                return Ok(Collected { shares, missed: Some((open, halted.unwrap_or(missed).into())) });
             }
         }
-        Ok(shares)
+        Ok(Collected { shares, missed: None })
     }
 }
 

@@ -13,7 +13,7 @@ mod newest;
 pub(super) mod read;
 pub(super) mod recount;
 pub(super) mod reduced;
-mod scan;
+pub(super) mod scan;
 pub(super) mod search;
 mod sections;
 pub(super) mod sent;

@@ -34,16 +34,13 @@ impl Shards {
         query: &EventsQuery,
         search: &Search,
     ) -> Result<Option<EventPage>, ReadError> {
-        let thread = timeout(self.0.request_timeout, self.0.scan_turns.of_thread()).await;
-        let thread = thread.map_err(|_| Unavailable::SearchLate)?;
         let store = store.clone();
         let id = id.clone();
         let limit = query.limit;
         let search = search.clone();
         let query =
             EventsQuery { skip_rewound: true, limit: EVENTS_MAX, limit_bytes: BYTES_MAX, ..query.clone() };
-        run_blocking(move || {
-            let _thread = thread;
+        self.in_scanning_thread(move || {
             let reading = store.reading();
             let planned = store.peek(&id, |c, context| match c.copied_from() {
                 Some(_) => Err(ReadError::from(Unavailable::BeingCopied)),
@@ -53,6 +50,20 @@ impl Shards {
             planned
                 .map(|planned| keep_matches(&store, &reading, &id, planned, &search, query.selection, limit))
                 .transpose()
+        })
+        .await
+    }
+
+    /// Runs `work` once one of the threads for searches is free.
+    pub(in crate::shards) async fn in_scanning_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let thread = timeout(self.0.request_timeout, self.0.scan_turns.of_thread()).await;
+        let thread = thread.map_err(|_| Unavailable::SearchLate)?;
+        run_blocking(move || {
+            let _thread = thread;
+            work()
         })
         .await
     }
@@ -72,8 +83,7 @@ fn keep_matches(
         return Err(ReadError::Internal("a search has no terms".into()));
     }
     let mut scan = Scan { found: search.found.unwrap_or_default(), ..Scan::default() };
-    let mut bodies =
-        Bodies { store, reading, id, locations: &locations, read: Vec::new(), bytes: FIRST_READ_BYTES };
+    let mut bodies = Bodies { bytes: FIRST_READ_BYTES, ..Bodies::of_all(store, reading, id, &locations) };
     let mut events = std::mem::take(&mut page.events).into_iter();
     let mut most_terms = 0;
     while let (Some(event), Some(body)) = (events.next(), bodies.next()?) {
@@ -113,7 +123,7 @@ fn keep_matches(
 }
 
 /// Reads the bodies of a page in turn, in batches that grow.
-struct Bodies<'a> {
+pub(in crate::shards) struct Bodies<'a> {
     store: &'a GroupStore,
     reading: &'a Reading,
     id: &'a ConversationId,
@@ -124,9 +134,19 @@ struct Bodies<'a> {
     bytes: u32,
 }
 
-impl Bodies<'_> {
+impl<'a> Bodies<'a> {
+    /// For a caller that needs all of them.
+    pub(in crate::shards) fn of_all(
+        store: &'a GroupStore,
+        reading: &'a Reading,
+        id: &'a ConversationId,
+        locations: &'a [Location],
+    ) -> Bodies<'a> {
+        Bodies { store, reading, id, locations, read: Vec::new(), bytes: READ_BYTES_MAX }
+    }
+
     /// The body of a trimmed message is empty. A message that no replica can read has none.
-    fn next(&mut self) -> Result<Option<Option<Bytes>>, ReadError> {
+    pub(in crate::shards) fn next(&mut self) -> Result<Option<Option<Bytes>>, ReadError> {
         if let (true, Some(first)) = (self.read.is_empty(), self.locations.first()) {
             let mut bytes = 0;
             let fits = |at: &&Location| {

@@ -108,6 +108,9 @@ impl Shards {
             ReadRequest::Sent(ref query) => {
                 sent(bodies().within(memory), query).await?.map(ReadResponse::Sent)
             }
+            ReadRequest::Said(ref query) => {
+                self.serve_said(bodies().within(memory), query).await?.map(ReadResponse::Said)
+            }
             ReadRequest::Queue => {
                 replies::serve_queue(bodies().within(memory)).await?.map(ReadResponse::Queue)
             }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Most concurrent scans of one searcher. With more than one, waits for other nodes overlap.
-pub(super) const CONCURRENT: usize = 4;
+pub(in crate::shards) const CONCURRENT: usize = 4;
 
 pub(in crate::shards) struct ScanTurns {
     /// Searches get half of the cores.

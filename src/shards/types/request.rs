@@ -17,6 +17,7 @@ use crate::conversation::{
     CheckpointsPage, CheckpointsQuery, ConversationId, Description, Fingerprint, Fork, Harm, IdDigest,
     QueuePage, RepliesPage, SummaryDraft,
 };
+use crate::shards::others::host::{SaidPage, SaidQuery};
 use crate::shards::{ComparedLog, ComparedQuery, Edits, SentPage, SentQuery};
 
 /// A read of one conversation. Its response is the variant of [`ReadResponse`] at the same position.
@@ -81,6 +82,7 @@ pub(in crate::shards) enum ReadRequest {
         after: Option<String>,
     },
     Sent(SentQuery),
+    Said(SaidQuery),
 }
 
 impl ReadRequest {
@@ -121,6 +123,7 @@ pub(in crate::shards) enum ReadResponse {
     Fingerprint(Fingerprint),
     Inventory(InventoryPage),
     Sent(SentPage),
+    Said(SaidPage),
 }
 
 /// Defines a module for `#[serde(with)]` that sends a value in its own binary encoding.

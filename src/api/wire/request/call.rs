@@ -1,13 +1,15 @@
 //! The bodies that describe the call of a model: without its messages for `POST .../window` and
-//! `POST .../compaction`, and by its outcome for `POST .../overflow` and `POST .../recovery`.
+//! `POST .../compaction`, by its references for `POST .../others/expand`, and by its outcome for
+//! `POST .../overflow` and `POST .../recovery`.
 
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
 use super::{ALONE, EXACT_MAX, flag, optional, optional_number, parse_fields, positive};
 use crate::api::error::ApiError;
-use crate::api::wire::shape::{must_be, string, whole_number};
+use crate::api::wire::shape::{Items, List, must_be, string, whole_number};
 use crate::formats::fallback::{Attempt, Rejection};
 use crate::formats::family::{Model, OldReasoning};
 use crate::formats::overflow::Overflow;
@@ -72,6 +74,29 @@ impl<'a> ModelCall<'a> {
                 output_schema: fields.output_schema.map(RawValue::get),
             },
         })
+    }
+}
+
+/// The references to other chats that a request has.
+#[derive(ToSchema)]
+pub(crate) struct References {
+    /// Each is the beginning of a tool's result, up to its closing bracket.
+    pub references: Vec<String>,
+}
+
+impl References {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<References, ApiError> {
+        const REFERENCES_MAX: usize = 16_384;
+        #[derive(Deserialize)]
+        struct Fields<'a> {
+            #[serde(borrow)]
+            references: Option<List<&'a RawValue, REFERENCES_MAX>>,
+        }
+        let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE)?;
+        let wrong = || must_be("references", &format!("an array of at most {REFERENCES_MAX} strings"));
+        let Items { kept, count } = fields.references.ok_or_else(wrong)?.expect("references")?;
+        let references: Option<_> = kept.into_iter().map(|raw| Some(string(raw)?.into_owned())).collect();
+        Ok(References { references: references.filter(|_| count <= REFERENCES_MAX).ok_or_else(wrong)? })
     }
 }
 

@@ -1,0 +1,115 @@
+//! Finds the hits of references again.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use tokio::time::{Instant, timeout_at};
+
+use super::host::SaidQuery;
+use super::{Listed, Others};
+use crate::conversation::ConversationId;
+use crate::formats::others::{ChatKey, Hit, Quote, Source};
+use crate::shards::{ListOrder, ListPosition, ReadError, Shards, Unavailable};
+
+/// How long an expansion waits. That outlasts an election.
+const WAIT: Duration = Duration::from_secs(3);
+/// How long it waits for a group that it has missed this recently. An agent may call its model a hundred
+/// times in one turn.
+const SHORT_WAIT: Duration = Duration::from_millis(200);
+const RECENTLY: Duration = Duration::from_secs(60);
+/// How many chats are read at a time.
+const CONCURRENT: usize = 32;
+
+/// What has become of a hit.
+#[derive(Clone)]
+pub struct Expanded {
+    pub source: Source,
+    /// If it was found: its chat, and the seq that its message has now.
+    pub place: Option<(ConversationId, u64)>,
+}
+
+impl Expanded {
+    pub const GONE: Expanded = Expanded { source: Source::Gone, place: None };
+    pub const UNREACHABLE: Expanded = Expanded { source: Source::Unreachable, place: None };
+
+    fn found(id: &ConversationId, (seq, quote): (u64, Quote)) -> Expanded {
+        Expanded { source: Source::Found(quote), place: Some((id.clone(), seq)) }
+    }
+}
+
+impl Shards {
+    /// Looks for each of these hits among the `others`.
+    pub async fn expand(&self, others: &Others, hits: Vec<Hit>) -> HashMap<Hit, Expanded> {
+        let mut by_chat: HashMap<ChatKey, Vec<Hit>> = HashMap::new();
+        for hit in hits {
+            by_chat.entry(hit.chat).or_default().push(hit);
+        }
+        let began = Instant::now();
+        let missed_groups = &self.0.others.missed_groups;
+        let of_chat = async |(key, hits): (ChatKey, Vec<Hit>)| {
+            let was_missed = missed_groups.lock().get(&key.group()).is_some_and(|at| at.elapsed() < RECENTLY);
+            let deadline = if was_missed { Instant::now() + SHORT_WAIT } else { began + WAIT };
+            let expanded = timeout_at(deadline, self.expand_chat(others, key, &hits)).await;
+            match expanded {
+                Ok(_) => missed_groups.lock().remove(&key.group()),
+                Err(_) => missed_groups.lock().insert(key.group(), Instant::now()),
+            };
+            let expanded = expanded.ok().and_then(Result::ok);
+            let expanded = expanded.unwrap_or_else(|| vec![Expanded::UNREACHABLE; hits.len()]);
+            stream::iter(hits.into_iter().zip(expanded))
+        };
+        stream::iter(by_chat).map(of_chat).buffer_unordered(CONCURRENT).flatten().collect().await
+    }
+
+    /// Two chats rarely have the same key. Then a hit's check tells them apart.
+    async fn expand_chat(
+        &self,
+        others: &Others,
+        key: ChatKey,
+        hits: &[Hit],
+    ) -> Result<Vec<Expanded>, ReadError> {
+        let mut expanded = vec![Expanded::GONE; hits.len()];
+        let mut last = None;
+        while expanded.iter().any(|it| it.place.is_none())
+            && let Some(listed) = self.next_with_key(others, key, last).await?
+        {
+            let page = self.said(&listed, SaidQuery::Quotes(hits.to_vec())).await?;
+            for (expanded, quote) in expanded.iter_mut().zip(page.quotes) {
+                if let (None, Some(quote)) = (&expanded.place, quote) {
+                    *expanded = Expanded::found(&listed.0, quote);
+                }
+            }
+            last = Some(listed.0);
+        }
+        Ok(expanded)
+    }
+
+    /// The first of the `others` with this key, or the next `after` one. The read is linearizable.
+    pub(super) async fn next_with_key(
+        &self,
+        others: &Others,
+        key: ChatKey,
+        after: Option<ConversationId>,
+    ) -> Result<Option<Listed>, ReadError> {
+        let created_at_ms = key.created_at_ms();
+        let mut query = others.listing(ListOrder::Created, 1);
+        query.cursor = Some(match after {
+            Some(id) => ListPosition::new(created_at_ms, id),
+            // The ID only orders the chats of the next millisecond, which are listed first.
+            None => ListPosition::new(created_at_ms + 1, others.calling.clone()),
+        });
+        while query.cursor.as_ref().is_some_and(|at| at.time_ms() >= created_at_ms) {
+            let (mut page, missed) = self.list_within(2 * WAIT, vec![key.group()], &query).await?;
+            if !missed.is_empty() {
+                return Err(Unavailable::NoHost.into());
+            }
+            let listed = page.conversations.pop().filter(|(_, it)| it.created_at_ms == created_at_ms);
+            if listed.as_ref().is_some_and(|listed| others.include(listed)) {
+                return Ok(listed);
+            }
+            query.cursor = page.next_cursor;
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,165 @@
+//! Collects what was said in the chats of a scope, the one that changed last first, until a limit is reached.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
+use tokio::time::{Instant, timeout};
+
+use super::host::SaidQuery;
+use super::{Listed, Others};
+use crate::conversation::{ConversationId, PROTOCOL_17};
+use crate::formats::others::{Chat, ChatKey, Coverage, Place, Said};
+use crate::shards::reads::turns::CONCURRENT;
+use crate::shards::routing::placement::{GROUPS, group_of};
+use crate::shards::{Consistency, ListOrder, ListPosition, ReadError, Shards, Unavailable};
+
+/// The limits of one search.
+const CHATS_MAX: usize = 2_000;
+const TEXT_BYTES_MAX: usize = 32 << 20;
+const TIME_MAX: Duration = Duration::from_secs(5);
+/// How long a listing waits for leaders, and then for any replica of the groups that have none.
+const LEADER_WAIT: Duration = Duration::from_secs(2);
+const REPLICA_WAIT: Duration = Duration::from_secs(1);
+/// How long a search waits for one chat.
+const CHAT_WAIT: Duration = Duration::from_secs(2);
+/// How many chats are listed at a time.
+const LISTED: usize = 1_000;
+
+/// Which messages a search reads. All times are milliseconds since 1970.
+#[derive(Clone, Copy, Default)]
+pub struct Period {
+    /// The messages were written at this time or later.
+    pub after: Option<i64>,
+    pub before: Option<i64>,
+    /// Their chats last changed at this time or earlier.
+    pub older: Option<u64>,
+}
+
+impl Period {
+    fn contains(self, said: &Said) -> bool {
+        self.after.is_none_or(|after| said.written_at_ms >= after)
+            && self.before.is_none_or(|before| said.written_at_ms < before)
+    }
+
+    /// Whether a chat that last changed at this time can have no message of the period.
+    fn follows(self, updated_at_ms: u64) -> bool {
+        self.after.is_some_and(|after| (updated_at_ms as i64) < after)
+    }
+}
+
+/// What a search has read.
+#[derive(Default)]
+pub struct Scanned {
+    pub chats: Vec<Chat>,
+    /// One for each of `chats`.
+    pub ids: Vec<ConversationId>,
+    pub coverage: Coverage,
+    /// After [`Shards::read_other`]: the event that follows the chat's messages.
+    pub unread_seq: Option<u64>,
+}
+
+impl Scanned {
+    fn add(&mut self, (id, description): Listed, messages: Vec<Said>) {
+        self.chats.push(Chat { key: ChatKey::new(description.created_at_ms, group_of(&id)), messages });
+        self.ids.push(id);
+    }
+}
+
+impl Shards {
+    /// Reads the chats of a scope, and lets `write` make a result of them, in a thread for scans.
+    pub async fn search_others<T: Send + 'static>(
+        &self,
+        others: &Others,
+        period: Period,
+        write: impl FnOnce(Scanned) -> T + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let _turns = self.turn_to_search(others).await?;
+        let scanned = self.scan_others(others, period).await?;
+        self.in_scanning_thread(move || Ok(write(scanned))).await
+    }
+
+    /// As [`Self::search_others`], for one chat from a place on.
+    pub async fn read_other<T: Send + 'static>(
+        &self,
+        others: &Others,
+        at: Place,
+        write: impl FnOnce(Scanned) -> T + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let _turns = self.turn_to_search(others).await?;
+        let mut scanned = Scanned::default();
+        let reading = async {
+            let Some(listed) = self.next_with_key(others, at.chat, None).await? else { return Ok(()) };
+            let query = SaidQuery::Messages { from_seq: Some(at.seq), to_seq: listed.1.last_seq };
+            let page = self.said(&listed, query).await?;
+            scanned.coverage.is_partial = page.has_skipped;
+            scanned.unread_seq = page.unread_seq;
+            scanned.add(listed, page.messages);
+            Ok::<(), ReadError>(())
+        };
+        let is_read = matches!(timeout(CHAT_WAIT, reading).await, Ok(Ok(())));
+        scanned.coverage.is_partial |= !is_read;
+        self.in_scanning_thread(move || Ok(write(scanned))).await
+    }
+
+    /// One scope gets only some of the node's searches, however many it asks for.
+    async fn turn_to_search(
+        &self,
+        others: &Others,
+    ) -> Result<(OwnedSemaphorePermit, SemaphorePermit<'_>), ReadError> {
+        // An older node would count a reference as its few characters.
+        self.require_protocol(PROTOCOL_17).await?;
+        let turns = async {
+            let own = self.0.scan_turns.of_searcher(others.searcher).await;
+            (own, self.0.others.searches.acquire().await.expect("it is never closed"))
+        };
+        Ok(timeout(TIME_MAX, turns).await.map_err(|_| Unavailable::SearchLate)?)
+    }
+
+    async fn scan_others(&self, others: &Others, period: Period) -> Result<Scanned, ReadError> {
+        let mut scanned = Scanned::default();
+        let deadline = Instant::now() + TIME_MAX;
+        let mut query = others.listing(ListOrder::Updated, LISTED);
+        // The ID only orders the chats of the millisecond after the first one that is wanted.
+        query.cursor = period.older.map(|ms| ListPosition::new(ms.saturating_add(1), others.calling.clone()));
+        let mut groups = Vec::from_iter(0..GROUPS);
+        let mut bytes = 0;
+        loop {
+            let (mut page, mut missed) = self.list_within(LEADER_WAIT, groups.clone(), &query).await?;
+            scanned.coverage.is_partial |= !missed.is_empty();
+            // The hosts have caught up for the first page, as far as they can.
+            query.consistency = Consistency::Local;
+            if !missed.is_empty() {
+                (page, missed) = self.list_within(REPLICA_WAIT, groups.clone(), &query).await?;
+                groups.retain(|group| !missed.contains(group));
+            }
+            let chats = page.conversations.into_iter().filter(|listed| others.include(listed));
+            let chats = Vec::from_iter(chats.filter(|(_, it)| !period.follows(it.updated_at_ms)));
+            let read = async |listed: Listed| {
+                let query = SaidQuery::Messages { from_seq: None, to_seq: listed.1.last_seq };
+                let page = timeout(CHAT_WAIT, self.said(&listed, query)).await;
+                (listed, page)
+            };
+            let mut results = stream::iter(chats).map(read).buffered(CONCURRENT);
+            while let Some((listed, page)) = results.next().await {
+                if scanned.chats.len() == CHATS_MAX || bytes >= TEXT_BYTES_MAX || Instant::now() >= deadline {
+                    scanned.coverage.older_ms = Some(listed.1.updated_at_ms);
+                    return Ok(scanned);
+                }
+                let Ok(Ok(mut page)) = page else {
+                    scanned.coverage.is_partial = true;
+                    continue;
+                };
+                scanned.coverage.is_partial |= page.has_skipped || page.unread_seq.is_some();
+                page.messages.retain(|said| period.contains(said));
+                bytes += page.messages.iter().map(|said| said.text.len()).sum::<usize>();
+                scanned.add(listed, page.messages);
+            }
+            query.cursor = page.next_cursor.filter(|next| !period.follows(next.time_ms()));
+            if query.cursor.is_none() || Instant::now() >= deadline {
+                scanned.coverage.older_ms = query.cursor.map(|next| next.time_ms());
+                return Ok(scanned);
+            }
+        }
+    }
+}
