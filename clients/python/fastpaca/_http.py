@@ -271,7 +271,9 @@ class Http:
             extensions={"timeout": httpx2.Timeout(timeout, connect=connect).as_dict()},
         )
         response = await self.runtime.send(request)
-        if ignored := response.headers.get("fastpaca-ignored"):
+        names = (name.strip() for name in response.headers.get("fastpaca-ignored", "").split(","))
+        # The package sends this name itself, and older servers work without it.
+        if ignored := ", ".join(name for name in names if name != "probe_in_turn"):
             self.warn_once(ignored, f"Fastpaca ignored unknown fields or parameters: {ignored}")
         if not response.is_success:
             content, _ = await self._file(response)

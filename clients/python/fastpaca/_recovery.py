@@ -132,7 +132,7 @@ class Recovery:
 
 def first_query(chat: AsyncConversation[Any]) -> Json:
     """What a read adds to its query if a rejection of its request will be retried."""
-    return {"probe": True} if chat._falls_back else {}
+    return {"probe": True, "probe_in_turn": True} if chat._falls_back else {}
 
 
 async def report_overflow(chat: AsyncConversation[Any], receipt: str | None, error: object) -> bool:

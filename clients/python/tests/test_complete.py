@@ -7,7 +7,7 @@ import anthropic
 import httpx2
 import pytest
 from fastpaca import AsyncFastpaca
-from support import assistant, user
+from support import assistant, once, user
 from test_requests import rejection
 
 USAGE = {"input_tokens": 9}
@@ -196,3 +196,15 @@ def test_a_failed_probe_costs_at_most_its_own_turn(fastpaca, error, is_retried):
         chat.append(user("Five"))
         chat.complete(call)
     assert ["Long." in str(request) for request in call.requests] == [True, False]
+
+
+def test_probes_are_asked_for_within_a_turn_too_and_an_older_server_costs_no_warning(proxied, proxy, caplog):
+    requests = []
+    proxy.fault = requests.append
+    begun(proxied).complete(model(RESPONSES["anthropic"]))
+    assert any("probe=true&probe_in_turn=true" in request for request in requests)
+    for names, warns in (("probe_in_turn", False), ("probe_in_turn, other", True)):
+        response = f"HTTP/1.1 200 OK\r\nfastpaca-ignored: {names}\r\nconnection: close\r\n\r\n{{}}"
+        proxy.fault = once("GET", response.encode())
+        proxied.get("chat")
+        assert ("parameters: other" in caplog.text) == warns and "probe_in_turn" not in caplog.text
