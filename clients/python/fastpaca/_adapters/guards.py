@@ -24,6 +24,8 @@ from .tool_parts import has_results, parts_of
 WITHHELD = "The tool has run, but a guard has withheld its result."
 # In LangChain's metadata of a response: a hook has given it in the model's place, so messages before it still wait.
 BY_HOOK = "by_hook"
+# In Pydantic AI's: the event is a further piece of one response, so its model has not seen the results before it.
+CONTINUES = "continues"
 
 
 class Stop(NamedTuple):
@@ -72,7 +74,8 @@ def is_response(event: Json) -> bool:
 
 
 def is_from_model(event: Json) -> bool:
-    return is_response(event) and not event["metadata"].get("langchain", {}).get(BY_HOOK)
+    is_by_hook = event["metadata"].get("langchain", {}).get(BY_HOOK)
+    return is_response(event) and not (is_by_hook or event["metadata"].get("pydantic_ai", {}).get(CONTINUES))
 
 
 def is_notice(result: Json, *others: str) -> bool:
@@ -134,6 +137,18 @@ async def handle_original(chat: Chat, verdict: Verdict) -> None:
         return
     message = "The log of %r keeps the text that a guard has changed or blocked, as event %d. %s"
     log.warning(message, chat.id, verdict.seq, advice)
+
+
+def unchecked(chat: Chat, error: Exception, parts: list[Json]) -> Json:
+    """For the metadata of a notice, after a hook around a tool has failed. No model gets it, and nothing is lost."""
+    if isinstance(error, chat.guard_errors):
+        return {}
+    message = (
+        "A hook has raised %s after a tool had returned in %r. The log keeps the result in its notice's metadata. "
+        "If that error is a guard's verdict, list its class in guard_errors."
+    )
+    log.warning(message, type(error).__name__, chat.id)
+    return {"withheld": parts}
 
 
 def nothing_left(chat: Chat) -> Refused:

@@ -14,11 +14,12 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
+from .._budget import with_window
 from .._types import Format, Json
 from .events import LOG_FIELDS, digest, text, text_of
 from .files import files_of
 from .guards import Stop, Verdict
-from .tool_parts import TEXTS
+from .tool_parts import TEXTS, given_parts
 
 T = TypeVar("T")
 
@@ -57,12 +58,28 @@ def identity(parts: list[Json]) -> str:
     return digest([text_of(parts), files_of(parts)])
 
 
+def as_passed(event: Json) -> Json:
+    """Records that all hooks have passed the event's text. Another trial would mask it again, or use up a limit."""
+    return with_window(event, passed=identity(given_parts(event)))
+
+
+def has_passed(event: Json) -> bool:
+    passed = event["metadata"].get("window", {}).get("passed")
+    return bool(passed and passed == identity(event["parts"]))
+
+
 def unpassed(events: Iterable[Json], passed: Collection[str]) -> list[Json]:
     return [event for event in events if identity(event["parts"]) not in passed]
 
 
 async def try_messages(
-    hooks: Hooks[T], history: list[T], waiting: Sequence[tuple[Json, Sequence[T]]], said: Sequence[T], greeting: T
+    hooks: Hooks[T],
+    history: list[T],
+    waiting: Sequence[tuple[Json, Sequence[T]]],
+    said: Sequence[T],
+    greeting: T,
+    *,
+    has_all_hooks: bool = True,
 ) -> Findings:
     """Tries each waiting event's message after the `history` and the messages that have passed.
 
@@ -71,8 +88,9 @@ async def try_messages(
     found = Findings()
     history = list(history)
     for event, messages in waiting:
-        if not messages:
-            # The model gets nothing of it either.
+        # Without a message, the model gets nothing of the event either.
+        if not messages or has_passed(event):
+            history += messages[:1]
             found.passed.add(identity(event["parts"]))
             continue
         given = hooks.parts(messages[0])
@@ -85,8 +103,8 @@ async def try_messages(
             found.verdicts.append(Verdict(event["seq"], None, stop=stop))
             continue
         history.append(left)
-        edit = edit_of(event, given, hooks.parts(left), hooks.format)
-        found.verdicts += [Verdict(event["seq"], edit)] if edit else []
+        if edit := edit_of(event, given, hooks.parts(left), hooks.format):
+            found.verdicts.append(Verdict(event["seq"], as_passed(edit) if has_all_hooks else edit))
         found.passed.add(identity((edit or event)["parts"]))
     return found
 
@@ -141,15 +159,19 @@ async def blocked_results(
                 blocked[result] = left
     elif results and ask_without and not isinstance(await ask_without(), Stop):
         left = await ask(set())
-        # A service that checks only results may be down, and can come back.
-        if isinstance(left, Stop) and not isinstance(left.error, OSError | asyncio.TimeoutError):
+        if isinstance(left, Stop) and not is_outage(left):
             blocked = dict.fromkeys(results, left._replace(is_at_text=False))
     return blocked
 
 
+def is_outage(stop: Stop) -> bool:
+    """Whether a service that checks texts may be down. It can come back, so they still wait."""
+    return isinstance(stop.error, OSError | asyncio.TimeoutError)
+
+
 def edit_of(event: Json, given: list[Json], left: list[Json], format: Format) -> Json | None:
     """The stored form of an event after the hooks' changes, or `None` if there are none. Its metadata stays."""
-    stored = {name: value for name, value in event.items() if name not in (*LOG_FIELDS, "metadata")}
+    stored = {name: value for name, value in event.items() if name not in LOG_FIELDS}
     if [part for part in given if part["type"] not in TEXTS] != [part for part in left if part["type"] not in TEXTS]:
         return stored | {"parts": left, "sent_format": format, "sent_as": "content"}
     words = without_repeats(text_of(given), text_of(left))

@@ -57,7 +57,7 @@ from .._types import ConversationOptions, OwnerOption, ReplyOptions
 from . import _framework
 from ._call import as_requested, describe, repaired_state, shape_of, unsafe_steps, with_cache
 from ._framework import is_blocking, shown
-from ._guards import Screen, note_overtaken
+from ._guards import Screen, first_states, note_overtaken
 from ._output import Output
 from ._parallel import alone
 from ._roles import Messages
@@ -358,6 +358,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         if self._has_own_start:
             return None
         _framework.discount_step()
+        first_states[_framework.current_run()] = dict(state)
         is_due = not has_input(state["messages"]) and _framework.hooks("before_agent", "before_model")
         if not (step := self._step(state, runtime) if is_due else None):
             _framework.hide_step()

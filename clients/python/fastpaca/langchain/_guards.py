@@ -45,6 +45,8 @@ OVERTAKEN = "fastpaca_overtaken"
 
 # For each run: the identities of the messages, and the IDs of the results, that its hooks have passed.
 passed_in: weakref.WeakKeyDictionary[object, set[str]] = weakref.WeakKeyDictionary()
+# For each run: its state before any hook.
+first_states: weakref.WeakKeyDictionary[object, State] = weakref.WeakKeyDictionary()
 
 
 class Screen:
@@ -85,9 +87,23 @@ class Screen:
 
     async def run(self) -> None:
         """With `blocks`, it never suspends."""
-        if self._results and (stop := await self._try_results()):
-            self._found.undecided = stop
-        elif self._waiting:
+        await self._run(self._state)
+        if not (stop := self._found.undecided) or trials.is_outage(stop):
+            return
+        # A limit has already counted the call that is about to be made, so the trial is repeated as in a new run.
+        first = first_states.get(_framework.current_run())
+        if first is None or not (has_own_fields(self._state) or (self._results and _framework.hooks("before_agent"))):
+            return
+        begun = await self._through(first, first["messages"], "before_agent") if self._results else first
+        if not isinstance(begun, Stop):
+            self._state = first
+            await self._run(begun)
+
+    async def _run(self, state_for_results: Mapping[str, Any]) -> None:
+        self._found = trials.Findings()
+        if self._results:
+            self._found.undecided = await self._try_results(state_for_results)
+        if self._waiting and not self._found.undecided:
             waiting = [(event, from_events([event])) for event in self._waiting]
             said = [message for message in from_events(self._window) if role_of(message) == "user"]
             self._found = await trials.try_messages(self, self._history(), waiting, said, HumanMessage(trials.GREETING))
@@ -114,7 +130,7 @@ class Screen:
     async def ask(self, history: list[BaseMessage], message: BaseMessage) -> BaseMessage | Stop:
         history = history if self._step.has_history else []
         own = message.model_copy(update={"id": f"{NO_INPUT}-trial"})
-        left = await self._try([*history, own], "before_agent", "before_model")
+        left = await self._try(self._state, [*history, own], "before_agent", "before_model")
         if isinstance(left, Stop):
             return left
         said = [each for each in left if role_of(each) == "user"]
@@ -141,7 +157,7 @@ class Screen:
             return []
         overtaken = () if ends_turn(results[-1]) else self._state.get(OVERTAKEN, ())
         known = {*(message.id for message in self._step.messages if message.id not in overtaken), *self._passed}
-        return [event for event in results if event["id"] not in known and not guards.is_notice(event)]
+        return [e for e in results if e["id"] not in known and not (guards.is_notice(e) or trials.has_passed(e))]
 
     def _history(self) -> list[BaseMessage]:
         """What the hooks get before a run's input. The window may have more, which they never see in a real run."""
@@ -149,7 +165,7 @@ class Screen:
         end = max((at for at, message in enumerate(messages, 1) if role_of(message) != "user"), default=0)
         return messages[:end] if self._step.has_history else []
 
-    async def _try_results(self) -> Stop | None:
+    async def _try_results(self, state: Mapping[str, Any]) -> Stop | None:
         """Returns a stop that no result is the cause of."""
         events = [event for event in self._window if event["seq"] <= self._results[-1]["seq"]]
         asked = max((at for at, event in enumerate(events) if event["role"] == "user"), default=0)
@@ -163,11 +179,11 @@ class Screen:
 
         async def ask(history: list[BaseMessage], withheld: set[str]) -> list[BaseMessage] | Stop:
             messages = [each.model_copy(update=notice) if each.id in withheld else each for each in history]
-            return await self._try(messages, "before_model")
+            return await self._try(state, messages, "before_model")
 
         async def ask_without() -> list[BaseMessage] | Stop:
             own = [message for message in self._step.messages if role_of(message) == "user" and self._step.has_input]
-            return await self._try([*earlier, *(own[-1:] or from_events([events[asked]]))], "before_model")
+            return await self._try(state, [*earlier, *(own[-1:] or from_events([events[asked]]))], "before_model")
 
         left, blocked = await trials.try_results(ids, histories, ask, ask_without)
         if isinstance(left, Stop):
@@ -176,17 +192,24 @@ class Screen:
         results = {each.id: each for each in [*left, *withheld]}
         for event in self._results:
             if (result := results.get(event["id"])) and is_edited(event, result):
-                edit = masked(event, result)
+                edit = trials.as_passed(masked(event, result))
                 # The graph keeps its own copy, which a later step must not take for a newer edit.
                 if own := next((each for each in self._step.messages if each.id == result.id), None):
                     edit["metadata"][FRAMEWORK][UNGUARDED] = digest(to_parts(own))
                 self._result_verdicts.append(Verdict(event["seq"], edit, self.format, blocked.get(event["id"])))
         self._passed.update(ids)
+        self._results = []
         return None
 
-    async def _try(self, messages: list[BaseMessage], *kinds: str) -> list[BaseMessage] | Stop:
-        messages = clone([*filter(is_instruction, self._step.given), *messages])
-        state = updated({**self._state, "messages": [], "jump_to": None}, {"messages": messages})
+    async def _try(
+        self, state: Mapping[str, Any], messages: list[BaseMessage], *kinds: str
+    ) -> list[BaseMessage] | Stop:
+        left = await self._through(state, [*filter(is_instruction, self._step.given), *messages], *kinds)
+        return left if isinstance(left, Stop) else list(left["messages"])
+
+    async def _through(self, start: Mapping[str, Any], messages: list[BaseMessage], *kinds: str) -> State | Stop:
+        """The state after the hooks of these kinds."""
+        state = updated({**start, "messages": [], "jump_to": None}, {"messages": clone(messages)})
         given = {message.id for message in state["messages"]}
         try:
             for hook in map(hidden, _framework.hooks(*kinds)):
@@ -198,7 +221,11 @@ class Screen:
             raise
         except Exception as error:
             return Stop(error)
-        return list(state["messages"])
+        return state
+
+
+def has_own_fields(state: Mapping[str, Any]) -> bool:
+    return any(name not in ("messages", "jump_to") and not name.startswith("fastpaca_") for name in state)
 
 
 def note_overtaken(messages: Sequence[BaseMessage]) -> State | None:

@@ -18,7 +18,7 @@ from langgraph.types import Command
 
 from .._adapters import Chat
 from .._adapters import events as shared
-from .._adapters.guards import WITHHELD
+from .._adapters.guards import WITHHELD, unchecked
 from .._adapters.langchain_messages import FRAMEWORK, call_ids, jsonable, original, to_event, to_parts
 from .._adapters.locks import Claim, unlock_with
 from .._adapters.tool_parts import parts_of
@@ -125,13 +125,13 @@ class ToolCall:
         return result
 
     async def save_blocked(self, error: Exception) -> None:
-        """If the tool has finished, a guard around it has raised the error. A notice keeps it from running again."""
+        """If the tool has finished, a hook around it has raised the error. A notice keeps it from running again."""
         results = [message for message in messages_of(self._output.results) if isinstance(message, ToolMessage)]
-        has_finished = any(each.tool_call_id == self._call["id"] and each.status == "success" for each in results)
-        if has_finished and not isinstance(error, GraphBubbleUp):
+        finished = [each for each in results if each.tool_call_id == self._call["id"] and each.status == "success"]
+        if finished and not isinstance(error, GraphBubbleUp):
             notice = ToolMessage(WITHHELD, id=self._id, tool_call_id=self._call["id"], name=self._call["name"])
             with self._step.saving_results():
-                await self._append(notice, {})
+                await self._append(notice, unchecked(self._step.chat, error, to_parts(finished[0])))
 
     async def _append(self, message: ToolMessage, kept: Json) -> None:
         """The tool has run, so a result that is too large is stored with less, rather than not at all."""

@@ -12,7 +12,7 @@ from datetime import datetime
 
 from pydantic_ai import messages as m
 
-from .._adapters import Chat, guards
+from .._adapters import Chat, guards, trials
 from .._adapters import events as shared
 from .._types import Json
 from ._messages import (
@@ -46,14 +46,14 @@ class Changes:
             self._known.setdefault(key, set()).add(form(piece))
             self._stored.update([key] * are_stored)
 
-    async def store(self, *lists: Sequence[m.ModelMessage]) -> bool:
-        """Returns whether it has edited an event."""
+    async def store(self, *lists: Sequence[m.ModelMessage], have_passed: bool = False) -> bool:
+        """Returns whether it has edited an event. `have_passed`: no hook has yet to see these messages."""
         found = (each for messages in lists for each in pieces(self._recent(messages)))
         changed = {key: piece for key, piece in found if key in self._stored and form(piece) not in self._known[key]}
         if not changed:
             return False
         oldest = min(time for time, _ in changed if time)
-        events = await since(self._chat, lambda event: event["role"] == "assistant" and time_of(event) <= oldest)
+        events = await since(self._chat, lambda event: guards.is_from_model(event) and time_of(event) <= oldest)
         stored = in_call_order([(event, message) for event in events if (message := own_message(event))])
         new = {id(old): changed[key] for key, old in pieces([message for _, message in stored]) if key in changed}
         verdicts = []
@@ -61,7 +61,9 @@ class Changes:
             if (masked := with_pieces(message, new)) is not message:
                 # Results and prompts are new to the hooks, even if an earlier run has stored them.
                 is_own = message.run_id == self._run_id or isinstance(message, m.ModelRequest)
-                verdicts.append(guards.Verdict(event["seq"], edit_of(event, masked), "ai-sdk", is_own=is_own))
+                edit = edit_of(event, masked)
+                edit = trials.as_passed(edit) if have_passed and event["role"] == "tool" else edit
+                verdicts.append(guards.Verdict(event["seq"], edit, "ai-sdk", is_own=is_own))
         await guards.carry_out(self._chat, verdicts)
         for key, piece in changed.items():
             self._known[key].add(form(piece))
@@ -122,15 +124,13 @@ def own_message(event: Json) -> m.ModelMessage | None:
 def in_call_order(stored: list[tuple[Json, m.ModelMessage]]) -> list[tuple[Json, m.ModelMessage]]:
     """The log has the results of a round in the order in which they were ready."""
     places = []
-    start = 0
-    calls: list[str] = []
+    # For each call's ID: the position of its response, and its own position there.
+    calls: dict[str, tuple[int, int]] = {}
     for at, (_, message) in enumerate(stored):
         if isinstance(message, m.ModelResponse):
-            start = at
-            calls = [call.tool_call_id for call in message.tool_calls]
+            calls |= {call.tool_call_id: (at, number) for number, call in enumerate(message.tool_calls, 1)}
         first = message.parts[0] if message.parts else None
-        is_result = isinstance(first, m.ToolReturnPart) and first.tool_call_id in calls
-        places.append((start, 1 + calls.index(getattr(first, "tool_call_id", ""))) if is_result else (at, 0))
+        places.append(calls.get(first.tool_call_id, (at, 0)) if isinstance(first, m.ToolReturnPart) else (at, 0))
     return [stored[at] for at in sorted(range(len(stored)), key=places.__getitem__)]
 
 

@@ -139,11 +139,17 @@ def is_blocked_by(error: BaseException, source: Source, guard_errors: tuple[type
     return source in (Source.HOOK, Source.STREAM) or (source is Source.READER and isinstance(error, guard_errors))
 
 
-def has_blocked_result(error: Exception) -> bool:
-    """Whether a guard has raised it after the tool had returned."""
-    frames = traceback.walk_tb(error.__traceback__)
-    is_after_tool = any(frame.f_code.co_name == "after_tool_execute" for frame, _ in frames)
-    return is_after_tool and package_of(type(error).__module__) != "pydantic_ai" and source_of(error) is Source.HOOK
+def is_failure(error: Exception) -> bool:
+    """With its own errors, such as `ModelRetry`, a hook tells the framework what the model gets for a tool's call."""
+    return package_of(type(error).__module__) != "pydantic_ai" or isinstance(error, TimeoutError)
+
+
+def failed_after(call: m.ToolCallPart, error: Exception) -> list[Any]:
+    """If an `after_tool_execute` has raised the error: the call's result, as the earlier hooks have left it."""
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    own = [frame for frame in frames if package_of(str(frame.f_globals.get("__name__"))) == "pydantic_ai"]
+    hooks = [frame.f_locals for frame in own if frame.f_code.co_name == "after_tool_execute"]
+    return [names["result"] for names in hooks if names.get("call") == call][-1:]
 
 
 def package_of(module: str) -> str:
@@ -192,6 +198,7 @@ async def probe() -> None:
         await probe_guards(with_processor)
     await probe_tools()
     await probe_errors()
+    await probe_failed_hook()
     loaded = VercelAIAdapter.load_messages([UIMessage(id="m1", role="user", parts=[TextUIPart(text="Hello")])])
     assume(ui_id(loaded[0]) == "m1" and loaded[0].run_id is None, "a browser's messages can be recognised")
     assume(stated_media_type(m.ImageUrl("a", media_type="image/gif")) == "image/gif", "a file keeps its media type")
@@ -303,3 +310,23 @@ async def probe_errors() -> None:
                 pass
     except ValueError as error:
         assume(source_of(error) is Source.RUN, "it can tell a provider's error from a guard's")
+
+
+async def probe_failed_hook() -> None:
+    from pydantic_ai.models.function import FunctionModel
+
+    call = m.ToolCallPart("pay")
+
+    async def pay() -> str:
+        return "paid"
+
+    async def fail(ctx: RunContext[Any], /, **named: Any) -> Any:
+        raise ConnectionError
+
+    model = FunctionModel(lambda *_: m.ModelResponse([call]))
+    agent = Agent(model, tools=[pay], capabilities=[Hooks(after_tool_execute=fail)])
+    agent.instrument = False
+    try:
+        await agent.run("prompt")
+    except ConnectionError as error:
+        assume(failed_after(call, error) == ["paid"], "it can keep a result at which a hook has failed")

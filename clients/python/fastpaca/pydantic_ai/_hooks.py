@@ -33,6 +33,7 @@ from pydantic_ai.models import ModelRequestContext
 
 from .._adapters import Chat, Run, Store, guards, trials
 from .._adapters.cancellation import to_the_end
+from .._adapters.tool_parts import parts_of
 from .._http import Refused, log
 from .._outage import Outage
 from .._recovery import Recovery
@@ -40,9 +41,10 @@ from .._runtime import Work
 from ._call import describe, enable_cache
 from ._framework import (
     Source,
+    failed_after,
     guards_of,
-    has_blocked_result,
     has_processors,
+    is_failure,
     result_request,
     run_guards,
     source_of,
@@ -51,9 +53,10 @@ from ._framework import (
 )
 from ._loads import loaded, without_old_removals
 from ._messages import FRAMEWORK, copies, storable
+from ._repeats import drop_repeats, keeping_guarded, undo_repeats
 from ._roles import lay_out
-from ._run import Drift, Recorder
-from ._screen import RESPONSES, LastRound, Screen, Trial, drop_repeats, follow_verdicts
+from ._run import Drift, Recorder, is_waiting
+from ._screen import RESPONSES, LastRound, Screen, Trial, follow_verdicts
 from ._turn import after_last_response
 
 T = TypeVar("T")
@@ -111,6 +114,8 @@ class RunHistory(AbstractCapability[Any]):
         self._screen = Screen()
         self._outage = Outage()
         self._tool_errors: list[BaseException] = []
+        # By the ID of a running call: the result that is on its way through the other `wrap_tool_execute` hooks.
+        self._returned: dict[str, Any] = {}
 
     def get_ordering(self) -> CapabilityOrdering:
         return self._ordering()
@@ -153,6 +158,8 @@ class RunHistory(AbstractCapability[Any]):
             source = Source.RUN if error is None or error in self._tool_errors else source_of(error)
             self._outage.is_ending |= error is not None and source is Source.READER
             await self._do(self._recorder.close(self._messages, error, source))
+            if error is not None and source is not Source.READER:
+                await self._do(self._screen.remember(self._chat))
 
     async def _screen_before_run(self, ctx: RunContext[Any], run: Run) -> None:
         chat = run.chat
@@ -201,17 +208,23 @@ class RunHistory(AbstractCapability[Any]):
         recorder = self._recorder
         if not (recorder.has_lost_results() and guards_of(ctx)):
             return
-        round = LastRound(recorder.request(ctx.messages), recorder.window.kept())
-        if not round.prompts:
-            return
-        left, blocked = await Trial(ctx, around_request=guards_of(ctx), request=request).of_lost_results(round)
-        if isinstance(left, guards.Stop):
-            raise left.error or guards.nothing_left(self._chat)
-        before = guards.unguarded(FRAMEWORK, recorder.window.events)
-        await self._do(recorder.after_results(left, blocked))
-        after = guards.unguarded(FRAMEWORK, recorder.window.events)
-        # An edit gives the later messages new timestamps.
-        follow_verdicts(ctx.messages[-1], before, after, trials.Findings())
+        # A window lacks what `Screen.remember` has patched.
+        turn = guards.unseen(await self._do(guards.last_turn(self._chat)))
+        lost = {part.get("toolCallId") for event in turn if is_waiting(event) for part in parts_of(event)}
+        for back in reversed(range(recorder.count_pieces())):
+            round = LastRound(recorder.request(ctx.messages), recorder.window.kept(), back)
+            if not ((calls := set(round.results) & lost) and (round.prompts or back)):
+                continue
+            left, blocked = await Trial(ctx, around_request=guards_of(ctx), request=request).of_lost_results(round)
+            if isinstance(left, guards.Stop):
+                raise left.error or guards.nothing_left(self._chat)
+            before = guards.unguarded(FRAMEWORK, recorder.window.events)
+            given = [*round.history, round.request(set())]
+            await self._do(recorder.after_results(given, left, calls, blocked))
+            self._screen.passed_calls |= calls
+            after = guards.unguarded(FRAMEWORK, recorder.window.events)
+            # An edit gives the later messages new timestamps.
+            follow_verdicts(ctx.messages[-1], before, after, trials.Findings())
 
     async def _check_admitted(self, ctx: RunContext[Any]) -> None:
         if not self._screen.unadmitted(ctx, self._recorder.window.events):
@@ -310,6 +323,7 @@ class RunHistory(AbstractCapability[Any]):
     async def _after_hooks(self, ctx: RunContext[Any], request: ModelRequestContext, outgoing: Outgoing) -> Drift:
         messages = ctx.messages
         self._drop_repeats([*request.messages, *messages[after_last_response(messages) :]])
+        await undo_repeats(ctx, self._recorder.window.kept_events(), request.messages, messages, outgoing.request)
         if storable([outgoing.sent]) != outgoing.parts:
             # A hook has changed our copy in place, and means the run's history, unless a processor has replaced that.
             messages = [outgoing.sent if message is outgoing.own else message for message in messages]
@@ -338,8 +352,10 @@ class RunHistory(AbstractCapability[Any]):
         window = recorder.request(ctx.messages)
         expected = copies(storable(window))
         if drift in (Drift.CHANGED, Drift.ADDED):
+            restore = keeping_guarded(request.messages, window)
             request.messages = window
             request = await run_guards(ctx, request)
+            restore(request.messages)
             self._drop_repeats(request.messages)
         # Hooks that have changed only the new input have changed the log too.
         recorder.window.is_rewritten = storable(request.messages) != expected
@@ -376,13 +392,20 @@ class RunHistory(AbstractCapability[Any]):
             result = await handler(args)
         except Exception as error:
             self._tool_errors.append(error)
-            if has_blocked_result(error):
-                await self._do(self._recorder.after_tool(call, result_request(ctx, call, tool_def, guards.WITHHELD)))
+            returned = [self._returned[call.tool_call_id]] if call.tool_call_id in self._returned else []
+            if is_failure(error) and (found := failed_after(call, error) or returned):
+                whole, notice = (result_request(ctx, call, tool_def, value) for value in (found[0], guards.WITHHELD))
+                await self._do(self._recorder.after_failed_hook(call, whole, notice, error))
             raise
         finally:
+            self._returned.pop(call.tool_call_id, None)
             callers.reset(token)
         if not isinstance(result, ToolDenied):
             await self._do(self._recorder.after_tool(call, result_request(ctx, call, tool_def, result)))
+        return result
+
+    async def after_tool_execute(self, ctx: RunContext[Any], *, call: m.ToolCallPart, result: Any, **_: Any) -> Any:
+        self._returned[call.tool_call_id] = result
         return result
 
     async def _with_files(self, prompt: str | Sequence[m.UserContent]) -> str | Sequence[m.UserContent]:

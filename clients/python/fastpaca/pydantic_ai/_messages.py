@@ -14,6 +14,7 @@ from pydantic_ai import messages as m
 
 from .._adapters import events as shared
 from .._adapters.files import file, files_of, is_url
+from .._budget import with_metadata
 from .._cache import clone
 from .._receipts import Receipt, with_receipt
 from .._types import Json
@@ -93,6 +94,10 @@ def to_event(role: str, parts: list[Json], message: m.ModelMessage) -> Json:
     original = json.loads(m.ModelMessagesTypeAdapter.dump_json([message], fallback=repr))[0]
     # An ID from the content would drop a message object that is passed twice.
     return shared.event(FRAMEWORK, uuid.uuid4().hex, role, parts, original)
+
+
+def with_own_metadata(event: Json, keys: Json) -> Json:
+    return with_metadata(event, **{FRAMEWORK: event["metadata"][FRAMEWORK] | keys})
 
 
 def prompt_parts(prompt: m.UserPromptPart) -> list[Json]:

@@ -7,7 +7,10 @@ from typing import Any, Literal
 
 from pydantic_ai import messages as m
 
+from .._adapters.guards import CONTINUES
+from .._types import Json
 from ._framework import FINAL_RESULT
+from ._messages import with_own_metadata
 
 
 @dataclass
@@ -40,6 +43,10 @@ class Round:
     def add_early(self, call: m.ToolCallPart) -> None:
         self.calls = self.early = [*self.early, call]
         self.open.add(call.tool_call_id)
+
+    def as_piece(self, response: Json) -> Json:
+        """Marks the event of a response if some of its calls are stored already."""
+        return with_own_metadata(response, {CONTINUES: True}) if self.early else response
 
     def ends_with(self, call: m.ToolCallPart) -> bool:
         """Whether nothing else of the round is left to store after this call's result."""

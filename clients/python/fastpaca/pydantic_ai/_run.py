@@ -13,14 +13,14 @@ from itertools import takewhile
 
 from pydantic_ai import messages as m
 
-from .._adapters import Run, guards
+from .._adapters import Run, guards, trials
 from .._adapters import events as shared
 from .._cache import clone
 from .._http import Refused
 from .._recovery import Recovery
 from .._types import Json, ModelCall
 from ._changes import Changes, edit_of
-from ._framework import Source, is_blocked_by
+from ._framework import FINAL_RESULT, Source, is_blocked_by
 from ._loads import last_loaded, load_parts, preamble_id
 from ._messages import (
     FRAMEWORK,
@@ -30,10 +30,12 @@ from ._messages import (
     lost_state,
     merged,
     prompt_parts,
+    request_events,
     response_event,
     storable,
     time_of,
     timestamps,
+    with_own_metadata,
     with_unstored,
 )
 from ._turn import ENDS_RUN, Turn, after_last_response, find_turn, is_finished, is_user
@@ -136,7 +138,8 @@ class Recorder:
             with self._run.probing() as probed:
                 await self._writer.write(unsaved.pop())
             if is_early and call not in unsaved.round.early:
-                await self._writer.write([response_event(m.ModelResponse([call], run_id=self._run_id))])
+                piece = response_event(m.ModelResponse([call], run_id=self._run_id))
+                await self._writer.write([unsaved.round.as_piece(piece)])
                 unsaved.round.add_early(call)
         except Exception as error:
             # The calls are not in the log, so neither this tool nor the others of its round may run.
@@ -157,6 +160,23 @@ class Recorder:
         self.has_new_results = True
         with self._run.saving_results():
             await (self._writer.write_and_release if round.ends_with(call) else self._writer.write)(events)
+
+    async def after_failed_hook(
+        self, call: m.ToolCallPart, result: m.ModelRequest, notice: m.ModelRequest, error: Exception
+    ) -> None:
+        """The hooks around a tool cannot be asked again, so the model gets the notice."""
+        content = [part for part in result.parts if isinstance(part, m.UserPromptPart)]
+        kept = guards.unchecked(
+            self._chat, error, next(request_events(result, [call.tool_call_id], content))["content"]
+        )
+        events = self.unsaved.events([notice])
+        with self._run.saving_results():
+            try:
+                await self._writer.write([with_own_metadata(event, kept) for event in events])
+            except Refused as rejection:
+                if rejection.status != 413:
+                    raise
+                await self._writer.write(events)
 
     async def before_hooks(self, messages: list[m.ModelMessage], holds_results: bool, call: ModelCall) -> None:
         """Stores what a request's hooks need not see first, and reads the window."""
@@ -186,7 +206,7 @@ class Recorder:
         is_changed = self._describe(call, messages) or bool(events) or not writer.has_written
         await (writer.write(events) if writer.has_written else writer.begin_turn(events))
         self.has_new_results = False
-        is_changed |= await self._changes.store(given, messages)
+        is_changed |= await self._changes.store(given, messages, have_passed=True)
         is_changed |= await writer.release()
         await self._run.check()
         if is_changed:
@@ -205,15 +225,24 @@ class Recorder:
         """Whether the run's first request follows results of an earlier run, which it neither resumes nor replaces."""
         if self._writer.has_written or self.has_new_results or self.turn.open_calls or self.turn.replaces:
             return False
-        return self._ends_with_unseen_results() and FRAMEWORK in self._unseen_results()[-1]["metadata"]
+        return any(FRAMEWORK in event["metadata"] for event in self._waiting_results())
 
-    async def after_results(self, left: list[m.ModelMessage], blocked: dict[str, guards.Stop]) -> None:
-        """Stores what a trial has made of those results."""
-        await self._changes.withhold(blocked)
+    def count_pieces(self) -> int:
+        """How many events the model's last response has. Each has its own results."""
+        return 1 + sum(map(guards.is_response, guards.unseen(self.window.kept_events())))
+
+    async def after_results(
+        self, given: list[m.ModelMessage], left: list[m.ModelMessage], calls: set[str], blocked: dict[str, guards.Stop]
+    ) -> None:
+        """Stores what a trial has made of the results of these calls."""
+        changes = Changes(self._chat, self._run_id)
+        changes.note(given, are_stored=True)
+        await changes.withhold(blocked)
+        passed = {None, *calls} - set(blocked)
         for message in left:
             if isinstance(message, m.ModelRequest):
-                message.parts = [part for part in message.parts if getattr(part, "tool_call_id", None) not in blocked]
-        if await self._changes.store(left) or blocked:
+                message.parts = [part for part in message.parts if getattr(part, "tool_call_id", None) in passed]
+        if await changes.store(left, have_passed=True) or blocked:
             await self._writer.read_window()
 
     async def after_error(self, recovery: Recovery, error: Exception) -> Drift | None:
@@ -233,7 +262,7 @@ class Recorder:
         """The window, followed by the input that is not stored yet."""
         self._changes.note(kept := self.window.clones(), are_stored=True)
         request = with_unstored([*kept, *self.unsaved.messages], messages)
-        if self._ends_with_unseen_results():
+        if self._waiting_results():
             # Hooks that check only the newest message must also meet the results of a failed run.
             start = after_last_response(request)
             request[start:] = merged(request[start:])
@@ -267,13 +296,12 @@ class Recorder:
             self._failure = RuntimeError("the run has ended")
             await writer.release()
 
-    def _unseen_results(self) -> list[Json]:
-        return [event for event in guards.unseen(self.window.kept_events()) if event["role"] == "tool"]
-
-    def _ends_with_unseen_results(self) -> bool:
-        results = self._unseen_results()
-        are_notices = all(guards.is_notice(result, m.INTERRUPTED_TOOL_RETURN_CONTENT) for result in results)
-        return not (are_notices or is_finished(results[-1]))
+    def _waiting_results(self) -> list[Json]:
+        """Those of a failed run, and those that `run_stream` has stored before the rest of their response."""
+        results = [event for event in guards.unseen(self.window.kept_events()) if event["role"] == "tool"]
+        if not results or (is_finished(results[-1]) and self.count_pieces() == 1):
+            return []
+        return list(filter(is_waiting, results))
 
     def _describe(self, call: ModelCall, messages: list[m.ModelMessage]) -> bool:
         """Has the next window read for this call. Returns whether the last one was read for another."""
@@ -359,6 +387,12 @@ class Recorder:
             # A call without a result leaves the window, so the model would not learn that its tool may have run.
             events += unsaved.events([unsaved.round.interrupted()])
         return events
+
+
+def is_waiting(event: Json) -> bool:
+    """For an event that no model has seen: whether it is a result that the hooks have yet to pass."""
+    notices = m.INTERRUPTED_TOOL_RETURN_CONTENT, FINAL_RESULT
+    return event["role"] == "tool" and not (guards.is_notice(event, *notices) or trials.has_passed(event))
 
 
 def without_prompts(message: m.ModelMessage, known: set[datetime]) -> m.ModelMessage:

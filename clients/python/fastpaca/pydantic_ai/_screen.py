@@ -19,8 +19,8 @@ from pydantic_ai import messages as m
 from pydantic_ai.capabilities import AbstractCapability
 from pydantic_ai.models import ModelRequestContext, ModelRequestParameters
 
-from .._adapters import guards, trials
-from .._adapters.events import text_of
+from .._adapters import Chat, guards, trials
+from .._adapters.events import answers, text_of
 from .._adapters.guards import Stop
 from .._cache import clone
 from .._types import Format, Json
@@ -38,20 +38,28 @@ class Passed(BaseException):
 
 
 class LastRound:
-    """The results after the last response of a request, apart from the user messages that follow them."""
+    """The results after the last response of a request, apart from the user messages that follow them.
 
-    def __init__(self, request: list[m.ModelMessage], window: list[m.ModelMessage]) -> None:
-        start = after_last_response(request)
+    If that response is stored in pieces, `back` selects an earlier one.
+    """
+
+    def __init__(self, request: list[m.ModelMessage], window: list[m.ModelMessage], back: int = 0) -> None:
+        end = len(request)
+        for _ in range(back):
+            end = max(0, after_last_response(request[:end]) - 1)
+        start = after_last_response(request[:end])
         self.history = request[:start]
         self._last = cast(m.ModelRequest, request[-1])
-        parts = [part for message in request[start:] for part in message.parts]
+        parts = [part for message in request[start:end] for part in message.parts]
         self.results: dict[str, Any] = {p.tool_call_id: p for p in parts if isinstance(p, m.ToolReturnPart)}
         # A stored result is followed by the `content` of its tool.
         self._content: dict[str, Sequence[Any]] = {
             part.tool_call_id: x.parts[1:] for x in window for part in x.parts if isinstance(part, m.ToolReturnPart)
         }
-        content = {part.timestamp for id in self.results for part in self._content.get(id, ())}
-        self.prompts = [part for part in prompts_of(request[start:]) if part.timestamp not in content]
+        later = request[start:]
+        calls = [part.tool_call_id for x in later for part in x.parts if isinstance(part, m.ToolReturnPart)]
+        content = {part.timestamp for id in calls for part in self._content.get(id, ())}
+        self.prompts = [part for part in prompts_of(later) if part.timestamp not in content]
 
     def request(self, withheld: set[str]) -> m.ModelRequest:
         shown = [replace(p, content=guards.WITHHELD) if id in withheld else p for id, p in self.results.items()]
@@ -83,7 +91,7 @@ class Trial:
     request: ModelRequestContext | None = None
     format: Format = "ai-sdk"
 
-    async def of_messages(self, window: list[Json], events: list[Json]) -> trials.Findings:
+    async def of_messages(self, window: list[Json], events: list[Json], *, has_all_hooks: bool) -> trials.Findings:
         if not events:
             return trials.Findings()
         id = self.ctx.conversation_id
@@ -91,23 +99,24 @@ class Trial:
         waiting = [(event, to_messages([event], id)) for event in events]
         prompts = prompts_of([*history, *(message for _, messages in waiting for message in messages)])
         said = [asking(content) for content in (*(prompt.content for prompt in prompts), self.ctx.prompt) if content]
-        return await trials.try_messages(self, history, waiting, said, asking(trials.GREETING))
+        greeting = asking(trials.GREETING)
+        return await trials.try_messages(self, history, waiting, said, greeting, has_all_hooks=has_all_hooks)
 
     async def of_results(self, round: LastRound, *, are_new: bool) -> dict[str, Stop]:
         """The calls whose results are why the hooks have failed at this request. `are_new`: they are this run's."""
 
         async def ask(withheld: set[str]) -> list[m.ModelMessage] | Stop:
-            return await self._left([*round.history, round.request(withheld)], self.ctx.run_step)
+            return await self.left([*round.history, round.request(withheld)], self.ctx.run_step)
 
-        ask_without = functools.partial(self._left, round.without(), self.ctx.run_step)
+        ask_without = functools.partial(self.left, round.without(), self.ctx.run_step)
         return await trials.blocked_results(list(round.results), ask, None if are_new else ask_without)
 
     async def of_lost_results(self, round: LastRound) -> tuple[list[m.ModelMessage] | Stop, dict[str, Stop]]:
         async def ask(history: list[m.ModelMessage], withheld: set[str]) -> list[m.ModelMessage] | Stop:
             # A hook may expect a prompt at a run's first step.
-            return await self._left([*history, round.request(withheld)], self.ctx.run_step + 1)
+            return await self.left([*history, round.request(withheld)], self.ctx.run_step + 1)
 
-        ask_without = functools.partial(self._left, round.without(), self.ctx.run_step)
+        ask_without = functools.partial(self.left, round.without(), self.ctx.run_step)
         return await trials.try_results(list(round.results), round.histories(), ask, ask_without)
 
     async def ask(self, history: list[m.ModelMessage], message: m.ModelMessage) -> m.ModelMessage | Stop:
@@ -126,7 +135,7 @@ class Trial:
     def parts(self, message: m.ModelMessage) -> list[Json]:
         return prompt_parts(prompts_of([message])[0])
 
-    async def _left(self, messages: list[m.ModelMessage], step: int) -> list[m.ModelMessage] | Stop:
+    async def left(self, messages: list[m.ModelMessage], step: int) -> list[m.ModelMessage] | Stop:
         ctx = replace(self.ctx, messages=clone(messages), run_step=step)
         return await self._stop(ctx) or ctx.messages
 
@@ -175,6 +184,16 @@ class Screen:
         self._passed: set[str] = set()
         # Those that `wrap_run` has passed. It cannot be called again while the run is inside it.
         self._admitted: set[str] = set()
+        # The calls of an earlier run whose results have passed.
+        self.passed_calls: set[str] = set()
+
+    async def remember(self, chat: Chat) -> None:
+        """After a failed run. If its trials have used up a limit on calls, every later run would fail too."""
+        passed = self._passed & self._admitted
+        for event in guards.unseen(await guards.last_turn(chat)) if passed or self.passed_calls else ():
+            is_message = event["role"] == "user" and trials.identity(event["parts"]) in passed
+            if (is_message or any(answers(call, event) for call in self.passed_calls)) and not trials.has_passed(event):
+                await chat.patch_event(event["seq"], {"window": trials.as_passed(event)["metadata"]["window"]})
 
     def unpassed(self, events: list[Json]) -> list[Json]:
         return trials.unpassed(guards.unguarded(FRAMEWORK, events), self._passed)
@@ -185,14 +204,15 @@ class Screen:
 
     async def before_run(self, ctx: RunContext[Any], window: list[Json], turn: list[Json]) -> trials.Findings:
         hooks = guards_of(ctx)
-        found = await Trial(ctx, hooks, hooks, hooks).of_messages(window, self.unpassed(turn))
+        found = await Trial(ctx, hooks, hooks, hooks).of_messages(window, self.unpassed(turn), has_all_hooks=True)
         self._passed |= found.passed
         self._admitted |= found.passed
         return found
 
     async def admit(self, ctx: RunContext[Any], window: list[Json], turn: list[Json]) -> trials.Findings:
         """Tries `wrap_run` alone, and leaves the other hooks to the first request."""
-        found = await Trial(ctx, around_run=guards_of(ctx)).of_messages(window, self.unadmitted(ctx, turn))
+        trial = Trial(ctx, around_run=guards_of(ctx))
+        found = await trial.of_messages(window, self.unadmitted(ctx, turn), has_all_hooks=False)
         self._admitted |= found.passed
         return found
 
@@ -201,7 +221,8 @@ class Screen:
     ) -> trials.Findings:
         hooks = guards_of(ctx)
         is_admitted = not self.unadmitted(ctx, turn)
-        found = await Trial(ctx, (), hooks, hooks, request).of_messages(window, self.unpassed(turn))
+        trial = Trial(ctx, (), hooks, hooks, request)
+        found = await trial.of_messages(window, self.unpassed(turn), has_all_hooks=is_admitted)
         self._passed |= found.passed
         self._admitted |= found.passed if is_admitted else set()
         return found
@@ -220,19 +241,6 @@ def through(wrapper: Callable[..., Any], inner: Callable[..., Any]) -> Callable[
 
 def wrap_request(guard: Guard, ctx: RunContext[Any], request: ModelRequestContext, handler: Any) -> Any:
     return guard.wrap_model_request(ctx, request_context=request, handler=handler)
-
-
-def drop_repeats(messages: Sequence[m.ModelMessage], waiting: list[Json], has_prompt: bool) -> None:
-    """Takes out of the waiting messages what the real hooks have added although their trial had added it."""
-    texts = [text_of(event["parts"]) for event in waiting]
-    times = set(map(time_of, waiting))
-    for part in prompts_of(messages[after_last_response(messages) :]) if waiting else ():
-        if part.timestamp in times or not has_prompt:
-            left = words(part)
-            stored = max((text for text in texts if text in left), key=len, default="")
-            if (once := trials.without_repeats(stored, left)) != left:
-                files = [item for item in part.content if not isinstance(item, str)]
-                part.content = [once, *files] if files else once
 
 
 def follow_verdicts(

@@ -93,12 +93,14 @@ class Unsaved:
         return [] if self.round.resumed is None else prompts[:-1] if self.has_prompt else prompts
 
     def _response_events(self, response: m.ModelResponse) -> list[Json]:
-        if early := self.round.early:
-            response = replace(response, parts=[part for part in response.parts if part not in early])
+        before = self.round
+        if before.early:
+            response = replace(response, parts=[part for part in response.parts if part not in before.early])
         self.round = Round.of(response)
         is_own = response.run_id == self._run_id
         self._has_response |= is_own
-        return [response_event(response, self._window.response_receipt() if is_own else None)] if response.parts else []
+        receipt = self._window.response_receipt() if is_own else None
+        return [before.as_piece(response_event(response, receipt))] if response.parts else []
 
     def _without_stored_content(self, request: m.ModelRequest) -> m.ModelRequest:
         stored = [part for part in self.tool_content(request) if part.content in self.round.stored_content]

@@ -1,0 +1,300 @@
+"""Each text meets the guards, none is lost to a hook that fails, and a trial repeats no mask and uses up no limit."""
+
+import asyncio
+import json
+import re
+from dataclasses import dataclass, replace
+
+import pytest
+import test_guards
+import test_pydantic_ai as pydantic_ai
+from agents import MaxTurnsExceeded, RunHooks
+from fastpaca._adapters.guards import WITHHELD
+from fastpaca.pydantic_ai import FastpacaHistory
+from guarded_apps import AgentsSdk, BlockedError, LangChain, LangChainWithSaver, PydanticAI
+from langchain.agents.middleware import (
+    AgentMiddleware,
+    AgentState,
+    ModelCallLimitMiddleware,
+    before_agent,
+    wrap_tool_call,
+)
+from langchain.agents.middleware.model_call_limit import ModelCallLimitExceededError
+from langchain_shop import Shop, calls
+from langgraph.checkpoint.memory import InMemorySaver
+from pydantic_ai import Agent, ModelHTTPError, UsageLimitExceeded, UsageLimits
+from pydantic_ai.capabilities import AbstractCapability, Hooks
+from pydantic_ai.models.function import DeltaToolCall, FunctionModel
+from support import assistant, user
+from test_guards import texts
+from test_guards_oracle import Turn
+from test_guards_verdicts import answer, fail_at_results, last_request, with_saver
+
+pytestmark = pytest.mark.asyncio
+chat = test_guards.chat
+world = test_guards.world
+
+
+def shifted(text):
+    """A mask that changes its own output again."""
+    return re.sub(r"(?<=#)\d", lambda digit: str(int(digit[0]) + 1), text) if isinstance(text, str) else text
+
+
+@pytest.mark.parametrize("output_type", [str, int])
+@pytest.mark.parametrize("action", ["masks", "blocks", "is down"])
+@pytest.mark.parametrize("reads", ["the last part", "all"])
+async def test_the_results_of_a_streams_last_response_wait_for_the_hooks(fastpaca, chat, reads, action, output_type):
+    async def stream(messages, _):
+        inputs.append(pydantic_ai.words(messages))
+        yield "Paying." if output_type is str else {0: DeltaToolCall("final_result", '{"response": 1}')}
+        for at in (1, 2, 3) if len(inputs) == 1 else ():
+            yield {at: DeltaToolCall("pay", json.dumps({"number": at}), tool_call_id=f"c{at}")}
+
+    async def guard(ctx, request):
+        parts = [part for message in request.messages for part in message.parts]
+        for part in parts if reads == "all" else parts[-1:]:
+            if part.part_kind == "tool-return" and is_down:
+                raise TimeoutError
+            if part.part_kind == "tool-return" and "#" in part.content and action == "blocks":
+                raise BlockedError
+            if part.part_kind == "tool-return":
+                part.content = shifted(part.content)
+        return request
+
+    async def pay(number: int):
+        return "Paid." if number == 2 else "Card #1"
+
+    async def ask(prompt):
+        async with agent.run_stream(prompt, conversation_id="chat") as run:
+            await run.get_output()
+
+    inputs = []
+    is_down = action == "is down"
+    history = FastpacaHistory(fastpaca, redact_guarded=True, guard_errors=[BlockedError])
+    options = {"output_type": output_type, "end_strategy": "exhaustive", "tools": [pay]}
+    agent = Agent(
+        FunctionModel(stream_function=stream), capabilities=[history, Hooks(before_model_request=guard)], **options
+    )
+    await ask("Pay.")
+    assert str(texts(chat)).count("Card #1") == 2
+    if is_down:
+        with pytest.raises(TimeoutError):
+            await ask("Well?")
+    is_down = False
+    await ask("Well?")
+    assert len(inputs) == 2 and "Paid." in inputs[1]
+    assert inputs[1].count(WITHHELD if action == "blocks" else "Card #2") == 2
+    assert "#1" not in str(list(chat.events())) and "#3" not in str(texts(chat))
+
+
+@pytest.mark.parametrize("error", [TimeoutError, BlockedError])
+@pytest.mark.parametrize("hook", ["wrap_tool_call", "after_tool_execute", "tool_execute", "timeout"])
+async def test_the_log_keeps_a_result_at_which_a_hook_around_the_tool_fails(fastpaca, chat, world, hook, error):
+    async def around(request, handler):
+        await handler(request)
+        raise error
+
+    async def after(ctx, **_):
+        await asyncio.sleep(60 if hook == "timeout" and error is TimeoutError else 0)
+        raise error
+
+    class App(LangChain if hook == "wrap_tool_call" else PydanticAI):
+        def others(self):
+            hooks = Hooks()
+            if hook == "tool_execute":
+                hooks.on.tool_execute(lambda ctx, *, args, handler, **_: around(args, handler))
+            else:
+                hooks.on.after_tool_execute(timeout=0.05)(after)
+            return [wrap_tool_call(around) if hook == "wrap_tool_call" else hooks]
+
+    app = App(world, "before_model masks" if hook == "wrap_tool_call" else "in_place masks", fastpaca)
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "Receipt R7"})], "Done.", [], "run", None, 0)
+    with pytest.raises(error):
+        await app.run("Pay.")
+    await app.run("Well?")
+    assert WITHHELD in last_request(world) and "R7" not in world.requests.read_text() and world.paid() == {"k0": 1}
+    assert "R7" not in str(chat.messages()) + str(chat.request()) + chat.recall({"query": "Receipt", "seq": 3})
+    (notice,) = (event for event in chat.events() if event["role"] == "tool")
+    kept = notice["metadata"]["langchain" if hook == "wrap_tool_call" else "pydantic_ai"]
+    assert ("Receipt R7" in str(kept.get("withheld"))) == ("R7" in str(list(chat.events()))) == (error is TimeoutError)
+
+
+MASKS = [
+    (LangChain, "before_model masks"),
+    (LangChainWithSaver, "before_model masks"),
+    (LangChainWithSaver, "before_agent masks"),
+    *((PydanticAI, f"{hook} masks") for hook in ("processor", "before_model_request", "in_place")),
+    (AgentsSdk, "callback masks"),
+]
+
+
+def fail_once(world, error=ConnectionError, after_payment=False):
+    def fail():
+        if world.paid() or not after_payment:
+            world.on_model = lambda: None
+            raise error
+
+    world.on_model = fail
+
+
+@pytest.mark.parametrize("follows", [None, "Well?"])
+@pytest.mark.parametrize(("kind", "guard"), MASKS)
+async def test_a_waiting_message_is_masked_once(fastpaca, chat, world, kind, guard, follows):
+    app = kind(world, guard, fastpaca, redact_guarded=True)
+    app.guard = shifted
+    chat.append(user("Card #1"))
+    fail_once(world)
+    with pytest.raises(ConnectionError):
+        await (await app.reply(follows)).wait()
+    await (await app.reply(follows)).wait()
+    assert re.findall(r"#\d", world.requests.read_text()) == ["#2", "#2"]
+    assert re.findall(r"#\d", str(texts(chat))) == ["#2"]
+
+
+@pytest.mark.parametrize(("kind", "guard"), MASKS[:2] + MASKS[3:6])
+@pytest.mark.parametrize("fails", ["model", "hook"])
+async def test_a_failed_runs_result_is_masked_once(fastpaca, chat, world, kind, guard, fails):
+    app = kind(world, guard, fastpaca, redact_guarded=True)
+    if fails == "hook":
+        await fail_at_results(app, {"k0": "Card #1"})
+    app.guard = shifted
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "Card #1"})], "Done.", [], "run", None, 0)
+    fail_once(world, after_payment=True)
+    with pytest.raises(ConnectionError):
+        await app.run("Pay." if fails == "model" else "Well?")
+    await app.run("Now?")
+    assert re.findall(r"#\d", world.requests.read_text()) == ["#2", "#2"]
+    assert re.findall(r"#\d", str(texts(chat))) == ["#2"]
+
+
+@pytest.mark.parametrize(("kind", "guard"), MASKS[3:6])
+async def test_a_rejected_request_is_masked_once(fastpaca, chat, world, kind, guard):
+    app = kind(world, guard, fastpaca)
+    app.guard = shifted
+    chat.append(user("One."), assistant("Long. " * 3000), user("Two."), assistant("Long. " * 3000))
+    fail_once(world, ModelHTTPError(413, "model"))
+    await app.run("Card #1")
+    assert re.findall(r"#\d", world.requests.read_text()) == ["#2", "#2"]
+
+
+@pytest.mark.parametrize(("kind", "guard"), [(LangChain, "before_agent blocks"), (PydanticAI, "before_run blocks")])
+async def test_an_edit_of_a_message_that_has_passed_waits_again(fastpaca, chat, world, kind, guard):
+    app = kind(world, guard, fastpaca)
+    masking = kind(world, "before_model masks" if kind is LangChain else "processor masks", fastpaca)
+    chat.append(user("Use secret1"))
+    fail_once(world)
+    with pytest.raises(ConnectionError):
+        await answer(masking)
+    (masked,) = chat.events(include_taken_back=False)
+    chat.edit(masked["seq"], user("Use secret2") | {"metadata": masked["metadata"]})
+    await app.run("Well?")
+    assert texts(chat) == ["Well?", "Done."]
+
+
+class Counted(AgentState):
+    calls: int
+
+
+class OneCall(AgentMiddleware):
+    state_schema = Counted
+
+    def before_agent(self, state, runtime):
+        return {"calls": 0}
+
+    def before_model(self, state, runtime):
+        if state["calls"] >= 1:
+            raise BlockedError
+        return {"calls": state["calls"] + 1}
+
+
+class OneCallByAttribute(AgentMiddleware):
+    def before_agent(self, state, runtime):
+        self.calls = 0
+
+    def before_model(self, state, runtime):
+        self.calls += 1
+        if self.calls > 1:
+            raise BlockedError
+
+
+@pytest.mark.parametrize("build", [Shop, with_saver])
+@pytest.mark.parametrize(
+    "limit", [OneCall(), OneCallByAttribute(), ModelCallLimitMiddleware(run_limit=1, exit_behavior="error")]
+)
+async def test_a_langchain_limit_of_one_call_ends_only_its_own_run(fastpaca, chat, build, limit):
+    shop = build(fastpaca, limit).will(calls("pay"))
+    with pytest.raises((BlockedError, ModelCallLimitExceededError)):
+        shop.ask("Pay.")
+    chat.append(user("Blue."), user("Green."))
+    shop.ask("Well?")
+    assert shop.seen() == ["Pay.", "c0:pay", "c0=paid 1", "Blue.", "Green.", "Well?"]
+    chat.append(user("Red."))
+    shop.reply().wait()
+    assert shop.stored()[-2:] == ["Red.", "Done."]
+
+
+@dataclass
+class OneRequest(AbstractCapability):
+    calls: int = 0
+
+    async def for_run(self, ctx):
+        return replace(self, calls=0)
+
+    async def before_model_request(self, ctx, request_context):
+        self.calls += 1
+        if self.calls > 1:
+            raise BlockedError
+        return request_context
+
+
+@pytest.mark.parametrize("is_stock", [False, True])
+async def test_a_pydantic_limit_of_one_call_costs_at_most_one_run_for_each_waiting_text(fastpaca, chat, is_stock):
+    shop = pydantic_ai.Shop(fastpaca, ["pay"], capabilities=[OneRequest()] * (not is_stock))
+    limits = {"usage_limits": UsageLimits(request_limit=1)} if is_stock else {}
+    with pytest.raises((BlockedError, UsageLimitExceeded)):
+        await shop.run("Pay.", **limits)
+    chat.append(user("Blue."), user("Green."))
+    for _ in range(0 if is_stock else 3):
+        with pytest.raises(BlockedError):
+            await shop.run("Well?", **limits)
+    await shop.run("Well?", **limits)
+    assert shop.inputs[-1] == ["Pay.", "pay", "pay done", "Blue.", "Green.", "Well?"]
+
+
+@pytest.mark.parametrize("is_stock", [False, True])
+async def test_an_agents_sdk_limit_of_one_call_ends_only_its_own_run(fastpaca, chat, world, is_stock):
+    class Limit(RunHooks):
+        calls = 0
+
+        async def on_llm_start(self, *_):
+            self.calls += 1
+            if self.calls > 1:
+                raise BlockedError
+
+    async def run(text):
+        await app.session.run(app.agent, text, **{"max_turns": 1} if is_stock else {"hooks": Limit()})
+
+    app = AgentsSdk(world, "input blocks", fastpaca)
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "Paid."})], "Done.", [], "run", None, 0)
+    with pytest.raises((BlockedError, MaxTurnsExceeded)):
+        await run("Pay.")
+    chat.append(user("Blue."), user("Green."))
+    await run("Well?")
+    assert all(text in last_request(world) for text in ("Paid.", "Blue.", "Green.", "Well?"))
+
+
+async def test_a_hook_of_the_first_message_treats_a_waiting_one_as_langchains_own_store_treats_input(fastpaca, chat):
+    """It may be a guard that misses later input, or a rule for how a chat opens. Nothing tells these apart."""
+
+    def check_opening(state, runtime):
+        if "flight" not in state["messages"][0].text:
+            raise BlockedError
+
+    own = Shop(None, before_agent(check_opening), checkpointer=InMemorySaver())
+    stored = with_saver(fastpaca, before_agent(check_opening))
+    for shop in (own, stored):
+        shop.ask("A flight, please.")
+    own.ask("Saturday.")
+    chat.append(user("Saturday."))
+    stored.reply().wait()
+    assert stored.seen() == own.seen() == ["A flight, please.", "Done.", "Saturday."]
