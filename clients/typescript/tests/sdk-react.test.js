@@ -247,7 +247,8 @@ describe("the hook", { concurrency: true }, () => {
 
   test("of two messages whose requests have failed, only the one that was stored and redacted goes", async (t) => {
     const app = new App([]);
-    const tab = await Tab.open(t, app);
+    const loads = [];
+    const tab = await Tab.open(t, app, { onLoad: (_, { isChanged }) => loads.push(isChanged) });
     const routes = app.routes.bind(app);
     app.routes = async (request) => {
       const response = await routes(request);
@@ -257,14 +258,14 @@ describe("the hook", { concurrency: true }, () => {
       throw new TypeError("Failed to fetch");
     };
     await tab.ask("Secret");
-    await tab.looksAgain();
-    await tab.shows();
+    await until(() => loads.length === 1);
     tab.isOffline = true;
     await tab.ask("Lost");
     await app.chat.note("handover", {});
     tab.isOffline = false;
-    await tab.looksAgain();
-    assert.deepEqual([texts(tab.chat.messages), tab.chat.unsent], [["Lost"], []]);
+    await until(() => loads.length === 2);
+    await tab.shows("Lost");
+    assert.deepEqual([loads, tab.chat.unsent], [[true, false], []]);
   });
 
   test("the error of a lost connection ends with the outage, and that of the model stays", async (t) => {
