@@ -91,8 +91,9 @@ export async function callsView({ root, id, seq, signal, load }) {
 async function readSent(read) {
   const sent = await read({});
   while (sent.next_cursor !== null) {
-    const { events, removed, next_cursor } = await read({ cursor: sent.next_cursor });
-    Object.assign(sent, { events: [...sent.events, ...events], removed: [...sent.removed, ...removed], next_cursor });
+    const page = await read({ cursor: sent.next_cursor });
+    for (const name of ["events", "removed", "excerpts"]) sent[name] = [...new Set([...sent[name], ...page[name]])];
+    sent.next_cursor = page.next_cursor;
   }
   return sent;
 }

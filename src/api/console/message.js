@@ -115,6 +115,8 @@ function draw(block) {
       return h("img", { src: block.src, alt: "Image in the message", loading: "lazy" });
     case "file":
       return labelled("File", cut(block.text, "pre", 2));
+    case "excerpts":
+      return h("p", {}, h("span", { class: "chip" }, `excerpts of other chats, ${plural(block.tokens, "token")}`));
     case "call":
       return labelled(["Calls ", h("b", {}, block.name)], cut(block.input, "pre", TOOL_LINES_MAX));
     case "result":

@@ -1,8 +1,8 @@
 // Reads the parts of a stored message, whichever provider's shape they have, as blocks that a view can draw.
 //
 // A block has a `kind`: `text` or `reasoning` (`text`), `call` (`name`, `input`), `result` (`blocks`, `failed`),
-// `image` (`src`), `file` (`text`), or `other` (`name`, `input`). Clients may store any JSON in a part, so
-// no field is assumed to exist or to have the expected type.
+// `image` (`src`), `file` (`text`), `excerpts` (`text`, `tokens`), or `other` (`name`, `input`). Clients may store any
+// JSON in a part, so no field is assumed to exist or to have the expected type.
 
 import { bytes } from "./format.js";
 
@@ -12,6 +12,8 @@ const DATA_URL = /^data:[^,]{0,200};base64,/;
 const BASE64 = /^[\w+/=\r\n-]+$/;
 const MEDIA = /image|file|audio|video|document|media|screenshot|inline_?data/i;
 const RESULT_PART = /^(input_)?(text|json|image|document|file|media)(-data|-url)?$/;
+/** In a tool's result, this stands for excerpts of other chats. */
+const REFERENCE = /^\[excerpts of other chats, (\d+) tokens: [\w-]+\]/;
 /** Base64 beyond this length is replaced by its size when JSON is shown. */
 const BASE64_SHOWN_MAX = 200;
 
@@ -19,7 +21,13 @@ const BASE64_SHOWN_MAX = 200;
 export function blocksOf({ role, parts }) {
   const blocks = parts.flatMap(read);
   // OpenAI's tool messages have their result as plain text.
-  return role === "tool" && blocks.every(({ kind }) => kind === "text") ? [{ kind: "result", blocks }] : blocks;
+  const isResult = role === "tool" && blocks.every(({ kind }) => kind === "text");
+  return isResult ? [{ kind: "result", blocks: withExcerpts(blocks) }] : blocks;
+}
+
+/** Whether a tool's result in a message stands for excerpts of other chats. */
+export function hasExcerpts(message) {
+  return blocksOf(message).some(({ blocks }) => blocks?.[0]?.kind === "excerpts");
 }
 
 /** One line that stands for a message in a list. */
@@ -30,6 +38,7 @@ export function gist(event) {
       text: () => block.text,
       file: () => `[${block.text}]`,
       image: () => "[image]",
+      excerpts: () => "[excerpts of other chats]",
       call: () => `calls ${block.name}`,
       result: () => block.blocks.map(line).join(" "),
     })[block.kind]?.() ?? "";
@@ -100,11 +109,24 @@ function tool(type, part) {
 function resultOf(output, failed) {
   // A list may also be the tool's own data, which is shown whole.
   const isPart = (each) => typeof each === "object" && each !== null && RESULT_PART.test(typeOf(each));
+  // Gemini's result is an object, even if it has only a text.
+  const [first, ...more] = typeof output === "object" ? Object.values(output ?? {}) : [];
+  if (more.length === 0 && REFERENCE.test(text(first))) return resultOf(first, failed);
   const blocks =
     Array.isArray(output) && output.length > 0 && output.every(isPart)
       ? output.flatMap(read)
       : [{ kind: "text", text: text(output) ?? json(output ?? null) }];
-  return { kind: "result", blocks, failed };
+  return { kind: "result", blocks: withExcerpts(blocks), failed };
+}
+
+/** The blocks of a result, with one of its own for a reference at its start. */
+function withExcerpts(blocks) {
+  const [first, ...more] = blocks;
+  const [reference, tokens] = (first?.kind === "text" && REFERENCE.exec(first.text)) || [];
+  if (reference === undefined) return blocks;
+  const rest = first.text.slice(reference.length).trim();
+  const excerpts = { kind: "excerpts", text: reference, tokens: Number(tokens) };
+  return [excerpts, ...(rest === "" ? [] : [{ kind: "text", text: rest }]), ...more];
 }
 
 /** An inline raster image, or else a line about the file. Links stay text, so that nothing is fetched. */

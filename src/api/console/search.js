@@ -15,6 +15,7 @@ const CONTEXT = 60;
 
 const LEVELS = { yes: "ok", perhaps: "warn", no: "bad" };
 const GAPS = {
+  excerpts: "Excerpts of other chats are not stored, so they cannot be searched.",
   summary: "The model also received a summary that cannot be read any more.",
   redacted: "The model also received a message that was redacted since.",
   unread: "The model may have received older messages that were not searched.",
@@ -98,7 +99,15 @@ function answer(id, call, word) {
   return h(
     "div",
     { class: "verdict", "data-level": isFirstOfSeveral ? "warn" : LEVELS[verdict] },
-    h("h2", {}, headline(verdict, isFirstOfSeveral && `the first of ${count(steps.count)} steps`, call.log.isWhole)),
+    h(
+      "h2",
+      {},
+      headline(
+        gap === "excerpts" ? gap : verdict,
+        isFirstOfSeveral && `the first of ${count(steps.count)} steps`,
+        call.log.isWhole,
+      ),
+    ),
     h("ul", {}, hits.slice(0, HITS_MAX).map(item)),
     hits.length > HITS_MAX && h("p", { class: "muted" }, `and ${count(hits.length - HITS_MAX)} more`),
     notes.length > 0 && h("p", { class: "muted" }, notes.join(" ")),
@@ -110,6 +119,7 @@ function headline(verdict, firstStep, isWhole) {
   return {
     yes: firstStep ? `It reached ${firstStep}.` : "Yes, it reached the model.",
     perhaps: `It may not have reached ${firstStep || "the model"}.`,
+    excerpts: "It may have been in an excerpt of another chat.",
     no: firstStep ? `It did not reach ${firstStep}.` : "No, it did not reach the model.",
     none: isWhole ? "No message before this reply has it." : "No message that was searched has it.",
   }[verdict];
@@ -129,6 +139,7 @@ function explanation(sent, { seq, to_seq, step, cause }) {
     error_text: () => "has it in a tool's error, for which the model may have received another text",
     hidden: () => "has it in a tool's output, but not in the text that toModelOutput made of it",
     converted: () => "has it in a tool's result, which toModelOutput may have replaced",
+    reference: () => "has it in a reference, in whose place the model receives excerpts",
     file_name: () => "has it in the name or address of a file, which not every provider receives",
     optional_part: () => "has it in a part that not every provider receives, such as reasoning",
   }[cause]();

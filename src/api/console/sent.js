@@ -53,6 +53,15 @@ export function overview(id, sent, { step, isLater, changes }) {
         h("span", { class: "chip", "data-level": "warn" }, `fallback: ${sent.fallback}`),
         ` The provider had rejected a request, so this one was sent ${STEPS[sent.fallback]}.`,
       ),
+    sent.excerpts.length > 0 &&
+      h(
+        "p",
+        {},
+        h("span", { class: "chip" }, "excerpts"),
+        " This request had excerpts of other chats, which are not stored. Their references are in",
+        sent.excerpts.flatMap((seq, at) => [at === 0 ? " " : ", ", logLink(id, seq, `#${seq}`)]),
+        ".",
+      ),
     changes && h("h3", {}, isLater ? "Since the first step" : "Since the previous call"),
     changes?.length === 0 && h("p", {}, "Only new messages were added."),
     changes?.length > 0 &&

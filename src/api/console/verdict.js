@@ -1,7 +1,7 @@
 // Decides whether a word was in the request of one model call. `yes` and `no` are certain, and all else is `perhaps`.
 // It uses no DOM, so that tests can compare it with the requests that a model has received.
 
-import { blocksOf } from "./parts.js";
+import { blocksOf, hasExcerpts } from "./parts.js";
 import { stepsOf } from "./steps.js";
 
 const VERDICTS = ["yes", "perhaps", "no"];
@@ -34,6 +34,8 @@ export function findWord({ sent, reply, isLast, log }, pattern) {
     ...(isLast ? best(reply.seq, earlierSteps(reply, steps.count), (hit) => judgeStep(steps, hit)) : []),
   ].sort(byVerdict);
   const verdict = hits[0]?.verdict ?? "none";
+  if (verdict !== "yes" && mayHaveHadExcerpts({ sent, reply, isLast, log }))
+    return { verdict: "perhaps", hits, gap: "excerpts" };
   const gap = verdict === "no" ? gapIn(sent, log) : undefined;
   return { verdict: gap ? "perhaps" : verdict, hits, gap };
 }
@@ -46,11 +48,13 @@ function byVerdict(a, b) {
   return VERDICTS.indexOf(a.verdict) - VERDICTS.indexOf(b.verdict);
 }
 
-/** The searchable texts of a message. Those within a tool result have the kind `result`, unless they are files. */
+/** The searchable texts of a message. Those within a tool result have the kind `result`, unless they are files or excerpts. */
 function textsOf({ role, parts }) {
   const read = ({ kind, text, name, input, blocks, failed }) => {
     if (kind === "result")
-      return blocks.flatMap(read).map((inner) => (inner.kind === "file" ? inner : { ...inner, kind, failed }));
+      return blocks
+        .flatMap(read)
+        .map((inner) => (["file", "excerpts"].includes(inner.kind) ? inner : { ...inner, kind, failed }));
     return kind === "image" ? [] : [{ kind, text: text ?? `${name} ${input}` }];
   };
   return parts.flatMap((part) => {
@@ -107,6 +111,7 @@ function withDoubts(judged, { kind, tool, failed, modelOutput, isForModel }, sen
   if (judged.verdict !== "yes") return judged;
   const doubt = (cause) => ({ verdict: "perhaps", cause });
   if (kind === "file") return doubt("file_name");
+  if (kind === "excerpts") return doubt("reference");
   if (kind === "other" || (kind === "reasoning" && sent.format === "ai-sdk")) return doubt("optional_part");
   if (kind !== "result" || failed) return judged;
   const isConverted = converted?.includes(tool);
@@ -118,6 +123,14 @@ function withDoubts(judged, { kind, tool, failed, modelOutput, isForModel }, sen
 
 function isSummaryRead(sent, seq) {
   return sent.summaries.some((each) => each.from_seq <= seq && seq <= each.to_seq && !each.redacted);
+}
+
+/** Excerpts of other chats are stored nowhere, so they may have had any word. */
+function mayHaveHadExcerpts({ sent, reply, isLast, log }) {
+  const unknown = log.events.filter(({ seq }) => rangeOf(sent, seq)?.state === "unknown");
+  // Unless the last step is recorded, the answer for the first is the only one.
+  const own = isLast || !stepsOf(reply).hasLast ? [reply] : [];
+  return sent.excerpts?.length > 0 || [...unknown, ...own].some(hasExcerpts);
 }
 
 /** Something that the model may have received, and that the search cannot read. */
