@@ -4,7 +4,7 @@ export { branches } from "./ai-sdk/branches.js";
 export { history, resume } from "./ai-sdk/page.js";
 export { enqueue } from "./ai-sdk/queue.js";
 export { serveChat } from "./ai-sdk/serve.js";
-export { recallTool } from "./ai-sdk/tools.js";
+export { recallOthersTool, recallTool } from "./ai-sdk/tools.js";
 export { turn } from "./ai-sdk/turn.js";
 
 export type { Branches } from "./ai-sdk/branches.js";

@@ -6,9 +6,11 @@ import { isRefused, path, randomId, segment, sleep } from "./http.js";
 import { conversationId, Id } from "./ids.js";
 import { normalised, staysApart, withInstructions } from "./instructions.js";
 import { digest } from "./json.js";
+import { messagesIn, withMessages } from "./messages.js";
 import { isFromModel } from "./metadata.js";
-import { Owner, OwnerOptions } from "./owner.js";
-import { recall, RecallOptions, recallToolFor } from "./recall.js";
+import { ExcerptSource, Others, OTHERS_DEFINITION, RecallOthersOptions } from "./others.js";
+import { Owner, OwnerOptions, withoutOwner } from "./owner.js";
+import { recall, RECALL_DEFINITION, RecallOptions, toolFor } from "./recall.js";
 import { Receipts } from "./receipts.js";
 import { Caller, Recovery, reportOverflow, RetryQuery } from "./recovery.js";
 import { areRunnable, GivenRequest, watched } from "./tool-runs.js";
@@ -92,6 +94,7 @@ export class Chat {
   /** It checks the owner, unlike `root`. */
   private readonly client: Fastpaca;
   private readonly owner?: Owner;
+  private readonly others: Others;
   private readonly format?: Format;
   private readonly summariser?: Summarise;
   private readonly cacheTtl?: RequestOptions["cache_ttl"];
@@ -101,6 +104,8 @@ export class Chat {
   private room: Room;
   private readonly receipts = new Receipts();
   private readonly base = new SyncBase(this.receipts);
+  /** How many functions of `complete` are running, and whether an SDK runs the tools of the last request. */
+  private readonly calls = { running: 0, runsTools: false };
 
   /** @internal */
   constructor(
@@ -111,7 +116,8 @@ export class Chat {
     this.id = conversationId(id);
     this.owner = Owner.of(root, id, options);
     this.client = this.owner?.client ?? root;
-    const [room, { fallback, owned_by, ...rest }] = splitRoom(options);
+    this.others = new Others(this.client.http, this.id, options);
+    const [room, { fallback, ...rest }] = splitRoom(withoutOwner(options));
     ({ format: this.format, summarise: this.summariser, cache_ttl: this.cacheTtl, ...this.settings } = rest);
     this.create = withDefaults(this.owner?.addTo(this.settings) ?? this.settings, room.context_tokens);
     this.room = this.roomWith({});
@@ -205,8 +211,8 @@ export class Chat {
         const read = await this.repeatableRequest(options, recovery.query);
         ({ receipt, given } = read);
         signal?.throwIfAborted();
-        const response = await call(read.request);
-        await throwIfRejected(response);
+        const response = await this.running(() => call(read.request));
+        await throwIfRejected(response, this.others.hasExpanded);
         return response;
       } catch (error) {
         signal?.throwIfAborted();
@@ -216,21 +222,32 @@ export class Chat {
     };
     const finish = async (response: T): Promise<T> => {
       await recovery.succeeded();
-      return stored(response, format, async ({ messages, usage }) => {
+      return stored(response, format, this.others.hasExpanded, async ({ messages, usage }) => {
         if (messages.length > 0) await unlessAborted(this.append(messages, { format, usage, receipt }), signal);
       });
     };
     return unlessAborted(attempt().then(finish), signal);
   }
 
+  private async running<T>(call: () => T | PromiseLike<T>): Promise<T> {
+    this.calls.running++;
+    try {
+      return await call();
+    } finally {
+      this.calls.running--;
+    }
+  }
+
   private get caller(): Caller {
-    return { http: this.client.http, id: this.id, room: () => this.room, fallback: this.options.fallback };
+    const { client, id, others } = this;
+    return { http: client.http, id, others, room: () => this.room, fallback: this.options.fallback };
   }
 
   /** A call that runs tools is never repeated, so it gets no probe. */
   private async repeatableRequest(options: RequestOptions, query: RetryQuery | undefined) {
     const tools = options.tools ?? this.options.tools;
-    const read = await this.requestWithReceipt({ ...options, ...(!areRunnable(tools) && query) });
+    this.calls.runsTools = areRunnable(tools);
+    const read = await this.requestWithReceipt({ ...options, ...(!this.calls.runsTools && query) });
     return { ...read, given: watched(read.request, tools) };
   }
 
@@ -241,7 +258,7 @@ export class Chat {
       format,
       options.instructions ?? this.options.instructions ?? this.base.instructions,
     );
-    const window = await this.read({ ...options, instructions: instructions ?? "" }, (query) => {
+    const send = (query: WindowOptions) => {
       const preamble = [
         query.instructions ? undefined : instructions,
         staysApart(instructions, cache_ttl),
@@ -253,7 +270,11 @@ export class Chat {
         cache_ttl,
         preamble_id: instructions && preamble.some(Boolean) ? digest(preamble) : query.preamble_id,
       });
-    });
+    };
+    const read = await this.others.read((lacks) =>
+      this.read({ ...options, instructions: instructions ?? "", lacks }, send),
+    );
+    const window = { ...read.window, request: withMessages(read.window.request, read.messages) };
     const { policy } = this.create;
     const isAuto = (typeof policy === "object" ? policy.strategy : policy) === "auto";
     const { systemInstruction, ...rest } = instructions
@@ -276,13 +297,35 @@ export class Chat {
 
   /** A tool with which the model finds what has left its window, as an entry of the format's list of tools. */
   recallTool({ format = this.format, ...options }: RecallOptions & { format?: Format } = {}): any {
-    if (format === undefined) throw new TypeError("a tool needs a format: conversation(id, { format })");
-    return recallToolFor(format, (input) => this.recall(input, options));
+    return toolFor(format, RECALL_DEFINITION, (input) => this.recall(input, options));
   }
 
   /** Runs a call of `recall_conversation`, given its arguments as an object or as JSON, and returns the result. */
   recall(input: unknown, options: RecallOptions = {}): Promise<string> {
     return recall(this.client.http, this.id, input, options);
+  }
+
+  /** A tool with which the model searches the chats of `others`, as an entry of the format's list of tools. */
+  recallOthersTool({ format = this.format, ...options }: RecallOthersOptions & { format?: Format } = {}): any {
+    this.others.checkIsOn();
+    return toolFor(format, OTHERS_DEFINITION, (input) => this.recallOthers(input, options));
+  }
+
+  /**
+   * Runs a call of `recall_other_chats`, given its arguments as an object or as JSON. Store the result unchanged: it has
+   * only a reference, and `request`, `complete` and `reply` replace that with the excerpts.
+   */
+  recallOthers(input: unknown, options: RecallOthersOptions = {}): Promise<string> {
+    if (this.calls.running > 0 || this.calls.runsTools) {
+      const remedy = "Run the tool outside it, append the result, and read the next request.";
+      this.client.http.warnOnce(`a function that runs tools gives its model no excerpts of other chats. ${remedy}`);
+    }
+    return this.others.search(input, options);
+  }
+
+  /** The messages that a result of `recall_other_chats` quotes, as far as they are still available. */
+  sources(result: string): Promise<ExcerptSource[]> {
+    return this.others.sources(result);
   }
 
   /** The window's messages in their stored form. */
@@ -342,7 +385,7 @@ export class Chat {
       "GET",
       path(this.id, "/transcript", { format: this.format }),
     );
-    return request.messages ?? request.input ?? request.contents;
+    return messagesIn(request);
   }
 
   /** The log in its stored form, including rewound events. */
@@ -378,9 +421,9 @@ export class Chat {
   reply<Chunk>(source: Source<Chunk>, options?: ReplyOptions): Promise<Reply<Chunk>>;
   /** A call into which an untyped `request` is spread has the type of a whole response, even with `stream: true`. */
   reply(source: (signal: AbortSignal) => PromiseLike<object>, options?: ReplyOptions): Promise<Reply<any>>;
-  async reply(source: any, options: ReplyOptions = {}): Promise<Reply<unknown>> {
+  async reply(source: any, { others = this.others, ...options }: ReplyOptions = {}): Promise<Reply<unknown>> {
     const defaults = { format: this.format ?? "text", estimator: this.estimator } as const;
-    const requests = { receipts: this.receipts, caller: this.caller };
+    const requests = { receipts: this.receipts, caller: { ...this.caller, others } };
     const reply = await Reply.begin(this.client.http, this.id, source, { ...defaults, ...options }, requests);
     this.client.track(`reply ${randomId()}`, reply.settled);
     return reply;

@@ -14,7 +14,7 @@ export function isConfirmed(method: string, path: string, status: number, body: 
   const resource = path.split("?")[0].split("/").slice(4).join("/");
   if (status === 204) return method === "DELETE" ? resource === "" : method === "GET" || resource === "compaction";
   if (typeof body !== "object" || body === null) return false;
-  if (method === "GET" || ["window", "compaction", "recovery"].includes(resource)) return true;
+  if (method === "GET" || ["window", "compaction", "recovery", "others/expand"].includes(resource)) return true;
   return CONFIRMATIONS.some((name) => typeof Object(body)[name] === "number");
 }
 

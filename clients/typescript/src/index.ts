@@ -7,6 +7,7 @@ export { Reply } from "./reply.js";
 export type { ChatOptions, CompleteOptions, StopOptions } from "./chat.js";
 export type { Credential } from "./http.js";
 export type { Id } from "./ids.js";
+export type { ExcerptSource, RecallOthersOptions } from "./others.js";
 export type { OwnerOptions } from "./owner.js";
 export type { RecallOptions } from "./recall.js";
 export type { ReplyOptions, Source } from "./reply.js";

@@ -10,27 +10,36 @@ import type { Conversation, Metadata, Settings } from "./types.js";
 export interface OwnerOptions {
   /** Metadata that a new conversation gets. One that exists without these values throws `not_owner`. */
   owned_by?: Metadata;
+  /** Lets the model recall the other chats that have this metadata, such as `{ user: "42" }`. It implies `owned_by`. */
+  others?: Metadata;
+  /** Excludes chats from `others`, as `{ temporary: true }` does. */
+  others_except?: Metadata;
 }
 
 /** Checks the owner of one conversation before its first request. */
 export class Owner {
   /** The given client, but with the check. */
   readonly client: Fastpaca;
-  private readonly metadata: Metadata;
   private readonly http: Http;
   private readonly path: string;
   private isChecked = false;
 
   /** `undefined` without the option. An option that is present but `undefined` is an error. */
   static of(client: Fastpaca, id: Id, options: OwnerOptions): Owner | undefined {
-    return "owned_by" in options ? new Owner(client, id, options.owned_by) : undefined;
+    if (!("owned_by" in options || "others" in options)) return undefined;
+    const owner = "owned_by" in options ? metadataOf("owned_by", options.owned_by) : {};
+    const scope = "others" in options ? scopeOf("others", options.others) : {};
+    const conflict = Object.keys(scope).find((key) => Object.hasOwn(owner, key) && !isEqual(owner[key], scope[key]));
+    if (conflict !== undefined)
+      throw new TypeError(`\`others\` and \`owned_by\` have different values for "${conflict}"`);
+    return new Owner(client, id, { ...owner, ...scope });
   }
 
-  private constructor(client: Fastpaca, id: Id, given: unknown) {
-    // An empty value would match the conversations of everybody who lacks one.
-    if (typeof given !== "object" || Array.isArray(given) || isEmpty(given))
-      throw new TypeError('`owned_by` needs metadata without missing or empty values, such as { user: "42" }');
-    this.metadata = JSON.parse(encode(given));
+  private constructor(
+    client: Fastpaca,
+    id: Id,
+    private readonly metadata: Metadata,
+  ) {
     this.http = client.http;
     this.path = path(id);
     const json: Http["json"] = (...request) => this.json(...request);
@@ -83,6 +92,31 @@ export class Owner {
 /** A client that checks `owned_by` before its first request, if the options have it. */
 export function owned(client: Fastpaca, id: Id, options: OwnerOptions): Fastpaca {
   return Owner.of(client, id, options)?.client ?? client;
+}
+
+/** The other options. */
+export function withoutOwner<Options extends OwnerOptions>(options: Options): Omit<Options, keyof OwnerOptions> {
+  const { owned_by, others, others_except, ...rest } = options;
+  return rest;
+}
+
+/** The values of `others` or `others_except`. A query cannot have an object. */
+export function scopeOf(option: string, given: unknown): Metadata {
+  const scope = metadataOf(option, given);
+  if (
+    Object.values(scope)
+      .flat()
+      .some((value) => typeof value === "object")
+  )
+    throw new TypeError(`\`${option}\` takes only texts, numbers, booleans and lists of these`);
+  return scope;
+}
+
+function metadataOf(option: string, given: unknown): Metadata {
+  // An empty value would match the conversations of everybody who lacks one.
+  if (typeof given !== "object" || Array.isArray(given) || isEmpty(given))
+    throw new TypeError(`\`${option}\` needs metadata without missing or empty values, such as { user: "42" }`);
+  return JSON.parse(encode(given));
 }
 
 function isEmpty(value: unknown): boolean {

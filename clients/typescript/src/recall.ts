@@ -1,23 +1,31 @@
 // The tool with which a model reads what has left its window. The application names the conversation; the model cannot.
 
 import { Http, path } from "./http.js";
-import { parsed } from "./json.js";
+import { copy, parsed } from "./json.js";
 import type { Format } from "./types.js";
 
 /** The server knows this name: placeholders point to the tool, and the tool skips its own results. */
 export const RECALL_TOOL = "recall_conversation";
-const description =
-  "Looks up earlier messages and tool results of this conversation that were omitted or shortened. " +
-  "Pass `query` to search, or `seq` to read one message.";
-const parameters = () => ({
-  type: "object",
+
+/** All arguments are optional. */
+export interface ToolDefinition {
+  name: string;
+  description: string;
+  properties: Record<string, { type: string; description: string }>;
+}
+
+export const RECALL_DEFINITION: ToolDefinition = {
+  name: RECALL_TOOL,
+  description:
+    "Looks up earlier messages and tool results of this conversation that were omitted or shortened. " +
+    "Pass `query` to search, or `seq` to read one message.",
   properties: {
     query: { type: "string", description: "Words that the message probably has. The best hits come first." },
     seq: { type: "integer", description: "The number of the message to read." },
     offset: { type: "integer", description: "Where to continue, as the last result says." },
     before: { type: "integer", description: "With `query`: search only messages before this number." },
   },
-});
+};
 
 export interface RecallOptions {
   /** The most that one result may have: 2,000 by default. */
@@ -29,21 +37,30 @@ export interface RecallOptions {
 /** Runs a call. `input` is what the model wrote, as an object or as JSON. A mistake in it gets a helpful text. */
 export async function recall(http: Http, id: string, input: unknown, options: RecallOptions): Promise<string> {
   const { query, seq, offset, before } = Object(typeof input === "string" ? parsed(input) : input);
-  const count = (value: unknown) => (/^[1-9]\d{0,14}$/.test(String(value)) ? Number(value) : undefined);
   const given = {
     q: query == null ? undefined : String(query),
-    seq: count(seq),
-    offset: count(offset),
-    before: count(before),
+    seq: countOf(seq),
+    offset: countOf(offset),
+    before: countOf(before),
     max_tokens: options.max_tokens,
     converted: options.converted?.join(",") || undefined,
   };
   return (await http.json<{ text: string }>("GET", path(id, "/recall", given))).text;
 }
 
+/** `undefined` unless the model has written a positive integer. */
+export function countOf(value: unknown): number | undefined {
+  return /^[1-9]\d{0,14}$/.test(String(value)) ? Number(value) : undefined;
+}
+
 /** An entry of the format's list of tools. Only the AI SDK runs its tools itself. */
-export function recallToolFor(format: Format, execute: (input: unknown) => Promise<string>): any {
-  const name = RECALL_TOOL;
+export function toolFor(
+  format: Format | undefined,
+  { name, description, properties }: ToolDefinition,
+  execute: (input: unknown) => Promise<string>,
+): any {
+  if (format === undefined) throw new TypeError("a tool needs a format: conversation(id, { format })");
+  const parameters = () => ({ type: "object", properties: copy(properties) });
   switch (format) {
     case "openai-chat":
       return { type: "function", function: { name, description, parameters: parameters() } };

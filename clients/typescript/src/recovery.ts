@@ -1,6 +1,8 @@
 // Retries a model call that the provider has rejected. The server reads the error, and chooses the next request.
 
 import { Http, isRefused, path, Refused } from "./http.js";
+import type { Others } from "./others.js";
+import { labelOf } from "./quotes.js";
 import type { Reader } from "./streams.js";
 import type { GivenRequest } from "./tool-runs.js";
 import type { Room } from "./types.js";
@@ -24,6 +26,7 @@ const MODEL_CALL = /"(messages|input|inputs|contents|prompt|role)"/;
 export interface Caller {
   http: Http;
   id: string;
+  others: Others;
   room(): Pick<Room, "context_tokens" | "output_tokens">;
   /** With `false`, only an overflow is retried. */
   fallback?: boolean;
@@ -119,7 +122,7 @@ export class Recovery {
     const advice = await this.report({ succeeded: true }).catch(() => undefined);
     this.overflow = advice?.overflow;
     const message = advice?.message ?? "Another request succeeded.";
-    const error = textOf(this.error).slice(0, WARNING_CHARACTERS_MAX);
+    const error = (this.caller.others.hasExpanded ? labelOf : textOf)(this.error).slice(0, WARNING_CHARACTERS_MAX);
     console.warn(`fastpaca: a model call in ${this.caller.id} was rejected. ${message} The error was: ${error}`);
   }
 

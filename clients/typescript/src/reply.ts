@@ -2,6 +2,8 @@
 
 import { Http, isFinal, isRefused, path, Patience, queryString, randomId, Refused, segment, sleep } from "./http.js";
 import { chunkEncoder } from "./json.js";
+import type { Others } from "./others.js";
+import { labelOf, withoutQuotes } from "./quotes.js";
 import { Caller, recovering, Recovery } from "./recovery.js";
 import type { Receipts } from "./receipts.js";
 import { Reader, readerOf, Stream } from "./streams.js";
@@ -45,6 +47,8 @@ export interface ReplyOptions {
   continues?: number | undefined;
   /** @internal Chooses the chunks that do not wait for their batch. By default, only the first. */
   isUrgent?: ((chunk: any) => boolean) | undefined;
+  /** @internal What expands the references for the model, if not the handle itself. */
+  others?: Others | undefined;
 }
 
 /** @internal The requests that the reply's conversation has made. */
@@ -69,6 +73,7 @@ export class Reply<T> implements AsyncIterable<T> {
   private dueAt = Infinity;
   /** Requests that must not overlap with a write of chunks. */
   private readonly steps: (() => Promise<void>)[] = [];
+  private readonly others: Others;
   private queued = 0;
   private isOver = false;
   private isObserved = false;
@@ -131,6 +136,7 @@ export class Reply<T> implements AsyncIterable<T> {
     source: Source<T>,
     requests: Requests,
   ) {
+    this.others = requests.caller.others;
     void this.read(source, requests);
     const writing = new AbortController();
     const watched = this.abortWhenEnded(writing.signal);
@@ -145,7 +151,8 @@ export class Reply<T> implements AsyncIterable<T> {
     this.settled = this.outcome.then(
       () => {},
       (error) => {
-        if (!this.isObserved) console.warn(`fastpaca: reply ${id} failed:`, error);
+        if (!this.isObserved)
+          console.warn(`fastpaca: reply ${id} failed:`, this.others.hasExpanded ? labelOf(error) : error);
       },
     );
   }
@@ -269,8 +276,9 @@ export class Reply<T> implements AsyncIterable<T> {
           attempt = { receipt: receipts.take() };
           if (attempt.receipt) this.add(encode({ fastpaca_receipt: attempt.receipt }));
         }
+        const chunk = this.others.hasExpanded ? withoutQuotes(step.value) : step.value;
         // Encoded immediately, since some SDKs change a chunk after yielding it.
-        this.add(encode(step.value), step.value);
+        this.add(encode(chunk), chunk);
       }
       if (!this.signal.aborted) this.modelEnd = { failed: false };
     } catch (error) {
@@ -308,7 +316,8 @@ export class Reply<T> implements AsyncIterable<T> {
         this.model.abort();
         return { failed: true, error };
       });
-      const end = this.post<Outcome>("end", {}, failed ? { failed, error: describe(error) } : { next: this.next });
+      const textOf = this.others.hasExpanded ? labelOf : describe;
+      const end = this.post<Outcome>("end", {}, failed ? { failed, error: textOf(error) } : { next: this.next });
       if (!failed) return await end;
       await end.catch(() => {});
       throw error;

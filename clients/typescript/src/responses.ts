@@ -1,5 +1,6 @@
 // Finds the messages in a model's whole response, which may be the `Response` of `fetch`.
 
+import { bareLine, bareResponse } from "./quotes.js";
 import type { Format } from "./types.js";
 
 /** The events with which OpenAI's Responses API ends a stream that has output. Each has the whole response. */
@@ -26,32 +27,43 @@ function readResponse(response: unknown, format: Format): Read {
 }
 
 /** `fetch` reports a rejection by its status, whereas an SDK throws. */
-export async function throwIfRejected(response: unknown): Promise<void> {
-  if (response instanceof Response && !response.ok)
-    throw Object.assign(new Error(await response.clone().text()), { status: response.status, response });
+export async function throwIfRejected(response: unknown, hasExcerpts: boolean): Promise<void> {
+  if (!(response instanceof Response) || response.ok) return;
+  const body = await response.clone().text();
+  const passedOn = hasExcerpts ? bareResponse(response, body) : response;
+  throw Object.assign(new Error(body), { status: response.status, response: passedOn });
 }
 
 /** Passes the model's whole response to `store`, and returns a response that is still unread. */
-export async function stored<T>(response: T, format: Format, store: (read: Read) => Promise<void>): Promise<T> {
+export async function stored<T>(
+  response: T,
+  format: Format,
+  hasExcerpts: boolean,
+  store: (read: Read) => Promise<void>,
+): Promise<T> {
   const storeWhole = (whole: unknown) => store(readResponse(whole, format));
   if (!(response instanceof Response)) await storeWhole(response);
   else if (!response.headers.get("content-type")?.includes("event-stream"))
     await storeWhole(await response.clone().json());
   else if (format === "openai-responses" && response.body)
-    return new Response(storing(response.body, storeWhole), response) as T;
+    return new Response(storing(response.body, hasExcerpts, storeWhole), response) as T;
   else throw new TypeError(`a stream in the format ${format} needs reply()`);
   return response;
 }
 
 /** The reader gets the last event only once the response is stored, so no tool runs before its call is in the log. */
-function storing(body: ReadableStream<BufferSource>, store: (whole: unknown) => Promise<void>): ReadableStream {
+function storing(
+  body: ReadableStream<BufferSource>,
+  hasExcerpts: boolean,
+  store: (whole: unknown) => Promise<void>,
+): ReadableStream {
   let pending = "";
   const pass = async (line: string, out: TransformStreamDefaultController<string>) => {
     if (line.startsWith("data:") && LAST_EVENTS.some((type) => line.includes(`"${type}"`))) {
       const { type, response } = JSON.parse(line.slice("data:".length));
       if (LAST_EVENTS.includes(type)) await store(response);
     }
-    out.enqueue(line);
+    out.enqueue(hasExcerpts ? bareLine(line) : line);
   };
   const byLine = new TransformStream<string, string>({
     async transform(text, out) {

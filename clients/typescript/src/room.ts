@@ -1,6 +1,7 @@
 // Reads that plan for a model's context. What shares it with the messages is too large for a query, so it is posted.
 
 import { Http, path } from "./http.js";
+import { digest } from "./json.js";
 import type { Room } from "./types.js";
 
 const FIELDS = [
@@ -28,13 +29,16 @@ export function readFor<T>(
   http: Http,
   id: string,
   route: "/window" | "/compaction",
-  options: Room & { preamble_id?: string; input_tokens?: number },
+  { lacks, ...options }: Room & { preamble_id?: string; lacks?: string; input_tokens?: number },
 ): Promise<T> {
   const [room, query] = splitRoom(options);
   const isPosted = Object.keys(room).some(
     (name) => !["model", "family", "old_reasoning"].includes(name) || query.preamble_id === undefined,
   );
-  return isPosted ? http.json("POST", path(id, route, query), room) : http.json("GET", path(id, route, options));
+  // Added only now, since a `preamble_id` of the caller also chooses the method.
+  const preamble_id = lacks === undefined ? query.preamble_id : digest([query.preamble_id, lacks]);
+  const url = path(id, route, { ...(isPosted ? query : options), preamble_id });
+  return isPosted ? http.json("POST", url, room) : http.json("GET", url);
 }
 
 /** `undefined` leaves it to the node, since an append with an unknown name is rejected. */

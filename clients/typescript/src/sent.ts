@@ -33,6 +33,8 @@ export interface Sent {
   events: LogEvent[];
   /** The seqs of those that were removed since. */
   removed: number[];
+  /** The seqs of those whose tool results stood for excerpts of other chats. For the last step, also the reply's own. */
+  excerpts: number[];
 }
 
 export interface SentOptions {
@@ -40,15 +42,17 @@ export interface SentOptions {
   step?: "first" | "last" | undefined;
 }
 
-type Page = Sent & { next_cursor: number | null };
+/** An older server has no `excerpts`. */
+type Page = Omit<Sent, "excerpts"> & { excerpts?: number[]; next_cursor: number | null };
 
 export async function readSent(http: Http, id: string, reply: number | string, { step }: SentOptions): Promise<Sent> {
-  const { next_cursor, ...sent } = await http.json<Page>("GET", eventPath(id, reply, "/sent", { step }));
+  const { next_cursor, excerpts = [], ...sent } = await http.json<Page>("GET", eventPath(id, reply, "/sent", { step }));
   for (let cursor = next_cursor; cursor !== null;) {
     const page: Page = await http.json("GET", path(id, `/events/${sent.seq}/sent`, { cursor, step }));
     sent.events.push(...page.events);
     sent.removed.push(...page.removed);
+    excerpts.push(...(page.excerpts ?? []));
     cursor = page.next_cursor;
   }
-  return sent;
+  return { ...sent, excerpts: [...new Set(excerpts)].sort((a, b) => a - b) };
 }

@@ -1,5 +1,7 @@
 // Notices that a function runs tools besides calling the model. Calling it again would run them again.
 
+import { messagesIn } from "./messages.js";
+
 /** Each tool result has one of these, in every format. */
 const RESULT = /tool_call_id|tool_use_id|_call_output|functionResponse|toolResult/;
 
@@ -17,8 +19,8 @@ export interface GivenRequest {
   hasRunTools(): boolean;
 }
 
-export function watched(request: any, tools: unknown): GivenRequest {
-  const messages: unknown[] = request.messages ?? request.input ?? request.contents ?? [];
+export function watched(request: object, tools: unknown): GivenRequest {
+  const messages = messagesIn(request);
   const count = messages.length;
   return { messages, hasRunTools: () => areRunnable(tools) || RESULT.test(JSON.stringify(messages.slice(count))) };
 }

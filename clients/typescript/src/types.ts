@@ -261,6 +261,8 @@ export interface WindowOptions extends ReadOptions, Room {
   converted?: string | undefined;
   /** Stands in the receipt for instructions and tools that are not posted. With it, a `model` alone posts nothing. */
   preamble_id?: string | undefined;
+  /** @internal What the excerpts of other chats lack. It becomes a part of `preamble_id`. */
+  lacks?: string | undefined;
   /** After a rejection: the token for the next attempt. `complete` and `reply` pass it themselves. */
   retry?: string;
   /** You retry a rejected call, so the window may ignore the steps of the fallback. `complete` and `reply` set it. */

@@ -1,72 +1,16 @@
-// The adapter under the real AI SDK, with a model that has Claude's rules: its reasoning is bound to all that precedes
-// it, and a request may have four cache breakpoints.
+// The adapter under the real AI SDK, with a model that has Claude's rules.
 
 import assert from "node:assert/strict";
-import { createHash } from "node:crypto";
 import { test } from "node:test";
 
 import { recallTool } from "fastpaca/ai-sdk";
 
-import { App, calls, says, use } from "./sdk-app.js";
+import { calls, says, use } from "./sdk-app.js";
+import { count, lines, open, rejects } from "./sdk-claude.js";
 import * as ai from "./sdk-version.js";
 import { fp } from "./support.js";
 
 const mark = { anthropic: { cacheControl: { type: "ephemeral" } } };
-const lines = (name, count) => Array.from({ length: count }, (_, at) => `${name} line ${at}`).join("\n");
-const count = (value, pattern) => JSON.stringify(value).match(pattern)?.length ?? 0;
-const signatureOf = (prefix) =>
-  createHash("sha1")
-    .update(JSON.stringify(prefix, (name, value) => (name === "providerOptions" ? undefined : value)))
-    .digest("hex");
-
-/** Each response of the script begins with reasoning. `app.rejected` has the reasons for which requests were rejected. */
-async function open(script, { limit = Infinity, call, ui, ...setup } = {}) {
-  const stream = (given) =>
-    ai.toUIMessageStream({
-      stream: ai.streamText({ ...given, stopWhen: ai.isStepCount(20), ...call?.(given) }).stream,
-      ...ui,
-    });
-  let signature;
-  const reasoning = () => [
-    { type: "reasoning-start", id: "r" },
-    { type: "reasoning-end", id: "r", providerMetadata: { anthropic: { signature } } },
-  ];
-  const app = new App(() => [...reasoning(), ...(script.shift() ?? says("Fine."))], {
-    context: 50_000,
-    stream,
-    ...setup,
-  });
-  const { doStream } = app.model;
-  const faultOf = ({ prompt, tools }) => {
-    const size = Math.ceil(JSON.stringify([prompt, tools]).length / 4);
-    if (size > limit) return `prompt is too long: ${size} tokens > ${limit} maximum`;
-    if (count([prompt, tools], /cacheControl/g) > 4) return "too many breakpoints";
-    const isStale = (part, at) =>
-      part.type === "reasoning" &&
-      part.providerOptions.anthropic.signature !== signatureOf([tools, prompt.slice(0, at)]);
-    return prompt.some(({ content }, at) => [content].flat().some((part) => isStale(part, at)))
-      ? "stale reasoning"
-      : undefined;
-  };
-  Object.assign(app.model, {
-    modelId: "claude-opus-5-5",
-    doStream(options) {
-      const message = faultOf(options);
-      if (message)
-        throw new ai.APICallError({
-          message: app.rejected[app.rejected.push(message) - 1],
-          statusCode: 400,
-          url: "",
-          requestBodyValues: {},
-        });
-      signature = signatureOf([options.tools, options.prompt]);
-      return doStream(options);
-    },
-  });
-  app.rejected = [];
-  app.tools.read = { inputSchema: ai.jsonSchema({ type: "object" }), execute: () => lines("File", 300) };
-  return { app, page: await app.page() };
-}
 
 const reads = (length) => Array.from({ length }, (_, at) => calls(use("read", `c${at}`)));
 
@@ -160,16 +104,6 @@ test("a step that is rejected as too long is shortened and sent once more, and n
     assert.deepEqual([app.ran.length, /TASK/.test(app.lastPrompt)], [turns ? 0 : 1, true]);
   }
 });
-
-/** Lets the model reject prompts for a reason that the server does not know. */
-function rejects(app, isBad, statusCode = 400) {
-  const { doStream } = app.model;
-  app.model.doStream = (call) => {
-    if (!isBad(JSON.stringify(call.prompt))) return doStream(call);
-    app.rejected.push("E1234");
-    throw new ai.APICallError({ message: "E1234", statusCode, url: "", requestBodyValues: {}, isRetryable: false });
-  };
-}
 
 for (const [when, script, isBad] of [
   ["at the first step", [calls("look")], (prompt) => /"toolName":"query"/.test(prompt)],

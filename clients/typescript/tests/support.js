@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync } from "node:fs";
 import { createServer, request } from "node:http";
 import { after } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -91,6 +91,37 @@ export async function proxy(t, fate, url = fp.url) {
   const relay = { url: `http://127.0.0.1:${server.address().port}`, bytes: 0, cut: () => server.closeAllConnections() };
   t.after(() => (server.close(), relay.cut()));
   return relay;
+}
+
+/** A server that wipes its files soon after an erasure. `wipe` erases a chat, and resolves to the bytes of all files. */
+export async function wiping(t) {
+  const directory = mkdtempSync("wiping-");
+  const client = await embedded(directory, { settings: { api_key: KEY, erase_within_ms: 1_000 } });
+  t.after(() => client.close());
+  async function wipe(id) {
+    const { erasure } = await client.erase(id);
+    const headers = { authorization: `Bearer ${KEY}` };
+    await until(async () => (await (await fetch(`${client.url}/v1/erasures/${erasure}`, { headers })).json()).done_at);
+    const files = readdirSync(directory, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile());
+    // No chat has been idle for long enough to be sealed, so nothing is compressed.
+    assert.ok(!files.some(({ name }) => name.endsWith(".sealed")));
+    return Buffer.concat(files.map(({ parentPath, name }) => readFileSync(`${parentPath}/${name}`)));
+  }
+  return { client, wipe };
+}
+
+/** Makes a new user with one chat, and returns that chat. Its `others` is the user's scope. */
+export async function source(text = "My passport is QZ4711.", client = fp) {
+  const others = { user: crypto.randomUUID() };
+  const chat = client.conversation(crypto.randomUUID(), { format: "openai-chat", metadata: others });
+  await chat.append([text].flat().map(user));
+  return { chat, id: chat.id, others };
+}
+
+/** Returns a function that returns the package's warnings so far. */
+export function warnings(t) {
+  const { mock } = t.mock.method(console, "warn", () => {});
+  return () => mock.calls.map((call) => call.arguments.join(" ")).join("\n");
 }
 
 export async function freePort() {

@@ -6,7 +6,7 @@ import { recovering, Recovery } from "../recovery.js";
 import { readable, readerOf } from "../streams.js";
 import { repeatedDownload } from "./downloads.js";
 import type { Prompt } from "./request.js";
-import { Model, ModelCall, modelPrompt } from "./sdk.js";
+import { Model, ModelCall, modelPrompt, withMethods } from "./sdk.js";
 
 /** The attempts of one step. */
 export interface Retries {
@@ -49,6 +49,5 @@ export function withRecovery(model: Model, recovery: Recovery, retries: Retries)
     const stream = await recovering(open, recovery, shouldRetry);
     return { ...result, stream: readable(stream, stream.close) };
   };
-  const bound = (value: unknown) => (typeof value === "function" ? value.bind(model) : value);
-  return new Proxy(model, { get: (_, name) => (name === "doStream" ? doStream : bound(Reflect.get(model, name))) });
+  return withMethods(model, { doStream });
 }

@@ -4,7 +4,7 @@ import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { isRefused, path } from "../http.js";
 import { hasSignedLinks } from "../links.js";
-import { owned, OwnerOptions } from "../owner.js";
+import { owned, OwnerOptions, withoutOwner } from "../owner.js";
 import { readable } from "../streams.js";
 import type { FormattedEvent, Metadata, Part, QueueState, ShowOptions } from "../types.js";
 import { isConverted, UIMessage } from "./message.js";
@@ -56,7 +56,7 @@ export async function history<Message = any>(
   id: string,
   given: HistoryOptions = {},
 ): Promise<History<Message>> {
-  const { owned_by, ...options } = given;
+  const options = withoutOwner(given);
   client = owned(client, id, given);
   try {
     const { version, queued, due } = await stateOf(client, id);

@@ -1,7 +1,7 @@
 // User messages that wait for the current turn to end.
 
 import type { Fastpaca } from "../client.js";
-import { owned } from "../owner.js";
+import { owned, OwnerOptions } from "../owner.js";
 import { estimatorFor } from "../room.js";
 import { invalid, userMessage } from "./message.js";
 import { nameOf } from "./room.js";
@@ -16,7 +16,7 @@ import type { TurnOptions } from "./turn.js";
 export async function enqueue(
   client: Fastpaca,
   body: TurnBody,
-  { convertDataPart, model, ...rest }: Pick<TurnOptions, "convertDataPart" | "model" | "owned_by"> = {},
+  { convertDataPart, model, ...rest }: Pick<TurnOptions, "convertDataPart" | "model"> & OwnerOptions = {},
 ): Promise<{ queued?: number }> {
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
   const last = messagesOf(body).at(-1);

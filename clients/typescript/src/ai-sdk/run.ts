@@ -9,9 +9,11 @@ import { marked } from "../instructions.js";
 import { digest } from "../json.js";
 import { CHANGED, changed } from "../receipts.js";
 import { Attempt, firstQuery, Recovery } from "../recovery.js";
+import { referencesIn, statedTokens, withReplaced } from "../references.js";
 import type { NextRequest, RequestOptions, Room } from "../types.js";
 import { withBreakpoints } from "./breakpoints.js";
 import { checkSteps } from "./check.js";
+import type { Excerpts } from "./excerpts.js";
 import type { WindowFields } from "./metadata.js";
 import { withRecovery } from "./model.js";
 import { converting } from "./outputs.js";
@@ -49,6 +51,7 @@ export interface RunContext {
     prepareStep?: PrepareStepFunction<ToolSet>;
     onStart?: (call: object) => unknown;
   };
+  excerpts: Excerpts;
   /** `tools` convert the stored results, in place of those of the turn. */
   read(query: RequestOptions, tools?: Tools): Promise<NextRequest>;
 }
@@ -131,7 +134,7 @@ export class Run {
     if (own?.messages) this.added = undefined;
     if (this.added === undefined) {
       if (this.results.length === 0) this.first = { receipt: this.window.receipt && changed(this.window.receipt) };
-      return own;
+      return this.context.excerpts.prepare(step, own);
     }
     const overrides = Object.fromEntries(Object.entries(own ?? {}).filter(([, value]) => value != null));
     const call = { ...this.call, ...step, instructions: own?.system ?? instructions, ...overrides };
@@ -141,12 +144,19 @@ export class Run {
 
     const { system, messages } = this.prompt(call.instructions);
     this.instructions = { given: call.instructions, sent: system };
-    const { client, id, options } = this.context;
-    const caller = { http: client.http, id, room: () => this.room, fallback: options.fallback };
+    const { client, id, options, excerpts } = this.context;
+    const caller = {
+      http: client.http,
+      id,
+      others: excerpts.others,
+      room: () => this.room,
+      fallback: options.fallback,
+    };
     const recovery = new Recovery(caller, () => this.attempt());
     this.recovery = recovery;
     this.rejected = undefined;
-    const model = withRecovery(await resolved(call.model, step.model), recovery, {
+    const expanding = excerpts.wrap(await resolved(call.model, step.model), () => this.isPlain);
+    const model = withRecovery(expanding, recovery, {
       messages,
       refit: () => this.refit(recovery).then(() => this.prompt(call.instructions)),
       withinLimit: (isAdvised) => this.withinLiftedLimit(call.instructions, isAdvised),
@@ -217,8 +227,8 @@ export class Run {
   /** A count takes a request. No text has more tokens than bytes, so most runs need none. */
   private surelyFits(fresh: ModelMessage[], bill = 0): boolean {
     const atMost = (messages: ModelMessage[]) => {
-      const { text, files } = contentOf(messages);
-      return new TextEncoder().encode(text).length + files * FILE_TOKENS + messages.length * MESSAGE_TOKENS;
+      const { text, tokens } = this.measure(messages);
+      return new TextEncoder().encode(text).length + tokens;
     };
     const { used_tokens, reserved_tokens = 0 } = this.window;
     return (
@@ -377,7 +387,7 @@ export class Run {
   /** Counted as instructions, with the empty window of version 0. */
   private async count(messages: ModelMessage[]): Promise<number> {
     if (messages.length === 0) return 0;
-    const { text, files } = contentOf(messages);
+    const { text, tokens } = this.measure(messages);
     const query = {
       model: this.room.model,
       instructions: text.slice(0, COUNT_CHARACTERS_MAX),
@@ -385,10 +395,16 @@ export class Run {
       at_version: 0,
     };
     const { reserved_tokens = 0 } = await this.patiently(() => this.context.client.window(this.context.id, query));
-    return (
-      reserved_tokens * Math.max(1, text.length / COUNT_CHARACTERS_MAX) +
-      files * FILE_TOKENS +
-      messages.length * MESSAGE_TOKENS
+    return reserved_tokens * Math.max(1, text.length / COUNT_CHARACTERS_MAX) + tokens;
+  }
+
+  /** The text of messages, and the tokens of all else. A reference to other chats counts as the tokens that it states. */
+  private measure(messages: ModelMessage[]): { text: string; tokens: number } {
+    const references = referencesIn(messages, this.isPlain);
+    const { text, files } = contentOf(
+      references.length > 0 ? withReplaced(messages, this.isPlain, () => "") : messages,
     );
+    const excerpts = references.reduce((sum, reference) => sum + statedTokens(reference), 0);
+    return { text, tokens: excerpts + files * FILE_TOKENS + messages.length * MESSAGE_TOKENS };
   }
 }

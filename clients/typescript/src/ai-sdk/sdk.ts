@@ -145,6 +145,14 @@ export async function resolved(chosen: LanguageModel, own: LanguageModel): Promi
   return (specificationVersion === "v3" ? model : wrapLanguageModel({ model, middleware: {} })) as Model;
 }
 
+/** A view of a model with other methods. Its own keep their access to its private fields. */
+export function withMethods(model: Model, methods: Record<string, (call: ModelCall) => unknown>): Model {
+  const bound = (value: unknown) => (typeof value === "function" ? value.bind(model) : value);
+  const get = (_: Model, name: string) =>
+    Object.hasOwn(methods, name) ? methods[name] : bound(Reflect.get(model, name));
+  return new Proxy(model, { get });
+}
+
 /** Messages as a model gets them, for a retry. This is the only use of the SDK's internals. */
 export async function modelPrompt(
   model: Model,

@@ -2,10 +2,12 @@
 
 import type { ModelMessage } from "ai";
 
+import { OTHERS_TOOL, referenceOf, referencesIn, statedTokens } from "../references.js";
 import { withEachPart } from "./parts.js";
 
 /** What stays of a result that the model has read: about 64 tokens. */
 const CUT_CHARACTERS = 256;
+const CHARACTERS_PER_TOKEN = 4;
 
 /**
  * Cuts old results, then drops old rounds, and shortens the newest round only if it still does not fit. That frees
@@ -31,7 +33,8 @@ export async function shortenTo(
   }
 
   let newest = whole;
-  for (let length = JSON.stringify(whole).length; length > CUT_CHARACTERS;) {
+  const excerpts = referencesIn(whole, false).reduce((sum, reference) => sum + lengthOf(reference), 0);
+  for (let length = JSON.stringify(whole).length + excerpts; length > CUT_CHARACTERS;) {
     const share = (max - used) / (await count(newest));
     if (share >= 1) break;
     length = Math.max(CUT_CHARACTERS, Math.floor(0.8 * share * length));
@@ -48,10 +51,17 @@ export function withoutReasoning(messages: ModelMessage[]): ModelMessage[] {
 
 /** What a provider has run is in the assistant's message, and is accepted only whole. */
 function shortened(round: ModelMessage[], length: number): ModelMessage[] {
+  // A reference to other chats stays whole or is replaced, so those of a round share one length, and the first stay.
+  let left = length;
+  const cutResult = ({ toolName, output }: any) => {
+    const reference = toolName === OTHERS_TOOL ? referenceOf(output.value) : undefined;
+    if (reference === undefined) return cutOutput(output, length);
+    left -= lengthOf(reference);
+    return left >= 0 ? output : { ...output, value: "[excerpts of other chats omitted]" };
+  };
   return round.map((message) =>
     withEachPart(message, (part) => {
-      if (part.type === "tool-result" && message.role === "tool")
-        return { ...part, output: cutOutput(part.output, length) };
+      if (part.type === "tool-result" && message.role === "tool") return { ...part, output: cutResult(part) };
       if (part.type !== "tool-call" || part.providerExecuted || JSON.stringify(part.input ?? {}).length <= length)
         return part;
       return {
@@ -62,6 +72,11 @@ function shortened(round: ModelMessage[], length: number): ModelMessage[] {
       };
     }),
   );
+}
+
+/** That of its excerpts. */
+function lengthOf(reference: string): number {
+  return CHARACTERS_PER_TOKEN * statedTokens(reference);
 }
 
 /** Files stay, unless the output is cut as an old one. */

@@ -9,6 +9,7 @@ import { copy, digest, isEqual } from "../json.js";
 import { RECALL_TOOL } from "../recall.js";
 import { CHANGED } from "../receipts.js";
 import type { NextRequest, Room } from "../types.js";
+import type { Excerpts } from "./excerpts.js";
 import { converting } from "./outputs.js";
 import type { Sent } from "./receipt.js";
 import type { StepRequest } from "./record.js";
@@ -31,6 +32,7 @@ type Started = Call & { messages?: ModelMessage[]; headers?: Record<string, stri
 /** What a turn needs of its model calls. */
 export interface Calls {
   prompt: Prompt & Callbacks;
+  excerpts: Excerpts;
   sentBefore(chunk: Chunk): Sent;
   /** Describes the step that the reply's stream has just begun, counted from 0. */
   requestOf(step: number): StepRequest;
@@ -39,22 +41,27 @@ export interface Calls {
   tools?: Tools;
 }
 
-/** Without a context size, the request has no callbacks of ours, so nothing more is learnt about the call. */
+/** Without a context size, no step is fitted, and nothing more is learnt about the call. */
 export async function unfitted(
   { prepareStep, onStart, cache_ttl, ...call }: Call & Callbacks & { cache_ttl?: string },
-  read: RunContext["read"],
+  { read, excerpts }: Pick<RunContext, "read" | "excerpts">,
 ): Promise<Calls> {
   const { model, instructions, tools } = await roomOf(call);
   // The call is not posted, so that the budget stays for the messages alone.
   const preamble_id = digest([instructions, staysApart(normalised("ai-sdk", call.instructions), cache_ttl), tools]);
   const window = await read({ model, preamble_id, recall: Object.hasOwn(tools ?? {}, RECALL_TOOL) || undefined });
-  const callbacks = { ...(prepareStep && { prepareStep }), ...(onStart && { onStart, experimental_onStart: onStart }) };
+  const prepare = excerpts.isOn ? async (step: Step) => excerpts.prepare(step, await prepareStep?.(step)) : prepareStep;
+  const callbacks = {
+    ...(prepare && { prepareStep: prepare }),
+    ...(onStart && { onStart, experimental_onStart: onStart }),
+  };
   const prompt = promptOf(window, call.instructions);
   // Version 5 takes only a text as `system`.
   const isMisplaced = typeof prompt.system === "object" && (await isVersion5());
   const moved = isMisplaced && { messages: [prompt.system, ...prompt.messages].flat(), allowSystemInMessages: true };
   return {
     prompt: { ...(moved || prompt), ...callbacks },
+    excerpts,
     sentBefore: () => sentWith(window, call),
     requestOf: () => unseen(call),
     room: {},
@@ -115,6 +122,10 @@ export class Steps implements Calls {
     };
     const callbacks: Callbacks = { onStart, experimental_onStart: onStart, prepareStep };
     return { ...(system && { system }), messages, allowSystemInMessages: true, ...callbacks };
+  }
+
+  get excerpts(): Excerpts {
+    return this.context.excerpts;
   }
 
   get room(): Room {

@@ -1,8 +1,10 @@
 // The tools of a turn.
 
 import type { Fastpaca } from "../client.js";
+import type { RecallOthersOptions } from "../others.js";
 import { owned, OwnerOptions } from "../owner.js";
 import type { RecallOptions } from "../recall.js";
+import type { Metadata } from "../types.js";
 import { converting } from "./outputs.js";
 import { unsupported } from "./sdk.js";
 
@@ -17,6 +19,15 @@ export function recallTool(client: Fastpaca, id: string, options: RecallOptions 
   const execute = (input: unknown, call?: { [TOOLS]?: Tools }) =>
     chat.recall(input, { converted: converting(call?.[TOOLS]).converted?.split(","), ...options });
   return { ...chat.recallTool(), execute };
+}
+
+/** Lets the model search the user's other chats. Name it `recall_other_chats`, and give `turn` the same `others`. */
+export function recallOthersTool(
+  client: Fastpaca,
+  id: string,
+  { max_tokens, ...scope }: RecallOthersOptions & OwnerOptions & { others: Metadata },
+): any {
+  return client.conversation(id, { ...scope, format: "ai-sdk" }).recallOthersTool({ max_tokens });
 }
 
 /**

@@ -3,10 +3,12 @@
 import type { Chat, ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { isRefused } from "../http.js";
-import { Owner } from "../owner.js";
+import { Others } from "../others.js";
+import { Owner, withoutOwner } from "../owner.js";
 import { estimatorFor } from "../room.js";
 import { differences, missingMetadata, withDefaults } from "../settings.js";
-import type { Conversation, Instructions, RequestOptions, Room, Settings } from "../types.js";
+import type { Conversation, Instructions, Metadata, RequestOptions, Room, Settings } from "../types.js";
+import { Excerpts } from "./excerpts.js";
 import { ConvertDataPart, invalid } from "./message.js";
 import { converting } from "./outputs.js";
 import { Pace } from "./pace.js";
@@ -43,7 +45,7 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
       prepareStep?: Callbacks["prepareStep"];
     };
   };
-  /** Your own `prepareStep`. Give it here, because with `context_tokens` the request has one too. */
+  /** Your own `prepareStep`. Give it here, because with `context_tokens` or `others` the request has one too. */
   prepareStep?: Callbacks["prepareStep"] | undefined;
   /** Your own `onStart`. Give it here, because with `context_tokens` the request has one too. */
   onStart?: Callbacks["onStart"] | undefined;
@@ -89,7 +91,7 @@ export type FittedTurn<T extends Tools | undefined = undefined> = Turn<T> & { re
 export function turn<T extends Tools | undefined = undefined>(
   client: Fastpaca,
   body: TurnBody,
-  options: TurnOptions<T> & { context_tokens: number },
+  options: TurnOptions<T> & ({ context_tokens: number } | { others: Metadata }),
 ): Promise<FittedTurn<T>>;
 export function turn<T extends Tools | undefined = undefined>(
   client: Fastpaca,
@@ -101,8 +103,8 @@ export async function turn<T extends Tools | undefined = undefined>(
   body: TurnBody,
   options: TurnOptions<T> = {},
 ): Promise<Turn<T>> {
-  const { agent, context_tokens, output_tokens, instructions, cache_ttl, fallback, onStart, ...others } = options;
-  const { family, old_reasoning, ...given } = others;
+  const { agent, context_tokens, output_tokens, instructions, cache_ttl, fallback, onStart, ...more } = options;
+  const { family, old_reasoning, ...given } = withoutOwner(more);
   const {
     model = agent?.settings.model,
     prepareStep = agent?.settings.prepareStep,
@@ -118,7 +120,6 @@ export async function turn<T extends Tools | undefined = undefined>(
     generateMessageId,
     convertDataPart,
     summarise,
-    owned_by,
     ...settings
   } = rest;
   const call = { output_tokens, model, prepareStep, onStart, instructions, tools, activeTools };
@@ -126,6 +127,7 @@ export async function turn<T extends Tools | undefined = undefined>(
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
   const owner = Owner.of(client, body.id, options);
   client = owner?.client ?? client;
+  const others = new Others(client.http, body.id, options);
   const create = withDefaults(owner?.addTo(settings) ?? settings, context_tokens);
   if (String(if_replying) === "queue") throw new TypeError("a turn cannot wait: store the message with `enqueue`");
   if (body.trigger === "queue-message") throw invalid("the route must pass a `queue-message` to `enqueue`");
@@ -147,9 +149,11 @@ export async function turn<T extends Tools | undefined = undefined>(
       mayStop = stored.replaces === true && if_replying === "stop";
       const read = (query: RequestOptions, ofCall?: Tools) =>
         readWindow(client, chat.id, { ...query, cache_ttl, family, old_reasoning }, stored, ofCall ?? tools);
+      const excerpts = new Excerpts(others, read, warn);
+      const context = { client, id: chat.id, read: excerpts.read, excerpts };
       const steps = await (context_tokens === undefined
-        ? unfitted({ ...call, cache_ttl }, read)
-        : Steps.read({ client, id: chat.id, options: { ...call, context_tokens, agent, fallback }, read }));
+        ? unfitted({ ...call, cache_ttl }, context)
+        : Steps.read({ ...context, options: { ...call, context_tokens, agent, fallback } }));
       const { prompt } = steps;
       const pace = new Pace(batch_ms);
       const writer = new Writer(messageId, continued?.message, { from_queue: stored.fromQueue }, steps, pace, warn);
@@ -160,6 +164,7 @@ export async function turn<T extends Tools | undefined = undefined>(
         continues: continued?.seq,
         idle_seconds,
         estimator,
+        others,
         ...batches,
       });
       reply.outcome.then(

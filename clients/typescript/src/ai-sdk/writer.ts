@@ -65,12 +65,16 @@ export class Writer {
       if (chunk.type === "tool-input-available")
         for (const calls of [this.calls, this.open]) calls.add(chunk.toolCallId);
       if (closesCall(chunk)) this.open.delete(chunk.toolCallId);
+      this.steps.excerpts.check(chunk);
       if (!isKnownChunk(chunk.type))
         this.warn(
           `a chunk of the unknown type ${chunk.type} is stored as a part \`data-unknown-chunk\`, which no model reads.`,
         );
     });
-    const sentBefore = (chunk: Chunk) => this.steps.sentBefore(chunk);
+    const sentBefore = (chunk: Chunk) => ({
+      ...this.steps.sentBefore(chunk),
+      ...(this.steps.excerpts.hasChanged && { hasChanged: true }),
+    });
     const receipt = new MessageReceipt(sentBefore, this.continued);
     const record = new StepRecord((step) => this.steps.requestOf(step), this.continued);
     const converted = withModelOutputs(chunks, (chunk) => sentBefore(chunk).tools, this.continued);

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 
-import { tool } from "ai";
+import { isStepCount, tool } from "ai";
 import { renderToString } from "react-dom/server";
 import { z } from "zod";
 
-import { anthropic } from "./providers.js";
+import { anthropic, requests } from "./providers.js";
 
 const model = anthropic("claude-sonnet-5-5");
 const tools = { stock: tool({ inputSchema: z.object({ sku: z.string() }), needsApproval: true, execute: () => 7 }) };
@@ -43,3 +43,18 @@ for (const response of [
 ])
   assert.deepEqual([response.status, await response.text()], [403, "not_owner"]);
 await assert.rejects(Page(context), { code: "not_owner" });
+
+await fp
+  .conversation("chat-2", { owned_by: { user: signedIn } })
+  .append({ role: "user", content: "I ordered QZ4711." });
+const body = { id: "chat-3", messages: [asks("What did I order?")] };
+const { request: call, save, done } = await begin(body);
+save(() =>
+  toUIMessageStream(streamText({ model, ...call, activeTools: ["recall_other_chats"], stopWhen: isStepCount(2) })),
+);
+await done;
+assert.match(JSON.stringify(requests.at(-1)), /QZ4711/);
+const { messages } = await history(fp, body.id);
+const { output } = messages[1].parts.find(isToolUIPart);
+const sources = await fp.conversation(body.id, { others: { user: signedIn } }).sources(output);
+assert.deepEqual(sources, [{ conversation: "chat-2", seq: 1 }]);

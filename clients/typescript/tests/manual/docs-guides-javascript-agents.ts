@@ -140,6 +140,21 @@ await say("awaits-approval", "Is A-19 in stock?");
 assert.equal((await fp.conversation("awaits-approval", options).messages()).at(-1).type, "function_call");
 agent.tools = tools;
 
+// Both frameworks read excerpts of other chats, and store only their reference.
+const remembering = Object.assign(options, { others: { user: "42" } });
+await fp.conversation("source", remembering).append({ role: "user", content: "I ordered QZ4711." });
+const { name, description, parameters } = fp.conversation("source", remembering).recallOthersTool();
+for (const tell of [ask, say]) {
+  const recalling = fp.conversation(`recalls-${tell.name}`, remembering);
+  const recall = (input: unknown) => recalling.recallOthers(input);
+  langchainTools.unshift(langchainTool(recall, { name, description, schema: parameters }) as never);
+  agent.tools.unshift(agentTool({ name, description, parameters, strict: false, execute: recall }));
+  await tell(recalling.id, "What did I order?");
+  assert.match(requests.at(-1).input.at(-1).output, /QZ4711/);
+  assert.match((await recalling.messages())[2].output, /^\[excerpts of other chats/);
+  for (const list of [langchainTools, agent.tools]) list.shift();
+}
+
 // Without the abort, the result of the tool would wait for a minute.
 for (const tell of [ask, say]) {
   const stop = new AbortController();

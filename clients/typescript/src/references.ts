@@ -1,0 +1,88 @@
+// Finds the references to other chats in the messages of a request, in any format. Only a result of the tool itself
+// counts, since a fetched page or a user's message may contain a reference too.
+
+import { copy } from "./json.js";
+
+/** The server knows this name. */
+export const OTHERS_TOOL = "recall_other_chats";
+
+const REFERENCE = String.raw`(\[excerpts of other chats, \d+ tokens: [\w-]+\])`;
+/** Each pattern captures what precedes the reference, and the reference. */
+const IN_RESULT = new RegExp(`^()${REFERENCE}`, "g");
+/** A fallback turns Gemini's result into the JSON of its object. */
+const OBJECT = String.raw`\{"\w+": ?"`;
+const IN_PLAIN_RESULT = new RegExp(`^(|${OBJECT})${REFERENCE}`, "g");
+/** The fallback's step `text` makes a result a record. */
+const LABEL = String.raw`\[Record: the tool ${OTHERS_TOOL} returned this output\.[^\]\n]*\]\n`;
+const IN_RECORD = new RegExp(`((?:^|\n)${LABEL}(?: |${OBJECT}))${REFERENCE}`, "g");
+const NOT_CONTENT = ["type", "cache_control", "providerOptions"];
+
+/** Where a text is. */
+type Place = [holder: any, key: string];
+
+/** With `isPlain`, a fallback may have rewritten the messages. */
+export function referencesIn(messages: readonly object[], isPlain: boolean): string[] {
+  return [...placesIn(messages, isPlain)].flatMap(([[holder, key], pattern]) =>
+    [...holder[key].matchAll(pattern)].map((match) => match[2]),
+  );
+}
+
+/** A copy of the messages. */
+export function withReplaced<Messages extends readonly object[]>(
+  messages: Messages,
+  isPlain: boolean,
+  textOf: (reference: string) => string,
+): Messages {
+  const copied = copy(messages);
+  for (const [[holder, key], pattern] of placesIn(copied, isPlain))
+    holder[key] = holder[key].replace(pattern, (_: string, before: string, found: string) => before + textOf(found));
+  return copied;
+}
+
+/** Whether a result has its reference elsewhere than at its start, as after `JSON.stringify`. */
+export function hasMisplaced(messages: readonly object[]): boolean {
+  return [...placesIn(messages, false)].some(([[holder, key]]) => holder[key].search(REFERENCE) > 0);
+}
+
+/** The reference with which a result begins. */
+export function referenceOf(result: unknown): string | undefined {
+  return typeof result === "string" ? result.match(IN_RESULT)?.[0] : undefined;
+}
+
+/** The tokens of a reference's excerpts. */
+export function statedTokens(reference: string): number {
+  return Number(reference.match(/\d+/));
+}
+
+function* placesIn(messages: readonly any[], isPlain: boolean): Generator<[Place, RegExp]> {
+  const tools = new Map<unknown, string>();
+  for (const message of messages) {
+    for (const part of [message, message.tool_calls, message.content, message.parts].flat()) {
+      if (typeof part !== "object" || part === null) continue;
+      const call = part.toolUse ?? part;
+      const id = call.toolUseId ?? call.call_id ?? call.id;
+      if (id && (call.input ?? call.arguments ?? call.function)) tools.set(id, (call.function ?? call).name);
+      const result = resultOf(part, tools);
+      if (result) yield [result, isPlain ? IN_PLAIN_RESULT : IN_RESULT];
+      const key = part === message ? "content" : "text";
+      if (isPlain && message.role === "user" && typeof part[key] === "string") yield [[part, key], IN_RECORD];
+    }
+  }
+}
+
+/** The first text of a result of the tool. `tools` has the names of the calls so far, by their IDs. */
+function resultOf(part: any, tools: Map<unknown, string>): Place | undefined {
+  const result = part.functionResponse ?? part.toolResult ?? part;
+  const id = result.tool_call_id ?? result.tool_use_id ?? result.call_id ?? part.toolResult?.toolUseId;
+  if ((part.functionResponse?.name ?? part.toolName ?? tools.get(id)) !== OTHERS_TOOL) return undefined;
+  return firstText(result, ["content", "output", "response"]);
+}
+
+function firstText(holder: any, keys: string[]): Place | undefined {
+  for (const key of keys.filter((each) => !NOT_CONTENT.includes(each))) {
+    const value = holder[key];
+    const place = typeof value === "string" ? ([holder, key] as Place) : value && firstText(value, Object.keys(value));
+    if (place) return place;
+  }
+  return undefined;
+}
