@@ -24,14 +24,17 @@ from urllib.parse import unquote
 ROOT = Path(__file__).resolve().parents[2]
 FILES = ROOT / "target/artifacts"
 SECONDS_MAX = 60
+REPLY = "Everything is in stock."
 NAMES = dict(re.findall(r"^(\w+)_name=(.*)", (ROOT / ".ci/release/names").read_text(), re.MULTILINE))
 LOCKED = json.loads((ROOT / "clients/typescript/package.json").read_text())["devDependencies"]
-# The README's example connects to a server that is already running.
+# The README's example connects to a server that is already running. This starts one, and then prints what it stored.
 AROUND_README = """import { embedded } from "fastpaca/embedded";
 const fp = await embedded(undefined, { settings: { api_key: "the-key-of-the-test" } });
 Object.assign(process.env, { FASTPACA_URL: fp.url, FASTPACA_API_KEY: "the-key-of-the-test" });
 await import("./readme.js");
-for await (const { last_seq } of fp.conversations()) console.log(last_seq);"""
+for await (const { id } of fp.conversations()) {
+  for await (const event of fp.conversation(id).events()) console.log(JSON.stringify(event));
+}"""
 
 
 def run(*command: str | Path) -> str:
@@ -41,6 +44,12 @@ def run(*command: str | Path) -> str:
 def example(page: str, language: str, containing: str) -> str:
     blocks: list[str] = re.findall(rf"^```{language}\n(.*?)^```", (ROOT / page).read_text(), re.MULTILINE | re.DOTALL)
     return next(block for block in blocks if containing in block)
+
+
+# The packages' tests run these too. Here they only show that an installed package works.
+README_PYTHON = example("README.md", "python", "embedded")
+README_TYPESCRIPT = example("README.md", "ts", "new Fastpaca()")
+EMBEDDED_TYPESCRIPT = example("docs/clients/typescript.md", "ts", "fastpaca/embedded")
 
 
 @contextmanager
@@ -97,7 +106,7 @@ def check_wheel() -> None:
     run(sys.executable, "-m", "venv", "env")
     run("env/bin/pip", "install", "--no-index", "--no-deps", "--find-links", FILES, NAMES["pypi"])
     run("env/bin/pip", "install", NAMES["pypi"], "openai")
-    assert run("env/bin/python", "-c", example("README.md", "python", "embedded")) == "Everything is in stock.\n"
+    assert REPLY in run("env/bin/python", "-c", README_PYTHON)
 
 
 def check_client_wheel() -> None:
@@ -116,10 +125,11 @@ def check_npm() -> None:
         run(*install, f"--registry=http://127.0.0.1:{registry.server_port}", f"fastpaca@npm:{NAMES['npm']}")
         registry.shutdown()
     assert len(list(Path("node_modules").glob(f"{NAMES['npm']}-server-*"))) == 1
-    Path("embedded.js").write_text(example("docs/clients/typescript.md", "ts", "fastpaca/embedded"))
+    Path("embedded.js").write_text(EMBEDDED_TYPESCRIPT)
     run("node", "embedded.js")
-    Path("readme.js").write_text(example("README.md", "ts", "new Fastpaca()"))
-    assert run("node", "--input-type=module", "--eval", AROUND_README) == "2\n"
+    Path("readme.js").write_text(README_TYPESCRIPT)
+    last_event = run("node", "--input-type=module", "--eval", AROUND_README).splitlines()[-1]
+    assert json.loads(last_event)["role"] == "assistant" and REPLY in last_event, last_event
 
 
 def main() -> None:

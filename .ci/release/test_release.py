@@ -13,6 +13,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import unquote
 
+import install
 import pytest
 
 ROOT = Path(__file__).parents[2]
@@ -106,3 +107,9 @@ def test_a_registrys_page_installs_from_there_and_links_to_the_repository(page: 
     assert own
     assert all(target.startswith("https://") for target in targets)
     assert all((ROOT / path).exists() for path in own)
+
+
+def test_the_examples_that_a_release_runs_are_still_in_the_manual() -> None:
+    assert "chat.complete(" in install.README_PYTHON
+    assert "chat.complete(" in install.README_TYPESCRIPT
+    assert "await embedded(" in install.EMBEDDED_TYPESCRIPT
