@@ -22,7 +22,7 @@ jobs:
         with: { persist-credentials: false }
       - uses: ./.github/actions/setup
       # `.ci/run` skips no suite, and installs llama.cpp and Ollama with micromamba.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with: { micromamba-version: 2.9.0-0, init-shell: none, post-cleanup: none }
       # The lints ask git for the files. In a container, the checkout belongs to another user, which git rejects.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -19,7 +19,8 @@ jobs:
       FRAMEWORKS: ${{ matrix.frameworks }}
       FASTPACA_TEST_NO_SKIP: 1
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    # On two cores, the build takes a quarter of an hour, and so do the tests.
+    timeout-minutes: 90
     container:
       image: rust:1-bookworm
       options: --init
