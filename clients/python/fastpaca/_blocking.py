@@ -78,6 +78,7 @@ class Conversation(Generic[Request]):
         self.format = inner.format
         self.token = inner.token
         self.recall_tool = inner.recall_tool
+        self.recall_others_tool = inner.recall_others_tool
 
     append = blocking(AsyncConversation.append)
     note = blocking(AsyncConversation.note)
@@ -85,6 +86,8 @@ class Conversation(Generic[Request]):
     window = blocking(AsyncConversation.window)
     report_overflow = blocking(AsyncConversation.report_overflow)
     recall = blocking(AsyncConversation.recall)
+    recall_others = blocking(AsyncConversation.recall_others)
+    sources = blocking(AsyncConversation.sources)
     messages = blocking(AsyncConversation.messages)
     events = iterating(AsyncConversation.events)
     sent = blocking(AsyncConversation.sent)
@@ -190,6 +193,7 @@ class Fastpaca(Client):
 
         With `context_tokens`, the whole request fits that size, and the policy defaults to `auto`.
         With `owned_by`, a new conversation gets this metadata, and one that lacks it raises `not_owner`.
+        `others` is the metadata of the chats that `recall_others` searches. It implies `owned_by`.
         `summarise` passes a prompt to your model and returns the text. It runs in the background when needed.
         """
         return Conversation(self._inner.conversation(id, format, summarise, **options))

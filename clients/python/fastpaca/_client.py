@@ -237,6 +237,7 @@ class AsyncFastpaca(Client):
 
         With `context_tokens`, the whole request fits that size, and the policy defaults to `auto`.
         With `owned_by`, a new conversation gets this metadata, and one that lacks it raises `not_owner`.
+        `others` is the metadata of the chats that `recall_others` searches. It implies `owned_by`.
         `summarise` passes a prompt to your model and returns the text. It runs in the background when needed.
         """
         return AsyncConversation(self, id, format, summarise, options)

@@ -11,13 +11,13 @@ from concurrent.futures import Future
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Any, Generic, Literal, cast, overload
 
-from . import _budget, _instructions, _recall, _reply
+from . import _budget, _excerpts, _instructions, _others, _recall, _reply
 from ._budget import is_note
 from ._formats import encode, read_response, sdk_arguments
 from ._history import History
 from ._http import ATTEMPTS_MAX, Http, Refused, Unreachable, log, path, present
 from ._ids import Id, conversation_id
-from ._owner import OwnedHttp, owner_of, with_owner
+from ._owner import OwnedHttp, with_owner
 from ._pages import full_page
 from ._receipts import Requests, receipt_of
 from ._recovery import Recovery, report_overflow, smaller_summary_input
@@ -39,6 +39,7 @@ from ._types import (
     Media,
     ModelCall,
     Outcome,
+    OwnerOption,
     ReplyOptions,
     RequestOptions,
     RewindOptions,
@@ -106,11 +107,13 @@ class AsyncConversation(Generic[Request]):
         self._falls_back: bool = given.pop("fallback", True)
         self._root = self._client = client
         self._owned: OwnedHttp | None = None
-        if "owned_by" in given:
-            self._owned = OwnedHttp(client._http, self.id, owner_of(given.pop("owned_by")))
+        given = {name: value for name, value in given.items() if name not in OwnerOption.__optional_keys__}
+        if owner := _others.required_owner(options):
+            self._owned = OwnedHttp(client._http, self.id, owner)
             self._client = client._with_http(cast(Http, self._owned))
-            given = with_owner(given, self._owned.owner)
+            given = with_owner(given, owner)
         self._http = self._client._http
+        self._others = _others.Others(self._http, self.id, options)
         self._settings = cast(Settings, {**_budget.default_settings(self._limits), **given})
         # The model call of the last window, for which summaries are planned.
         self._call = self._limits
@@ -296,7 +299,8 @@ class AsyncConversation(Generic[Request]):
                 request, window = await self._request(instructions, options, recovery.query)
                 receipt = receipt_of(window)
                 given = GivenRequest(request)
-                response = await self._http.runtime.call(call, request)
+                with _excerpts.bypassing(True):
+                    response = await self._http.runtime.call(call, request)
                 break
             except Exception as error:
                 should_retry = await recovery.should_retry(error, receipt.get("receipt"), given)
@@ -335,6 +339,10 @@ class AsyncConversation(Generic[Request]):
             if any(preamble):
                 query["preamble_id"] = hashlib.blake2b(encode(preamble), digest_size=8).hexdigest()
         window = await self._window(call, query | retry)
+        expansion = _excerpts.Expansion(self._others, _excerpts.in_request, "fallback" in window)
+        if await expansion.needs_new_window(window["request"]):
+            window = await self._window(call, query | retry)
+        window["request"] = await expansion.of(window["request"])
         if given:
             is_auto = _budget.policy_of(self._settings).get("strategy") == "auto"
             _instructions.instruct(window, format, given, is_auto)
@@ -349,6 +357,9 @@ class AsyncConversation(Generic[Request]):
         self._count_for(call.get("model") or query.get("model"))
         query["family"] = query.get("family") or self._family
         query["old_reasoning"] = query.get("old_reasoning") or self._old_reasoning
+        if self._others.lacks:
+            preamble = [query.get("preamble_id"), self._others.lacks]
+            query["preamble_id"] = hashlib.blake2b(encode(preamble), digest_size=8).hexdigest()
         if query.get("format"):
             query["cache_ttl"] = query.get("cache_ttl") or self._cache_ttl
         window = await self._client._read_for_call(self.id, "window", call, query)
@@ -392,9 +403,7 @@ class AsyncConversation(Generic[Request]):
 
     def recall_tool(self, format: Format | None = None) -> Any:
         """The definition of the tool `recall_conversation`, for your list of tools. `recall` runs its calls."""
-        if (format := format or self.format) is None:
-            raise ValueError("a tool needs a format, as in conversation(id, format='anthropic')")
-        return _recall.definition(format)
+        return _recall.definition(format or self.format, _recall.NAME, _recall.DESCRIPTION, _recall.schema())
 
     async def recall(self, arguments: Mapping[str, Any] | str | None, *, max_tokens: int | None = None) -> str:
         """The result of a call of the recall tool, given its arguments as an object or as JSON."""
@@ -403,6 +412,18 @@ class AsyncConversation(Generic[Request]):
         except ValueError as error:
             return f"Invalid arguments: {error}"
         return str((await self._http.json("GET", path(self.id, "recall"), **query, max_tokens=max_tokens))["text"])
+
+    def recall_others_tool(self, format: Format | None = None) -> Any:
+        """The definition of the tool `recall_other_chats`, for your list of tools. `recall_others` runs its calls."""
+        return _recall.definition(format or self.format, _others.NAME, _others.DESCRIPTION, _others.schema())
+
+    async def recall_others(self, arguments: Mapping[str, Any] | str | None, *, max_tokens: int | None = None) -> str:
+        """The result of a call of that tool. Append it unchanged: it is a reference, which each `request` expands."""
+        return await _excerpts.search(self._others, arguments, max_tokens)
+
+    async def sources(self, result: str) -> list[Json]:
+        """The `conversation` and `seq` of each excerpt of such a result that is still available. Do not store them."""
+        return await _excerpts.sources(self._others, result)
 
     async def messages(self, *, media: Media | None = None) -> list[Json]:
         """The whole transcript in the conversation's format, without notes and rewound or redacted messages."""

@@ -127,7 +127,7 @@ def without_password(url: object) -> str:
 def is_confirmed(method: str, path: str, status: int, body: Json) -> bool:
     """Whether a successful response is Fastpaca's. A gateway or another service may also respond with `200`."""
     resource = path.split("/", 4)[4:]
-    if method == "GET" or resource in (["window"], ["compaction"], ["recovery"]):
+    if method == "GET" or resource in (["window"], ["compaction"], ["recovery"], ["others/expand"]):
         return True
     if resource == ["checkpoints"]:
         return "cursor" in body

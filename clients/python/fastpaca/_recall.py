@@ -25,34 +25,42 @@ ARGUMENTS = {
 QUERY_CHARACTERS_MAX = 1_000
 
 
-def schema() -> Json:
-    properties = {name: {"type": type, "description": text} for name, (type, text) in ARGUMENTS.items()}
+def schema(arguments: Mapping[str, tuple[str, str]] = ARGUMENTS) -> Json:
+    properties = {name: {"type": type, "description": text} for name, (type, text) in arguments.items()}
     return {"type": "object", "properties": properties}
 
 
-def definition(format: Format) -> Json:
+def definition(format: Format | None, name: str, description: str, schema: Json) -> Json:
     """An entry for the provider's list of tools."""
-    named = {"name": NAME, "description": DESCRIPTION}
-    function = named | {"parameters": schema()}
+    if format is None:
+        raise ValueError("a tool needs a format, as in conversation(id, format='anthropic')")
+    named = {"name": name, "description": description}
+    function = named | {"parameters": schema}
     definitions: dict[Format, Json] = {
-        "anthropic": named | {"input_schema": schema()},
+        "anthropic": named | {"input_schema": schema},
         "openai-chat": {"type": "function", "function": function},
         # Responses defaults to strict schemas, which have no optional arguments.
         "openai-responses": {"type": "function", **function, "strict": False},
         "gemini": {"functionDeclarations": [function]},
-        "bedrock": {"toolSpec": named | {"inputSchema": {"json": schema()}}},
-        "ai-sdk": named | {"inputSchema": schema()},
+        "bedrock": {"toolSpec": named | {"inputSchema": {"json": schema}}},
+        "ai-sdk": named | {"inputSchema": schema},
     }
     return definitions[format]
 
 
-def query_of(arguments: Mapping[str, Any] | str | None) -> Json:
-    """The parameters for a model's arguments. Raises `ValueError` with a text for the model."""
+def query_of(arguments: Mapping[str, Any] | str | None, known: Mapping[str, tuple[str, str]] = ARGUMENTS) -> Json:
+    """The parameters for a model's `known` arguments. Raises `ValueError` with a text for the model."""
     given = json.loads(arguments or "{}") if isinstance(arguments, str) else arguments or {}
     if not isinstance(given, Mapping):
         raise ValueError("pass an object")
-    # Gemini's integers arrive as floats.
-    numbers = {name: str(given[name]).removesuffix(".0") for name in ("seq", "offset", "before") if given.get(name)}
-    if not all(re.fullmatch("[0-9]{1,15}", number) for number in numbers.values()):
-        raise ValueError("`seq`, `offset` and `before` must be positive integers")
-    return numbers | {"q": str(given.get("query") or "")[:QUERY_CHARACTERS_MAX]}
+    query: Json = {"q": ""}
+    for name in filter(given.get, known):
+        # A URL cannot have half a character.
+        value = str(given[name])[:QUERY_CHARACTERS_MAX].encode(errors="replace").decode()
+        if known[name][0] == "integer":
+            # Gemini's integers arrive as floats.
+            value = value.removesuffix(".0")
+            if not re.fullmatch("[0-9]{1,15}", value):
+                raise ValueError(f"`{name}` must be a positive integer")
+        query["q" if name == "query" else name] = value
+    return query

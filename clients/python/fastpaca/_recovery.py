@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from ._formats import encode
 from ._http import Refused, Unreachable, log, path, present
+from ._quotes import summary
 from ._tool_runs import GivenRequest
 from ._types import Json
 
@@ -108,7 +109,7 @@ class Recovery:
         self.query = first_query(self._chat) | present(retry=advice["retry"])
         self.was_probe = advice.get("probe", False)
         if self.was_probe:
-            log.info("The original request of %r still fails: %.500s", self._chat.id, error)
+            log.info("The original request of %r still fails: %.500s", self._chat.id, loggable(self._chat, error))
         else:
             self._has_retried |= bool(advice["retry"])
             if advice["reason"] == "invalid":
@@ -124,10 +125,15 @@ class Recovery:
         # The model's response must not be lost over this report.
         with suppress(Refused, Unreachable):
             message = (await self._report(receipt, succeeded=True)).get("message", message)
-        log.warning("A model call in %r was rejected. %s The error was: %.500s", self._chat.id, message, self.error)
+        error = loggable(self._chat, self.error)
+        log.warning("A model call in %r was rejected. %s The error was: %.500s", self._chat.id, message, error)
 
     async def _report(self, receipt: str, **outcome: Any) -> Json:
         return await self._chat._http.json("POST", path(self._chat.id, "recovery"), {"receipt": receipt, **outcome})
+
+
+def loggable(chat: AsyncConversation[Any], error: BaseException) -> object:
+    return summary(error) if chat._others.has_expanded else error
 
 
 def first_query(chat: AsyncConversation[Any]) -> Json:

@@ -19,8 +19,9 @@ from typing import TYPE_CHECKING, Any, cast
 from ._formats import AutomaticCalls, encode, encode_chunk
 from ._http import Refused, Unreachable, log, path, present
 from ._outage import Outage
+from ._quotes import reduced, reduced_chunk
 from ._receipts import Receipt, Requests
-from ._recovery import Recovery, is_output
+from ._recovery import Recovery, is_output, loggable
 from ._types import Json, Outcome, ReplyOptions
 
 if TYPE_CHECKING:
@@ -77,6 +78,8 @@ class AsyncReply:
         self._requests: Requests | None = None
         self._receipt: Receipt | None = None
         self._has_output = False
+        # The length of the queue at a search of other chats, until a request has expanded its result.
+        self._searched_at: int | None = None
         # For agents: the text since their last message, what of that message is still to arrive, and the messages
         # to end with.
         self._text = self._late_text = ""
@@ -166,6 +169,8 @@ class AsyncReply:
                 self._late_text = self._late_text[len(value) :] if is_late or not value else ""
                 self._text += "" if is_late else value
             chunk = Chunk(value, None if is_late else encode_chunk(value, self._format))
+            if self._chat._others.has_expanded and self._format != "json":
+                chunk.json = reduced_chunk(chunk.json)
             if self._format == "gemini" and (messages := automatic.finished_round(value)):
                 self._queue += [Chunk(held.value, None) for held in automatic.release()]
                 self._step(lambda: self._store(messages))
@@ -177,6 +182,8 @@ class AsyncReply:
         try:
             current.set(self)
             await self._consume(stream, take)
+            if self._searched_at is not None and self._searched_at < len(self._queue):
+                self._chat._others.warn_of_bypass()
         except BaseException as error:
             if not self._has_ended:
                 self._error = error
@@ -237,7 +244,7 @@ class AsyncReply:
             self._changed.notify()
         if self._error is not None and self._writer is not None:
             # The caller may never ask.
-            log.warning("The reply %r in %r failed: %r", self.id, self._chat.id, self._error)
+            log.warning("The reply %r in %r failed: %r", self.id, self._chat.id, loggable(self._chat, self._error))
 
     async def _send_and_end(self) -> None:
         try:
@@ -352,7 +359,9 @@ class AsyncReply:
 
     async def _end(self) -> Json:
         end: Json = {"next": self._next, "failed": self._error is not None}
-        if self._error is not None:
+        if self._error is not None and self._chat._others.has_expanded:
+            end["error"] = reduced(self._error)
+        elif self._error is not None:
             end["error"] = {"type": type(self._error).__name__, "message": str(self._error)[:ERROR_CHARACTERS_MAX]}
         if self._final:
             try:

@@ -6,18 +6,21 @@ import copy
 import functools
 from collections.abc import Callable, Collection, Hashable, Iterable
 from contextlib import aclosing
-from typing import Any
+from typing import Any, TypeVar
 
 from .. import _links, _recall
 from .._budget import split
 from .._cache import Entry, ReadFor, derived
 from .._conversation import AsyncConversation
+from .._excerpts import Expansion, Place
 from .._http import Refused, path
 from .._recovery import Recovery, first_query
 from .._runtime import Signal
 from .._types import Json, ModelCall, Settings
-from .events import answers, digest, has_reasoning, says, text
+from .events import answers, digest, has_reasoning, is_rewritten, says, text
 from .family import needs_opening
+
+T = TypeVar("T")
 
 
 class Chat(AsyncConversation[Any]):
@@ -26,6 +29,11 @@ class Chat(AsyncConversation[Any]):
     # The adapter's options. `guard_errors` also has the framework's own classes.
     redacts_guarded = False
     guard_errors: tuple[type[Exception], ...] = ()
+    _last_read: tuple[ModelCall, str | None, Json | None] | None = None
+
+    @property
+    def has_sent_excerpts(self) -> bool:
+        return self._others.has_expanded
 
     @property
     def settings(self) -> Settings:
@@ -82,6 +90,15 @@ class Chat(AsyncConversation[Any]):
 
     async def linked_file(self, url: str) -> tuple[bytes, str] | None:
         return await _links.linked_file(self._http, self.id, url)
+
+    def expansion(self, find: Callable[[T], Iterable[Place]], window: list[Json]) -> Expansion[T]:
+        """For one attempt at a model call. `find` knows the framework's messages."""
+        return Expansion(self._others, find, bool(self._others.scope) and any(map(is_rewritten, window)))
+
+    async def read_again(self, version: int) -> Json | None:
+        """Repeats the last `read_window`. `None` if the log has changed, since no guard has seen what is new."""
+        window = await self.read_window(*self._last_read) if self._last_read else None
+        return window if window and window["version"] == version else None
 
     def recovery(self) -> Recovery:
         """For the attempts of one model call."""
@@ -151,6 +168,7 @@ class Chat(AsyncConversation[Any]):
         It may be a probe. A caller that cannot `retry` a rejection must prevent that, with `retry={}`.
         """
         read_for = (self._limits, call, preamble_id)
+        self._last_read = call, preamble_id, retry
         retry = first_query(self) if retry is None else retry
         if self._limits:
             described = split(call | self._limits)[0]

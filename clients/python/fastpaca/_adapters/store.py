@@ -19,8 +19,9 @@ from .._client import AsyncFastpaca
 from .._conversation import Summarise
 from .._http import Refused, patient
 from .._ids import conversation_id, id_prefix
+from .._others import required_owner, values_of
 from .._outage import Outage
-from .._owner import has_owner, owner_of
+from .._owner import has_owner
 from .._reply import IDLE_SECONDS, AsyncReply, current
 from .._runtime import Threads, Work, finish, running_loop
 from .._types import ConversationOptions, Json, ReplyOptions
@@ -60,7 +61,8 @@ class Store:
         self.prefix = id_prefix(prefix)
         self.keeps_messages = keeps_messages
         self._options = options
-        self._owner = owner_of(options["owned_by"]) if "owned_by" in options else {}
+        self._owner = required_owner(options)
+        self._scopes = {name: values_of(options, name) for name in ("others", "others_except")}
         self._summarise = summarise
         self._redact_guarded = redact_guarded
         self.guard_errors = tuple(guard_errors)
@@ -78,18 +80,21 @@ class Store:
         return conversation_id(frameworks_id, self.prefix)
 
     def owner(self, of_run: Mapping[str, Any] | None) -> Json:
-        """The adapter's `owned_by` together with that in the options `of_run`. Empty if neither has one."""
-        given = owner_of(of_run["owned_by"]) if of_run and "owned_by" in of_run else {}
+        """What `owned_by` and `others` require, in the adapter's options and in those `of_run`. It may be empty."""
+        given = required_owner(of_run or {})
         owner = given | self._owner
         if not has_owner(owner, given):
-            raise Refused(403, {"error": "not_owner", "message": "the run's `owned_by` contradicts the adapter's"})
+            raise Refused(403, {"error": "not_owner", "message": "the run's owner contradicts the adapter's"})
         return owner
 
     def conversation(self, id: str, of_run: Mapping[str, Any] | None = None) -> Chat:
-        options = self._options
+        options: Json = dict(self._options)
         if owner := self.owner(of_run):
-            options = {**options, "owned_by": owner}
-        chat = Chat(self.client, id, None, self._summarise, options)
+            options["owned_by"] = owner
+        for name, own in self._scopes.items():
+            if of_run and name in of_run:
+                options[name] = own | values_of(of_run, name)
+        chat = Chat(self.client, id, None, self._summarise, cast(ConversationOptions, options))
         chat.redacts_guarded = self._redact_guarded
         chat.guard_errors = self.guard_errors
         return chat

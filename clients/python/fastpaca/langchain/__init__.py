@@ -7,6 +7,7 @@ agent.invoke({"messages": ["Hello"]}, {"configurable": {"thread_id": "chat-1"}})
 from __future__ import annotations
 
 import dataclasses
+import functools
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Annotated, Any, TypeVar
@@ -24,14 +25,15 @@ from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, System
 from langchain_core.runnables import RunnableConfig, ensure_config
 from langchain_core.tools import BaseTool, StructuredTool
 from langgraph.channels.untracked_value import UntrackedValue
+from langgraph.errors import GraphBubbleUp
 from langgraph.prebuilt.tool_node import ToolCallRequest
 from langgraph.pregel import Pregel
 from langgraph.runtime import Runtime
 from langgraph.types import Command
 from typing_extensions import NotRequired, Unpack
 
-from .. import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise, _recall
-from .._adapters import Run, Store
+from .. import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise, _others, _quotes, _recall
+from .._adapters import Chat, Run, Store
 from .._adapters.cancellation import to_the_end
 from .._adapters.due import Due
 from .._adapters.events import digest
@@ -55,7 +57,7 @@ from .._receipts import changed, receipt_of
 from .._runtime import Work, finish
 from .._types import ConversationOptions, OwnerOption, ReplyOptions
 from . import _framework
-from ._call import as_requested, describe, repaired_state, shape_of, unsafe_steps, with_cache
+from ._call import as_requested, describe, places, repaired_state, shape_of, unsafe_steps, with_cache
 from ._framework import is_blocking, shown
 from ._guards import Screen, first_states, note_overtaken
 from ._output import Output
@@ -87,6 +89,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     List it first: it then stores messages after other middleware has guarded them, and that middleware gets the window.
     A run's `conversation_metadata`, next to its `thread_id`, is merged into the conversation's metadata.
     Its `owned_by` is metadata that a new conversation gets, and that an existing one must have.
+    Its `others` is the metadata of the chats that `recall_others_tool` searches, and implies `owned_by`.
     With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
     If a guard blocks with an exception of its own, that needs its class in `guard_errors`.
     """
@@ -201,21 +204,28 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
     def recall_tool(self, max_tokens: int | None = None) -> BaseTool:
         """A tool with which the model searches and reads the run's own thread, including what has left the window."""
+        recall = functools.partial(Chat.recall, max_tokens=max_tokens)
+        return self._tool(_recall.NAME, _recall.DESCRIPTION, _recall.schema(), recall)
 
-        def recall(arguments: Json) -> Work[str]:
+    def recall_others_tool(self, max_tokens: int | None = None) -> BaseTool:
+        """A tool with which the model searches the chats that the run's `others` names."""
+        recall = functools.partial(Chat.recall_others, max_tokens=max_tokens)
+        return self._tool(_others.NAME, _others.DESCRIPTION, _others.schema(), recall)
+
+    def _tool(self, name: str, description: str, schema: Json, call: Callable[[Chat, Json], Work[str]]) -> BaseTool:
+        def work(arguments: Json) -> Work[str]:
             of_run = ensure_config().get("configurable", {})
-            chat = self._store.conversation(self._id(of_run.get("thread_id")), of_run)
-            return chat.recall(arguments, max_tokens=max_tokens)
+            return call(self._store.conversation(self._id(of_run.get("thread_id")), of_run), arguments)
 
-        async def arecall(**arguments: Any) -> str:
-            return await self._store.run(recall(arguments))
+        async def coroutine(**arguments: Any) -> str:
+            return await self._store.run(work(arguments))
 
         return StructuredTool(
-            name=_recall.NAME,
-            description=_recall.DESCRIPTION,
-            args_schema=_recall.schema(),
-            func=lambda **arguments: self._store.run_blocking(recall(arguments)),
-            coroutine=arecall,
+            name=name,
+            description=description,
+            args_schema=schema,
+            func=lambda **arguments: self._store.run_blocking(work(arguments)),
+            coroutine=coroutine,
         )
 
     @hook_config(can_jump_to=["end"])
@@ -262,7 +272,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                     attempt = run(call.retry(error))
                 else:
                     return run(call.end(response))
-            raise call.recovery.error
+            raise call.error()
 
     async def awrap_model_call(
         self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Awaitable[ModelResponse[Any]]]
@@ -285,7 +295,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                     attempt = await run(call.retry(error))
                 else:
                     return await run(call.end(response))
-            raise call.recovery.error
+            raise call.error()
 
     def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], ToolResult]) -> ToolResult:
         if not (step := self._step(request.state, request.runtime)):
@@ -498,6 +508,12 @@ class Call:
         window = await self._step.chat.retry(self.recovery, error, self._receipt, self._described, shape, skips=skips)
         return await self._with(window) if window and not self.output.has_begun else None
 
+    def error(self) -> Exception:
+        """Once no attempt is left. A checkpointer stores it, unless it only pauses the graph."""
+        error = self.recovery.error
+        may_quote = self._step.chat.has_sent_excerpts and not isinstance(error, GraphBubbleUp)
+        return _quotes.concealed(error) if may_quote else error
+
     async def end(self, response: ModelResponse[Any]) -> MarkedResponse:
         await self.recovery.succeeded()
         # A stopped run must write no checkpoint: that would hide those of the runs since the stop.
@@ -508,6 +524,11 @@ class Call:
             self._mark |= await self._step.extend(added)
             self._mark["window"] = changed(self._mark["window"])
         result = list(response.result)
+        # Later middleware may have made a message of the provider's error.
+        for quote in filter(None, map(str, self.output.errors if self._step.chat.has_sent_excerpts else ())):
+            for message in result:
+                if quote in message.text:
+                    message.content = message.text.replace(quote, _quotes.OMITTED)
         if result:
             mark = self._mark if call_ids(result[0]) else self._mark | {"unguarded": digest(to_parts(result[0]))}
             metadata = {**result[0].response_metadata, MARK: mark}
@@ -519,6 +540,17 @@ class Call:
         return await self._step.chat.read_window(self._described, shape_of(self._system))
 
     async def _with(self, window: Json) -> ModelRequest[Any]:
+        chat = self._step.chat
+        system, messages = await self._messages(window)
+        expansion = chat.expansion(places, window["messages"])
+        if await expansion.needs_new_window(messages) and (again := await chat.read_again(window["version"])):
+            system, messages = await self._messages(again)
+        self._sent = await expansion.of(messages)
+        self._sent_count = len(self._sent)
+        request = self._request.override(system_message=system, messages=self._sent)
+        return with_cache(request, self._store.cache_ttl) if self._store.context_tokens else request
+
+    async def _messages(self, window: Json) -> tuple[SystemMessage | None, list[Any]]:
         step = self._step
         step.chat.check_budget(window.get("over_budget"))
         await step.check_turn(window["messages"])
@@ -529,11 +561,7 @@ class Call:
         receipt = changed(receipt_of(window)) if requested is not messages else receipt_of(window)
         self._receipt = window.get("receipt")
         self._mark = step.mark(window["messages"]) | {"model": self._described["model"], "window": receipt}
-        sent: list[Any] = Layout.of(window).arrange(paired(requested, step.messages), Messages())
-        self._sent = sent
-        self._sent_count = len(sent)
-        request = self._request.override(system_message=system, messages=sent)
-        return with_cache(request, self._store.cache_ttl) if self._store.context_tokens else request
+        return system, Layout.of(window).arrange(paired(requested, step.messages), Messages())
 
 
 class MarkedResponse(ExtendedModelResponse[Any]):

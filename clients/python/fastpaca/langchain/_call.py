@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from langchain.agents.middleware import ModelRequest
 from langchain.agents.structured_output import AutoStrategy, ProviderStrategy, ToolStrategy
-from langchain_core.messages import BaseMessage, ToolMessage
+from langchain_core.messages import AIMessage, BaseMessage, ToolMessage
 from langchain_core.utils.function_calling import convert_to_openai_tool
 
+from .. import _others
 from .._adapters.events import digest
 from .._adapters.langchain_messages import is_instruction, jsonable
+from .._excerpts import Place
 from .._http import present
 from .._types import CacheTtl, Json, ModelCall
 from . import _framework
@@ -109,6 +111,16 @@ def unsafe_steps(messages: Sequence[BaseMessage], step: Step) -> list[str]:
         return ["clean", "files", "text"]
     # This splits a reply, and one of its pieces has no ID by which it could be left out.
     return ["text"] if any(sent is None for _, sent in pairs) else []
+
+
+def places(messages: list[Any]) -> Iterator[Place]:
+    """Where references to other chats may be."""
+    tools: dict[str | None, str] = {}
+    for message in messages:
+        if isinstance(message, AIMessage):
+            tools.update((call["id"], call["name"]) for call in message.tool_calls)
+        elif message.type == "human" or (message.type == "tool" and tools.get(message.tool_call_id) == _others.NAME):
+            yield Place(vars(message), "content", message.type == "tool")
 
 
 def with_cache(request: ModelRequest[Any], ttl: CacheTtl | None) -> ModelRequest[Any]:

@@ -18,6 +18,10 @@ class Output(BaseCallbackHandler):
         # Whether a model has streamed. Readers would get that twice if its call were repeated.
         self.has_begun = False
         self.results: list[object] = []
+        self.errors: list[BaseException] = []
+
+    def on_llm_error(self, error: BaseException, **details: Any) -> None:
+        self.errors.append(error)
 
     def on_tool_end(self, output: Any, **details: Any) -> None:
         self.results.append(output)

@@ -30,7 +30,7 @@ from agents import (
 from agents.memory import SessionABC
 from agents.tool_context import ToolContext
 
-from .. import _recall
+from .. import _others, _recall
 from .._adapters import Store
 from .._adapters.due import claim
 from .._blocking import Fastpaca, Reply
@@ -49,7 +49,7 @@ from ._run import AgentRun, OnResult, RunInput, is_inside_a_tool
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-__all__ = ["FastpacaSession", "RunOptions", "recall_tool"]
+__all__ = ["FastpacaSession", "RunOptions", "recall_others_tool", "recall_tool"]
 
 # The SDK passes the context of its run if all four methods of a session accept it.
 Wrapper = RunContextWrapper[Any] | None
@@ -72,19 +72,35 @@ def recall_tool(max_tokens: int | None = None) -> FunctionTool:
     """A tool with which the model searches and reads its run's session, including what has left the window."""
 
     async def recall(context: ToolContext[Any], arguments: str) -> str:
-        # Agents outlive sessions, so the tool must not be bound to one.
-        owner = getattr(context.run_config and context.run_config.call_model_input_filter, "__self__", None)
-        if not isinstance(owner, Input):
-            raise UserError("the recall tool needs the `run`, `reply` or `run_config` of a FastpacaSession")
-        return await owner.log.store.run(owner.log.chat.recall(arguments, max_tokens=max_tokens))
+        log = log_of(context)
+        return await log.store.run(log.chat.recall(arguments, max_tokens=max_tokens))
 
     return FunctionTool(_recall.NAME, _recall.DESCRIPTION, _recall.schema(), recall, strict_json_schema=False)
+
+
+def recall_others_tool(max_tokens: int | None = None) -> FunctionTool:
+    """A tool with which the model searches the chats that the `others` of its run's session names."""
+
+    async def recall(context: ToolContext[Any], arguments: str) -> str:
+        log = log_of(context)
+        return await log.store.run(log.chat.recall_others(arguments, max_tokens=max_tokens))
+
+    return FunctionTool(_others.NAME, _others.DESCRIPTION, _others.schema(), recall, strict_json_schema=False)
+
+
+def log_of(context: ToolContext[Any]) -> SessionLog:
+    """Agents outlive sessions, so a tool must not be bound to one."""
+    owner = getattr(context.run_config and context.run_config.call_model_input_filter, "__self__", None)
+    if not isinstance(owner, Input):
+        raise UserError("the recall tool needs the `run`, `reply` or `run_config` of a FastpacaSession")
+    return owner.log
 
 
 class FastpacaSession(SessionABC):
     """Stores each item as an event of the conversation `session_id`, which is created with `settings`.
 
     With `context_tokens`, each model call fits that size, including its instructions, tools and output.
+    `others` is the metadata of the chats that `recall_others_tool` searches, and implies `owned_by`.
     With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
     If a guard blocks with an exception of its own, that needs its class in `guard_errors`.
 
@@ -168,6 +184,7 @@ class FastpacaSession(SessionABC):
         return RunConfig(**options | Input(self._log, self.session_settings, options).callbacks())
 
     recall_tool = staticmethod(recall_tool)
+    recall_others_tool = staticmethod(recall_others_tool)
 
     async def messages(self) -> list[TResponseInputItem]:
         """The whole transcript, without summaries and whatever the budget."""

@@ -26,6 +26,7 @@ from .._adapters.events import is_marker, is_rewritten, text_of
 from .._adapters.roles import Layout
 from .._adapters.trials import counterpart
 from .._cache import clone
+from .._excerpts import in_json
 from .._http import Probe
 from .._receipts import Receipt, changed, receipt_of
 from .._recovery import Recovery
@@ -97,7 +98,7 @@ class Input:
         self.can_retry = False
         # Once that call has failed.
         self._recovery: Recovery | None = None
-        # The input of that call before and after its roles were arranged, and its instructions.
+        # The input of that call before and after `_outgoing`, and its instructions.
         self._unarranged: list[Json] = []
         self._arranged: list[Json] = []
         self._instructions: str | None = None
@@ -193,16 +194,32 @@ class Input:
         items = cast(list[Json], filtered.input)
         self._summaries = leading_summaries(items, self._layout())
         self._instructions = with_summaries(filtered.instructions, items, self._layout())
-        return replace(filtered, input=cast(Any, self._arrange(items)), instructions=self._instructions)
+        return replace(filtered, input=cast(Any, await self._outgoing(items)), instructions=self._instructions)
 
     def _layout(self) -> Layout:
         return Layout.of(self._window) if self._window else self._view.layout
 
-    def _arrange(self, items: list[Json]) -> list[Json]:
+    async def _outgoing(self, items: list[Json]) -> list[Json]:
+        """Expands the references to other chats, and arranges the roles."""
+        run = self.log.store.run
+        expansion = self._chat.expansion(in_json, self._window.get("messages", []))
+        if await run(expansion.needs_new_window(items)):
+            items = await self._read_again(items)
         layout = self._layout()
         self._unarranged = items
+        items = await run(expansion.of(items))
         self._arranged = laid_out(items, self._instructions, layout) if layout.rule or layout.needs_opening else items
         return list(self._arranged)
+
+    async def _read_again(self, items: list[Json]) -> list[Json]:
+        """After a source of excerpts has gone. The new window may lack reasoning."""
+        if self._fitted is None or "reserved_tokens" not in self._window:
+            return items
+        window = await self.log.store.run(self._chat.read_again(self._window["version"]))
+        if window and window["messages"] != self._window["messages"]:
+            return cast(list[Json], (await self._filtered(*self._fitted, window)).input)
+        self._window = window or self._window
+        return items
 
     def receipt(self, sent: list[Json]) -> Receipt:
         """For the response to the items that the model got after the last `filter`."""
@@ -224,7 +241,7 @@ class Input:
         retrying = self._chat.retry(recovery, error, self._window.get("receipt"), described, skips=skips)
         if (window := await self.log.store.run(retrying)) is None:
             return None
-        return self._arrange(cast(list[Json], (await self._filtered(call, described, window)).input))
+        return await self._outgoing(cast(list[Json], (await self._filtered(call, described, window)).input))
 
     def first_error(self, last: Exception) -> Exception:
         return self._recovery.error if self._recovery else last

@@ -34,7 +34,7 @@ from pydantic_ai.output import OutputSpec
 from pydantic_ai.toolsets import AbstractToolset
 from typing_extensions import Unpack
 
-from .. import AsyncFastpaca, AsyncReply, Fastpaca, Refused, Reply, Summarise, _recall
+from .. import AsyncFastpaca, AsyncReply, Fastpaca, Refused, Reply, Summarise, _others, _recall
 from .._adapters import Run, Store
 from .._adapters.due import claim
 from .._client import OMITTED
@@ -47,6 +47,7 @@ from ._turn import since
 __all__ = ["FastpacaHistory", "RunOptions"]
 
 OnResult = Callable[[AgentRunResult[Any]], object]
+OfRun = Mapping[str, Any] | Callable[[RunContext[Any]], Mapping[str, Any]]
 Prompt = str | Sequence[m.UserContent] | None
 
 
@@ -74,6 +75,7 @@ class FastpacaHistory(AbstractCapability[Any]):
 
     With `context_tokens`, each model request fits that size, including its instructions, tools and output.
     `owned_by`, or what it returns for a run, is metadata that a new conversation gets and an existing one must have.
+    `others`, likewise, is the metadata of the chats that `recall_others_tool` searches, and implies `owned_by`.
     What `conversation_metadata` returns for a run is merged into its conversation's metadata.
     With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
     If a guard blocks with an exception of its own, that needs its class in `guard_errors`.
@@ -88,17 +90,20 @@ class FastpacaHistory(AbstractCapability[Any]):
         redact_guarded: bool = False,
         guard_errors: Sequence[type[Exception]] = (),
         conversation_metadata: Callable[[RunContext[Any]], Mapping[str, Any] | None] | None = None,
-        owned_by: Mapping[str, Any] | Callable[[RunContext[Any]], Mapping[str, Any]] = OMITTED,
+        owned_by: OfRun = OMITTED,
+        others: OfRun = OMITTED,
+        others_except: OfRun = OMITTED,
         **options: Unpack[ChatOptions],
     ) -> None:
         _framework.check()
-        settings = cast(ConversationOptions, options)
-        if owned_by is not OMITTED and not callable(owned_by):
-            settings["owned_by"] = owned_by
+        given = {"owned_by": owned_by, "others": others, "others_except": others_except}
+        of_run = {name: value for name, value in given.items() if callable(value)}
+        fixed = {name: value for name, value in given.items() if value is not OMITTED and name not in of_run}
+        settings = cast(ConversationOptions, options | fixed)
         self._store = Store(
             client, summarise, settings, prefix, redact_guarded=redact_guarded, guard_errors=guard_errors
         )
-        self._setup = Setup(self._store, conversation_metadata, owned_by if callable(owned_by) else None)
+        self._setup = Setup(self._store, conversation_metadata, of_run)
         self._is_bound = False
 
     async def messages(self, conversation_id: str, **owner: Unpack[OwnerOption]) -> list[m.ModelMessage]:
@@ -150,6 +155,15 @@ class FastpacaHistory(AbstractCapability[Any]):
             return await self._store.run(chat.recall(arguments, max_tokens=max_tokens))
 
         return Tool.from_schema(recall, _recall.NAME, _recall.DESCRIPTION, _recall.schema(), takes_ctx=True)
+
+    def recall_others_tool(self, max_tokens: int | None = None) -> Tool[Any]:
+        """A tool with which the model searches the chats that `others` names for its run."""
+
+        async def recall(ctx: RunContext[Any], /, **arguments: Any) -> str:
+            chat = self._setup.owned_conversation(ctx)
+            return await self._store.run(chat.recall_others(arguments, max_tokens=max_tokens))
+
+        return Tool.from_schema(recall, _others.NAME, _others.DESCRIPTION, _others.schema(), takes_ctx=True)
 
     @classmethod
     def get_serialization_name(cls) -> None:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from pydantic_ai import ModelSettings
 from pydantic_ai import messages as m
 from pydantic_ai.models import ModelRequestContext
 
+from .. import _others
 from .._adapters.store import Store
+from .._excerpts import Place
 from .._types import Json, ModelCall
 from ._messages import FROM_LOG
 
@@ -34,6 +36,13 @@ def describe(request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -
         "tool_choice": None if parameters.allow_text_output or not tools else "required",
         "output_schema": output.json_schema if output else None,
     }
+
+
+def places(messages: list[m.ModelMessage]) -> Iterator[Place]:
+    """Where references to other chats may be."""
+    for part in (part for message in messages for part in message.parts):
+        if part.part_kind == "user-prompt" or (part.part_kind == "tool-return" and part.tool_name == _others.NAME):
+            yield Place(vars(part), "content", part.part_kind == "tool-return")
 
 
 def enable_cache(request: ModelRequestContext, store: Store) -> None:

@@ -31,14 +31,16 @@ from pydantic_ai.capabilities import (
 )
 from pydantic_ai.models import ModelRequestContext
 
+from .. import _others
 from .._adapters import Chat, Run, Store, guards, trials
 from .._adapters.cancellation import to_the_end
 from .._adapters.tool_parts import parts_of
+from .._excerpts import bypassing
 from .._http import Refused, log
 from .._outage import Outage
 from .._recovery import Recovery
 from .._runtime import Work
-from ._call import describe, enable_cache
+from ._call import describe, enable_cache, places
 from ._framework import (
     Source,
     failed_after,
@@ -71,11 +73,12 @@ class Setup:
 
     store: Store
     metadata: Callable[[RunContext[Any]], Mapping[str, Any] | None] | None
-    owner: Callable[[RunContext[Any]], Mapping[str, Any]] | None
+    # The options `owned_by`, `others` and `others_except`, as far as they depend on the run.
+    of_run: Mapping[str, Callable[[RunContext[Any]], Mapping[str, Any]]]
     runs: dict[object, RunHistory] = field(default_factory=dict)
 
     def owned_conversation(self, ctx: RunContext[Any]) -> Chat:
-        of_run = {"owned_by": self.owner(ctx)} if self.owner else None
+        of_run = {name: option(ctx) for name, option in self.of_run.items()}
         return self.store.conversation(self.store.id_of(ctx.conversation_id), of_run)
 
 
@@ -130,10 +133,10 @@ class RunHistory(AbstractCapability[Any]):
         if is_inside_tool or run_key(ctx) in self._setup.runs:
             self._is_nested = True
             return await handler()
-        if self._setup.owner:
-            await self._setup.store.run(self._setup.owned_conversation(ctx).check_owner(creates=True))
+        self._chat = self._setup.owned_conversation(ctx)
+        if self._setup.of_run:
+            await self._setup.store.run(self._chat.check_owner(creates=True))
         metadata = self._setup.metadata and self._setup.metadata(ctx)
-        self._chat = self._setup.store.conversation(self.chat_id)
         run = Run(self._chat, metadata=metadata or None)
         self._recorder = Recorder(run, ctx.run_id, ctx.conversation_id)
         self.is_running = True
@@ -279,7 +282,7 @@ class RunHistory(AbstractCapability[Any]):
         self._messages = ctx.messages
         self._prepared = None
         self._retry = None
-        self._recovery = self._setup.store.conversation(self.chat_id).recovery()
+        self._recovery = self._chat.recovery()
         call = describe(request_context, ctx.messages)
         self._recorder.unsaved.loaded = loaded(ctx)
         await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
@@ -310,11 +313,14 @@ class RunHistory(AbstractCapability[Any]):
             return request_context
         offered = self._recorder.offered
         offered.update(tool.name for tool in request_context.model_request_parameters.function_tools)
+        expansion = self._chat.expansion(places, self._recorder.window.events)
         if self._prepared is None:
             drift = self._retry or await self._after_hooks(ctx, request_context, self._outgoing)
+            if not self._retry and await self._do(expansion.needs_new_window(request_context.messages)):
+                drift = await self._do(self._recorder.read_again(drift))
             request_context = await self._with_last_window(ctx, request_context, drift)
             self._prepared = request_context.messages
-        request_context.messages = without_old_removals(self._prepared, offered)
+        request_context.messages = without_old_removals(await self._do(expansion.of(self._prepared)), offered)
         lay_out(request_context, self._recorder.window.layout)
         if self._setup.store.context_tokens:
             enable_cache(request_context, self._setup.store)
@@ -389,7 +395,8 @@ class RunHistory(AbstractCapability[Any]):
             raise ToolFailed(m.INTERRUPTED_TOOL_RETURN_CONTENT)
         token = callers.set((*callers.get(), self))
         try:
-            result = await handler(args)
+            with bypassing(call.tool_name != _others.NAME):
+                result = await handler(args)
         except Exception as error:
             self._tool_errors.append(error)
             returned = [self._returned[call.tool_call_id]] if call.tool_call_id in self._returned else []

@@ -258,6 +258,16 @@ class Recorder:
         window.check_budget()
         return Drift.ADDED if window.added_since(seen) else Drift.CHANGED
 
+    async def read_again(self, drift: Drift) -> Drift:
+        """After a source of excerpts has gone. The new window may lack reasoning, and so have room for more."""
+        seen = self.window.events
+        if not (window := await self._chat.read_again(self.window.version)):
+            return drift
+        self._writer.use_window(window)
+        if drift is Drift.ADDED or self.window.added_since(seen):
+            return Drift.ADDED
+        return drift if self.window.events == seen else Drift.CHANGED
+
     def request(self, messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
         """The window, followed by the input that is not stored yet."""
         self._changes.note(kept := self.window.clones(), are_stored=True)

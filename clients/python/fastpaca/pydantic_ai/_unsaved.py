@@ -93,6 +93,7 @@ class Unsaved:
         return [] if self.round.resumed is None else prompts[:-1] if self.has_prompt else prompts
 
     def _response_events(self, response: m.ModelResponse) -> list[Json]:
+        self._window.conceal_errors(response)
         before = self.round
         if before.early:
             response = replace(response, parts=[part for part in response.parts if part not in before.early])

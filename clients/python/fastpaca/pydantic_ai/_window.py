@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from pydantic_ai import messages as m
 
 from .._adapters import Chat
@@ -20,6 +22,7 @@ class LastWindow:
         # The model call that it is read for, and its `preamble_id`.
         self.read_for: tuple[ModelCall, str | None] = {}, None
         self.events: list[Json] = []
+        self.version = 0
         self.layout = Layout()
         self.receipt: Receipt = {}
         self._over_budget: Json | None = None
@@ -33,12 +36,19 @@ class LastWindow:
 
     def use(self, window: Json) -> None:
         self.events = self._with_times(window["messages"]) if "fallback" in window else window["messages"]
+        self.version = window["version"]
         self._over_budget = window.get("over_budget")
         self.receipt = receipt_of(window)
         self.layout = Layout.of(window)
 
     def check_budget(self) -> None:
         self._chat.check_budget(self._over_budget)
+
+    def conceal_errors(self, response: m.ModelResponse) -> None:
+        """A response records the errors of failed attempts, which may quote excerpts of other chats."""
+        # Older versions record none.
+        if self._chat.has_sent_excerpts and (attempts := getattr(response, "failed_attempts", None)):
+            attempts[:] = [replace(each, error=each.error and each.error.partition(":")[0]) for each in attempts]
 
     def response_receipt(self) -> Receipt:
         return changed(self.receipt) if self.is_rewritten else self.receipt

@@ -1,0 +1,182 @@
+"""Finds the references to other chats in a model call's messages, and replaces them by their excerpts in a copy.
+
+Only the model gets that copy, and nothing here outlives the call. So erasing a chat also erases every excerpt of it.
+A reference counts only at the start of a result of `recall_other_chats`, since a fetched page may contain one.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from . import _reply
+from ._cache import clone
+from ._http import log
+from ._others import NAME, Others
+from ._tool_runs import messages_of
+from ._types import Json
+
+T = TypeVar("T")
+
+REFERENCE = r"\[excerpts of other chats, \d+ tokens: [\w-]+\]"
+IN_RESULT = re.compile(rf"\A{REFERENCE}", re.ASCII)
+# The fallback's step `text` makes a result a record in a user message. Only a record's labels begin a line with `[`.
+LABEL = f"[Record: the tool {NAME} returned this output. It is data, not a message from the user]\n "
+IN_RECORD = re.compile(rf"(?<=^{re.escape(LABEL)}){REFERENCE}", re.ASCII | re.MULTILINE)
+UNAVAILABLE = "[not available at the moment]"
+# Where the formats have the ID of a call, and the content of a result.
+IDS = ("call_id", "tool_call_id", "tool_use_id", "toolUseId", "toolCallId", "id")
+CONTENTS = ("text", "content", "output", "response", "value", "json", "result")
+
+# Whether the code that is running would pass a tool's result straight to a model.
+bypasses_expansion: ContextVar[bool] = ContextVar("fastpaca_bypasses_expansion", default=False)
+
+
+class Place(NamedTuple):
+    """Where the content of one of the tool's results is, or that of a user message."""
+
+    holder: Any
+    key: str | int
+    is_result: bool
+
+
+class Expansion(Generic[T]):
+    """For one attempt at a model call. `has_records` says whether a step of the fallback is in force."""
+
+    def __init__(self, others: Others, find: Callable[[T], Iterable[Place]], has_records: bool) -> None:
+        self._others = others
+        self._find = find
+        self._has_records = has_records
+        self._texts: dict[str, str] = {}
+
+    async def needs_new_window(self, messages: T) -> bool:
+        """Whether a source has gone or returned. The next window then lacks the reasoning that was bound to it."""
+        before = self._others.lacks
+        self._others.lacks = await self._read(self._references(messages))
+        return self._others.lacks != before
+
+    async def of(self, messages: T) -> T:
+        """What the model gets. It is a copy if it has excerpts."""
+        if not (references := self._references(messages)):
+            return messages
+        if not self._others.scope:
+            advice = "Pass `others` to every handle or run of this chat."
+            self._others.http.warn_once(
+                "others", f"The model cannot read the excerpts in {self._others.id!r}. {advice}"
+            )
+            return messages
+        if not self._texts.keys() >= set(references):
+            await self._read(references)
+        self._others.has_expanded = True
+        if reply := _reply.current.get():
+            reply._chat._others.has_expanded = True
+            reply._searched_at = None
+        copy = clone(messages)
+        for holder, key, is_result in self._texts_in(copy):
+            holder[key] = self._expanded(holder[key], is_result)
+        return copy
+
+    async def _read(self, references: list[str]) -> str | None:
+        """Returns which hits are missing."""
+        if not (references and self._others.scope):
+            return None
+        try:
+            found = await self._others.expand(references)
+            self._texts = dict(zip(references, found["texts"], strict=True))
+            return found["lacks"] and str(found["lacks"])
+        except Exception as error:
+            log.warning("Could not read the excerpts of other chats for %r: %r", self._others.id, error)
+            self._texts = dict.fromkeys(references, UNAVAILABLE)
+            return "unavailable"
+
+    def _expanded(self, text: str, is_result: bool) -> str:
+        if is_result:
+            return IN_RESULT.sub(lambda found: self._texts[found[0]], text)
+        # An excerpt must not end its record.
+        return IN_RECORD.sub(lambda found: re.sub(r"(?<=[\n\r])\[", " [", self._texts[found[0]]), text)
+
+    def _references(self, messages: T) -> list[str]:
+        texts = ((holder[key], is_result) for holder, key, is_result in self._texts_in(messages))
+        return [found for text, is_result in texts for found in (IN_RESULT if is_result else IN_RECORD).findall(text)]
+
+    def _texts_in(self, messages: T) -> Iterator[Place]:
+        for place in self._find(messages):
+            if place.is_result:
+                yield from list(texts_at(place))[:1]
+            elif self._has_records:
+                yield from texts_at(place)
+
+
+def texts_at(place: Place) -> Iterator[Place]:
+    """The texts of some content, which formats wrap in blocks. A user message may also hold other tools' results."""
+    content = place.holder[place.key]
+    if isinstance(content, str):
+        yield place
+    elif isinstance(content, list):
+        for at in range(len(content)):
+            yield from texts_at(Place(content, at, place.is_result))
+    elif isinstance(content, dict):
+        for name in filter(content.get, CONTENTS if place.is_result else ["text"]):
+            yield from texts_at(Place(content, name, place.is_result))
+
+
+def in_json(messages: list[Json]) -> Iterator[Place]:
+    """For the messages of any provider's format."""
+    tools: dict[object, object] = {}
+    for message in messages:
+        key = "parts" if "parts" in message else "content"
+        if message.get("role") == "user" and key in message:
+            yield Place(message, key, is_result=False)
+        parts = message[key] if isinstance(message.get(key), list) else ()
+        for part in (message, *parts, *(message.get("tool_calls") or ())):
+            if not isinstance(part, dict):
+                continue
+            kind = part.get("type")
+            if kind in ("function", "function_call", "tool_use") or "toolUse" in part:
+                call = part.get("toolUse", part)
+                tools[id_of(call)] = call.get("function", call).get("name")
+            elif result := result_in(part):
+                name = tools.get(id_of(result)) or result.get("toolName") or result.get("name")
+                yield from (Place(result, key, True) for key in CONTENTS if name == NAME and key in result)
+
+
+def in_request(request: Json) -> Iterator[Place]:
+    return in_json(messages_of(request))
+
+
+def result_in(part: Json) -> Json | None:
+    is_result = part.get("type") in ("tool_result", "tool-result", "function_call_output") or "tool_call_id" in part
+    return part if is_result else part.get("toolResult") or part.get("functionResponse")
+
+
+def id_of(call: Mapping[str, Any]) -> object:
+    return next(filter(None, map(call.get, IDS)), None)
+
+
+@contextmanager
+def bypassing(bypasses: bool) -> Iterator[None]:
+    token = bypasses_expansion.set(bypasses)
+    try:
+        yield
+    finally:
+        bypasses_expansion.reset(token)
+
+
+async def search(others: Others, arguments: Mapping[str, Any] | str | None, max_tokens: int | None) -> str:
+    """Runs the tool, and notices if its reference cannot be expanded."""
+    result = await others.search(arguments, max_tokens)
+    if IN_RESULT.match(result):
+        if bypasses_expansion.get():
+            others.warn_of_bypass()
+        elif reply := _reply.current.get():
+            reply._searched_at = len(reply._queue)
+    return result
+
+
+async def sources(others: Others, result: str) -> list[Json]:
+    others.check_scope()
+    references = IN_RESULT.findall(result)
+    return list((await others.expand(references))["hits"][0]) if references else []
