@@ -24,6 +24,7 @@ from pydantic import BaseModel, Field
 
 HERE = Path(__file__).resolve().parent
 INSTRUCTIONS = "You are a helpful assistant."
+SEARCHES_MAX = 3
 TITLE_PROMPT = 'A chat begins with this message: "{}"\n\nWrite a title of at most five words for it, and nothing else.'
 # Where npm, or else Debian, has installed the page's libraries.
 LIBRARIES = HERE / "node_modules" if (HERE / "node_modules").exists() else Path("/usr/share/nodejs")
@@ -32,6 +33,7 @@ parser = argparse.ArgumentParser(description="A chat with the model at OPENAI_BA
 parser.add_argument("--model", help="the model's name; without one, a script replies")
 parser.add_argument("--port", type=int, default=8000)
 parser.add_argument("--context-tokens", "--token-budget", type=int, default=8000, help="the model's context size")
+parser.add_argument("--no-recall", action="store_true", help="for a model that cannot call tools")
 parser.add_argument("--data", default=HERE / "chats", help="where the embedded server keeps the chats")
 parser.add_argument("--key-name", default="chat", help="with FASTPACA_URL: the name of FASTPACA_API_KEY")
 options = parser.parse_args()
@@ -76,7 +78,7 @@ async def complete(prompt: str, **limits: Any) -> str:
 
 def open_chat(user: User, name: str) -> AsyncConversation:
     """The ID begins with the user, so nobody can name another user's chat."""
-    settings = {"context_tokens": options.context_tokens, "model": options.model, "metadata": {"user": user}}
+    settings = {"context_tokens": options.context_tokens, "model": options.model, "others": {"user": user}}
     return fp.conversation(f"{user}/{name}", "openai-chat", summarise=complete, **settings)
 
 
@@ -85,14 +87,37 @@ Chat = Annotated[AsyncConversation, Depends(open_chat)]
 
 async def begin_reply(chat: AsyncConversation, if_version: int | None = None) -> AsyncReply:
     """Returns once the reply has begun. The package writes it in the background."""
+    return await chat.reply(lambda: respond(chat), if_version=if_version)
 
-    async def call_model() -> Any:
-        request = await chat.request(instructions=INSTRUCTIONS, strict=True)
+
+async def respond(chat: AsyncConversation) -> AsyncIterator[Any]:
+    """The chunks of the model's reply, for which it may first search the user's other chats."""
+    for searches in range(SEARCHES_MAX + 1):
+        tools: Any = {} if options.no_recall else {"tools": [chat.recall_others_tool()]}
+        tools |= {"tool_choice": "none"} if searches == SEARCHES_MAX else {}
+        request = await chat.request(instructions=INSTRUCTIONS, strict=True, **tools)
         # Fastpaca corrects its next estimate with the usage.
-        usage: Any = {"include_usage": True}
-        return await model.chat.completions.create(model=options.model, stream=True, stream_options=usage, **request)
+        request |= {"stream": True, "stream_options": {"include_usage": True}, **tools}
+        calls: dict[int, Any] = {}
+        async with await model.chat.completions.create(model=options.model, **request) as stream:
+            async for chunk in stream:
+                for piece in (piece for choice in chunk.choices for piece in choice.delta.tool_calls or ()):
+                    function = {"name": piece.function.name, "arguments": ""}
+                    call = calls.setdefault(piece.index, {"id": piece.id, "type": "function", "function": function})
+                    call["function"]["arguments"] += piece.function.arguments or ""
+                if not calls:
+                    yield chunk
+        if not calls:
+            return
+        results = [await search(chat, call) for call in calls.values()]
+        await chat.append({"role": "assistant", "tool_calls": list(calls.values())}, *results, if_replying="proceed")
 
-    return await chat.reply(call_model, if_version=if_version)
+
+async def search(chat: AsyncConversation, call: dict[str, Any]) -> dict[str, str]:
+    """The result is only a reference, so erasing another chat also erases its excerpts here."""
+    max_tokens = min(2000, max(200, options.context_tokens // 8))
+    result = await chat.recall_others(call["function"]["arguments"], max_tokens=max_tokens)
+    return {"role": "tool", "tool_call_id": call["id"], "content": result}
 
 
 async def reply_to_queued() -> None:
@@ -144,6 +169,12 @@ async def send(
     )
     if "queued" not in appended:
         await begin_reply(chat)
+
+
+@app.post("/chats/{name}/sources")
+async def sources(chat: Chat, result: Annotated[str, Body(embed=True)]) -> list[dict[str, Any]]:
+    """The excerpts of a search that are still available. The reference opens only this user's chats."""
+    return await chat.sources(result)
 
 
 @app.post("/chats/{name}/withdraw")

@@ -6,7 +6,8 @@ import { Fastpaca, Refused } from "fastpaca";
 import { backend } from "./backend.js";
 import { listChats } from "./list.js";
 import { reason } from "./reasons.js";
-import { $, button, content, copy, message, replaceMessages, shrink } from "./view.js";
+import { forgetSources, sourcesOf } from "./sources.js";
+import { $, button, content, copy, isMessage, message, replaceMessages, shrink } from "./view.js";
 
 const { url, user } = await backend("/session");
 const fp = new Fastpaca(url, async () => (await backend("/session")).token);
@@ -50,6 +51,7 @@ const showList = () => patiently(() => listChats(fp, user));
 function openChat() {
   const found = location.hash.split("/")[1];
   compose();
+  forgetSources();
   show(EMPTY);
   void showLabels();
   void watch(undefined, found);
@@ -105,9 +107,12 @@ function arrows({ seq, versions }) {
 function show(next) {
   const { events, replies, queued = [], outcome } = (transcript = next);
   const isIdle = replies.length === 0;
-  const nodes = events.map((event, at) => {
+  const nodes = events.filter(isMessage).map((event, at, messages) => {
     const { seq, role, metadata } = event;
-    const shown = content(event);
+    // A reply begins with its searches, and the first of those has its versions.
+    const steps =
+      role === "user" ? [event] : events.slice(events.indexOf(messages[at - 1]) + 1, events.indexOf(event) + 1);
+    const shown = { ...content(event), sources: sourcesOf(fp, name(), steps, () => show(transcript)) };
     const actions =
       role === "user"
         ? [{ label: "Edit", act: () => compose({ ...shown, replaces: seq }) }]
@@ -119,10 +124,10 @@ function show(next) {
             return { label, pressed, act: () => post("rating", { seq, rating: pressed ? null : rating }) };
           });
     if (role !== "user" && isIdle)
-      actions.push({ label: "Regenerate", act: () => regenerate(events[at - 1].seq, seq) });
+      actions.push({ label: "Regenerate", act: () => regenerate(messages[at - 1].seq, seq) });
     if (role !== "user" && isIdle)
       actions.push({ label: "Correct", act: () => compose({ text: shown.text, corrects: seq }) });
-    return message(seq, { ...shown, actions: [...actions, ...arrows(event)] });
+    return message(seq, { ...shown, actions: [...actions, ...arrows(event.versions ? event : steps[0])] });
   });
   nodes.push(...replies.map(({ id, text }) => message(id, { role: "assistant", text, isOpen: true })));
   nodes.push(
@@ -131,7 +136,7 @@ function show(next) {
       return message(`queued-${waiting.queued}`, { ...content(waiting), actions });
     }),
   );
-  const last = events.at(-1);
+  const last = events.findLast(isMessage);
   if (isIdle && last?.role === "user") {
     const actions = [{ label: "Try again", act: () => regenerate(last.seq) }];
     nodes.push(

@@ -3,13 +3,13 @@
 import { Fastpaca } from "fastpaca";
 
 import { backend } from "./backend.js";
-import { $, content, message } from "./view.js";
+import { $, content, isMessage, message } from "./view.js";
 
 try {
   const { url, id, title, token } = await backend("/shared", { secret: location.hash.slice(1) });
   $("title").textContent = title;
   for await (const event of new Fastpaca(url, token).conversation(id).events({ media: "link" })) {
-    $("messages").append(message(event.seq, content(event)));
+    if (isMessage(event)) $("messages").append(message(event.seq, content(event)));
   }
 } catch (error) {
   $("title").textContent = error instanceof TypeError ? "The server cannot be reached. Please reload." : error.message;

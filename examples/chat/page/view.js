@@ -23,6 +23,10 @@ export async function copy(text, { target }) {
   target.animate({ opacity: [0.2, 1] }, 600);
 }
 
+/** Whether it is a message, and not the call or the result of a search. */
+export const isMessage = ({ role, parts }) =>
+  role === "user" || (role === "assistant" && parts.some((part) => part.type === "text"));
+
 /** What a page shows of an event. */
 export function content({ role, parts, metadata }) {
   const text = parts.map((part) => (part.type === "text" ? part.text : "")).join("");
@@ -32,7 +36,7 @@ export function content({ role, parts, metadata }) {
 
 /** The element for a message: the one on the page, if the message looks the same. An action is a button or a text. */
 export function message(key, shown) {
-  const { role, text, photo, problem, isOpen, actions = [] } = shown;
+  const { role, text, photo, problem, isOpen, sources = [], actions = [] } = shown;
   // A photo's link changes with the token, which is no reason to load it again.
   const look = JSON.stringify({ ...shown, photo: Boolean(photo) });
   const old = $(`message-${key}`);
@@ -40,11 +44,13 @@ export function message(key, shown) {
 
   const copying = text && !isOpen && button({ label: "Copy", act: (click) => copy(text, click) });
   const buttons = actions.map((action) => (typeof action === "string" ? element("span", {}, action) : button(action)));
+  const links = sources.map(({ title, href }) => element("a", { href, dir: "auto" }, title));
   return element(
     "article",
     { id: `message-${key}`, className: role, ariaBusy: Boolean(isOpen), look },
     photo && element("img", { src: photo, alt: "A photo" }),
     (text || isOpen) && element("div", { className: "text", dir: "auto" }, role === "user" ? text : markdown(text)),
+    links.length > 0 && element("nav", { ariaLabel: "Sources" }, "Looked at:", ...links),
     element("footer", {}, problem && element("em", {}, problem), copying, ...buttons),
   );
 }
