@@ -4,9 +4,11 @@
 //! are cut into *chunks*, and a passage is a chunk with its two neighbours. So a hit shows what surrounds the
 //! words, also in a long output of a tool.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::mem;
 use std::ops::Range;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::fold::{Folded, Markup};
 use super::terms::{self, Script, Term, is_separator};
@@ -81,14 +83,14 @@ impl Query {
         let mut places: Vec<(Place, f32)> = self.scores(texts, &chunks).into_iter().rev().collect();
         places.sort_by(|(_, one), (_, other)| other.total_cmp(one));
 
-        let mut shown = BTreeSet::new();
+        let mut shown = Vec::from_iter(chunks.iter().map(|ends| vec![false; ends.len()]));
         let mut shares = vec![1.0; texts.len()];
         let passage = |((text, middle), score): (Place, f32)| {
-            if shown.contains(&(text, middle)) {
+            if shown[text][middle] {
                 return None;
             }
-            let new: Vec<_> =
-                around(middle, 1, chunks[text].len()).filter(|at| shown.insert((text, *at))).collect();
+            let is_new = |at: &usize| !mem::replace(&mut shown[text][*at], true);
+            let new = Vec::from_iter(around(middle, 1, chunks[text].len()).filter(is_new));
             let bytes = span(&chunks[text], *new.first()?..*new.last()? + 1);
             let score = score * shares[text];
             shares[text] *= FURTHER_SHARE;
@@ -99,8 +101,8 @@ impl Query {
         repetitions_last(passages.into_iter().take(PASSAGES_MAX).map(|(passage, _)| passage), texts)
     }
 
-    /// `chunks` has the ends of each text's chunks.
-    fn scores(&self, texts: &[Text<'_>], chunks: &[Vec<usize>]) -> BTreeMap<Place, f32> {
+    /// The passages that score, in order. `chunks` has the ends of each text's chunks.
+    fn scores(&self, texts: &[Text<'_>], chunks: &[Vec<usize>]) -> Vec<(Place, f32)> {
         let (folded, places) = fold(texts, chunks);
         // Of each passage: what its own words score, and what those near it add.
         let mut sums = vec![(0.0, 0.0); places.len()];
@@ -108,7 +110,7 @@ impl Query {
         for term in &self.0 {
             let mut at = 0;
             for offset in term.find_in(&folded) {
-                at += places[at..].partition_point(|(_, end)| *end <= offset);
+                at += places[at..].iter().take_while(|(_, end)| *end <= offset).count();
                 let ((text, chunk), _) = places[at];
                 for middle in around(chunk, CONTEXT_CHUNKS, chunks[text].len()) {
                     found[at + middle - chunk].add(middle.abs_diff(chunk));
@@ -125,21 +127,20 @@ impl Query {
                 }
             }
         }
-        let hits = places.iter().zip(sums).filter(|(_, (own, _))| *own > 0.0);
-        let mut scores: BTreeMap<Place, f32> =
-            hits.map(|((place, _), (own, near))| (*place, own + near)).collect();
-        for ((text, _), score) in &mut scores {
-            *score /= (chunks[*text].len() as f32 / 3.0).max(1.0).powf(LENGTH_POWER);
-        }
+        let score = |(((text, _), _), (own, near)): (&(Place, usize), (f32, f32))| match own > 0.0 {
+            true => (own + near) / (chunks[*text].len() as f32 / 3.0).max(1.0).powf(LENGTH_POWER),
+            false => 0.0,
+        };
+        let mut scores = Vec::from_iter(places.iter().zip(sums).map(score));
         // Backwards, so that no text passes on what it has inherited.
-        for at in (1..texts.len()).rev().filter(|at| texts[*at].follows_previous) {
-            if let Some(&score) = scores.get(&(at - 1, chunks[at - 1].len() - 1)) {
-                let beginning = scores.entry((at, usize::from(chunks[at].len() > 1))).or_default();
-                *beginning = beginning.max(ANSWER_SHARE * score);
+        for (at, &((text, chunk), _)) in places.iter().enumerate().skip(1).rev() {
+            if chunk == 0 && texts[text].follows_previous {
+                let beginning = at + usize::from(chunks[text].len() > 1);
+                scores[beginning] = scores[beginning].max(ANSWER_SHARE * scores[at - 1]);
             }
         }
-        scores.iter_mut().for_each(|((text, _), score)| *score *= texts[*text].weight);
-        scores
+        let hits = places.into_iter().zip(scores).filter(|(_, score)| *score > 0.0);
+        hits.map(|((place, _), score)| (place, score * texts[place.0].weight)).collect()
     }
 }
 
@@ -185,8 +186,8 @@ fn repetitions_last(passages: impl Iterator<Item = Passage>, texts: &[Text<'_>])
         let lines = texts[passage.text].text[passage.bytes.clone()].split("\\n");
         let words = lines.flat_map(|line| line.split("\\t")).flat_map(|piece| piece.split(is_separator));
         let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
-        let triples: BTreeSet<[&str; 3]> =
-            words.windows(3).map(|three| [three[0], three[1], three[2]]).collect();
+        let digest = |three: &[&str]| three.iter().fold(0, |seed, it| xxh3_64_with_seed(it.as_bytes(), seed));
+        let triples: BTreeSet<u64> = words.windows(3).map(digest).collect();
         let is_new = 3 * triples.intersection(&seen).count() <= triples.len();
         if is_new {
             seen.extend(triples);
@@ -217,7 +218,7 @@ fn chunk_ends(text: &str) -> Vec<usize> {
 
 /// `None` if all of the text fits into one chunk.
 fn longest_chunk(text: &str) -> Option<&str> {
-    // Decoding each character would take a third of the time of a search.
+    // Most text is ASCII, whose characters need not be decoded.
     if text.get(..=CHUNK_LETTERS).is_some_and(str::is_ascii) {
         return Some(&text[..CHUNK_LETTERS]);
     }
