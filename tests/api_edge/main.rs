@@ -29,6 +29,7 @@ mod lists;
 mod local_models;
 mod operations;
 mod origins;
+mod others;
 mod recall;
 mod receipts;
 mod recovery;

@@ -12,7 +12,7 @@ use support::{small_node, test_dir, word};
 use crate::world::{World, failures, fastpaca, text};
 
 /// How many rows of the archive have this word, in whichever table and column.
-fn rows_with(world: &World, word: &str) -> u64 {
+pub(crate) fn rows_with(world: &World, word: &str) -> u64 {
     let tables = world.postgres.sql(
         "SELECT string_agg(table_name, ' ') FROM information_schema.tables WHERE table_schema = 'fastpaca'",
     );

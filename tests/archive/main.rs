@@ -8,6 +8,7 @@ mod copies;
 mod erasing;
 mod faults;
 mod leaders;
+mod others;
 mod round_trip;
 mod schema;
 mod secure;

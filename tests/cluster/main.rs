@@ -25,6 +25,7 @@ mod hosts;
 mod leaders;
 mod links;
 mod matrix;
+mod others;
 mod replier;
 mod replies;
 mod restored;

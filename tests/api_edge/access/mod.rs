@@ -4,6 +4,7 @@ mod browser;
 mod chunks;
 mod keys;
 mod links;
+mod others;
 mod replies;
 mod revocation;
 mod routes;

@@ -51,6 +51,8 @@ const ROWS: &[(&str, &[&str])] = &[
     ("POST /v1/conversations/{id}/overflow", &[WRITERS]),
     ("POST /v1/conversations/{id}/recovery", &[WRITERS]),
     ("GET /v1/conversations/{id}/recall", &[READERS, "all"]),
+    ("GET /v1/conversations/{id}/others", &[READERS]),
+    ("POST /v1/conversations/{id}/others/expand", &[READERS]),
     ("GET /v1/conversations/{id}/compaction", &[READERS, "all"]),
     ("POST /v1/conversations/{id}/compaction", &[READERS, "all"]),
     ("POST /v1/conversations/{id}/compact", &[WRITERS]),

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{CLAUDE, Chat, history, linked, long_history, text, thinking, user};
 
-const PROBING: &str = "format=anthropic&model=claude-opus-5-5&probe=true";
+const PROBING: &str = "format=anthropic&model=claude-opus-5-5&probe=true&probe_in_turn=true";
 
 impl Chat {
     /// Takes turns, none of which may fail. Returns each one's accepted window and number of rejections.
@@ -249,7 +249,8 @@ async fn a_lasting_cause_costs_an_agent_few_rejections() {
     let calls = chat.rounds(100, |_, window| fits(window)).await;
     assert!(rejections(&calls) <= 15, "{}", rejections(&calls));
 
-    let chat = Chat::new("format=anthropic&model=claude-sonnet-4-5&probe=true", history()).await;
+    let chat =
+        Chat::new("format=anthropic&model=claude-sonnet-4-5&probe=true&probe_in_turn=true", history()).await;
     let calls = chat.rounds(40, |_, window| lacks_old_image(window)).await;
     let rejected = (0..40).filter(|round| calls[*round].1 > 0);
     assert_eq!(Vec::from_iter(rejected), [0, 4, 5, 7, 11, 19, 35]);

@@ -1,0 +1,255 @@
+//! Recall across chats on one node. `access/others.rs` tests that users stay apart.
+
+use reqwest::Method;
+use serde_json::{Value, json};
+use support::messages::{calling, said, tool_result, user};
+use support::until;
+
+use crate::harness::{CONVERSATIONS, Client, fresh};
+
+/// The chats of one user, and the one that searches them.
+struct User {
+    client: Client,
+    name: String,
+    calling: String,
+}
+
+impl User {
+    async fn new() -> User {
+        let user =
+            User { client: Client::shared(CONVERSATIONS), name: fresh("user"), calling: fresh("calling") };
+        user.client.put(&user.calling, json!({"metadata": {"user": user.name}})).await.expect(201);
+        user
+    }
+
+    async fn chat(&self, events: Value) -> String {
+        let id = fresh("other");
+        let body = json!({"create": {"metadata": {"user": self.name}}, "events": events});
+        self.client.post(&id, body).await.expect(201);
+        id
+    }
+
+    async fn search(&self, query: &str) -> Value {
+        let path = format!("{}/others?metadata.user={}&{query}", self.calling, self.name);
+        self.client.get(&path).await.expect(200).json
+    }
+
+    async fn expand(&self, results: &[&Value]) -> Value {
+        let path = format!("{}/others/expand?metadata.user={}", self.calling, self.name);
+        self.client.send(Method::POST, &path, json!({"references": results})).await.expect(200).json
+    }
+
+    async fn text(&self, query: &str) -> String {
+        let found = self.search(query).await;
+        self.expand(&[&found["result"]]).await["texts"][0].as_str().unwrap().to_owned()
+    }
+}
+
+fn sources(found: &Value) -> Vec<&str> {
+    found["hits"].as_array().unwrap().iter().map(|hit| hit["conversation"].as_str().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn every_loss_of_a_source_ends_its_excerpt() {
+    let losses = [
+        (Method::DELETE, "?erase=true", json!({})),
+        (Method::DELETE, "", json!({})),
+        (Method::PUT, "", json!({"expires_in_seconds": 1})),
+        (Method::DELETE, "/events/3", json!({})),
+        (Method::PUT, "/events/3", json!({"event": user("My passport is X-0000.")})),
+        (Method::POST, "/compact", json!({"from_seq": 3, "to_seq": 3, "replacement": []})),
+        (Method::POST, "/rewind", json!({"to_seq": 2})),
+        (Method::PATCH, "/metadata", json!({"user": "another"})),
+    ];
+    for (method, path, body) in losses {
+        let me = User::new().await;
+        let events = json!([user("Hello"), said("assistant", "Hi"), user("My passport is X-4471.")]);
+        let source = me.chat(events.clone()).await;
+        let kept = me.chat(json!([user("A passport takes six weeks.")])).await;
+        let result = me.search("q=passport").await["result"].take();
+        let whole = me.expand(&[&result]).await;
+        assert!(
+            whole["texts"][0].as_str().unwrap().contains("X-4471") && whole["lacks"].is_null(),
+            "{whole}"
+        );
+
+        let lost = me.client.send(method, &format!("{source}{path}"), body.clone()).await;
+        assert!(lost.is_success(), "{lost:?}");
+        if body.get("expires_in_seconds").is_some() {
+            until("it expires", async || me.client.get(&source).await.status == 404).await;
+        }
+        if me.client.get(&source).await.status == 404 {
+            // The ID is used again, for the same words.
+            me.client.put(&source, json!({"metadata": {"user": me.name}})).await.expect(201);
+            me.client.post(&source, json!({"events": events})).await.expect(201);
+        }
+        let left = me.expand(&[&result]).await;
+        let text = left["texts"][0].as_str().unwrap();
+        assert!(
+            text.ends_with("six weeks.\n\n[no longer available]") && !text.contains("X-"),
+            "{path}: {text}"
+        );
+        assert_eq!(left["hits"], json!([[{"conversation": kept, "seq": 1}]]), "{path}");
+        assert!(left["lacks"].is_string() && left["partial"] == false);
+        let further = me.search("q=weeks").await["result"].take();
+        assert_eq!(
+            me.expand(&[&result, &further]).await["lacks"],
+            left["lacks"],
+            "bound reasoning stays valid"
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_excerpt_stays_the_same_while_its_message_does() {
+    let me = User::new().await;
+    let source =
+        me.chat(json!([user("Helo"), said("assistant", "Hi"), user("My passport is X-4471.")])).await;
+    let result = me.search("q=passport").await["result"].take();
+    let first = me.expand(&[&result]).await;
+    for (method, path, body) in [
+        (Method::PATCH, "metadata", json!({"title": "Travel"})),
+        (Method::PATCH, "events/3/metadata", json!({"rating": 1})),
+        (Method::POST, "compact", json!({"from_seq": 1, "to_seq": 3, "replacement": [user("A summary")]})),
+        (Method::PUT, "events/1", json!({"event": user("Hello")})),
+        (Method::POST, "events", json!({"event": user("Another passport")})),
+        (Method::POST, "switch", json!({"to_seq": 3})),
+    ] {
+        assert!(me.client.send(method, &format!("{source}/{path}"), body).await.is_success(), "{path}");
+        let again = me.expand(&[&result]).await;
+        assert_eq!((&again["texts"], &again["lacks"]), (&first["texts"], &Value::Null), "{path}");
+        let seq = &again["hits"][0][0]["seq"];
+        assert!(me.client.get(&format!("{source}/events/{seq}")).await.text.contains("X-4471"));
+    }
+}
+
+#[tokio::test]
+async fn the_scope_is_the_applications() {
+    let me = User::new().await;
+    let chat = async |metadata: Value| {
+        let id = me.chat(json!([user("passport")])).await;
+        me.client.send(Method::PATCH, &format!("{id}/metadata"), metadata).await.expect(200);
+        id
+    };
+    let own = chat(json!({})).await;
+    let temporary = chat(json!({"temporary": true})).await;
+    let shared = [chat(json!({"user": [me.name, "bo"]})).await, chat(json!({"user": [me.name, "bo"]})).await];
+    me.client.say(&me.calling, "passport", 1).await;
+    assert_eq!(sources(&me.search("q=passport").await), [&temporary, &own]);
+    assert_eq!(sources(&me.search("q=passport&not.metadata.temporary=true").await), [&own]);
+    let of_group = format!(r#"{}/others?metadata.user=["{}","bo"]"#, shared[0], me.name);
+    assert_eq!(sources(&me.client.get(&of_group).await.expect(200).json), [&shared[1]]);
+
+    let get = async |id: &str, query: &str| me.client.get(&format!("{id}/others?{query}")).await;
+    for wrong in
+        ["q=passport", "not.metadata.a=1", "metadata.user=", "metadata.user=null", "metadata.user=%ff"]
+    {
+        get(&me.calling, wrong).await.fails(400, "invalid_request");
+    }
+    let scope = format!("metadata.user={}", me.name);
+    get(&shared[0], &scope).await.fails(403, "forbidden");
+    get(&me.calling, &format!("{scope}&metadata.project=1")).await.fails(403, "forbidden");
+    get("absent", &scope).await.fails(404, "not_found");
+}
+
+#[tokio::test]
+async fn a_model_narrows_by_days_reads_on_and_learns_of_its_mistakes() {
+    let me = User::new().await;
+    let on = |day: u8, text: &str| json!({"role": "user", "content": text, "created_at": format!("2026-10-0{day}")});
+    let long = format!("The plan: {}The end.", "and so on, ".repeat(200));
+    let first =
+        me.chat(json!([on(1, "Rome"), on(5, &long), calling("a", "find"), tool_result("a", "plan")])).await;
+    let second = me.chat(json!([on(3, "Another plan")])).await;
+    assert_eq!(sources(&me.search("q=&at=&offset=0&after=null").await), [&second, &first]);
+    assert_eq!(sources(&me.search("q=plan&before=2026-10-05").await), [&second]);
+    assert_eq!(me.search("after=2026-10-05").await["hits"], json!([{"conversation": first, "seq": 2}]));
+
+    let at = |text: &str| {
+        Some(text.split_once("at=")?.1.split([']', ' ']).next()?.trim_end_matches('.').to_owned())
+    };
+    let mut next = at(&me.text("q=rome").await);
+    let mut read = String::new();
+    while let Some(place) = next {
+        let query = format!("at={place}&max_tokens=300");
+        read += &me.text(&query).await;
+        next = at(me.search(&query).await["result"].as_str().unwrap());
+    }
+    assert!(read.contains("Mon 2026-10-05") && read.ends_with("The end."), "{read}");
+
+    for (query, advice) in [
+        ("q=otter", "No other chat has"),
+        ("q=plan&offset=99", "no more hits"),
+        ("at=last", "Pass `at`"),
+        ("at=1.1", "nothing to read"),
+        ("at=18446744073709551615.18446744073709551615.18446744073709551615", "nothing to read"),
+        ("after=yesterday", "as in 2026-10-06"),
+        ("after=2026-10-05&before=2026-10-05", "pass the next day"),
+    ] {
+        let found = me.search(query).await;
+        assert!(found["result"].as_str().unwrap().contains(advice) && found["hits"] == json!([]), "{found}");
+    }
+}
+
+#[tokio::test]
+async fn a_search_at_its_limit_says_how_to_go_on() {
+    let me = User::new().await;
+    let oldest = me.chat(json!([user("My passport is X-4471.")])).await;
+    let large = json!([{"role": "user", "content": "word ".repeat(200_000), "token_count": 1}]);
+    for _ in 0..34 {
+        me.chat(large.clone()).await;
+    }
+    let mut found = me.search("q=passport").await;
+    assert_eq!(sources(&found), [""; 0]);
+    while let Some((_, older)) = found["result"].as_str().unwrap().split_once("add older=") {
+        found = me.search(&format!("q=passport&older={}", older.trim_end_matches('.'))).await;
+    }
+    assert_eq!(sources(&found), [&oldest]);
+}
+
+#[tokio::test]
+async fn no_stored_text_fails_an_expansion() {
+    let me = User::new().await;
+    me.chat(json!([user("My passport is X-4471.")])).await;
+    let result = me.search("q=passport").await["result"].take();
+    let cut = json!(result.as_str().unwrap()[..45]);
+    let expanded = me.expand(&[&json!("text"), &cut]).await;
+    assert_eq!(expanded["texts"], json!(["[no longer available]", "[no longer available]"]));
+    let beyond = me.expand(&[&result; 4_097]).await;
+    assert_eq!(
+        (&beyond["texts"][0], &beyond["partial"]),
+        (&json!("[not available at the moment]"), &json!(true))
+    );
+    assert!(beyond["texts"][1].as_str().unwrap().contains("X-4471"));
+}
+
+#[tokio::test]
+async fn a_request_fits_with_its_excerpts_and_sent_names_them() {
+    let me = User::new().await;
+    for number in 0..60 {
+        me.chat(json!([user(&format!("Passport {number}: {}", support::word().repeat(4)))])).await;
+    }
+    let result = me.search("q=passport&max_tokens=3000").await["result"].take();
+    let excerpts = me.expand(&[&result]).await["texts"][0].take();
+    let tokens = tiktoken_rs::o200k_base_singleton().encode_ordinary(excerpts.as_str().unwrap()).len() as u64;
+    assert!((2_700..3_000).contains(&tokens), "{tokens}");
+    let events =
+        [user("Passport?"), calling("a", "recall_other_chats"), tool_result("a", result.as_str().unwrap())];
+    me.client.post(&me.calling, json!({"events": events})).await.expect(201);
+    me.client.put(&me.calling, json!({"policy": "auto"})).await.expect(200);
+
+    for format in ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"] {
+        for (context_tokens, has_room) in [(20_000, true), (2_500, false)] {
+            let path = format!("{}/window?format={format}", me.calling);
+            let call = json!({"model": "gpt-4o", "context_tokens": context_tokens, "output_tokens": 100});
+            let window = me.client.send(Method::POST, &path, call).await.expect(200);
+            assert_eq!(window.text.contains(&result.to_string()), has_room, "{}", window.text);
+            assert_eq!(window.text.contains("[excerpts of other chats omitted]"), !has_room);
+            let estimate = window.json["input_tokens"].as_u64().unwrap();
+            assert_eq!((tokens..tokens + 300).contains(&estimate), has_room, "{format}: {estimate}");
+        }
+    }
+    let receipt = me.client.get(&format!("{}/window?model=gpt-4o", me.calling)).await.json["receipt"].take();
+    let reply = json!({"role": "assistant", "content": "Yes.", "metadata": {"window": {"receipt": receipt}}});
+    me.client.post(&me.calling, json!({"event": reply})).await.expect(201);
+    assert_eq!(me.client.get(&format!("{}/events/4/sent", me.calling)).await.json["excerpts"], json!([3]));
+}
