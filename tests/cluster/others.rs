@@ -10,10 +10,11 @@ use crate::ONE_AT_A_TIME;
 
 /// Without two of them, some groups have a majority and others do not.
 const NODES: usize = 5;
-const CHATS: usize = 40;
+const CHATS: usize = 150;
 
 async fn search(client: &Client, calling: usize) -> Response {
-    client.get(&format!("/v1/conversations/chat-{calling}/others?metadata.user=7&q=passport")).await
+    let query = "metadata.user=7&q=passport&max_tokens=9000";
+    client.get(&format!("/v1/conversations/chat-{calling}/others?{query}")).await
 }
 
 async fn expand(client: &Client, calling: usize, found: &Value) -> Value {
@@ -62,6 +63,8 @@ async fn every_node_finds_all_chats_and_says_which_it_cannot_reach() {
     assert!((1..count(&partial["hits"])).contains(&count(&expanded["hits"][0])), "{expanded}");
     assert!(expanded["texts"][0].as_str().unwrap().ends_with("[not available at the moment]"));
     assert!(expanded["partial"] == true && expanded["lacks"].is_string());
+
+    assert_eq!(expand(&client, calling, &partial).await, expanded, "no group has waited for another");
 
     cluster.spawn(3);
     cluster.spawn(4);

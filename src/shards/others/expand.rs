@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
+use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
 use super::host::SaidQuery;
@@ -17,9 +17,7 @@ const WAIT: Duration = Duration::from_secs(3);
 /// How long it waits for a group that it has missed this recently. An agent may call its model a hundred
 /// times in one turn.
 const SHORT_WAIT: Duration = Duration::from_millis(200);
-const RECENTLY: Duration = Duration::from_secs(60);
-/// How many chats are read at a time.
-const CONCURRENT: usize = 32;
+const RECENTLY: Duration = Duration::from_secs(30);
 
 /// What has become of a hit.
 #[derive(Clone)]
@@ -39,30 +37,43 @@ impl Expanded {
 }
 
 impl Shards {
-    /// Looks for each of these hits among the `others`.
+    /// Looks for each of these hits among the `others`. All groups are read at the same time, so one that is
+    /// down delays no other.
     pub async fn expand(&self, others: &Others, hits: Vec<Hit>) -> HashMap<Hit, Expanded> {
-        let mut by_chat: HashMap<ChatKey, Vec<Hit>> = HashMap::new();
+        let mut by_group: HashMap<u16, HashMap<ChatKey, Vec<Hit>>> = HashMap::new();
         for hit in hits {
-            by_chat.entry(hit.chat).or_default().push(hit);
+            by_group.entry(hit.chat.group()).or_default().entry(hit.chat).or_default().push(hit);
         }
-        let began = Instant::now();
-        let missed_groups = &self.0.others.missed_groups;
-        let of_chat = async |(key, hits): (ChatKey, Vec<Hit>)| {
-            let was_missed = missed_groups.lock().get(&key.group()).is_some_and(|at| at.elapsed() < RECENTLY);
-            let deadline = if was_missed { Instant::now() + SHORT_WAIT } else { began + WAIT };
-            let expanded = timeout_at(deadline, self.expand_chat(others, key, &hits)).await;
-            match expanded {
-                Ok(_) => missed_groups.lock().remove(&key.group()),
-                Err(_) => missed_groups.lock().insert(key.group(), Instant::now()),
-            };
-            let expanded = expanded.ok().and_then(Result::ok);
-            let expanded = expanded.unwrap_or_else(|| vec![Expanded::UNREACHABLE; hits.len()]);
-            stream::iter(hits.into_iter().zip(expanded))
-        };
-        stream::iter(by_chat).map(of_chat).buffer_unordered(CONCURRENT).flatten().collect().await
+        let groups = by_group.into_iter().map(|(group, chats)| self.expand_group(others, group, chats));
+        join_all(groups).await.into_iter().flatten().collect()
     }
 
-    /// Two chats rarely have the same key. Then a hit's check tells them apart.
+    async fn expand_group(
+        &self,
+        others: &Others,
+        group: u16,
+        chats: HashMap<ChatKey, Vec<Hit>>,
+    ) -> Vec<(Hit, Expanded)> {
+        let missed_groups = &self.0.others.missed_groups;
+        let was_missed = missed_groups.lock().get(&group).is_some_and(|at| at.elapsed() < RECENTLY);
+        let deadline = Instant::now() + if was_missed { SHORT_WAIT } else { WAIT };
+        let mut all = Vec::new();
+        for (key, hits) in chats {
+            let expanded = timeout_at(deadline, self.expand_chat(others, key, &hits)).await;
+            if expanded.is_ok() {
+                missed_groups.lock().remove(&group);
+            } else if !was_missed {
+                // A short wait proves nothing, since the group may only be busy.
+                missed_groups.lock().insert(group, Instant::now());
+            }
+            let expanded = expanded.ok().and_then(Result::ok);
+            let expanded = expanded.unwrap_or_else(|| vec![Expanded::UNREACHABLE; hits.len()]);
+            all.extend(hits.into_iter().zip(expanded));
+        }
+        all
+    }
+
+    /// Chats may have the same key, above all imported ones. A hit's check tells them apart.
     async fn expand_chat(
         &self,
         others: &Others,
