@@ -1,5 +1,7 @@
 //! Recall across chats on one node. `access/others.rs` tests that users stay apart.
 
+use fastpaca::conversation::ConversationId;
+use fastpaca::shards::placement::group_of;
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::messages::{calling, said, tool_result, user};
@@ -181,7 +183,7 @@ async fn a_model_narrows_by_days_reads_on_and_learns_of_its_mistakes() {
         ("q=plan&offset=99", "no more hits"),
         ("at=last", "Pass `at`"),
         ("at=1.1", "nothing to read"),
-        ("at=18446744073709551615.18446744073709551615.18446744073709551615", "nothing to read"),
+        ("at=18446744073709551615.18446744073709551615.1.18446744073709551615", "nothing to read"),
         ("after=yesterday", "as in 2026-10-06"),
         ("after=2026-10-05&before=2026-10-05", "pass the next day"),
     ] {
@@ -204,6 +206,28 @@ async fn a_search_at_its_limit_says_how_to_go_on() {
         found = me.search(&format!("q=passport&older={}", older.trim_end_matches('.'))).await;
     }
     assert_eq!(sources(&found), [&oldest]);
+}
+
+/// An import may give many chats the same creation time, and some of them are in one group.
+#[tokio::test]
+async fn chats_with_the_same_time_and_group_are_told_apart() {
+    let me = User::new().await;
+    let group = |id: &String| group_of(&ConversationId::parse(id).unwrap());
+    let first = fresh("imported");
+    let same_group = (0..).map(|number| format!("{first}-{number}")).filter(|id| group(id) == group(&first));
+    let ids = Vec::from_iter(same_group.take(2));
+    for (id, word) in ids.iter().zip(["otter", "hedgehog"]) {
+        let settings = json!({"metadata": {"user": me.name}, "created_at": "2025-03-01T00:00:00Z"});
+        me.client.put(id, settings).await.expect(201);
+        me.client.say(id, word, 1).await;
+    }
+    for (id, word) in ids.iter().zip(["otter", "hedgehog"]) {
+        let text = me.text(&format!("q={word}")).await;
+        assert!(text.ends_with(word), "{text}");
+        let at = text.split_once("at=").unwrap().1.split(']').next().unwrap();
+        assert!(at.starts_with(&(1_740_787_200_000 * 256 + u64::from(group(id))).to_string()), "{at}");
+        assert_eq!(sources(&me.search(&format!("at={at}")).await), [id]);
+    }
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 //! ```text
 //! Excerpts of the user's other chats:
 //!
-//! [Chat of Tue 2026-10-06 09:30 UTC, at=458558208000017.4]
+//! [Chat of Tue 2026-10-06 09:30 UTC, at=458567424000017.4.208]
 //! [user] My passport expires in May.
 //! [assistant] …so renew it before you apply for the visa.
 //! ```
@@ -75,7 +75,7 @@ fn write_neighbours(text: &mut String, neighbours: &[(&Hit, &Source)]) {
             headed_at = Some(first.written_at_ms);
             let date = Timestamp::from_millisecond(first.written_at_ms).unwrap_or_default().strftime(DATE);
             let byte = if hit.bytes.start < FAR_BYTES { 0 } else { hit.bytes.start };
-            _ = write!(text, "\n\n[Chat of {date}, at={}]", Place { chat: hit.chat, seq: hit.seq, byte });
+            _ = write!(text, "\n\n[Chat of {date}, at={}]", Place::new(hit.chat, hit.seq, hit.check, byte));
         }
         let speaker = if first.is_user { "user" } else { "assistant" };
         let before = if hit.bytes.start > 0 { "…" } else { "" };

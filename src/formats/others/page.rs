@@ -31,29 +31,41 @@ pub struct Coverage {
     pub is_partial: bool,
 }
 
-/// Where to read on. A model gets it as `CHAT.SEQ` or `CHAT.SEQ.BYTE`.
+/// Where to read on. A model gets it as `CHAT.SEQ.CHECK`, or with `.BYTE` after that.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Place {
     pub chat: ChatKey,
     pub seq: u64,
-    pub(super) byte: usize,
+    /// The last digits of the message's [check](super::Hit::check). Three of them make one token.
+    check: u16,
+    byte: usize,
 }
 
 impl Place {
+    pub(super) fn new(chat: ChatKey, seq: u64, check: u16, byte: usize) -> Place {
+        Place { chat, seq, check: check % 1_000, byte }
+    }
+
     pub fn parse(text: &str) -> Option<Place> {
         let numbers = text.trim_start_matches("at=").split('.').map(|number| number.parse().ok());
-        let (chat, seq, byte) = match numbers.collect::<Option<Vec<u64>>>()?[..] {
-            [chat, seq] => (chat, seq, 0),
-            [chat, seq, byte] => (chat, seq, byte),
+        let (chat, seq, check, byte) = match numbers.collect::<Option<Vec<u64>>>()?[..] {
+            // A model may shorten it, or try another seq.
+            [chat, seq] => (chat, seq, 0, 0),
+            [chat, seq, check] => (chat, seq, check, 0),
+            [chat, seq, check, byte] => (chat, seq, check, byte),
             _ => return None,
         };
-        Some(Place { chat: ChatKey(chat), seq, byte: byte.try_into().ok()? })
+        Some(Place::new(ChatKey(chat), seq, check as u16, byte.try_into().ok()?))
+    }
+
+    pub fn is_in(self, said: &Said) -> bool {
+        self == Place::new(self.chat, said.seq, said.check, self.byte)
     }
 }
 
 impl Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.chat.0, self.seq)?;
+        write!(f, "{}.{}.{}", self.chat.0, self.seq, self.check)?;
         if self.byte > 0 { write!(f, ".{}", self.byte) } else { Ok(()) }
     }
 }
@@ -119,10 +131,10 @@ impl<'c> PageWriter<'c> {
         };
         let candidates = Vec::from_iter(messages.map(rest).filter(|it| !it.bytes.is_empty()));
         let mut shown = self.fitting(&candidates);
-        let mut next = unread_seq.map(|seq| Place { seq, byte: 0, ..at });
+        let mut next = unread_seq.map(|seq| Place::new(at.chat, seq, 0, 0));
         if let Some(candidate) = candidates.get(shown.len()) {
             let beginning = self.beginning_of(candidate, &shown);
-            next = Some(Place { seq: candidate.said.seq, byte: beginning.bytes.end, ..at });
+            next = Some(Place::new(at.chat, candidate.said.seq, candidate.said.check, beginning.bytes.end));
             shown.extend(Some(beginning).filter(|it| !it.bytes.is_empty()));
         }
         let advice = next.map(|next| format!("To read on, pass at={next}."));

@@ -78,8 +78,12 @@ impl Reference {
             Some(Hit { chat, seq, check, bytes: start..start + len as usize })
         };
         let hits: Vec<Hit> = (0..count).map(hit).collect::<Option<_>>()?;
-        let bytes: usize = hits.iter().map(|hit| hit.bytes.len()).sum();
-        (bytes <= tokens as usize * BYTES_PER_TOKEN_MAX).then_some(Reference { tokens, hits })
+        Some(Reference { tokens, hits }).filter(|it| it.bytes() <= tokens as usize * BYTES_PER_TOKEN_MAX)
+    }
+
+    /// The size of its excerpts, without their labels.
+    pub(crate) fn bytes(&self) -> usize {
+        self.hits.iter().map(|hit| hit.bytes.len()).sum()
     }
 
     /// The reference with which a tool's output begins, in the JSON of any format.

@@ -52,8 +52,11 @@ fn a_reference_and_its_expansion_keep_their_spelling() {
     let heading =
         "Excerpts of the user's other chats:\n\n[Chat of Tue 2026-10-06 09:30 UTC, at=458567424000001";
     let reply = "\n[assistant] Until May.\n [user] Send it to me.";
-    assert_eq!(expanded(&chats, &result, &[]), format!("{heading}.1]\n[user] Is my passport valid?{reply}"));
-    assert_eq!(expanded(&chats, &result, &[0]), format!("{heading}.2]{reply}\n\n[no longer available]"));
+    assert_eq!(
+        expanded(&chats, &result, &[]),
+        format!("{heading}.1.92]\n[user] Is my passport valid?{reply}")
+    );
+    assert_eq!(expanded(&chats, &result, &[0]), format!("{heading}.2.106]{reply}\n\n[no longer available]"));
     assert_eq!(expanded(&chats, &result, &[0, 1]), "[no longer available]");
 }
 
@@ -154,6 +157,22 @@ fn a_result_counts_its_excerpts_and_is_never_cut() {
     for (role, part) in others {
         let whole = body(role, json!([part]));
         assert!(count("gpt-4o", &whole) < 100 && !has_reference(whole.as_bytes()), "{whole}");
+    }
+}
+
+#[test]
+fn an_older_encoding_counts_excerpts_in_any_script_as_at_least_their_tokens() {
+    let estimator = Estimator::parse("gpt-4").unwrap();
+    for text in [
+        "My passport expires in May. ",
+        "Мой паспорт истекает в мае. ",
+        "我的护照五月份到期，需要尽快办理。",
+        "मेरा पासपोर्ट मई में समाप्त हो रहा है। ",
+    ] {
+        let chats = Vec::from_iter((0..40).map(|group| chat(group, &[text.repeat(9)])));
+        let result = writer(&chats, 2_000).openings(0).result;
+        let counted = estimator.measure_stored(&body("tool", json!([{"type": "text", "text": result}])));
+        assert!(counted.unwrap().total >= estimator.count(&expanded(&chats, &result, &[])), "{text}");
     }
 }
 

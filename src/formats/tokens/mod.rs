@@ -142,7 +142,13 @@ impl Estimator {
     /// How many more tokens a model gets in place of a reference to other chats.
     fn count_expansion(&self, reference: Option<Reference>) -> u32 {
         reference.map_or(0, |reference| {
-            let expanded = (reference.tokens * self.model.text_percent).div_ceil(100);
+            let expanded = match self.method {
+                Loaded::Chars(_) => reference.tokens,
+                method if method == Loaded::Bpe(&bpe::O200K) => reference.tokens,
+                // An older encoding needs up to 50% more tokens for Chinese, and one for two bytes of Hindi.
+                _ => (reference.tokens * 3 / 2).max(reference.bytes() as u32 / 2),
+            };
+            let expanded = (expanded * self.model.text_percent).div_ceil(100);
             expanded.saturating_sub(self.count(&reference.to_string()))
         })
     }

@@ -75,7 +75,11 @@ impl Shards {
         write: impl FnOnce(Scanned) -> T + Send + 'static,
     ) -> Result<T, ReadError> {
         let _turns = self.turn_to_search(others).await?;
-        let scanned = self.scan_others(others, period).await?;
+        let mut scanned = self.scan_others(others, period).await?;
+        if let Some(older) = period.older.filter(|older| scanned.coverage.older_ms >= Some(*older)) {
+            // More chats have this time than one search can read, as after an import.
+            scanned.coverage = Coverage { older_ms: older.checked_sub(1), is_partial: true };
+        }
         self.in_scanning_thread(move || Ok(write(scanned))).await
     }
 
@@ -89,12 +93,22 @@ impl Shards {
         let _turns = self.turn_to_search(others).await?;
         let mut scanned = Scanned::default();
         let reading = async {
-            let Some(listed) = self.next_with_key(others, at.chat, None).await? else { return Ok(()) };
-            let query = SaidQuery::Messages { from_seq: Some(at.seq), to_seq: listed.1.last_seq };
-            let page = self.said(&listed, query).await?;
-            scanned.coverage.is_partial = page.has_skipped;
-            scanned.unread_seq = page.unread_seq;
-            scanned.add(listed, page.messages);
+            let mut last = None;
+            while let Some(listed) = self.next_with_key(others, at.chat, last).await? {
+                let query = SaidQuery::Messages { from_seq: Some(at.seq), to_seq: listed.1.last_seq };
+                let page = self.said(&listed, query).await?;
+                let has_place = page.messages.first().is_some_and(|said| at.is_in(said));
+                last = Some(listed.0.clone());
+                // If an edit has moved the message, the first chat with the key is nearly always the right one.
+                if has_place || scanned.chats.is_empty() {
+                    let coverage = Coverage { is_partial: page.has_skipped, older_ms: None };
+                    scanned = Scanned { coverage, unread_seq: page.unread_seq, ..Scanned::default() };
+                    scanned.add(listed, page.messages);
+                }
+                if has_place {
+                    break;
+                }
+            }
             Ok::<(), ReadError>(())
         };
         let is_read = matches!(timeout(CHAT_WAIT, reading).await, Ok(Ok(())));
