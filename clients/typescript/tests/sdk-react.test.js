@@ -220,7 +220,6 @@ describe("the hook", { concurrency: true }, () => {
     ["its removal", (chat) => chat.remove(1), ["Fine."]],
     ["the redaction of its reply", (chat) => chat.redact(2), ["Secret"]],
     ["the redaction of its turn", (chat) => chat.redact(1).then(() => chat.redact(2)), []],
-    ["an erasure", (chat) => chat.erase(), []],
   ]) {
     test(`a tab that has not loaded its own message learns of ${name}, and keeps one that never arrived`, async (t) => {
       for (const [load, unsent] of [
@@ -244,6 +243,30 @@ describe("the hook", { concurrency: true }, () => {
       }
     });
   }
+
+  test("a message that the route has answered itself stays, and an erasure takes only what was stored", async (t) => {
+    const app = new App([]);
+    const tab = await Tab.open(t, app);
+    const routes = app.routes.bind(app);
+    const askGuarded = async () => {
+      const execute = ({ writer }) => words("No.").forEach((chunk) => writer.write(chunk));
+      const refusal = () => ai.createUIMessageStreamResponse({ stream: ai.createUIMessageStream({ execute }) });
+      app.routes = (request) => (request.method === "POST" ? refusal() : routes(request));
+      await tab.ask("Blocked");
+      await until(() => texts(tab.chat.messages).at(-1) === "No.");
+      await tab.looksAgain();
+      app.routes = routes;
+    };
+    await askGuarded();
+    assert.deepEqual([texts(tab.chat.messages), tab.chat.unsent], [["Blocked", "No."], []]);
+    tab.chat.setMessages([]);
+    await tab.ask("Secret");
+    await tab.endsWith("Secret", "Fine.");
+    await askGuarded();
+    await app.chat.erase();
+    await tab.shows();
+    assert.deepEqual(texts(tab.chat.unsent), ["Blocked"]);
+  });
 
   test("of two messages whose requests have failed, only the one that was stored and redacted goes", async (t) => {
     const app = new App([]);

@@ -53,8 +53,6 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
   private stored: Loaded<Message>;
   /** The IDs of all messages that the page has shown. `turn` rewinds no others. */
   private readonly seen = new Set<string>();
-  /** The last message of the newest request that `turn` has accepted, until the next load. */
-  private acceptedId?: string;
   private isOpen = false;
 
   /** Counts the page's own writes. A read that one of them has overtaken is discarded. */
@@ -189,22 +187,18 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
 
   private async post(init: RequestInit): Promise<Response> {
     const { isForQueue } = this;
-    const messageId = this.chat.lastMessage?.id;
     this.writes++;
     this.isForQueue = false;
     this.isWatching = false;
     this.replayed = [];
-    this.awaited.messageId = messageId;
+    this.awaited.messageId = this.chat.lastMessage?.id;
     if (!isForQueue) this.set({ unsent: [] });
     // A stop that is under way must not hit this reply.
     if (this.stopping) await this.stopping.catch(() => {});
     const request = this.routes.post(init);
     this.posting = request.catch(() => {});
     const response = await request.finally(() => (this.posting = undefined));
-    if (response.ok) {
-      this.acceptedId = messageId;
-      return response;
-    }
+    if (response.ok) return response;
     this.awaited.messageId = undefined;
     if (isForQueue && response.status === 409 && !(await response.clone().text()).includes("over_budget"))
       throw Object.assign(new Error("another request has got the turn"), { name: "AbortError" });
@@ -274,8 +268,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
 
   /** `undefined` during an outage, which the next attempts wait out. Any other failure is a fault of the route. */
   private async readUpdate(): Promise<Update<Message, Stored> | undefined> {
-    // A chat that was erased has the same version as before its first message.
-    const version = this.acceptedId && this.stored.version === 0 ? "" : String(this.stored.version);
+    const version = String(this.stored.version);
     const query = [...unloadedIds(this.chat.messages, this.stored).map((id) => ["unloaded", id]), ["version", version]];
     const response = await this.routes.request(query, { signal: AbortSignal.timeout?.(UPDATE_MAX_MS) }).catch(() => {});
     if (response && response.status < 500) return jsonOf(response);
@@ -284,10 +277,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
   }
 
   private show(stored: Stored, gone: string[] = []): void {
-    // The log of an erased chat cannot tell what it had.
-    if (stored.version === 0 && this.acceptedId) gone = [this.acceptedId];
     const { messages, isChanged, unsent, isComplete } = merge(this.chat.messages, this.stored, stored, gone);
-    this.acceptedId = undefined;
     this.stored = stored;
     this.see(messagesOf(stored));
     this.chat.messages = messages;
