@@ -206,12 +206,15 @@ export class Fastpaca {
       pin,
       usage,
       receipt,
+      signal,
       ...rest
     }: AppendOptions | QueueOptions = typeof options === "string" ? { idempotency_key: options } : options;
     const events = withMetadata(Array.isArray(event) ? event : [event], { pin, usage, receipt });
     const body = Array.isArray(event) ? { events } : { event: events[0] };
     const patience = events.some(hasResult) ? OUTLASTS_OUTAGE : undefined;
-    return this.http.json("POST", path(conversation, "/events"), { ...rest, ...body, idempotency_key }, { patience });
+    const url = path(conversation, "/events");
+    const request = { ...rest, ...body, idempotency_key };
+    return unlessAborted(this.http.json("POST", url, request, { patience, signal }), signal);
   }
 
   /** Makes the transcript end with a list of messages, atomically. `Chat.sync` sends less. */

@@ -339,6 +339,8 @@ export interface AppendOptions {
   usage?: object | null | undefined;
   /** That of the window for that call. A `Chat` passes the one of its last `request`. */
   receipt?: string | undefined;
+  /** Ends the wait during an outage. A request that is under way may still be applied. */
+  signal?: AbortSignal | null | undefined;
 }
 
 export interface SyncOptions extends Pick<

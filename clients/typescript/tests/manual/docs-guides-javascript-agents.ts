@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
+import { mock } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { setTracingDisabled, tool as agentTool } from "@openai/agents";
+import { handoff, run, setTracingDisabled, tool as agentTool } from "@openai/agents";
+import { removeAllTools } from "@openai/agents-core/extensions";
 import { AIMessage, createMiddleware, tool as langchainTool } from "langchain";
 import { z } from "zod";
 
@@ -46,8 +48,10 @@ const [chat, shop] = ["langchain-1", "agents-1"].map((id) => fp.conversation(id,
 const failures: number[] = [];
 const { fetch: send } = globalThis;
 let isDown = false;
+let duringCall = (): unknown => undefined;
 globalThis.fetch = async (target, init) => {
-  if (isDown && String(target).endsWith("/sync")) throw new TypeError("fetch failed");
+  if (isDown && /\/(sync|events)$/.test(String(target))) throw new TypeError("fetch failed");
+  if (String(target).endsWith("/responses")) await duringCall();
   const status = String(target).endsWith("/responses") ? failures.shift() : undefined;
   if (status === undefined) return send(target, init);
   return Response.json({ error: { message: `Failure ${status}` } }, { status, headers: { "x-should-retry": "false" } });
@@ -111,14 +115,14 @@ agent.toolUseBehavior = "run_llm_again";
 
 // An agent with an ordinary client takes over. The model calls the first tool that it is offered, which is the handoff.
 const { tools } = agent;
+const warned = mock.method(console, "warn", () => {}).mock;
 const ordinary = new OpenAIResponsesModel(new OpenAI(), "gpt-5.5");
 Object.assign(agent, { tools: [], handoffs: [new Agent({ name: "Billing", model: ordinary })] });
 async function sayStreamed(id: string, text: string) {
   const chat = fp.conversation(id, options);
-  const model = new OpenAIResponsesModel(new OpenAI({ fetch: through(chat, []) }), "gpt-5.5");
-  const result = await run(agent.clone({ model }), text, { stream: true });
+  const result = await runnerWith(through(chat, [])).run(agent, text, { stream: true });
   await result.completed;
-  await chat.sync(await converted(text, result.newItems), { rewind: true });
+  await chat.append(await unstored(result));
 }
 for (const tell of [say, sayStreamed]) {
   const handed = fp.conversation(`handoff-${tell.name}`, options);
@@ -130,6 +134,64 @@ for (const tell of [say, sayStreamed]) {
   assert.deepEqual(wordsOf(requests.at(-1).input), ["Seven", "Again"]);
   assert.equal((await handed.sent(6)).status, "recorded");
 }
+
+assert.match(warned.calls[0].arguments[0], /Billing reads no earlier turns/);
+warned.resetCalls();
+
+// Any other agent reads the earlier turns, with its own model. A handoff's filter decides what stays of the run.
+const billing = new Agent({ name: "Billing", model: "gpt-5.5-mini" });
+const kindsOf = (list: any[]) => list.map(({ role, type }) => role ?? type).join(" ");
+const ROUND = "user function_call function_call_output assistant";
+for (const [target, kinds] of [
+  [billing, ROUND],
+  [handoff(billing, { inputFilter: removeAllTools }), "user assistant"],
+] as const) {
+  for (const earlier of [[], [{ role: "user", content: "Again" }]]) {
+    const handed = fp.conversation(crypto.randomUUID(), options);
+    await handed.sync(earlier);
+    agent.handoffs = [target];
+    await say(handed.id, "My bill?");
+    assert.equal(kindsOf((await handed.messages()).slice(earlier.length)), kinds);
+    assert.deepEqual([requests.at(-1).model, wordsOf(requests.at(-1).input)], [billing.model, wordsOf(earlier)]);
+  }
+}
+
+// An agent that runs as a tool has a history of its own. The run goes on through its client after any tool.
+const fails = () => Promise.reject(new Error("down"));
+for (const tool of [
+  billing.asTool({ toolName: "billing", toolDescription: "Bills", parameters: schema }),
+  agentTool({ ...stock, parameters: schema, execute: fails }),
+  agentTool({ ...stock, parameters: schema, execute: () => sleep(200), timeoutMs: 1 }),
+]) {
+  Object.assign(agent, { tools: [tool], handoffs: [] });
+  const asked = fp.conversation(crypto.randomUUID(), options);
+  await say(asked.id, "My bill?");
+  assert.deepEqual([kindsOf(await asked.messages()), (await asked.get()).last_seq], [ROUND, 4]);
+}
+assert.equal(warned.callCount(), 0);
+mock.restoreAll();
+agent.tools = tools;
+
+// The end of a run undoes no mask.
+const masked = fp.conversation("masked", options);
+const result = await runnerWith(through(masked, [])).run(agent, "BLOCKED", {
+  callModelInputFilter: ({ modelData }) => JSON.parse(JSON.stringify(modelData).replace(/BLOCKED|\b7\b/g, "REDACTED")),
+});
+assert.deepEqual(await unstored(result), []);
+assert.deepEqual(wordsOf(await masked.messages()), ["REDACTED", "REDACTED", "Seven"]);
+
+// Nor does it undo what others have done during the last model call.
+agent.tools = [];
+for (const [meanwhile, expected] of [
+  [(other: Chat) => other.redact(1), ["Seven"]],
+  [(other: Chat) => other.append({ role: "user", content: "Again" }), ["BLOCKED", "Again", "Seven"]],
+] as const) {
+  const shared = fp.conversation(crypto.randomUUID(), options);
+  duringCall = () => meanwhile(shared);
+  assert.equal(await say(shared.id, "BLOCKED"), REPLY);
+  assert.deepEqual(wordsOf(await shared.messages()), expected);
+}
+duringCall = () => undefined;
 
 // A call that awaits its approval stays.
 Object.assign(agent, {
@@ -156,10 +218,11 @@ for (const tell of [ask, say]) {
 }
 
 // Without the abort, the result of the tool would wait for a minute.
-for (const tell of [ask, say]) {
+for (const [at, tell] of [ask, say, say].entries()) {
+  if (at === 2) agent.toolUseBehavior = "stop_on_first_tool";
   const stop = new AbortController();
   duringTool = () => ((isDown = true), setTimeout(() => stop.abort(), 100));
-  const outcome = tell(`aborted-${tell.name}`, "Is A-19 in stock?", stop.signal).catch(({ name }) => name);
+  const outcome = tell(`aborted-${at}`, "Is A-19 in stock?", stop.signal).catch(({ name }) => name);
   assert.equal(await Promise.race([outcome, sleep(30_000, "still running", { ref: false })]), "AbortError");
   isDown = false;
 }
