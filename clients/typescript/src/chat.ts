@@ -421,9 +421,9 @@ export class Chat {
   reply<Chunk>(source: Source<Chunk>, options?: ReplyOptions): Promise<Reply<Chunk>>;
   /** A call into which an untyped `request` is spread has the type of a whole response, even with `stream: true`. */
   reply(source: (signal: AbortSignal) => PromiseLike<object>, options?: ReplyOptions): Promise<Reply<any>>;
-  async reply(source: any, { others = this.others, ...options }: ReplyOptions = {}): Promise<Reply<unknown>> {
+  async reply(source: any, options: ReplyOptions = {}): Promise<Reply<unknown>> {
     const defaults = { format: this.format ?? "text", estimator: this.estimator } as const;
-    const requests = { receipts: this.receipts, caller: { ...this.caller, others } };
+    const requests = { receipts: this.receipts, caller: this.caller };
     const reply = await Reply.begin(this.client.http, this.id, source, { ...defaults, ...options }, requests);
     this.client.track(`reply ${randomId()}`, reply.settled);
     return reply;

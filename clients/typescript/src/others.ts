@@ -6,7 +6,7 @@ import { encode, parsed } from "./json.js";
 import { messagesIn } from "./messages.js";
 import { OwnerOptions, scopeOf } from "./owner.js";
 import { countOf, ToolDefinition } from "./recall.js";
-import { hasMisplaced, OTHERS_TOOL, referenceOf, referencesIn, withReplaced } from "./references.js";
+import { hasMisnamed, hasMisplaced, OTHERS_TOOL, referenceOf, referencesIn, withReplaced } from "./references.js";
 import type { NextRequest } from "./types.js";
 
 /** A turn goes on without excerpts, so these requests give up early. An attempt outlasts the server's own waits. */
@@ -15,6 +15,9 @@ const EXPANSION: Patience = { totalMs: 1_000, attemptMs: 5_000 };
 const ARGUMENT_CHARACTERS_MAX = 1_000;
 /** These mean that the application has asked for something wrong. */
 const OWN_FAULTS = [400, 401, 403];
+const UNAVAILABLE = "[not available at the moment]";
+/** A warning, which its remedy follows. */
+export const UNEXPANDED = "a model gets a reference in place of the excerpts of other chats.";
 
 export const OTHERS_DEFINITION: ToolDefinition = {
   name: OTHERS_TOOL,
@@ -43,11 +46,20 @@ export interface ExcerptSource {
   seq: number;
 }
 
+interface Expansion {
+  texts: string[];
+  hits: ExcerptSource[][];
+  lacks: string | null;
+}
+
 /** Messages as a model must get them. `lacks` names the hits that are missing, if any are. */
 interface Expanded<Messages> {
   messages: Messages;
   lacks?: string;
 }
+
+/** The open replies of this process. A reply's request may come from any handle of its conversation. */
+const watchers = new Set<{ id: string; notify(): void }>();
 
 /** The other chats in the scope of one conversation. */
 export class Others {
@@ -78,6 +90,13 @@ export class Others {
     if (!this.isOn) throw new TypeError('recall across chats needs a scope, such as `others: { user: "42" }`');
   }
 
+  /** Calls `notify` when any handle expands a reference of this conversation. Returns the function that ends that. */
+  onExpansion(notify: () => void): () => void {
+    const watcher = { id: this.id, notify };
+    watchers.add(watcher);
+    return () => watchers.delete(watcher);
+  }
+
   /** Runs a call. `input` is what the model wrote, as an object or as JSON. */
   async search(input: unknown, { max_tokens }: RecallOthersOptions): Promise<string> {
     const { query, after, before, offset, at, older } = Object(typeof input === "string" ? parsed(input) : input);
@@ -103,8 +122,11 @@ export class Others {
    * Reads a window, and returns it with its messages as a model must get them. If a source is missing, `read` is called
    * again with that fact, so that the server drops the reasoning that was bound to its excerpt.
    */
-  async read(read: (lacks?: string) => Promise<NextRequest>): Promise<Expanded<object[]> & { window: NextRequest }> {
-    const expand = (window: NextRequest) => this.expand(messagesIn(window.request), Boolean(window.fallback));
+  async read(
+    read: (lacks?: string) => Promise<NextRequest>,
+    failed = new Set<string>(),
+  ): Promise<Expanded<object[]> & { window: NextRequest }> {
+    const expand = (window: NextRequest) => this.expand(messagesIn(window.request), Boolean(window.fallback), failed);
     const first = await read();
     const { messages, lacks } = await expand(first);
     if (lacks === undefined) return { window: first, messages };
@@ -112,26 +134,43 @@ export class Others {
     return { window, messages: (await expand(window)).messages, lacks };
   }
 
-  /** Never rejects, so that a stored reference cannot fail a turn. */
-  async expand<Messages extends object[]>(messages: Messages, isPlain: boolean): Promise<Expanded<Messages>> {
+  /**
+   * Never rejects, so that a stored reference cannot fail a turn. `failed` collects the references whose request has
+   * failed, so that an outage costs one wait. A new reference shows that the server responds again.
+   */
+  async expand<Messages extends object[]>(
+    messages: Messages,
+    isPlain: boolean,
+    failed: Set<string>,
+  ): Promise<Expanded<Messages>> {
+    const references = referencesIn(messages, isPlain);
     if (!isPlain && hasMisplaced(messages))
       this.http.warnOnce(`a result of ${OTHERS_TOOL} does not begin with its reference. Store it unchanged.`);
-    const references = referencesIn(messages, isPlain);
+    if (this.isOn && references.length === 0 && hasMisnamed(messages))
+      this.http.warnOnce(`${UNEXPANDED} Name the tool \`${OTHERS_TOOL}\`.`);
     if (references.length === 0) return { messages };
     if (!this.isOn) {
-      this.http.warnOnce("a model gets a reference in place of the excerpts of other chats. Pass the option `others`.");
+      this.http.warnOnce(`${UNEXPANDED} Pass the option \`others\`.`);
       return { messages };
     }
     this.hasExpanded = true;
-    const { texts, lacks } = await this.post(references).catch((error) => {
-      console.warn(`fastpaca: a model call in ${this.id} lacks the excerpts of other chats: ${error}`);
-      return { texts: references.map(() => "[not available at the moment]"), lacks: "all" };
-    });
-    const expanded = withReplaced(messages, isPlain, (reference) => texts[references.indexOf(reference)]);
-    return { messages: expanded, lacks: lacks ?? undefined };
+    for (const { id, notify } of watchers) if (id === this.id) notify();
+    const { texts, lacks } = (await this.tryPost(references, failed)) ?? { texts: undefined, lacks: "all" };
+    const replacement = (reference: string) => texts?.[references.indexOf(reference)] ?? UNAVAILABLE;
+    return { messages: withReplaced(messages, isPlain, replacement), lacks: lacks ?? undefined };
   }
 
-  private post(references: string[]): Promise<{ texts: string[]; hits: ExcerptSource[][]; lacks: string | null }> {
+  private async tryPost(references: string[], failed: Set<string>): Promise<Expansion | undefined> {
+    if (references.every((reference) => failed.has(reference))) return undefined;
+    failed.clear();
+    return this.post(references).catch((error) => {
+      console.warn(`fastpaca: a model call in ${this.id} lacks the excerpts of other chats: ${error}`);
+      for (const reference of references) failed.add(reference);
+      return undefined;
+    });
+  }
+
+  private post(references: string[]): Promise<Expansion> {
     return this.http.json("POST", this.path("/others/expand"), { references }, { patience: EXPANSION });
   }
 

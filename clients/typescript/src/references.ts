@@ -44,6 +44,11 @@ export function hasMisplaced(messages: readonly object[]): boolean {
   return [...placesIn(messages, false)].some(([[holder, key]]) => holder[key].search(REFERENCE) > 0);
 }
 
+/** Whether the result of any tool begins with a reference, as when the tool has got another name. */
+export function hasMisnamed(messages: readonly object[]): boolean {
+  return [...placesIn(messages, false, Boolean)].some(([[holder, key]]) => referenceOf(holder[key]));
+}
+
 /** The reference with which a result begins. */
 export function referenceOf(result: unknown): string | undefined {
   return typeof result === "string" ? result.match(IN_RESULT)?.[0] : undefined;
@@ -54,7 +59,11 @@ export function statedTokens(reference: string): number {
   return Number(reference.match(/\d+/));
 }
 
-function* placesIn(messages: readonly any[], isPlain: boolean): Generator<[Place, RegExp]> {
+function* placesIn(
+  messages: readonly any[],
+  isPlain: boolean,
+  isTool = (name?: string): boolean => name === OTHERS_TOOL,
+): Generator<[Place, RegExp]> {
   const tools = new Map<unknown, string>();
   for (const message of messages) {
     for (const part of [message, message.tool_calls, message.content, message.parts].flat()) {
@@ -62,7 +71,7 @@ function* placesIn(messages: readonly any[], isPlain: boolean): Generator<[Place
       const call = part.toolUse ?? part;
       const id = call.toolUseId ?? call.call_id ?? call.id;
       if (id && (call.input ?? call.arguments ?? call.function)) tools.set(id, (call.function ?? call).name);
-      const result = resultOf(part, tools);
+      const result = isTool(toolOf(part, tools)) && firstText(resultOf(part), ["content", "output", "response"]);
       if (result) yield [result, isPlain ? IN_PLAIN_RESULT : IN_RESULT];
       const key = part === message ? "content" : "text";
       if (isPlain && message.role === "user" && typeof part[key] === "string") yield [[part, key], IN_RECORD];
@@ -70,12 +79,15 @@ function* placesIn(messages: readonly any[], isPlain: boolean): Generator<[Place
   }
 }
 
-/** The first text of a result of the tool. `tools` has the names of the calls so far, by their IDs. */
-function resultOf(part: any, tools: Map<unknown, string>): Place | undefined {
-  const result = part.functionResponse ?? part.toolResult ?? part;
+function resultOf(part: any): any {
+  return part.functionResponse ?? part.toolResult ?? part;
+}
+
+/** The name of a result's tool. `tools` has the names of the calls so far, by their IDs. */
+function toolOf(part: any, tools: Map<unknown, string>): string | undefined {
+  const result = resultOf(part);
   const id = result.tool_call_id ?? result.tool_use_id ?? result.call_id ?? part.toolResult?.toolUseId;
-  if ((part.functionResponse?.name ?? part.toolName ?? tools.get(id)) !== OTHERS_TOOL) return undefined;
-  return firstText(result, ["content", "output", "response"]);
+  return part.functionResponse?.name ?? part.toolName ?? tools.get(id);
 }
 
 function firstText(holder: any, keys: string[]): Place | undefined {

@@ -2,7 +2,6 @@
 
 import { Http, isFinal, isRefused, path, Patience, queryString, randomId, Refused, segment, sleep } from "./http.js";
 import { chunkEncoder } from "./json.js";
-import type { Others } from "./others.js";
 import { labelOf, withoutQuotes } from "./quotes.js";
 import { Caller, recovering, Recovery } from "./recovery.js";
 import type { Receipts } from "./receipts.js";
@@ -47,8 +46,6 @@ export interface ReplyOptions {
   continues?: number | undefined;
   /** @internal Chooses the chunks that do not wait for their batch. By default, only the first. */
   isUrgent?: ((chunk: any) => boolean) | undefined;
-  /** @internal What expands the references for the model, if not the handle itself. */
-  others?: Others | undefined;
 }
 
 /** @internal The requests that the reply's conversation has made. */
@@ -73,7 +70,8 @@ export class Reply<T> implements AsyncIterable<T> {
   private dueAt = Infinity;
   /** Requests that must not overlap with a write of chunks. */
   private readonly steps: (() => Promise<void>)[] = [];
-  private readonly others: Others;
+  /** Whether the model may have got excerpts of other chats, which its errors may quote. */
+  private mayQuote: boolean;
   private queued = 0;
   private isOver = false;
   private isObserved = false;
@@ -136,12 +134,15 @@ export class Reply<T> implements AsyncIterable<T> {
     source: Source<T>,
     requests: Requests,
   ) {
-    this.others = requests.caller.others;
+    const { others } = requests.caller;
+    this.mayQuote = others.isOn;
+    const unwatch = others.onExpansion(() => (this.mayQuote = true));
     void this.read(source, requests);
     const writing = new AbortController();
     const watched = this.abortWhenEnded(writing.signal);
     this.outcome = this.write().finally(() => {
       this.isOver = true;
+      unwatch();
       // The end also completes the long poll. Aborting that would cost its connection.
       const timer = setTimeout(() => writing.abort(), POLL_MS);
       void watched.then(() => clearTimeout(timer));
@@ -151,8 +152,7 @@ export class Reply<T> implements AsyncIterable<T> {
     this.settled = this.outcome.then(
       () => {},
       (error) => {
-        if (!this.isObserved)
-          console.warn(`fastpaca: reply ${id} failed:`, this.others.hasExpanded ? labelOf(error) : error);
+        if (!this.isObserved) console.warn(`fastpaca: reply ${id} failed:`, this.mayQuote ? labelOf(error) : error);
       },
     );
   }
@@ -276,7 +276,7 @@ export class Reply<T> implements AsyncIterable<T> {
           attempt = { receipt: receipts.take() };
           if (attempt.receipt) this.add(encode({ fastpaca_receipt: attempt.receipt }));
         }
-        const chunk = this.others.hasExpanded ? withoutQuotes(step.value) : step.value;
+        const chunk = this.mayQuote ? withoutQuotes(step.value) : step.value;
         // Encoded immediately, since some SDKs change a chunk after yielding it.
         this.add(encode(chunk), chunk);
       }
@@ -316,7 +316,7 @@ export class Reply<T> implements AsyncIterable<T> {
         this.model.abort();
         return { failed: true, error };
       });
-      const textOf = this.others.hasExpanded ? labelOf : describe;
+      const textOf = this.mayQuote ? labelOf : describe;
       const end = this.post<Outcome>("end", {}, failed ? { failed, error: textOf(error) } : { next: this.next });
       if (!failed) return await end;
       await end.catch(() => {});

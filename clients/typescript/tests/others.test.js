@@ -157,6 +157,21 @@ test("after an erasure, no file has the source's word or ID, although errors hav
   assert.doesNotMatch(json(chunks) + warned(), /QZ4711/);
 });
 
+test("a reply stores no quote of a request that another handle has made, and other replies keep their errors", async () => {
+  const { others } = await source();
+  const { chat } = await searched({ others }, { fallback: false });
+  const storedError = async (handle, quote) => {
+    const reply = await handle.reply(async () => Promise.reject(new Error(json(await quote()))), { format: "text" });
+    await assert.rejects(reply.wait(), /QZ4711/);
+    return json(await fp.http.json("GET", `/v1/conversations/${handle.id}/replies/${reply.id}`));
+  };
+  const unrelated = fp.conversation((await source()).id);
+  const before = await chat.request();
+  assert.match(await storedError(fp.conversation(chat.id, { others }), () => before), /call failed/);
+  assert.match(await storedError(new Fastpaca(fp.url, KEY).conversation(chat.id), () => chat.request()), /call failed/);
+  assert.match(await storedError(unrelated, () => chat.request()), /QZ4711/);
+});
+
 test("a `Response` that a framework may get has only the type and code of an error", async () => {
   const { chat } = await searched(await source(), { format: "openai-responses", fallback: false });
   const error = (request) => ({ type: "server_error", code: "e17", message: json(request) });
@@ -209,6 +224,7 @@ test("a server that fails costs a turn only its excerpts, and a window without r
   assert.match(await chat.recallOthers({}), /cannot be searched at the moment/);
   await chat.complete((request) => says(request.messages.at(-1).content));
   assert.equal((await chat.messages()).at(-1).content, "[not available at the moment]");
+  assert.equal(warned().match(/lacks the excerpts/g).length, 1);
   assert.match(warned(), /could not search.*502.*lacks the excerpts.*502/s);
 });
 
@@ -222,6 +238,10 @@ test("a reference that cannot be expanded gets a warning with the remedy", async
   await chat.append([user("Again"), ...ROUNDS["openai-chat"](name, "call00002", json(result))]);
   await chat.request();
   assert.match(warned(), /Store it unchanged/);
+  const renamed = fp.conversation(crypto.randomUUID(), { format: "openai-chat", others: { user: "42" } });
+  await renamed.append([user("Again"), ...ROUNDS["openai-chat"]("recallOtherChats", "call00002", result)]);
+  await renamed.request();
+  assert.match(warned(), /Name the tool `recall_other_chats`/);
 });
 
 test("the console denies no word to a reply that had excerpts, and does not search their reference", async () => {

@@ -3,13 +3,14 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { Fastpaca } from "fastpaca";
 import { enqueue, history, recallOthersTool, turn } from "fastpaca/ai-sdk";
 
 import { findWord } from "./console/verdict.js";
 import { calls, says, use, words } from "./sdk-app.js";
 import { count, lines, open, rejects } from "./sdk-claude.js";
 import * as ai from "./sdk-version.js";
-import { all, fp, source, warnings, wiping } from "./support.js";
+import { all, fp, KEY, proxy, source, warnings, wiping } from "./support.js";
 
 const json = JSON.stringify;
 const search = (id = "search") => ({ ...use("recall_other_chats", id), input: '{"query": "passport"}' });
@@ -164,6 +165,39 @@ test("after an erasure, no file, page or request has the source's word or ID, al
   await page.ask("And now?");
   const later = [app.lastPrompt, page.messages, page.errors, await app.stored(), warned()];
   assert.doesNotMatch(json(later), new RegExp(`QZ4711|${trip.id}`));
+});
+
+test("a failed expansion costs a turn one wait, and the next search or turn has its excerpts again", async (t) => {
+  const warned = warnings(t);
+  let fate;
+  const { url } = await proxy(t, ({ url }) => (url.includes("/expand") ? fate : undefined));
+  const script = [calls(search()), says("Found."), looks("a"), says("Hm."), looks("b")];
+  script.push(calls({ ...search("again"), input: '{"query": "visa"}' }));
+  const trip = await source(["My passport is QZ4711.", ...Array(5).fill("Yes."), "I need a visa."]);
+  const during = () => void (app.ran.length > 1 && (fate = undefined));
+  const { app, page } = await remembering(trip, script, { fp: new Fastpaca(url, KEY), during });
+  await page.ask("Which one is mine?");
+  fate = "down";
+  for (const text of ["Look", "Search again", "Thanks"]) await page.ask(text);
+  await app.assertShows(page);
+  assert.deepEqual([had(app).map(Math.sign), app.rejected], [[0, 1, 0, 0, 0, 0, 1, 1], []]);
+  assert.equal(warned().match(/lacks the excerpts/g).length, 2);
+});
+
+test("a turn rejects the tool under another name, before it stores anything", async () => {
+  const [{ others }, id] = [await source(), crypto.randomUUID()];
+  const message = { id: "m1", role: "user", parts: [{ type: "text", text: "Hello" }] };
+  const tools = { recallOtherChats: recallOthersTool(fp, id, { others }) };
+  for (const options of [{ tools }, { agent: { settings: { tools } } }])
+    await assert.rejects(turn(fp, { id, message }, { others, ...options }), /Name it `recall_other_chats`/);
+  await assert.rejects(fp.get(id), { code: "not_found" });
+});
+
+test("a turn without excerpts keeps the application's error text", async () => {
+  const script = [[...words("Partly"), { type: "error", error: "down" }]];
+  const { page } = await remembering(await source(), script, { ui: { onError: () => "Try later" } });
+  await page.ask("Hello");
+  assert.deepEqual(page.errors, ["Try later"]);
 });
 
 test("a call of generateText reads the excerpts too", async () => {

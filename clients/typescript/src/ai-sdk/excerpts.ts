@@ -1,7 +1,7 @@
 // Gives each model call of a turn the excerpts of other chats. They are expanded inside the model, so the SDK's steps,
 // the stream and the log have only references.
 
-import type { Others } from "../others.js";
+import { Others, UNEXPANDED } from "../others.js";
 import { referenceOf, referencesIn } from "../references.js";
 import type { NextRequest, RequestOptions } from "../types.js";
 import type { RunContext } from "./run.js";
@@ -20,6 +20,7 @@ export class Excerpts {
   private readonly lacks: { first?: string; newest?: string } = {};
   /** The reasoning that is bound to excerpts which have changed during the turn. */
   private readonly stale = new Set<string>();
+  private readonly failed = new Set<string>();
   private hasFallback = false;
   private hasReferences = false;
   private hasBeenCalled = false;
@@ -29,10 +30,6 @@ export class Excerpts {
     private readonly readWindow: RunContext["read"],
     private readonly warn: (message: string) => void,
   ) {}
-
-  get isOn(): boolean {
-    return this.others.isOn;
-  }
 
   /** The window keeps its references. Its receipt covers what they lacked when the turn began. */
   readonly read = async (query: RequestOptions, tools?: Tools): Promise<NextRequest> => {
@@ -45,19 +42,19 @@ export class Excerpts {
   };
 
   private async readFirst(read: (lacks?: string) => Promise<NextRequest>): Promise<NextRequest> {
-    const { window, lacks } = await this.others.read(read);
+    const { window, lacks } = await this.others.read(read, this.failed);
     this.lacks.first = this.lacks.newest = lacks;
     return window;
   }
 
   /** Adds the expansion to the result of the application's `prepareStep`. */
   async prepare(step: Step, own?: { model?: Step["model"] }): Promise<object | undefined> {
-    return this.isOn ? { ...own, model: this.wrap(await resolved(own?.model ?? step.model, step.model)) } : own;
+    return this.others.isOn ? { ...own, model: this.wrap(await resolved(own?.model ?? step.model, step.model)) } : own;
   }
 
   /** `isPlain` says whether the run's own results have become records. */
   wrap(model: Model, isPlain = () => false): Model {
-    if (!this.isOn) return model;
+    if (!this.others.isOn) return model;
     const expanding = (method: "doStream" | "doGenerate") => async (call: ModelCall) => {
       const prompt = await this.expand(call.prompt, isPlain());
       const result = await model[method]({ ...call, prompt });
@@ -71,13 +68,13 @@ export class Excerpts {
   check({ type, output }: Chunk): void {
     this.hasReferences ||= referenceOf(output) !== undefined;
     if (type !== "start-step" || !this.hasReferences || this.hasBeenCalled) return;
-    const remedy = this.isOn ? "Give your `prepareStep` to `turn`" : "Pass the option `others`";
-    this.warn(`a model gets a reference in place of the excerpts of other chats. ${remedy}.`);
+    const remedy = this.others.isOn ? "Give your `prepareStep` to `turn`" : "Pass the option `others`";
+    this.warn(`${UNEXPANDED} ${remedy}.`);
   }
 
   private async expand(prompt: Prompt, isPlain: boolean): Promise<Prompt> {
     this.hasBeenCalled = true;
-    const { messages, lacks } = await this.others.expand(prompt, isPlain || this.hasFallback);
+    const { messages, lacks } = await this.others.expand(prompt, isPlain || this.hasFallback, this.failed);
     if (lacks !== this.lacks.newest) {
       this.hasChanged = true;
       this.lacks.newest = lacks;

@@ -50,7 +50,8 @@ export async function unfitted(
   // The call is not posted, so that the budget stays for the messages alone.
   const preamble_id = digest([instructions, staysApart(normalised("ai-sdk", call.instructions), cache_ttl), tools]);
   const window = await read({ model, preamble_id, recall: Object.hasOwn(tools ?? {}, RECALL_TOOL) || undefined });
-  const prepare = excerpts.isOn ? async (step: Step) => excerpts.prepare(step, await prepareStep?.(step)) : prepareStep;
+  const expanding = async (step: Step) => excerpts.prepare(step, await prepareStep?.(step));
+  const prepare = excerpts.others.isOn ? expanding : prepareStep;
   const callbacks = {
     ...(prepare && { prepareStep: prepare }),
     ...(onStart && { onStart, experimental_onStart: onStart }),

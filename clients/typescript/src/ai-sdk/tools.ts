@@ -1,7 +1,7 @@
 // The tools of a turn.
 
 import type { Fastpaca } from "../client.js";
-import type { RecallOthersOptions } from "../others.js";
+import { OTHERS_DEFINITION, RecallOthersOptions } from "../others.js";
 import { owned, OwnerOptions } from "../owner.js";
 import type { RecallOptions } from "../recall.js";
 import type { Metadata } from "../types.js";
@@ -28,6 +28,14 @@ export function recallOthersTool(
   { max_tokens, ...scope }: RecallOthersOptions & OwnerOptions & { others: Metadata },
 ): any {
   return client.conversation(id, { ...scope, format: "ai-sdk" }).recallOthersTool({ max_tokens });
+}
+
+/** A reference to other chats is expanded only in a result that has the tool's own name. */
+export function checkNames(tools?: Tools): void {
+  const { name, description } = OTHERS_DEFINITION;
+  for (const [given, tool] of Object.entries(tools ?? {}))
+    if (given !== name && Object(tool).description === description)
+      throw new TypeError(`the model would get no excerpts from the tool \`${given}\`. Name it \`${name}\`.`);
 }
 
 /**

@@ -18,7 +18,7 @@ import { Shortcut } from "./shortcut.js";
 import { Callbacks, Steps, unfitted } from "./steps.js";
 import { Store, Stored, TurnBody } from "./store.js";
 import type { Chunk } from "./stream.js";
-import { guarded, Tools } from "./tools.js";
+import { checkNames, guarded, Tools } from "./tools.js";
 import { Streamed, Writer } from "./writer.js";
 
 /** How often a turn starts again because another write came first. */
@@ -128,6 +128,7 @@ export async function turn<T extends Tools | undefined = undefined>(
   const owner = Owner.of(client, body.id, options);
   client = owner?.client ?? client;
   const others = new Others(client.http, body.id, options);
+  checkNames(tools);
   const create = withDefaults(owner?.addTo(settings) ?? settings, context_tokens);
   if (String(if_replying) === "queue") throw new TypeError("a turn cannot wait: store the message with `enqueue`");
   if (body.trigger === "queue-message") throw invalid("the route must pass a `queue-message` to `enqueue`");
@@ -164,7 +165,6 @@ export async function turn<T extends Tools | undefined = undefined>(
         continues: continued?.seq,
         idle_seconds,
         estimator,
-        others,
         ...batches,
       });
       reply.outcome.then(
