@@ -112,6 +112,22 @@ fn pack(dir: &Path, what: &str, archive: &Path) {
     assert!(tar.wait().unwrap().success());
 }
 
+/// Returns the request that expands a reference to another chat, with its response.
+async fn recall_other_chat(client: &Client) -> Value {
+    for id in ["source", "recalling"] {
+        let said = message(&format!("{}My passport expires in May.", "Grüße. ".repeat(60)));
+        let body = json!({"create": {"metadata": {"keeper": 7}}, "event": said});
+        client.post(&format!("/v1/conversations/{id}/events"), &body).await.expect(201);
+    }
+    let found =
+        client.get("/v1/conversations/recalling/others?metadata.keeper=7&q=passport").await.expect(200);
+    let path = "/v1/conversations/recalling/others/expand?metadata.keeper=7";
+    let body = json!({"references": [found.json["result"]]});
+    let expanded = client.post(path, &body).await.expect(200);
+    assert!(expanded.text.contains("expires in May"));
+    json!({"path": path, "body": body, "answer": expanded.json})
+}
+
 #[tokio::test]
 #[ignore = "it writes a folder that is kept: once for each release"]
 async fn keep_this_version() {
@@ -126,6 +142,7 @@ async fn keep_this_version() {
     let client = Client::of(&server);
     let mut with_ids = chats::finished(&client, "kept-sealed").await;
     let sealed = fill(&client, "kept-sealed").await;
+    let expansion = recall_other_chat(&client).await;
     client.wipe_until_sealed().await;
     // An earlier wipe may have sealed only a part.
     client.wipe().await;
@@ -172,6 +189,7 @@ async fn keep_this_version() {
         let response = if status == 200 { body } else { json!({}) };
         writeln!(responses, "{}", json!({"path": path, "status": status, "answer": response})).unwrap();
     }
+    writeln!(responses, "{expansion}").unwrap();
     responses.finish().unwrap();
 
     let mut backup = program(&process::server());

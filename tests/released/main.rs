@@ -115,7 +115,11 @@ async fn check_responses(server: &Process, version: &Path, adjust: fn(&mut Value
         if corrected.iter().any(|part| path.contains(part)) {
             continue;
         }
-        let response = reqwest::get(server.url(&path)).await.unwrap();
+        let request = match asked.get("body") {
+            Some(body) => reqwest::Client::new().post(server.url(&path)).json(body),
+            None => reqwest::Client::new().get(server.url(&path)),
+        };
+        let response = request.send().await.unwrap();
         assert_eq!(u64::from(response.status().as_u16()), asked["status"].as_u64().unwrap_or(200), "{path}");
         let response: Value = response.json().await.unwrap();
         adjust(&mut asked["answer"]);
