@@ -2,7 +2,6 @@
 
 import asyncio
 from contextlib import nullcontext
-from unittest.mock import ANY
 
 import pytest
 import test_pydantic_ai as pydantic_ai
@@ -135,8 +134,7 @@ async def test_a_masked_message_keeps_its_id_and_metadata(fastpaca, chat):
     shop = Shop(fastpaca, PIIMiddleware("email"))
     shop.history.reply(shop.agent, None, shop.config).wait()
     asked = next(chat.events(include_taken_back=False))
-    assert shop.seen() == ["I am [REDACTED_EMAIL]"] and asked["id"] == "m1"
-    assert asked["metadata"] == {"tab": 2, "window": {"passed": ANY}}
+    assert shop.seen() == ["I am [REDACTED_EMAIL]"] and (asked["id"], asked["metadata"]) == ("m1", {"tab": 2})
 
 
 async def test_a_result_is_masked_by_the_run_that_resumes_its_round(fastpaca):

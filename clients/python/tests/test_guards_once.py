@@ -1,14 +1,15 @@
-"""Each text meets the guards, none is lost to a hook that fails, and a trial repeats no mask and uses up no limit."""
+"""Each text meets the guards, none is lost to a hook that fails, and a trial uses up no stock limit."""
 
 import asyncio
 import json
 import re
-from dataclasses import dataclass, replace
+import uuid
 
 import pytest
 import test_guards
 import test_pydantic_ai as pydantic_ai
 from agents import MaxTurnsExceeded, RunHooks
+from fastpaca import Fastpaca
 from fastpaca._adapters.guards import WITHHELD
 from fastpaca.pydantic_ai import FastpacaHistory
 from guarded_apps import AgentsSdk, BlockedError, LangChain, LangChainWithSaver, PydanticAI
@@ -23,12 +24,12 @@ from langchain.agents.middleware.model_call_limit import ModelCallLimitExceededE
 from langchain_shop import Shop, calls
 from langgraph.checkpoint.memory import InMemorySaver
 from pydantic_ai import Agent, ModelHTTPError, UsageLimitExceeded, UsageLimits
-from pydantic_ai.capabilities import AbstractCapability, Hooks
+from pydantic_ai.capabilities import Hooks
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 from support import assistant, user
 from test_guards import texts
 from test_guards_oracle import Turn
-from test_guards_verdicts import answer, fail_at_results, last_request, with_saver
+from test_guards_verdicts import answer, last_request, with_saver
 
 pytestmark = pytest.mark.asyncio
 chat = test_guards.chat
@@ -83,13 +84,17 @@ async def test_the_results_of_a_streams_last_response_wait_for_the_hooks(fastpac
     is_down = False
     await ask("Well?")
     assert len(inputs) == 2 and "Paid." in inputs[1]
-    assert inputs[1].count(WITHHELD if action == "blocks" else "Card #2") == 2
-    assert "#1" not in str(list(chat.events())) and "#3" not in str(texts(chat))
+    # A hook that reads every message masks it in the trial, and again in the request.
+    masked = "Card #3" if reads == "all" else "Card #2"
+    assert inputs[1].count(WITHHELD if action == "blocks" else masked) == 2
+    assert "#1" not in str(list(chat.events()))
 
 
-@pytest.mark.parametrize("error", [TimeoutError, BlockedError])
+@pytest.mark.parametrize(("error", "redacts"), [(TimeoutError, False), (TimeoutError, True), (BlockedError, False)])
 @pytest.mark.parametrize("hook", ["wrap_tool_call", "after_tool_execute", "tool_execute", "timeout"])
-async def test_the_log_keeps_a_result_at_which_a_hook_around_the_tool_fails(fastpaca, chat, world, hook, error):
+async def test_the_log_keeps_a_result_at_which_a_hook_around_the_tool_fails(
+    fastpaca, chat, world, hook, error, redacts
+):
     async def around(request, handler):
         await handler(request)
         raise error
@@ -107,7 +112,9 @@ async def test_the_log_keeps_a_result_at_which_a_hook_around_the_tool_fails(fast
                 hooks.on.after_tool_execute(timeout=0.05)(after)
             return [wrap_tool_call(around) if hook == "wrap_tool_call" else hooks]
 
-    app = App(world, "before_model masks" if hook == "wrap_tool_call" else "in_place masks", fastpaca)
+    app = App(
+        world, "before_model masks" if hook == "wrap_tool_call" else "in_place masks", fastpaca, redact_guarded=redacts
+    )
     world.turn = Turn("Pay.", [("Wait.", {"k0": "Receipt R7"})], "Done.", [], "run", None, 0)
     with pytest.raises(error):
         await app.run("Pay.")
@@ -115,8 +122,36 @@ async def test_the_log_keeps_a_result_at_which_a_hook_around_the_tool_fails(fast
     assert WITHHELD in last_request(world) and "R7" not in world.requests.read_text() and world.paid() == {"k0": 1}
     assert "R7" not in str(chat.messages()) + str(chat.request()) + chat.recall({"query": "Receipt", "seq": 3})
     (notice,) = (event for event in chat.events() if event["role"] == "tool")
-    kept = notice["metadata"]["langchain" if hook == "wrap_tool_call" else "pydantic_ai"]
-    assert ("Receipt R7" in str(kept.get("withheld"))) == ("R7" in str(list(chat.events()))) == (error is TimeoutError)
+    is_kept = error is TimeoutError and not redacts
+    assert ("Receipt R7" in str(notice["metadata"].get("window"))) == ("R7" in str(list(chat.events()))) == is_kept
+    for see in ("text", "messages"):
+        copy = fastpaca.conversation(uuid.uuid4().hex)
+        copy.continue_shared(chat.id, **chat.fingerprint(), see=see)
+        tokens = [chat.token("guest", see=see, **share) for share in ({}, chat.fingerprint())]
+        for view in (copy, *(Fastpaca(fastpaca.url, token).conversation(chat.id) for token in tokens)):
+            shown = str(list(view.events()))
+            assert "Well?" in shown and "R7" not in shown
+
+
+@pytest.mark.parametrize("size", [300_000, 40_000_000])
+@pytest.mark.parametrize("kind", [LangChain, PydanticAI])
+async def test_a_large_withheld_result_costs_no_tokens_and_never_prevents_its_notice(fastpaca, chat, world, kind, size):
+    async def around(request, handler):
+        await handler(request)
+        raise TimeoutError
+
+    class App(kind):
+        def others(self):
+            hooks = Hooks(tool_execute=lambda ctx, *, args, handler, **_: around(args, handler))
+            return [wrap_tool_call(around) if kind is LangChain else hooks]
+
+    app = App(world, "before_model masks" if kind is LangChain else "in_place masks", fastpaca)
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "R" * size})], "Done.", [], "run", None, 0)
+    with pytest.raises(TimeoutError):
+        await app.run("Pay.")
+    await app.run("Well?")
+    assert WITHHELD in last_request(world) and world.paid() == {"k0": 1} and chat.window()["used_tokens"] < 500
+    assert ("RRR" in str(list(chat.events()))) == (size < 1_000_000)
 
 
 MASKS = [
@@ -138,33 +173,32 @@ def fail_once(world, error=ConnectionError, after_payment=False):
 
 
 @pytest.mark.parametrize("follows", [None, "Well?"])
-@pytest.mark.parametrize(("kind", "guard"), MASKS)
+@pytest.mark.parametrize(("kind", "guard"), [mask for mask in MASKS if mask[0] is not PydanticAI])
 async def test_a_waiting_message_is_masked_once(fastpaca, chat, world, kind, guard, follows):
     app = kind(world, guard, fastpaca, redact_guarded=True)
     app.guard = shifted
     chat.append(user("Card #1"))
-    fail_once(world)
-    with pytest.raises(ConnectionError):
-        await (await app.reply(follows)).wait()
     await (await app.reply(follows)).wait()
-    assert re.findall(r"#\d", world.requests.read_text()) == ["#2", "#2"]
-    assert re.findall(r"#\d", str(texts(chat))) == ["#2"]
+    assert re.findall(r"#\d", world.requests.read_text()) == re.findall(r"#\d", str(texts(chat))) == ["#2"]
 
 
+@pytest.mark.parametrize("waits", ["message", "result"])
 @pytest.mark.parametrize(("kind", "guard"), MASKS[:2] + MASKS[3:6])
-@pytest.mark.parametrize("fails", ["model", "hook"])
-async def test_a_failed_runs_result_is_masked_once(fastpaca, chat, world, kind, guard, fails):
-    app = kind(world, guard, fastpaca, redact_guarded=True)
-    if fails == "hook":
-        await fail_at_results(app, {"k0": "Card #1"})
-    app.guard = shifted
-    world.turn = Turn("Pay.", [("Wait.", {"k0": "Card #1"})], "Done.", [], "run", None, 0)
-    fail_once(world, after_payment=True)
+async def test_a_text_that_one_agent_has_masked_still_meets_the_next_agents_mask(
+    fastpaca, chat, world, kind, guard, waits
+):
+    lax, strict = (kind(world, guard, fastpaca, redact_guarded=True) for _ in range(2))
+    lax.guard = lambda text: text.replace("a@b.c", "[email]")
+    strict.guard = lambda text: text.replace("K-77", "[key]")
+    if waits == "message":
+        chat.append(user("a@b.c K-77"))
+    else:
+        world.turn = Turn("Pay.", [("Wait.", {"k0": "a@b.c K-77"})], "Done.", [], "run", None, 0)
+    fail_once(world, after_payment=waits == "result")
     with pytest.raises(ConnectionError):
-        await app.run("Pay." if fails == "model" else "Well?")
-    await app.run("Now?")
-    assert re.findall(r"#\d", world.requests.read_text()) == ["#2", "#2"]
-    assert re.findall(r"#\d", str(texts(chat))) == ["#2"]
+        await lax.run("Pay.")
+    await strict.run("Well?")
+    assert "[email] [key]" in last_request(world) and "K-77" not in last_request(world) + str(texts(chat))
 
 
 @pytest.mark.parametrize(("kind", "guard"), MASKS[3:6])
@@ -178,16 +212,16 @@ async def test_a_rejected_request_is_masked_once(fastpaca, chat, world, kind, gu
 
 
 @pytest.mark.parametrize(("kind", "guard"), [(LangChain, "before_agent blocks"), (PydanticAI, "before_run blocks")])
-async def test_an_edit_of_a_message_that_has_passed_waits_again(fastpaca, chat, world, kind, guard):
-    app = kind(world, guard, fastpaca)
+async def test_a_message_that_one_agent_has_passed_still_meets_the_next_agents_guard(
+    fastpaca, chat, world, kind, guard
+):
     masking = kind(world, "before_model masks" if kind is LangChain else "processor masks", fastpaca)
-    chat.append(user("Use secret1"))
+    masking.guard = shifted
+    chat.append(user("Card #1 and secret1") | {"metadata": {"window": "main"}})
     fail_once(world)
     with pytest.raises(ConnectionError):
         await answer(masking)
-    (masked,) = chat.events(include_taken_back=False)
-    chat.edit(masked["seq"], user("Use secret2") | {"metadata": masked["metadata"]})
-    await app.run("Well?")
+    await kind(world, guard, fastpaca).run("Well?")
     assert texts(chat) == ["Well?", "Done."]
 
 
@@ -233,30 +267,19 @@ async def test_a_langchain_limit_of_one_call_ends_only_its_own_run(fastpaca, cha
     assert shop.stored()[-2:] == ["Red.", "Done."]
 
 
-@dataclass
-class OneRequest(AbstractCapability):
-    calls: int = 0
-
-    async def for_run(self, ctx):
-        return replace(self, calls=0)
-
-    async def before_model_request(self, ctx, request_context):
-        self.calls += 1
-        if self.calls > 1:
-            raise BlockedError
-        return request_context
+async def one_request(ctx, request):
+    if ctx.usage.requests >= 1:
+        raise BlockedError
+    return request
 
 
 @pytest.mark.parametrize("is_stock", [False, True])
-async def test_a_pydantic_limit_of_one_call_costs_at_most_one_run_for_each_waiting_text(fastpaca, chat, is_stock):
-    shop = pydantic_ai.Shop(fastpaca, ["pay"], capabilities=[OneRequest()] * (not is_stock))
+async def test_a_pydantic_limit_of_one_call_ends_only_its_own_run(fastpaca, chat, is_stock):
+    shop = pydantic_ai.Shop(fastpaca, ["pay"], capabilities=[Hooks(before_model_request=one_request)] * (not is_stock))
     limits = {"usage_limits": UsageLimits(request_limit=1)} if is_stock else {}
     with pytest.raises((BlockedError, UsageLimitExceeded)):
         await shop.run("Pay.", **limits)
     chat.append(user("Blue."), user("Green."))
-    for _ in range(0 if is_stock else 3):
-        with pytest.raises(BlockedError):
-            await shop.run("Well?", **limits)
     await shop.run("Well?", **limits)
     assert shop.inputs[-1] == ["Pay.", "pay", "pay done", "Blue.", "Green.", "Well?"]
 

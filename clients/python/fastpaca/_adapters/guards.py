@@ -140,15 +140,16 @@ async def handle_original(chat: Chat, verdict: Verdict) -> None:
 
 
 def unchecked(chat: Chat, error: Exception, parts: list[Json]) -> Json:
-    """For the metadata of a notice, after a hook around a tool has failed. No model gets it, and nothing is lost."""
-    if isinstance(error, chat.guard_errors):
+    """The metadata of a notice, after a hook around a tool has failed. Tokens and share links do not see `window`."""
+    # An inner hook may have masked the result, and `redact_guarded` promises that the log lacks such an original.
+    if chat.redacts_guarded or isinstance(error, chat.guard_errors):
         return {}
     message = (
         "A hook has raised %s after a tool had returned in %r. The log keeps the result in its notice's metadata. "
         "If that error is a guard's verdict, list its class in guard_errors."
     )
     log.warning(message, type(error).__name__, chat.id)
-    return {"withheld": parts}
+    return {"window": {"withheld": parts}}
 
 
 def nothing_left(chat: Chat) -> Refused:

@@ -14,12 +14,11 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
-from .._budget import with_window
 from .._types import Format, Json
 from .events import LOG_FIELDS, digest, text, text_of
 from .files import files_of
 from .guards import Stop, Verdict
-from .tool_parts import TEXTS, given_parts
+from .tool_parts import TEXTS
 
 T = TypeVar("T")
 
@@ -58,28 +57,12 @@ def identity(parts: list[Json]) -> str:
     return digest([text_of(parts), files_of(parts)])
 
 
-def as_passed(event: Json) -> Json:
-    """Records that all hooks have passed the event's text. Another trial would mask it again, or use up a limit."""
-    return with_window(event, passed=identity(given_parts(event)))
-
-
-def has_passed(event: Json) -> bool:
-    passed = event["metadata"].get("window", {}).get("passed")
-    return bool(passed and passed == identity(event["parts"]))
-
-
 def unpassed(events: Iterable[Json], passed: Collection[str]) -> list[Json]:
     return [event for event in events if identity(event["parts"]) not in passed]
 
 
 async def try_messages(
-    hooks: Hooks[T],
-    history: list[T],
-    waiting: Sequence[tuple[Json, Sequence[T]]],
-    said: Sequence[T],
-    greeting: T,
-    *,
-    has_all_hooks: bool = True,
+    hooks: Hooks[T], history: list[T], waiting: Sequence[tuple[Json, Sequence[T]]], said: Sequence[T], greeting: T
 ) -> Findings:
     """Tries each waiting event's message after the `history` and the messages that have passed.
 
@@ -88,9 +71,8 @@ async def try_messages(
     found = Findings()
     history = list(history)
     for event, messages in waiting:
-        # Without a message, the model gets nothing of the event either.
-        if not messages or has_passed(event):
-            history += messages[:1]
+        if not messages:
+            # The model gets nothing of it either.
             found.passed.add(identity(event["parts"]))
             continue
         given = hooks.parts(messages[0])
@@ -104,7 +86,7 @@ async def try_messages(
             continue
         history.append(left)
         if edit := edit_of(event, given, hooks.parts(left), hooks.format):
-            found.verdicts.append(Verdict(event["seq"], as_passed(edit) if has_all_hooks else edit))
+            found.verdicts.append(Verdict(event["seq"], edit))
         found.passed.add(identity((edit or event)["parts"]))
     return found
 
@@ -171,7 +153,7 @@ def is_outage(stop: Stop) -> bool:
 
 def edit_of(event: Json, given: list[Json], left: list[Json], format: Format) -> Json | None:
     """The stored form of an event after the hooks' changes, or `None` if there are none. Its metadata stays."""
-    stored = {name: value for name, value in event.items() if name not in LOG_FIELDS}
+    stored = {name: value for name, value in event.items() if name not in (*LOG_FIELDS, "metadata")}
     if [part for part in given if part["type"] not in TEXTS] != [part for part in left if part["type"] not in TEXTS]:
         return stored | {"parts": left, "sent_format": format, "sent_as": "content"}
     words = without_repeats(text_of(given), text_of(left))

@@ -157,7 +157,7 @@ class Screen:
             return []
         overtaken = () if ends_turn(results[-1]) else self._state.get(OVERTAKEN, ())
         known = {*(message.id for message in self._step.messages if message.id not in overtaken), *self._passed}
-        return [e for e in results if e["id"] not in known and not (guards.is_notice(e) or trials.has_passed(e))]
+        return [event for event in results if event["id"] not in known and not guards.is_notice(event)]
 
     def _history(self) -> list[BaseMessage]:
         """What the hooks get before a run's input. The window may have more, which they never see in a real run."""
@@ -192,7 +192,7 @@ class Screen:
         results = {each.id: each for each in [*left, *withheld]}
         for event in self._results:
             if (result := results.get(event["id"])) and is_edited(event, result):
-                edit = trials.as_passed(masked(event, result))
+                edit = masked(event, result)
                 # The graph keeps its own copy, which a later step must not take for a newer edit.
                 if own := next((each for each in self._step.messages if each.id == result.id), None):
                     edit["metadata"][FRAMEWORK][UNGUARDED] = digest(to_parts(own))

@@ -19,7 +19,7 @@ from typing import Any, TypedDict, cast
 import ormsgpack
 from langchain_core.messages import BaseMessage, ToolMessage
 
-from .._adapters import Chat, Run, guards, trials
+from .._adapters import Chat, Run, guards
 from .._adapters import events as shared
 from .._adapters.langchain_messages import (
     ERASED,
@@ -513,13 +513,7 @@ class Step(Run):
         edited = [event for event in edited if not is_switched_from(by_id[event["id"]], event, log)]
         turn = itertools.takewhile(lambda event: not ends_turn(event), reversed(transcript(log)))
         own = unseen_results(log) if self.is_first else list(turn)
-        # Between two model calls, all hooks have seen the results.
-        passed = unseen_results(log) if self.calls_model and not self.is_first else []
-        verdicts = []
-        for event in edited:
-            edit = masked(event, by_id[event["id"]])
-            edit = trials.as_passed(edit) if event in passed else edit
-            verdicts.append(guards.Verdict(event["seq"], edit, "ai-sdk", is_own=event in own))
+        verdicts = [guards.Verdict(e["seq"], masked(e, by_id[e["id"]]), "ai-sdk", is_own=e in own) for e in edited]
         await guards.carry_out(self.chat, verdicts)
         return bool(edited)
 

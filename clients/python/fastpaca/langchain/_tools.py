@@ -133,15 +133,16 @@ class ToolCall:
         if finished and not isinstance(error, GraphBubbleUp):
             notice = ToolMessage(WITHHELD, id=self._id, tool_call_id=self._call["id"], name=self._call["name"])
             with self._step.saving_results():
-                await self._append(notice, unchecked(self._step.chat, error, to_parts(finished[0])))
+                await self._append(notice, {}, unchecked(self._step.chat, error, to_parts(finished[0])))
 
-    async def _append(self, message: ToolMessage, kept: Json) -> None:
+    async def _append(self, message: ToolMessage, kept: Json, metadata: Json | None = None) -> None:
         """The tool has run, so a result that is too large is stored with less, rather than not at all."""
         whole = shared.digest(to_parts(message))
         updates: list[Json] = [{}, {"artifact": None}, {"artifact": None, "content": TOO_LARGE}]
         for update in updates:
             is_last = update is updates[-1]
             event = to_event(message.model_copy(update=update))
+            event["metadata"] |= metadata if metadata and not update else {}
             # With the digest of the whole message, later steps do not take the graph's copy for an edit.
             event["metadata"][FRAMEWORK] |= dict.fromkeys(kept) if is_last else kept
             event["metadata"][FRAMEWORK] |= present(digest=whole, ends_turn=self._ends_turn or None)

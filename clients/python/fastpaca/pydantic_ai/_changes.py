@@ -12,7 +12,7 @@ from datetime import datetime
 
 from pydantic_ai import messages as m
 
-from .._adapters import Chat, guards, trials
+from .._adapters import Chat, guards
 from .._adapters import events as shared
 from .._types import Json
 from ._messages import (
@@ -46,8 +46,8 @@ class Changes:
             self._known.setdefault(key, set()).add(form(piece))
             self._stored.update([key] * are_stored)
 
-    async def store(self, *lists: Sequence[m.ModelMessage], have_passed: bool = False) -> bool:
-        """Returns whether it has edited an event. `have_passed`: no hook has yet to see these messages."""
+    async def store(self, *lists: Sequence[m.ModelMessage]) -> bool:
+        """Returns whether it has edited an event."""
         found = (each for messages in lists for each in pieces(self._recent(messages)))
         changed = {key: piece for key, piece in found if key in self._stored and form(piece) not in self._known[key]}
         if not changed:
@@ -61,9 +61,7 @@ class Changes:
             if (masked := with_pieces(message, new)) is not message:
                 # Results and prompts are new to the hooks, even if an earlier run has stored them.
                 is_own = message.run_id == self._run_id or isinstance(message, m.ModelRequest)
-                edit = edit_of(event, masked)
-                edit = trials.as_passed(edit) if have_passed and event["role"] == "tool" else edit
-                verdicts.append(guards.Verdict(event["seq"], edit, "ai-sdk", is_own=is_own))
+                verdicts.append(guards.Verdict(event["seq"], edit_of(event, masked), "ai-sdk", is_own=is_own))
         await guards.carry_out(self._chat, verdicts)
         for key, piece in changed.items():
             self._known[key].add(form(piece))

@@ -55,7 +55,7 @@ from ._framework import (
 )
 from ._loads import loaded, without_old_removals
 from ._messages import FRAMEWORK, copies, storable
-from ._repeats import drop_repeats, keeping_guarded, undo_repeats
+from ._repeats import drop_repeats, keeping_guarded
 from ._roles import lay_out
 from ._run import Drift, Recorder, is_waiting
 from ._screen import RESPONSES, LastRound, Screen, Trial, follow_verdicts
@@ -161,8 +161,6 @@ class RunHistory(AbstractCapability[Any]):
             source = Source.RUN if error is None or error in self._tool_errors else source_of(error)
             self._outage.is_ending |= error is not None and source is Source.READER
             await self._do(self._recorder.close(self._messages, error, source))
-            if error is not None and source is not Source.READER:
-                await self._do(self._screen.remember(self._chat))
 
     async def _screen_before_run(self, ctx: RunContext[Any], run: Run) -> None:
         chat = run.chat
@@ -211,8 +209,7 @@ class RunHistory(AbstractCapability[Any]):
         recorder = self._recorder
         if not (recorder.has_lost_results() and guards_of(ctx)):
             return
-        # A window lacks what `Screen.remember` has patched.
-        turn = guards.unseen(await self._do(guards.last_turn(self._chat)))
+        turn = guards.unseen(recorder.window.kept_events())
         lost = {part.get("toolCallId") for event in turn if is_waiting(event) for part in parts_of(event)}
         for back in reversed(range(recorder.count_pieces())):
             round = LastRound(recorder.request(ctx.messages), recorder.window.kept(), back)
@@ -224,7 +221,6 @@ class RunHistory(AbstractCapability[Any]):
             before = guards.unguarded(FRAMEWORK, recorder.window.events)
             given = [*round.history, round.request(set())]
             await self._do(recorder.after_results(given, left, calls, blocked))
-            self._screen.passed_calls |= calls
             after = guards.unguarded(FRAMEWORK, recorder.window.events)
             # An edit gives the later messages new timestamps.
             follow_verdicts(ctx.messages[-1], before, after, trials.Findings())
@@ -329,7 +325,6 @@ class RunHistory(AbstractCapability[Any]):
     async def _after_hooks(self, ctx: RunContext[Any], request: ModelRequestContext, outgoing: Outgoing) -> Drift:
         messages = ctx.messages
         self._drop_repeats([*request.messages, *messages[after_last_response(messages) :]])
-        await undo_repeats(ctx, self._recorder.window.kept_events(), request.messages, messages, outgoing.request)
         if storable([outgoing.sent]) != outgoing.parts:
             # A hook has changed our copy in place, and means the run's history, unless a processor has replaced that.
             messages = [outgoing.sent if message is outgoing.own else message for message in messages]

@@ -13,8 +13,9 @@ from itertools import takewhile
 
 from pydantic_ai import messages as m
 
-from .._adapters import Run, guards, trials
+from .._adapters import Run, guards
 from .._adapters import events as shared
+from .._budget import with_metadata
 from .._cache import clone
 from .._http import Refused
 from .._recovery import Recovery
@@ -35,7 +36,6 @@ from ._messages import (
     storable,
     time_of,
     timestamps,
-    with_own_metadata,
     with_unstored,
 )
 from ._turn import ENDS_RUN, Turn, after_last_response, find_turn, is_finished, is_user
@@ -172,7 +172,7 @@ class Recorder:
         events = self.unsaved.events([notice])
         with self._run.saving_results():
             try:
-                await self._writer.write([with_own_metadata(event, kept) for event in events])
+                await self._writer.write([with_metadata(event, **kept) for event in events])
             except Refused as rejection:
                 if rejection.status != 413:
                     raise
@@ -206,7 +206,7 @@ class Recorder:
         is_changed = self._describe(call, messages) or bool(events) or not writer.has_written
         await (writer.write(events) if writer.has_written else writer.begin_turn(events))
         self.has_new_results = False
-        is_changed |= await self._changes.store(given, messages, have_passed=True)
+        is_changed |= await self._changes.store(given, messages)
         is_changed |= await writer.release()
         await self._run.check()
         if is_changed:
@@ -242,7 +242,7 @@ class Recorder:
         for message in left:
             if isinstance(message, m.ModelRequest):
                 message.parts = [part for part in message.parts if getattr(part, "tool_call_id", None) in passed]
-        if await changes.store(left, have_passed=True) or blocked:
+        if await changes.store(left) or blocked:
             await self._writer.read_window()
 
     async def after_error(self, recovery: Recovery, error: Exception) -> Drift | None:
@@ -401,8 +401,7 @@ class Recorder:
 
 def is_waiting(event: Json) -> bool:
     """For an event that no model has seen: whether it is a result that the hooks have yet to pass."""
-    notices = m.INTERRUPTED_TOOL_RETURN_CONTENT, FINAL_RESULT
-    return event["role"] == "tool" and not (guards.is_notice(event, *notices) or trials.has_passed(event))
+    return event["role"] == "tool" and not guards.is_notice(event, m.INTERRUPTED_TOOL_RETURN_CONTENT, FINAL_RESULT)
 
 
 def without_prompts(message: m.ModelMessage, known: set[datetime]) -> m.ModelMessage:

@@ -19,8 +19,8 @@ from pydantic_ai import messages as m
 from pydantic_ai.capabilities import AbstractCapability
 from pydantic_ai.models import ModelRequestContext, ModelRequestParameters
 
-from .._adapters import Chat, guards, trials
-from .._adapters.events import answers, text_of
+from .._adapters import guards, trials
+from .._adapters.events import text_of
 from .._adapters.guards import Stop
 from .._cache import clone
 from .._types import Format, Json
@@ -91,7 +91,7 @@ class Trial:
     request: ModelRequestContext | None = None
     format: Format = "ai-sdk"
 
-    async def of_messages(self, window: list[Json], events: list[Json], *, has_all_hooks: bool) -> trials.Findings:
+    async def of_messages(self, window: list[Json], events: list[Json]) -> trials.Findings:
         if not events:
             return trials.Findings()
         id = self.ctx.conversation_id
@@ -99,24 +99,23 @@ class Trial:
         waiting = [(event, to_messages([event], id)) for event in events]
         prompts = prompts_of([*history, *(message for _, messages in waiting for message in messages)])
         said = [asking(content) for content in (*(prompt.content for prompt in prompts), self.ctx.prompt) if content]
-        greeting = asking(trials.GREETING)
-        return await trials.try_messages(self, history, waiting, said, greeting, has_all_hooks=has_all_hooks)
+        return await trials.try_messages(self, history, waiting, said, asking(trials.GREETING))
 
     async def of_results(self, round: LastRound, *, are_new: bool) -> dict[str, Stop]:
         """The calls whose results are why the hooks have failed at this request. `are_new`: they are this run's."""
 
         async def ask(withheld: set[str]) -> list[m.ModelMessage] | Stop:
-            return await self.left([*round.history, round.request(withheld)], self.ctx.run_step)
+            return await self._left([*round.history, round.request(withheld)], self.ctx.run_step)
 
-        ask_without = functools.partial(self.left, round.without(), self.ctx.run_step)
+        ask_without = functools.partial(self._left, round.without(), self.ctx.run_step)
         return await trials.blocked_results(list(round.results), ask, None if are_new else ask_without)
 
     async def of_lost_results(self, round: LastRound) -> tuple[list[m.ModelMessage] | Stop, dict[str, Stop]]:
         async def ask(history: list[m.ModelMessage], withheld: set[str]) -> list[m.ModelMessage] | Stop:
             # A hook may expect a prompt at a run's first step.
-            return await self.left([*history, round.request(withheld)], self.ctx.run_step + 1)
+            return await self._left([*history, round.request(withheld)], self.ctx.run_step + 1)
 
-        ask_without = functools.partial(self.left, round.without(), self.ctx.run_step)
+        ask_without = functools.partial(self._left, round.without(), self.ctx.run_step)
         return await trials.try_results(list(round.results), round.histories(), ask, ask_without)
 
     async def ask(self, history: list[m.ModelMessage], message: m.ModelMessage) -> m.ModelMessage | Stop:
@@ -135,7 +134,7 @@ class Trial:
     def parts(self, message: m.ModelMessage) -> list[Json]:
         return prompt_parts(prompts_of([message])[0])
 
-    async def left(self, messages: list[m.ModelMessage], step: int) -> list[m.ModelMessage] | Stop:
+    async def _left(self, messages: list[m.ModelMessage], step: int) -> list[m.ModelMessage] | Stop:
         ctx = replace(self.ctx, messages=clone(messages), run_step=step)
         return await self._stop(ctx) or ctx.messages
 
@@ -184,16 +183,6 @@ class Screen:
         self._passed: set[str] = set()
         # Those that `wrap_run` has passed. It cannot be called again while the run is inside it.
         self._admitted: set[str] = set()
-        # The calls of an earlier run whose results have passed.
-        self.passed_calls: set[str] = set()
-
-    async def remember(self, chat: Chat) -> None:
-        """After a failed run. If its trials have used up a limit on calls, every later run would fail too."""
-        passed = self._passed & self._admitted
-        for event in guards.unseen(await guards.last_turn(chat)) if passed or self.passed_calls else ():
-            is_message = event["role"] == "user" and trials.identity(event["parts"]) in passed
-            if (is_message or any(answers(call, event) for call in self.passed_calls)) and not trials.has_passed(event):
-                await chat.patch_event(event["seq"], {"window": trials.as_passed(event)["metadata"]["window"]})
 
     def unpassed(self, events: list[Json]) -> list[Json]:
         return trials.unpassed(guards.unguarded(FRAMEWORK, events), self._passed)
@@ -204,15 +193,14 @@ class Screen:
 
     async def before_run(self, ctx: RunContext[Any], window: list[Json], turn: list[Json]) -> trials.Findings:
         hooks = guards_of(ctx)
-        found = await Trial(ctx, hooks, hooks, hooks).of_messages(window, self.unpassed(turn), has_all_hooks=True)
+        found = await Trial(ctx, hooks, hooks, hooks).of_messages(window, self.unpassed(turn))
         self._passed |= found.passed
         self._admitted |= found.passed
         return found
 
     async def admit(self, ctx: RunContext[Any], window: list[Json], turn: list[Json]) -> trials.Findings:
         """Tries `wrap_run` alone, and leaves the other hooks to the first request."""
-        trial = Trial(ctx, around_run=guards_of(ctx))
-        found = await trial.of_messages(window, self.unadmitted(ctx, turn), has_all_hooks=False)
+        found = await Trial(ctx, around_run=guards_of(ctx)).of_messages(window, self.unadmitted(ctx, turn))
         self._admitted |= found.passed
         return found
 
@@ -221,8 +209,7 @@ class Screen:
     ) -> trials.Findings:
         hooks = guards_of(ctx)
         is_admitted = not self.unadmitted(ctx, turn)
-        trial = Trial(ctx, (), hooks, hooks, request)
-        found = await trial.of_messages(window, self.unpassed(turn), has_all_hooks=is_admitted)
+        found = await Trial(ctx, (), hooks, hooks, request).of_messages(window, self.unpassed(turn))
         self._passed |= found.passed
         self._admitted |= found.passed if is_admitted else set()
         return found
