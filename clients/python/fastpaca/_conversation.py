@@ -339,7 +339,7 @@ class AsyncConversation(Generic[Request]):
             if any(preamble):
                 query["preamble_id"] = hashlib.blake2b(encode(preamble), digest_size=8).hexdigest()
         window = await self._window(call, query | retry)
-        expansion = _excerpts.Expansion(self._others, _excerpts.in_request, "fallback" in window)
+        expansion = _excerpts.Expansion(self._others, _excerpts.in_request, "fallback" in window, set())
         if await expansion.needs_new_window(window["request"]):
             window = await self._window(call, query | retry)
         window["request"] = await expansion.of(window["request"])

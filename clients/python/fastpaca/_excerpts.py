@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
+from itertools import islice
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from . import _reply
@@ -36,37 +37,44 @@ bypasses_expansion: ContextVar[bool] = ContextVar("fastpaca_bypasses_expansion",
 
 
 class Place(NamedTuple):
-    """Where the content of one of the tool's results is, or that of a user message."""
+    """Where the content of a tool's result is, or that of a user message."""
 
     holder: Any
     key: str | int
     is_result: bool
+    tool: object = None
 
 
 class Expansion(Generic[T]):
-    """For one attempt at a model call. `has_records` says whether a step of the fallback is in force."""
+    """For one attempt at a model call. `has_records` says whether a step of the fallback is in force.
 
-    def __init__(self, others: Others, find: Callable[[T], Iterable[Place]], has_records: bool) -> None:
+    `unavailable` collects the references whose expansion has failed, so that an outage costs a run one wait.
+    """
+
+    def __init__(
+        self, others: Others, find: Callable[[T], Iterable[Place]], has_records: bool, unavailable: set[str]
+    ) -> None:
         self._others = others
         self._find = find
         self._has_records = has_records
+        self._unavailable = unavailable
         self._texts: dict[str, str] = {}
 
     async def needs_new_window(self, messages: T) -> bool:
         """Whether a source has gone or returned. The next window then lacks the reasoning that was bound to it."""
         before = self._others.lacks
-        self._others.lacks = await self._read(self._references(messages))
+        self._others.lacks = await self._read(self.references(messages))
         return self._others.lacks != before
 
     async def of(self, messages: T) -> T:
         """What the model gets. It is a copy if it has excerpts."""
-        if not (references := self._references(messages)):
+        if not (references := self.references(messages)):
+            if self._others.scope and self._has_misnamed(messages):
+                self._others.warn_unexpanded("name", f"If you have renamed the tool, name it `{NAME}` again.")
             return messages
         if not self._others.scope:
-            advice = "Pass `others` to every handle or run of this chat."
-            self._others.http.warn_once(
-                "others", f"The model cannot read the excerpts in {self._others.id!r}. {advice}"
-            )
+            remedy = "Pass `others` to every handle or run of this chat. LangChain also needs `recall_others_tool`."
+            self._others.warn_unexpanded("others", remedy)
             return messages
         if not self._texts.keys() >= set(references):
             await self._read(references)
@@ -75,7 +83,7 @@ class Expansion(Generic[T]):
             reply._chat._others.has_expanded = True
             reply._searched_at = None
         copy = clone(messages)
-        for holder, key, is_result in self._texts_in(copy):
+        for holder, key, is_result, _ in self._texts_in(copy):
             holder[key] = self._expanded(holder[key], is_result)
         return copy
 
@@ -83,14 +91,18 @@ class Expansion(Generic[T]):
         """Returns which hits are missing."""
         if not (references and self._others.scope):
             return None
-        try:
-            found = await self._others.expand(references)
-            self._texts = dict(zip(references, found["texts"], strict=True))
-            return found["lacks"] and str(found["lacks"])
-        except Exception as error:
-            log.warning("Could not read the excerpts of other chats for %r: %r", self._others.id, error)
-            self._texts = dict.fromkeys(references, UNAVAILABLE)
-            return "unavailable"
+        # A new reference shows that the server responds again.
+        if not self._unavailable.issuperset(references):
+            try:
+                found = await self._others.expand(references)
+                self._texts = dict(zip(references, found["texts"], strict=True))
+                self._unavailable.clear()
+                return found["lacks"] and str(found["lacks"])
+            except Exception as error:
+                log.warning("Could not read the excerpts of other chats for %r: %r", self._others.id, error)
+                self._unavailable.update(references)
+        self._texts = dict.fromkeys(references, UNAVAILABLE)
+        return "unavailable"
 
     def _expanded(self, text: str, is_result: bool) -> str:
         if is_result:
@@ -98,16 +110,20 @@ class Expansion(Generic[T]):
         # An excerpt must not end its record.
         return IN_RECORD.sub(lambda found: re.sub(r"(?<=[\n\r])\[", " [", self._texts[found[0]]), text)
 
-    def _references(self, messages: T) -> list[str]:
-        texts = ((holder[key], is_result) for holder, key, is_result in self._texts_in(messages))
+    def references(self, messages: T) -> list[str]:
+        texts = ((holder[key], is_result) for holder, key, is_result, _ in self._texts_in(messages))
         return [found for text, is_result in texts for found in (IN_RESULT if is_result else IN_RECORD).findall(text)]
 
     def _texts_in(self, messages: T) -> Iterator[Place]:
         for place in self._find(messages):
-            if place.is_result:
-                yield from list(texts_at(place))[:1]
-            elif self._has_records:
+            if place.tool == NAME:
+                yield from islice(texts_at(place), 1)
+            elif self._has_records and not place.is_result:
                 yield from texts_at(place)
+
+    def _has_misnamed(self, messages: T) -> bool:
+        texts = (text for place in self._find(messages) if place.is_result for text in islice(texts_at(place), 1))
+        return any(IN_RESULT.match(text.holder[text.key]) for text in texts)
 
 
 def texts_at(place: Place) -> Iterator[Place]:
@@ -140,7 +156,7 @@ def in_json(messages: list[Json]) -> Iterator[Place]:
                 tools[id_of(call)] = call.get("function", call).get("name")
             elif result := result_in(part):
                 name = tools.get(id_of(result)) or result.get("toolName") or result.get("name")
-                yield from (Place(result, key, True) for key in CONTENTS if name == NAME and key in result)
+                yield from (Place(result, key, True, name) for key in CONTENTS if key in result)
 
 
 def in_request(request: Json) -> Iterator[Place]:

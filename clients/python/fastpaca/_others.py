@@ -34,7 +34,8 @@ ARGUMENTS = {
 }
 CANNOT_SEARCH = "The other chats cannot be searched at the moment."
 # Longer than the server lets a search wait and run.
-TIMEOUT_SECONDS = 15
+SEARCH_SECONDS = 15
+EXPANSION_SECONDS = 5
 
 
 def schema() -> Json:
@@ -77,6 +78,11 @@ class Others:
         # From then on, a provider's error may quote excerpts.
         self.has_expanded = False
 
+    @property
+    def may_be_quoted(self) -> bool:
+        """By a reply's error. Its request may be from another handle."""
+        return self.has_expanded or bool(self.scope)
+
     async def search(self, arguments: Mapping[str, Any] | str | None, max_tokens: int | None) -> str:
         self.check_scope()
         try:
@@ -85,7 +91,7 @@ class Others:
             return f"Invalid arguments: {error}"
         try:
             query |= {"q": query["q"] or None, "max_tokens": max_tokens}
-            return str((await self._ask("GET", path(self.id, "others"), None, query))["result"])
+            return str((await self._ask("GET", path(self.id, "others"), None, query, SEARCH_SECONDS))["result"])
         except (Refused, Unreachable) as error:
             if isinstance(error, Refused) and error.status in (400, 401, 403):
                 raise
@@ -93,11 +99,16 @@ class Others:
             return CANNOT_SEARCH
 
     async def expand(self, references: list[str]) -> Json:
-        return await self._ask("POST", path(self.id, "others", "expand"), {"references": references}, {})
+        return await self._ask(
+            "POST", path(self.id, "others", "expand"), {"references": references}, {}, EXPANSION_SECONDS
+        )
 
     def check_scope(self) -> None:
         if not self.scope:
             raise ValueError("name the chats that may be searched, as in others={'user': user_id}")
+
+    def warn_unexpanded(self, topic: str, remedy: str) -> None:
+        self.http.warn_once(topic, f"The model cannot read the excerpts in {self.id!r}. {remedy}")
 
     def warn_of_bypass(self) -> None:
         message = (
@@ -106,9 +117,9 @@ class Others:
         )
         self.http.warn_once("bypass", message)
 
-    async def _ask(self, method: str, url: str, body: Json | None, query: Json) -> Json:
+    async def _ask(self, method: str, url: str, body: Json | None, query: Json, seconds: float) -> Json:
         """Tries each node once, since the turn can go on without other chats."""
-        timeout = min(self.http.timeout, TIMEOUT_SECONDS)
+        timeout = min(self.http.timeout, seconds)
         with Outage(is_ending=True).shared():
             sent = await self.http.exchange(method, url, body, query | self._excluded | self.scope, timeout=timeout)
         response: Json = sent[0]

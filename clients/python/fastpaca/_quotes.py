@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from typing import Any
 
 from ._formats import encode
@@ -39,13 +40,30 @@ def reduced_chunk(chunk: bytes | None) -> bytes | None:
     return encode(value)
 
 
+def may_quote(error: BaseException, model_errors: Sequence[BaseException]) -> bool:
+    """Whether it is one of a model's errors, or was raised because of one."""
+    chain = [error]
+    for each in chain:
+        chain += [cause for cause in (each.__cause__, each.__context__) if cause and cause not in chain]
+    return any(each in chain or (str(each) and str(each) in str(error)) for each in model_errors)
+
+
 def concealed(error: Exception) -> Exception:
-    """For a framework that stores an error's `repr`. The message moves to a note, which tracebacks still show."""
+    """For a framework that stores an error's `repr` or `str`. The message moves to a note, which tracebacks show."""
+    kind = type(error)
     message = str(error)
-    error.args = (summary(error),)
+    text = summary(error)
+    error.args = (text,)
     vars(error)["__notes__"] = [*getattr(error, "__notes__", ()), message]
-    if type(error).__repr__ is BaseException.__repr__:
+    if str(error) in (text, repr(text)) and kind.__repr__ is BaseException.__repr__:
         return error
-    wrapper = RuntimeError(summary(error))
-    wrapper.__cause__ = error
-    return wrapper
+    methods = {"__str__": BaseException.__str__, "__repr__": BaseException.__repr__}
+    try:
+        error.__class__ = type(kind.__name__, (kind,), {"__module__": kind.__module__, "__slots__": (), **methods})
+    except TypeError:
+        # A native class cannot be exchanged. An `OSError` with a number has the operating system's text.
+        if not isinstance(error, OSError):
+            wrapper = RuntimeError(text)
+            wrapper.__cause__ = error
+            return wrapper
+    return error

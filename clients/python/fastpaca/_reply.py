@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING, Any, cast
 from ._formats import AutomaticCalls, encode, encode_chunk
 from ._http import Refused, Unreachable, log, path, present
 from ._outage import Outage
-from ._quotes import reduced, reduced_chunk
+from ._quotes import reduced, reduced_chunk, summary
 from ._receipts import Receipt, Requests
-from ._recovery import Recovery, is_output, loggable
+from ._recovery import Recovery, is_output
 from ._types import Json, Outcome, ReplyOptions
 
 if TYPE_CHECKING:
@@ -169,7 +169,7 @@ class AsyncReply:
                 self._late_text = self._late_text[len(value) :] if is_late or not value else ""
                 self._text += "" if is_late else value
             chunk = Chunk(value, None if is_late else encode_chunk(value, self._format))
-            if self._chat._others.has_expanded and self._format != "json":
+            if self._chat._others.may_be_quoted and self._format != "json":
                 chunk.json = reduced_chunk(chunk.json)
             if self._format == "gemini" and (messages := automatic.finished_round(value)):
                 self._queue += [Chunk(held.value, None) for held in automatic.release()]
@@ -244,7 +244,8 @@ class AsyncReply:
             self._changed.notify()
         if self._error is not None and self._writer is not None:
             # The caller may never ask.
-            log.warning("The reply %r in %r failed: %r", self.id, self._chat.id, loggable(self._chat, self._error))
+            error = summary(self._error) if self._chat._others.may_be_quoted else self._error
+            log.warning("The reply %r in %r failed: %r", self.id, self._chat.id, error)
 
     async def _send_and_end(self) -> None:
         try:
@@ -359,7 +360,7 @@ class AsyncReply:
 
     async def _end(self) -> Json:
         end: Json = {"next": self._next, "failed": self._error is not None}
-        if self._error is not None and self._chat._others.has_expanded:
+        if self._error is not None and self._chat._others.may_be_quoted:
             end["error"] = reduced(self._error)
         elif self._error is not None:
             end["error"] = {"type": type(self._error).__name__, "message": str(self._error)[:ERROR_CHARACTERS_MAX]}

@@ -12,7 +12,7 @@ from .. import _links, _recall
 from .._budget import split
 from .._cache import Entry, ReadFor, derived
 from .._conversation import AsyncConversation
-from .._excerpts import Expansion, Place
+from .._excerpts import Expansion, Place, in_json
 from .._http import Refused, path
 from .._recovery import Recovery, first_query
 from .._runtime import Signal
@@ -30,6 +30,10 @@ class Chat(AsyncConversation[Any]):
     redacts_guarded = False
     guard_errors: tuple[type[Exception], ...] = ()
     _last_read: tuple[ModelCall, str | None, Json | None] | None = None
+
+    @property
+    def has_others(self) -> bool:
+        return bool(self._others.scope)
 
     @property
     def has_sent_excerpts(self) -> bool:
@@ -91,9 +95,16 @@ class Chat(AsyncConversation[Any]):
     async def linked_file(self, url: str) -> tuple[bytes, str] | None:
         return await _links.linked_file(self._http, self.id, url)
 
-    def expansion(self, find: Callable[[T], Iterable[Place]], window: list[Json]) -> Expansion[T]:
-        """For one attempt at a model call. `find` knows the framework's messages."""
-        return Expansion(self._others, find, bool(self._others.scope) and any(map(is_rewritten, window)))
+    def expansion(
+        self, find: Callable[[T], Iterable[Place]], window: list[Json], unavailable: set[str]
+    ) -> Expansion[T]:
+        """For one attempt at a model call. `find` knows the framework's messages. A run has one `unavailable`."""
+        return Expansion(self._others, find, self.has_others and any(map(is_rewritten, window)), unavailable)
+
+    def warn_of_references(self, items: list[Json], remedy: str) -> None:
+        """For a model's input that no expansion has seen."""
+        if Expansion(self._others, in_json, False, set()).references(items):
+            self._others.warn_unexpanded("unfiltered", remedy)
 
     async def read_again(self, version: int) -> Json | None:
         """Repeats the last `read_window`. `None` if the log has changed, since no guard has seen what is new."""

@@ -63,6 +63,8 @@ class Store:
         self._options = options
         self._owner = required_owner(options)
         self._scopes = {name: values_of(options, name) for name in ("others", "others_except")}
+        # LangChain's middleware also sets it when it makes the tool.
+        self.has_others = any(self._scopes.values())
         self._summarise = summarise
         self._redact_guarded = redact_guarded
         self.guard_errors = tuple(guard_errors)
@@ -78,6 +80,11 @@ class Store:
 
     def id_of(self, frameworks_id: object) -> str:
         return conversation_id(frameworks_id, self.prefix)
+
+    def configured(self, config: Mapping[str, Any]) -> Json:
+        """A LangGraph run's `configurable`. Unless recall across chats is in use, `others` is the application's key."""
+        given = config.get("configurable", {})
+        return {name: value for name, value in given.items() if self.has_others or name not in self._scopes}
 
     def owner(self, of_run: Mapping[str, Any] | None) -> Json:
         """What `owned_by` and `others` require, in the adapter's options and in those `of_run`. It may be empty."""

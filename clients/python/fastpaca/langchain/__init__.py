@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Annotated, Any, TypeVar
@@ -209,12 +210,13 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
     def recall_others_tool(self, max_tokens: int | None = None) -> BaseTool:
         """A tool with which the model searches the chats that the run's `others` names."""
+        self._store.has_others = True
         recall = functools.partial(Chat.recall_others, max_tokens=max_tokens)
         return self._tool(_others.NAME, _others.DESCRIPTION, _others.schema(), recall)
 
     def _tool(self, name: str, description: str, schema: Json, call: Callable[[Chat, Json], Work[str]]) -> BaseTool:
         def work(arguments: Json) -> Work[str]:
-            of_run = ensure_config().get("configurable", {})
+            of_run = self._store.configured(ensure_config())
             return call(self._store.conversation(self._id(of_run.get("thread_id")), of_run), arguments)
 
         async def coroutine(**arguments: Any) -> str:
@@ -384,13 +386,13 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         if saver and saver.prefix == self._store.prefix and not saver.keeps_messages:
             # The saver writes first. It would create the conversation without the middleware's settings.
             raise ValueError("pass the middleware to the checkpointer instead of the client: FastpacaSaver(middleware)")
-        of_run = ensure_config().get("configurable", {})
+        of_run = self._store.configured(ensure_config())
         metadata = of_run.get("conversation_metadata")
         return Step(self._store.conversation(id, of_run), state, metadata, bool(checkpointer))
 
     async def _check_turn(self, id: str, config: RunnableConfig, options: ReplyOptions) -> None:
         """Rejects a run before the graph starts. A checkpointer would keep its input, and pass it to a later run."""
-        await self._store.conversation(id, config["configurable"]).check_owner(creates=True)
+        await self._store.conversation(id, self._store.configured(config)).check_owner(creates=True)
         if options.get("if_replying") not in (None, "reject"):
             return
         try:
@@ -451,6 +453,10 @@ class Start:
         return {"messages": await self.screen.newest()}
 
 
+# For each run: the references to other chats whose expansion has failed.
+unavailable_in: weakref.WeakKeyDictionary[object, set[str]] = weakref.WeakKeyDictionary()
+
+
 class Call:
     """One call of the model."""
 
@@ -467,6 +473,7 @@ class Call:
         self._window: Json = {}
         self._receipt: str | None = None
         self._mark: Mark = {}
+        self._unavailable = unavailable_in.setdefault(_framework.current_run(), set()) if store.has_others else set()
         self._sent: list[Any] = []
         self._sent_count = 0
 
@@ -511,8 +518,8 @@ class Call:
     def error(self) -> Exception:
         """Once no attempt is left. A checkpointer stores it, unless it only pauses the graph."""
         error = self.recovery.error
-        may_quote = self._step.chat.has_sent_excerpts and not isinstance(error, GraphBubbleUp)
-        return _quotes.concealed(error) if may_quote else error
+        may_quote = self._step.chat.has_sent_excerpts and _quotes.may_quote(error, self.output.errors)
+        return _quotes.concealed(error) if may_quote and not isinstance(error, GraphBubbleUp) else error
 
     async def end(self, response: ModelResponse[Any]) -> MarkedResponse:
         await self.recovery.succeeded()
@@ -542,7 +549,7 @@ class Call:
     async def _with(self, window: Json) -> ModelRequest[Any]:
         chat = self._step.chat
         system, messages = await self._messages(window)
-        expansion = chat.expansion(places, window["messages"])
+        expansion = chat.expansion(places, window["messages"], self._unavailable)
         if await expansion.needs_new_window(messages) and (again := await chat.read_again(window["version"])):
             system, messages = await self._messages(again)
         self._sent = await expansion.of(messages)

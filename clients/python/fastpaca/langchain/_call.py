@@ -11,7 +11,6 @@ from langchain.agents.structured_output import AutoStrategy, ProviderStrategy, T
 from langchain_core.messages import AIMessage, BaseMessage, ToolMessage
 from langchain_core.utils.function_calling import convert_to_openai_tool
 
-from .. import _others
 from .._adapters.events import digest
 from .._adapters.langchain_messages import is_instruction, jsonable
 from .._excerpts import Place
@@ -119,8 +118,10 @@ def places(messages: list[Any]) -> Iterator[Place]:
     for message in messages:
         if isinstance(message, AIMessage):
             tools.update((call["id"], call["name"]) for call in message.tool_calls)
-        elif message.type == "human" or (message.type == "tool" and tools.get(message.tool_call_id) == _others.NAME):
-            yield Place(vars(message), "content", message.type == "tool")
+        elif message.type == "human":
+            yield Place(vars(message), "content", False)
+        elif message.type == "tool":
+            yield Place(vars(message), "content", True, tools.get(message.tool_call_id))
 
 
 def with_cache(request: ModelRequest[Any], ttl: CacheTtl | None) -> ModelRequest[Any]:

@@ -220,7 +220,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
     async def _check_owner(self, config: RunnableConfig, *, writes: bool = False) -> bool:
         """Raises unless the thread has the required owner. Returns false if it has no owner yet, and so nothing."""
-        of_run = config["configurable"]
+        of_run = self._store.configured(config)
         if not (owner := self._store.owner(of_run)):
             return True
         thread = self._thread(of_run["thread_id"])

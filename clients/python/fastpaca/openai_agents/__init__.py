@@ -34,6 +34,7 @@ from .. import _others, _recall
 from .._adapters import Store
 from .._adapters.due import claim
 from .._blocking import Fastpaca, Reply
+from .._budget import is_models
 from .._cache import clone
 from .._client import AsyncFastpaca
 from .._conversation import Summarise
@@ -43,7 +44,7 @@ from .._types import ConversationOptions, Json, ReplyOptions
 from . import _framework
 from . import _items as convert
 from ._input import Input
-from ._log import SessionLog, View
+from ._log import SessionLog, View, saving
 from ._run import AgentRun, OnResult, RunInput, is_inside_a_tool
 
 if TYPE_CHECKING:
@@ -198,7 +199,7 @@ class FastpacaSession(SessionABC):
         """The window's items. With a limit, the newest items that were not popped."""
         if limit is None and self.session_settings:
             limit = self.session_settings.limit
-        view = View()
+        view = View(is_for_run=wrapper is not None)
         items = await self._store.run(self._log.read(limit, view))
         view.items = items
         view.saved_count = len(self._log.saved)
@@ -212,6 +213,10 @@ class FastpacaSession(SessionABC):
         if is_inside_a_tool(self.session_id, wrapper):
             # Its messages would come between its own call and result.
             return
+        # If no `Input` has taken the run's view, the model has got the items as they are stored.
+        view = self._log.view
+        if view and view.is_for_run and saving.get() is None and any(map(is_models, cast(list[Json], items))):
+            self._log.chat.warn_of_references(view.items, "Use the session's `run`, `reply` or `run_config`.")
         await self._store.run(self._log.add(cast(list[Json], items)))
         self._log.stored.update(fingerprints := list(map(convert.fingerprint, cast(list[Json], items))))
         self._log.saved += fingerprints

@@ -102,6 +102,7 @@ class Input:
         self._unarranged: list[Json] = []
         self._arranged: list[Json] = []
         self._instructions: str | None = None
+        self._unavailable: set[str] = set()
         # The summaries in those instructions. A retry sends them even if its window lacks them.
         self._summaries: list[Json] = []
         # The run that holds the turn, and what the last `filter` has learnt about its lock.
@@ -147,6 +148,7 @@ class Input:
         if view is not None and is_own:
             self._view = view
             self._new = added
+            self._unavailable.clear()
             self.agent_starts = True
         return combined
 
@@ -178,7 +180,8 @@ class Input:
         is_due = bool(items) and is_result(items[-1]) and fingerprint(items[-1]) in self.log.stored
         described: ModelCall = {}
         self.probed = None
-        if self.log.store.context_tokens and (is_due or self.agent_starts):
+        # Without receipts, the server could not drop the reasoning that is bound to an erased excerpt.
+        if (self.log.store.context_tokens or self._chat.has_others) and (is_due or self.agent_starts):
             described = await describe(call, self._config)
             is_due = True
             self.agent_starts = False
@@ -202,7 +205,7 @@ class Input:
     async def _outgoing(self, items: list[Json]) -> list[Json]:
         """Expands the references to other chats, and arranges the roles."""
         run = self.log.store.run
-        expansion = self._chat.expansion(in_json, self._window.get("messages", []))
+        expansion = self._chat.expansion(in_json, self._window.get("messages", []), self._unavailable)
         if await run(expansion.needs_new_window(items)):
             items = await self._read_again(items)
         layout = self._layout()
@@ -213,7 +216,7 @@ class Input:
 
     async def _read_again(self, items: list[Json]) -> list[Json]:
         """After a source of excerpts has gone. The new window may lack reasoning."""
-        if self._fitted is None or "reserved_tokens" not in self._window:
+        if self._fitted is None or not self._has_receipt():
             return items
         window = await self.log.store.run(self._chat.read_again(self._window["version"]))
         if window and window["messages"] != self._window["messages"]:
@@ -221,9 +224,12 @@ class Input:
         self._window = window or self._window
         return items
 
+    def _has_receipt(self) -> bool:
+        return "reserved_tokens" in self._window or (self._chat.has_others and "receipt" in self._window)
+
     def receipt(self, sent: list[Json]) -> Receipt:
         """For the response to the items that the model got after the last `filter`."""
-        if "reserved_tokens" not in self._window:
+        if not self._has_receipt():
             return {}
         sent = self._unarranged if sent == self._arranged else sent
         is_window = sent == self._shown or list(map(fingerprint, sent)) == list(map(fingerprint, self._shown))

@@ -34,6 +34,8 @@ class View:
     # The items that look like user messages, but only show where messages are missing.
     markers: list[Json] = field(default_factory=list)
     layout: Layout = field(default_factory=Layout)
+    # Whether the SDK has read it, for a run.
+    is_for_run: bool = False
 
 
 class SessionLog:

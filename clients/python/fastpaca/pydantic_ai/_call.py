@@ -9,7 +9,6 @@ from pydantic_ai import ModelSettings
 from pydantic_ai import messages as m
 from pydantic_ai.models import ModelRequestContext
 
-from .. import _others
 from .._adapters.store import Store
 from .._excerpts import Place
 from .._types import Json, ModelCall
@@ -41,8 +40,10 @@ def describe(request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -
 def places(messages: list[m.ModelMessage]) -> Iterator[Place]:
     """Where references to other chats may be."""
     for part in (part for message in messages for part in message.parts):
-        if part.part_kind == "user-prompt" or (part.part_kind == "tool-return" and part.tool_name == _others.NAME):
-            yield Place(vars(part), "content", part.part_kind == "tool-return")
+        if part.part_kind == "user-prompt":
+            yield Place(vars(part), "content", False)
+        elif part.part_kind == "tool-return":
+            yield Place(vars(part), "content", True, part.tool_name)
 
 
 def enable_cache(request: ModelRequestContext, store: Store) -> None:

@@ -116,6 +116,7 @@ class RunHistory(AbstractCapability[Any]):
         self._retry: Drift | None = None
         self._screen = Screen()
         self._outage = Outage()
+        self._unavailable: set[str] = set()
         self._tool_errors: list[BaseException] = []
         # By the ID of a running call: the result that is on its way through the other `wrap_tool_execute` hooks.
         self._returned: dict[str, Any] = {}
@@ -309,7 +310,7 @@ class RunHistory(AbstractCapability[Any]):
             return request_context
         offered = self._recorder.offered
         offered.update(tool.name for tool in request_context.model_request_parameters.function_tools)
-        expansion = self._chat.expansion(places, self._recorder.window.events)
+        expansion = self._chat.expansion(places, self._recorder.window.events, self._unavailable)
         if self._prepared is None:
             drift = self._retry or await self._after_hooks(ctx, request_context, self._outgoing)
             if not self._retry and await self._do(expansion.needs_new_window(request_context.messages)):
