@@ -44,6 +44,7 @@ fn appends(common: &Common, report: &mut Report) -> Result<(), Error> {
     let first = appended(common, &mut postgres, Archive::Off)?;
     report.row("no archive", &first, 1, &first);
     let mut rates = Vec::new();
+    let mut p99s = Vec::new();
     let mut paused_p99s = Vec::new();
     let mut stopped_p99s = Vec::new();
     let mut rate_before = first.rate();
@@ -63,6 +64,7 @@ fn appends(common: &Common, report: &mut Report) -> Result<(), Error> {
         let rate = (rate_before + off.rate()) / 2.0;
         let p99 = (p99_before + off.outcome.p99_us) as f64 / 2.0;
         rates.push(on.rate() / rate);
+        p99s.push(on.outcome.p99_us as f64 / p99);
         paused_p99s.push(paused.outcome.p99_us as f64 / p99);
         stopped_p99s.push(stopped.outcome.p99_us as f64 / p99);
         rate_before = off.rate();
@@ -70,6 +72,7 @@ fn appends(common: &Common, report: &mut Report) -> Result<(), Error> {
     }
     let median = |ratios| median_by(ratios, |ratio: &f64| *ratio);
     report.at_least("append rate with archive, × without", median(rates), 0.8);
+    report.value("append p99 with archive, × without", format!("{:.2}", median(p99s)));
     report.at_most("append p99, Postgres paused, × without", median(paused_p99s), 1.1);
     report.at_most("append p99, Postgres stopped, × without", median(stopped_p99s), 1.1);
     Ok(())

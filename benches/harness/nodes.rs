@@ -64,13 +64,8 @@ impl Single {
         Ok(())
     }
 
-    /// Removes the node's files from the kernel's page cache, which only drops pages that are synced.
     pub(crate) fn evict_files(&self) -> Result<(), Error> {
-        rustix::fs::sync();
-        for path in support::files::files(self.dir.path()) {
-            rustix::fs::fadvise(File::open(path)?, 0, None, rustix::fs::Advice::DontNeed)?;
-        }
-        Ok(())
+        evict_files(self.dir.path())
     }
 
     pub(crate) fn resident_bytes(&self) -> Result<u64, Error> {
@@ -80,6 +75,15 @@ impl Single {
 
 pub(crate) fn with_settings(node: Node, settings: &[(&str, &str)]) -> Node {
     settings.iter().fold(node, |node, (name, value)| node.with_env(name, value))
+}
+
+/// Removes the files below a directory from the kernel's page cache, which only drops pages that are synced.
+pub(crate) fn evict_files(dir: &Path) -> Result<(), Error> {
+    rustix::fs::sync();
+    for path in support::files::files(dir) {
+        rustix::fs::fadvise(File::open(path)?, 0, None, rustix::fs::Advice::DontNeed)?;
+    }
+    Ok(())
 }
 
 /// Sums a size over the files below a directory. Files that are removed meanwhile are skipped.
@@ -307,11 +311,12 @@ fn node_name(index: usize) -> String {
 fn configured(dir: &Path, addresses: &[SocketAddr], index: usize) -> Node {
     let name = node_name(index);
     let seeds: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
-    Node::in_dir(&dir.join(&name))
+    let node = Node::in_dir(&dir.join(&name))
         .with_env("FASTPACA_NODE_NAME", name)
         .with_env("FASTPACA_LISTEN", addresses[index].to_string())
-        .with_env("FASTPACA_CLUSTER_SEED", seeds.join(","))
-        .with_env("FASTPACA_CLUSTER_SECRET", SECRET)
+        .with_env("FASTPACA_CLUSTER_SECRET", SECRET);
+    // With a seed, a single node would wait for others.
+    if seeds.len() == 1 { node } else { node.with_env("FASTPACA_CLUSTER_SEED", seeds.join(",")) }
 }
 
 /// The group of the conversation with this number.

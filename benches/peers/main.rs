@@ -10,12 +10,14 @@
 //! `-- retention` measures what finished replies leave behind.
 //! `-- idle --text DIR` measures what idle conversations cost, with the real text below `DIR`.
 //! `-- disks --text DIR` measures how a new node is filled with them, and a scrub.
+//! `-- others` measures a search across a user's chats.
 
 #![allow(clippy::print_stdout, clippy::print_stderr)] // A bench reports on its standard output.
 
 #[path = "../harness/mod.rs"]
 mod harness;
 mod idle;
+mod others;
 mod protocols;
 mod replies;
 mod servers;
@@ -28,7 +30,7 @@ use std::process::ExitCode;
 
 #[derive(Parser)]
 #[command(
-    about = "Turns, durable appends, streaming replies and idle conversations, compared with those of other systems"
+    about = "Turns, durable appends, streaming replies, idle conversations and searches, compared with those of other systems"
 )]
 struct Arguments {
     #[arg(value_enum, default_value = "appends")]
@@ -50,6 +52,7 @@ enum Scenario {
     Retention,
     Idle,
     Disks,
+    Others,
 }
 
 fn main() -> ExitCode {
@@ -65,6 +68,7 @@ fn main() -> ExitCode {
             Scenario::Retention => replies::retention(&common),
             Scenario::Idle => idle::run(&common, &idle),
             Scenario::Disks => idle::disks::run(&common, &idle),
+            Scenario::Others => others::run(&common),
         },
     )
 }

@@ -2,12 +2,10 @@
 
 use super::{Bench, PREPARING_CONNECTIONS};
 use crate::Error;
-use crate::load::{APPEND, CONNECTIONS, Conversations, Endpoints, LISTED, Request};
-use crate::run::{Measured, median_by};
-use crate::search::{median_ms, query_ms, search_ms};
+use crate::load::{APPEND, CONNECTIONS, Conversations, LISTED, Request};
+use crate::search::{appends_during_searches, median_ms, query_ms, search_ms};
 use crate::text::{Random, prose};
 use std::io::{BufWriter, Write};
-use std::sync::atomic::{AtomicBool, Ordering};
 use support::postgres::Postgres;
 
 /// They take turns to create conversations. The first one searches.
@@ -24,8 +22,6 @@ const COMMON: &str = "refund";
 const ABSENT_MAX: f64 = 0.5;
 /// What the first page for a common word may take, × that search.
 const COMMON_MAX: f64 = 0.1;
-/// What searches may do to the p99 of appends.
-const P99_MAX: f64 = 1.5;
 
 impl Bench {
     pub(super) fn search(&mut self) -> Result<(), Error> {
@@ -55,7 +51,11 @@ impl Bench {
             self.report.value("ILIKE that folds only ASCII", format_args!("{ascii:.1} ms"));
             self.report.at_most("a search that finds nothing, × ILIKE", absent / unicode, ABSENT_MAX);
         }
-        self.appends_during_searches(&at, all)?;
+        let written = all..all + self.conversations;
+        at.create(written.clone(), PREPARING_CONNECTIONS)?;
+        let appends = at.load(APPEND, written, CONNECTIONS).timed(self.common.longest());
+        let search = || search_ms(&at, 0, ABSENT, 0).map(drop);
+        appends_during_searches(&appends, self.common.rounds(), search, &mut self.report)?;
 
         self.report.title("A search that finds nothing");
         server.restart(&[])?;
@@ -65,35 +65,6 @@ impl Bench {
         at.load(append(MESSAGES), own, CONNECTIONS).requests(9 * chats).send()?;
         let tenfold = median_ms(|_| search_ms(&at, 0, ABSENT, 0))?;
         self.report.value("with ten times the text", format_args!("{tenfold:.1} ms"));
-        Ok(())
-    }
-
-    /// One client searches without a pause, while others append to the new conversations from `first` on.
-    fn appends_during_searches(&mut self, at: &Endpoints, first: u64) -> Result<(), Error> {
-        let written = first..first + self.conversations;
-        at.create(written.clone(), PREPARING_CONNECTIONS)?;
-        let appends = at.load(APPEND, written, CONNECTIONS).timed(self.common.longest());
-        let round = |_| {
-            let alone = appends.measure()?;
-            let is_over = AtomicBool::new(false);
-            std::thread::scope(|scope| {
-                let searches = scope.spawn(|| {
-                    while !is_over.load(Ordering::Relaxed) {
-                        search_ms(at, 0, ABSENT, 0)?;
-                    }
-                    Ok::<_, Error>(())
-                });
-                let during = appends.measure();
-                is_over.store(true, Ordering::Relaxed);
-                searches.join().map_err(|_| "the searching thread panicked")??;
-                Ok([alone, during?])
-            })
-        };
-        let ratio = |[alone, during]: &[Measured; 2]| during.p99_us() / alone.p99_us();
-        let median = median_by((0..self.common.rounds()).map(round).collect::<Result<_, Error>>()?, ratio);
-        self.report.title("Durable single appends during searches");
-        self.report.rows(["without", "during"], &median);
-        self.report.at_most("p99 of appends during searches, × without", ratio(&median), P99_MAX);
         Ok(())
     }
 }
