@@ -1,4 +1,4 @@
-//! Nodes with sealed chats. Each user also has an empty chat, which has the user's name and does the searches.
+//! Nodes with sealed chats. Each user also has an empty chat with the user's name, which searches.
 
 use super::chats::{Histories, keywords};
 use crate::Error;
