@@ -57,7 +57,12 @@ def concealed(error: Exception) -> Exception:
     vars(error)["__notes__"] = [*getattr(error, "__notes__", ()), message]
     if str(error) in (text, repr(text)) and kind.__repr__ is BaseException.__repr__:
         return error
-    methods = {"__str__": BaseException.__str__, "__repr__": BaseException.__repr__}
+    methods = {
+        "__str__": BaseException.__str__,
+        "__repr__": BaseException.__repr__,
+        # Task queues pickle errors, and could not import the subclass.
+        "__reduce__": lambda self: (kind, *kind.__reduce__(self)[1:]),
+    }
     try:
         error.__class__ = type(kind.__name__, (kind,), {"__module__": kind.__module__, "__slots__": (), **methods})
     except TypeError:

@@ -244,8 +244,8 @@ class AsyncReply:
             self._changed.notify()
         if self._error is not None and self._writer is not None:
             # The caller may never ask.
-            error = summary(self._error) if self._chat._others.may_be_quoted else self._error
-            log.warning("The reply %r in %r failed: %r", self.id, self._chat.id, error)
+            shown = summary(self._error) if self._chat._others.may_be_quoted else self._error
+            log.warning("The reply %r in %r failed: %r", self.id, self._chat.id, shown)
 
     async def _send_and_end(self) -> None:
         try:

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import json
+import pickle
 import re
 import struct
 import time
@@ -11,7 +12,7 @@ from pathlib import Path
 import pytest
 import remembering_apps
 import zstandard
-from agents import Agent, RunConfig, RunHooks, Runner
+from agents import Agent, ModelSettings, RunConfig, RunHooks, Runner
 from fastpaca import Fastpaca, Refused, _others
 from fastpaca._others import CANNOT_SEARCH
 from fastpaca._runtime import finish
@@ -111,6 +112,30 @@ def test_a_chat_without_context_tokens_goes_on_after_an_erasure(fastpaca, model,
     source.erase()
     app.ask("Fetch")
     assert GONE in sent(model) and reasoning(model) and not rejections(model)
+
+
+@pytest.mark.parametrize("options", [{}, {"context_tokens": 20_000}])
+@pytest.mark.parametrize("streams", [False, True])
+def test_a_plain_runner_goes_on_after_an_erasure(fastpaca, model, options, streams):
+    async def ask(text):
+        async with AsyncOpenAI(base_url=model.url, api_key="none") as client:
+            settings = ModelSettings(max_tokens=500, store=False, response_include=["reasoning.encrypted_content"])
+            session = FastpacaSession("now", fastpaca, others={"user": "ana"}, **options)
+            tools = [session.recall_others_tool()]
+            agent = Agent("chat", model=Gateway(AgentsSdk.model, client), model_settings=settings, tools=tools)
+            if streams:
+                result = Runner.run_streamed(agent, text, session=session, run_config=session.run_config())
+                return [event async for event in result.stream_events()]
+            return await Runner.run(agent, text, session=session, run_config=session.run_config())
+
+    source = tell(fastpaca)
+    for text in (SEARCH, "Thanks."):
+        asyncio.run(ask(text))
+    assert WORD in sent(model) and reasoning(model)
+    source.erase()
+    for text in ("Again.", "Bye."):
+        asyncio.run(ask(text))
+    assert GONE in sent(model) and not rejections(model)
 
 
 @pytest.mark.parametrize("kind", APPS)
@@ -352,6 +377,7 @@ def test_langchain_conceals_only_a_models_errors_and_keeps_their_classes(fastpac
     with pytest.raises(kind) as raised:
         ask()
     assert "Ask your admin." in str(raised.value) if raiser == "application" else WORD in str(raised.value.__notes__)
+    assert type(pickle.loads(pickle.dumps(raised.value))) is kind
     ask(ModelRetryMiddleware(max_retries=0, retry_on=(kind,)))
     assert kind.__name__ in stored(fastpaca) and WORD not in stored(fastpaca) + str([saver.writes, saver.blobs])
 

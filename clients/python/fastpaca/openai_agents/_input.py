@@ -212,6 +212,8 @@ class Input:
         self._unarranged = items
         items = await run(expansion.of(items))
         self._arranged = laid_out(items, self._instructions, layout) if layout.rule or layout.needs_opening else items
+        if self._chat.has_others and self._fitted:
+            self.log.receipt = self.receipt(self._arranged)
         return list(self._arranged)
 
     async def _read_again(self, items: list[Json]) -> list[Json]:

@@ -12,6 +12,7 @@ from .._adapters import events as shared
 from .._adapters.roles import Layout
 from .._budget import is_models, is_note, with_metadata
 from .._http import Refused, log
+from .._receipts import Receipt, with_receipt
 from .._types import Json
 from . import _items as convert
 
@@ -48,10 +49,16 @@ class SessionLog:
         self.saved: list[str] = []
         self.view: View | None = None
         self.has_filter = False
+        # With `others`: that of the model call in progress, for a plain `Runner`, which has no hook to store it.
+        self.receipt: Receipt = {}
         # The newest event that was read or saved.
         self._last_seq: int | None = None
 
     async def add(self, items: list[Json]) -> None:
+        if any(map(is_models, items)):
+            receipt = {} if saving.get() else self.receipt
+            items = [with_receipt(item, receipt, None) if is_models(item) else item for item in items]
+            self.receipt = {}
         # A format would deduplicate by ID, but some model providers give all their items the same one.
         run = saving.get() or Run(self.chat, format=None)
         waiting = run.last_events
