@@ -34,6 +34,8 @@ test("a queued message is in the history while it waits, and one request replies
   const { queued } = await enqueue(fp, { id: app.id, message });
   assert.deepEqual((await history(fp, app.id)).queued, [{ queued, message }]);
   await assert.rejects(enqueue(fp, { id: app.id, message: { ...asks("No"), role: "system" } }), { status: 400 });
+  const asIfGuarded = { ...asks("No"), metadata: { langchain: {} } };
+  await assert.rejects(enqueue(fp, { id: app.id, message: asIfGuarded }), { status: 400 });
   pause.release();
   await asked;
   await until(async () => (await history(fp, app.id)).due);
