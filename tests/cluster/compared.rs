@@ -61,22 +61,17 @@ async fn a_difference_of_an_earlier_release_is_found_and_ended_without_a_loss() 
     let differing: Vec<&str> = said.lines().filter(|line| line.starts_with("differs")).collect();
     assert_eq!((output.status.code(), differing), (Some(3), vec!["differs\tchat\tnode-1 and node-2"]));
 
-    // The leader accepts this, and the other replica rejects it, since it has another version.
-    for node in 0..2 {
-        let version = cluster.client(node).get_served("/v1/conversations/chat?consistency=local").await;
-        let body = json!({"event": message(ONE_SIDED), "if_version": version.json["version"]});
-        if client.post("/v1/conversations/chat/events", &body).await.status == 201 {
-            break;
-        }
-    }
+    // Only the first node's replica has this version. So whichever node leads, only that replica applies it.
+    let version = client.get_served("/v1/conversations/chat?consistency=local").await.json["version"].take();
+    let body = json!({"event": message(ONE_SIDED), "if_version": version});
+    assert!([201, 409].contains(&client.post("/v1/conversations/chat/events", &body).await.status));
     let has_it = [0, 1].map(|node| succeeds(&cluster, node, &["export", "chat"]).contains(ONE_SIDED));
-    assert_ne!(has_it[0], has_it[1], "each node exports its own side");
+    assert_eq!(has_it, [true, false], "each node exports its own side");
 
-    let odd = usize::from(has_it[1]);
-    let name = cluster.members[odd].name.clone();
-    succeeds(&cluster, odd, &["cluster", "drain", &name]);
+    let name = cluster.members[0].name.clone();
+    succeeds(&cluster, 0, &["cluster", "drain", &name]);
     cluster.wait_view("drained", |view| groups_of(view, &name) == Some(0)).await;
-    succeeds(&cluster, odd, &["cluster", "undrain", &name]);
+    succeeds(&cluster, 0, &["cluster", "undrain", &name]);
     cluster.wait_view("filled", |view| groups_of(view, &name) == Some(256) && !is_moving(view)).await;
     client.append("chat", ONE_SIDED).await.expect(201);
     succeeds(&cluster, 0, &["scrub"]);
