@@ -34,6 +34,16 @@ conda_forge() {
         --override-channels --channel conda-forge "$2" 2>&1) || { echo "$output" >&2 && return 1; }
 }
 
+# on_own_loopback COMMAND...: runs it in a network namespace, if the user may make one. Chromium aborts its requests
+# whenever the machine gets a new address, as it does in the tests of clusters.
+on_own_loopback() {
+    if unshare --net ip link set lo up 2>/dev/null; then
+        unshare --net bash -c 'ip link set lo up && exec "$@"' - "$@"
+    else
+        "$@"
+    fi
+}
+
 require_python() {
     python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null ||
         unavailable 'Install Python 3.11 or later, with venv.'
