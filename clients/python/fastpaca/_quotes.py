@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import traceback
 from collections.abc import Sequence
 from typing import Any
 
@@ -45,7 +46,14 @@ def may_quote(error: BaseException, model_errors: Sequence[BaseException]) -> bo
     chain = [error]
     for each in chain:
         chain += [cause for cause in (each.__cause__, each.__context__) if cause and cause not in chain]
-    return any(each in chain or (str(each) and str(each) in str(error)) for each in model_errors)
+    is_noted = any(each in chain or (str(each) and str(each) in str(error)) for each in model_errors)
+    return is_noted or any(map(is_from_chat_model, chain))
+
+
+def is_from_chat_model(error: BaseException) -> bool:
+    """Nobody notes the errors of a model that a middleware calls in a thread of its own."""
+    modules = (frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(error.__traceback__))
+    return "langchain_core.language_models.chat_models" in modules
 
 
 def concealed(error: Exception) -> Exception:

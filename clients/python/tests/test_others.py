@@ -7,6 +7,7 @@ import pickle
 import re
 import struct
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,7 @@ import zstandard
 from agents import Agent, ModelSettings, RunConfig, RunHooks, Runner
 from fastpaca import Fastpaca, Refused, _others
 from fastpaca._others import CANNOT_SEARCH
+from fastpaca._quotes import may_quote
 from fastpaca._runtime import finish
 from fastpaca.langchain import FastpacaMiddleware
 from fastpaca.langgraph import FastpacaSaver
@@ -262,6 +264,21 @@ def test_a_langchain_program_keeps_its_own_key_others(fastpaca, saver, others):
     agent.invoke({"messages": ["One."]}, config)
     history.reply(agent, {"messages": ["Two."]}, config).wait()
     assert len(history.messages("now")) == 4 and fastpaca.get("now")["metadata"] == {}
+
+
+def test_a_langchain_agent_without_the_tool_checks_the_owner_too(fastpaca):
+    FastpacaMiddleware(fastpaca).recall_others_tool()
+    agent = create_agent(FakeListChatModel(responses=["Done."]), middleware=[FastpacaMiddleware(fastpaca)])
+    agent.invoke({"messages": ["One."]}, {"configurable": {"thread_id": "now", "others": {"user": "ana"}}})
+    with pytest.raises(Refused, match="not_owner"):
+        agent.invoke({"messages": ["Two."]}, {"configurable": {"thread_id": "now", "others": {"user": "ben"}}})
+
+
+def test_the_error_of_a_model_that_runs_in_a_thread_may_quote():
+    with ThreadPoolExecutor() as threads:
+        failed = threads.submit(FakeListChatModel(responses=[]).invoke, "Hello")
+        own = threads.submit(int, "a")
+    assert may_quote(failed.exception(), []) and not may_quote(own.exception(), [])
 
 
 @pytest.mark.parametrize("kind", APPS)

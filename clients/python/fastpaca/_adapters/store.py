@@ -35,6 +35,9 @@ T = TypeVar("T")
 THREADS_MAX = 64
 NEEDS_BLOCKING = "blocking calls need a Fastpaca client instead of an AsyncFastpaca"
 
+# Those for which LangChain's middleware has made the tool `recall_other_chats`.
+clients_with_tool: weakref.WeakSet[AsyncFastpaca] = weakref.WeakSet()
+
 
 class NamedReply(ReplyOptions, total=False):
     id: str
@@ -63,8 +66,6 @@ class Store:
         self._options = options
         self._owner = required_owner(options)
         self._scopes = {name: values_of(options, name) for name in ("others", "others_except")}
-        # LangChain's middleware also sets it when it makes the tool.
-        self.has_others = any(self._scopes.values())
         self._summarise = summarise
         self._redact_guarded = redact_guarded
         self.guard_errors = tuple(guard_errors)
@@ -80,6 +81,14 @@ class Store:
 
     def id_of(self, frameworks_id: object) -> str:
         return conversation_id(frameworks_id, self.prefix)
+
+    @property
+    def has_others(self) -> bool:
+        """Whether recall across chats is in use. An agent without the tool may share its config with one that has it."""
+        return any(self._scopes.values()) or self.client in clients_with_tool
+
+    def note_others_tool(self) -> None:
+        clients_with_tool.add(self.client)
 
     def configured(self, config: Mapping[str, Any]) -> Json:
         """A LangGraph run's `configurable`. Unless recall across chats is in use, `others` is the application's key."""

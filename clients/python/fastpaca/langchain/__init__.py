@@ -210,7 +210,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
     def recall_others_tool(self, max_tokens: int | None = None) -> BaseTool:
         """A tool with which the model searches the chats that the run's `others` names."""
-        self._store.has_others = True
+        self._store.note_others_tool()
         recall = functools.partial(Chat.recall_others, max_tokens=max_tokens)
         return self._tool(_others.NAME, _others.DESCRIPTION, _others.schema(), recall)
 
