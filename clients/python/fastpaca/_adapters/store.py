@@ -84,7 +84,7 @@ class Store:
 
     @property
     def has_others(self) -> bool:
-        """Whether recall across chats is in use. An agent without the tool may share its config with one that has it."""
+        """Whether recall across chats is in use. An agent without the tool may get the same config."""
         return any(self._scopes.values()) or self.client in clients_with_tool
 
     def note_others_tool(self) -> None:
