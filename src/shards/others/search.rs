@@ -99,7 +99,7 @@ impl Shards {
                 let page = self.said(&listed, query).await?;
                 let has_place = page.messages.first().is_some_and(|said| at.is_in(said));
                 last = Some(listed.0.clone());
-                // If an edit has moved the message, the first chat with the key is nearly always the right one.
+                // If an edit has moved the message, the first chat with the key is the best guess.
                 if has_place || scanned.chats.is_empty() {
                     let coverage = Coverage { is_partial: page.has_skipped, older_ms: None };
                     scanned = Scanned { coverage, unread_seq: page.unread_seq, ..Scanned::default() };
