@@ -267,7 +267,7 @@ def test_a_page_that_loads_during_an_outage_fills_afterwards(page, model):
 
 def test_the_error_of_an_outage_ends_with_it(browser, backend):
     with browser.new_page() as page:
-        page.route(re.compile("/v1/|/messages"), lambda route: route.abort())
+        page.route(re.compile("/v1/|/messages$"), lambda route: route.abort())
         page.goto(backend)
         expect(page.locator("#offline")).to_be_visible()
         send(page, "Hello")
