@@ -21,7 +21,7 @@ const FAILOVER_MS = 10_000;
 const CHARACTERS_PER_MS = 1_000;
 /** The longest pause of a request with a deadline, which must not sleep through a server's return. */
 const URGENT_PAUSE_MAX_MS = 1_000;
-/** Parameters that this package adds by itself, and that an older server ignores. */
+/** Parameters that this package sends automatically. An older server ignores them. */
 const OPTIONAL = ["rewrites", "converted", "probe_in_turn"];
 
 /** Replaces the default number of attempts. */
