@@ -133,3 +133,26 @@ async fn one_good_copy_of_each_message_is_enough() {
     }
     assert_eq!(cluster.compare_digests().await, Vec::<String>::new());
 }
+
+/// A node serves local reads before its links are up. Until then it cannot know that a message is lost.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_just_started_reports_no_loss() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let mut cluster =
+        Cluster::start(Shape { seals: true, ..Shape::of(3) }).expect("loopback needs nothing special");
+    let (client, text) = (cluster.client(0), word());
+    client.create("chat").await;
+    client.append("chat", &text).await.expect(201);
+    client.wipe_until_sealed().await;
+    cluster.terminate(0);
+    harm(&cluster, 0, &text, Harm::Flip);
+    (1..3).for_each(|node| cluster.pause(node));
+    cluster.spawn(0);
+
+    let (client, path) = (cluster.client(0), "/v1/conversations/chat/events?consistency=local");
+    until("the node listens", async || client.request(Method::GET, path, None).await.is_ok()).await;
+    let early = client.ask_until(Method::GET, path, None, |response| response.text.contains("damaged")).await;
+    assert_eq!((early.status, early.error()), (503, "unavailable"), "{early:?}");
+    (1..3).for_each(|node| cluster.resume(node));
+    assert_eq!(text_of(&client.get_served(path).await.expect(200).json["events"][0]), text);
+}

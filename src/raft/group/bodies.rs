@@ -21,6 +21,8 @@ use crate::store::{Found, OwnCopy, Replicas, by_block};
 const CALL_BYTES: usize = 1 << 20;
 /// How long a replica may take to read them.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
+/// How long the links to other nodes may take to come up after a start.
+const LINK_LIMIT: Duration = Duration::from_secs(15);
 
 impl Replicas for Group {
     fn fill(&self, id: &ConversationId, locations: &[Location], found: &mut Found) {
@@ -74,7 +76,11 @@ impl Group {
                         }
                     }
                 }
-                Err(CallError::NotSent(_)) => found.unreachable.push(node),
+                Err(CallError::NotSent(_)) => {
+                    found.unreachable.push(node);
+                    // Neither a full queue nor a link that is still being made shows that the node is down.
+                    is_transient |= self.node.liveness.is_linked(node) || self.started.elapsed() < LINK_LIMIT;
+                }
                 Err(CallError::Lost(_) | CallError::Rejected(_)) => is_transient = true,
             }
             if lacking.iter().all(|(at, _)| found.bodies[*at].is_some()) {

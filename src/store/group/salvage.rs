@@ -43,7 +43,7 @@ pub(crate) struct Found {
     pub(crate) bodies: Vec<Option<Bytes>>,
     /// The nodes that could not be asked.
     pub(crate) unreachable: Vec<u128>,
-    /// Whether a replica in reach could not say if it has a body. Another attempt may succeed.
+    /// Whether a replica that may be in reach has not said if it has a body. A retry may succeed.
     pub(crate) is_transient: bool,
 }
 
