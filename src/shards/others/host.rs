@@ -7,15 +7,17 @@ use serde::{Deserialize, Serialize};
 
 use super::Listed;
 use crate::conversation::{
-    ApplyContext, Conversation, ConversationId, EventRange, EventRef, Gaps, HistoryError, plan_events_without,
+    ApplyContext, Conversation, ConversationId, EventRange, EventRef, Gaps, HistoryError, Transcript,
+    plan_events_without,
 };
 use crate::formats::others::{Hit, Quote, Said};
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::{BodyReader, next_batch};
 use crate::shards::reads::read::none;
 use crate::shards::reads::scan::Bodies;
+use crate::shards::reads::search::read_as_listed;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
-use crate::shards::{Consistency, ReadError, ReadOptions, Shards, Unavailable};
+use crate::shards::{ReadError, Shards, Unavailable};
 use crate::store::GroupStore;
 
 /// Most events of one scan, and about the most bytes of their bodies and of their text.
@@ -57,21 +59,19 @@ impl SaidPage {
 }
 
 impl Shards {
-    /// Reads a state of a chat that is at least as new as its listing. Nearly always the first one is, and
-    /// waiting for a version would cache the record. The page is empty if the chat is gone.
+    /// The page is empty if the chat is gone.
     pub(super) async fn said(&self, (id, listed): &Listed, query: SaidQuery) -> Result<SaidPage, ReadError> {
-        let ask = async |min_version| {
-            let options = ReadOptions { consistency: Consistency::Local, min_version };
-            match self.ask(id, options, ReadRequest::Said(query.clone())).await? {
-                Some(ReadResponse::Said(page)) => Ok(Some(page)),
-                other => none(other),
+        let ask = |options| {
+            let request = ReadRequest::Said(query.clone());
+            async move {
+                match self.ask(id, options, request).await? {
+                    Some(ReadResponse::Said(page)) => Ok(Some(page)),
+                    other => none(other),
+                }
             }
         };
-        let mut page = ask(None).await?;
-        if page.as_ref().is_none_or(|page| page.version < listed.version) {
-            page = ask(Some(listed.version)).await?;
-        }
-        Ok(page.filter(|page| page.first_version == listed.first_version).unwrap_or_default())
+        let versions = |page: &SaidPage| page.first_version..=page.version;
+        Ok(read_as_listed(listed, ask, versions).await?.unwrap_or_default())
     }
 
     pub(in crate::shards) async fn serve_said(
@@ -133,7 +133,8 @@ fn scan(
 /// Every model call reads these bodies again, so they are cached like those of a window.
 async fn quotes(bodies: BodyReader<'_>, hits: &[Hit]) -> Result<Option<SaidPage>, ReadError> {
     let planned = bodies.store.read(bodies.id, |c, context| {
-        let found = hits.iter().map(|hit| Ok((hit.seq, find(c, bodies.id, context, hit.seq)?)));
+        let transcript = c.transcript_at(bodies.id, context, c.version())?;
+        let found = hits.iter().map(|hit| Ok((hit.seq, find(c, bodies.id, context, &transcript, hit.seq)?)));
         Ok::<_, HistoryError>((SaidPage::of(c), found.collect::<Result<BTreeMap<_, _>, HistoryError>>()?))
     })?;
     let Some((mut page, found)) = planned.transpose()? else { return Ok(None) };
@@ -166,6 +167,7 @@ fn find(
     c: &Conversation,
     id: &ConversationId,
     context: &dyn ApplyContext,
+    transcript: &Transcript<'_>,
     seq: u64,
 ) -> Result<Option<EventRef>, HistoryError> {
     let event = |seq| {
@@ -173,11 +175,10 @@ fn find(
         Ok::<_, HistoryError>(plan_events_without(&Gaps::NONE, c, id, context, &only)?.pop())
     };
     let Some(found) = event(seq)? else { return Ok(None) };
-    let transcript = c.transcript_at(id, context, c.version())?;
     if transcript.contains(seq) {
         return Ok(Some(found));
     }
-    let Some(copy) = c.relations(id, context)?.instance_in(seq, &transcript) else { return Ok(None) };
+    let Some(copy) = c.relations(id, context)?.instance_in(seq, transcript) else { return Ok(None) };
     Ok(event(copy)?.map(|copy| EventRef { inserted_at_ms: found.inserted_at_ms, ..copy }))
 }
 

@@ -3,6 +3,7 @@
 //! A conversation matches if each term occurs in its transcript or its metadata. A page ends when it is full,
 //! or has used up its bytes or its time. That may be inside a conversation.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -155,7 +156,8 @@ impl Shards {
                 search,
                 ..EventsQuery::default()
             };
-            let scanning = self.scan_as_listed(&id, &description, events);
+            let scan = |options| self.events(&id, events.clone(), options);
+            let scanning = read_as_listed(&description, scan, |page| page.first_version..=page.version);
             let Some(page) = until(deadline, is_first && scans == 0, scanning).await else {
                 return Ok((id, description, Searched { resume: Some(at), ..searched }));
             };
@@ -190,23 +192,24 @@ impl Shards {
         searched.hit.take_if(|_| at.found != terms.all());
         Ok((id, description, searched))
     }
+}
 
-    /// Reads a state that is at least as new as the listing. Nearly always the first one is, and waiting for
-    /// a version would cache the record.
-    async fn scan_as_listed(
-        &self,
-        id: &ConversationId,
-        listed: &Description,
-        query: EventsQuery,
-    ) -> Result<Option<EventPage>, ReadError> {
-        let mut options = ReadOptions { consistency: Consistency::Local, min_version: None };
-        let mut page = self.events(id, query.clone(), options).await?;
-        if page.as_ref().is_none_or(|page| page.version < listed.version) {
-            options.min_version = Some(listed.version);
-            page = self.events(id, query, options).await?;
-        }
-        Ok(page.filter(|page| page.first_version == listed.first_version))
+/// Reads a state that is at least as new as the listing. Nearly always the first one is, and waiting for a
+/// version would cache the record. `None` if the conversation is gone, even if its ID is in use again.
+pub(in crate::shards) async fn read_as_listed<
+    Page,
+    Read: Future<Output = Result<Option<Page>, ReadError>>,
+>(
+    listed: &Description,
+    read: impl Fn(ReadOptions) -> Read,
+    versions: fn(&Page) -> RangeInclusive<u64>,
+) -> Result<Option<Page>, ReadError> {
+    let local = |min_version| ReadOptions { consistency: Consistency::Local, min_version };
+    let mut page = read(local(None)).await?;
+    if page.as_ref().is_none_or(|page| *versions(page).end() < listed.version) {
+        page = read(local(Some(listed.version))).await?;
     }
+    Ok(page.filter(|page| *versions(page).start() == listed.first_version))
 }
 
 /// `None` if the deadline comes first, unless the work `is_required`.

@@ -1,4 +1,4 @@
-//! Recall across chats never shows one user's text to another, whoever asks with whichever reference.
+//! Recall across chats never shows one user's text to another, with any key, token or forged reference.
 
 use fastpaca::conversation::ConversationId;
 use fastpaca::formats::others::{ChatKey, Reference};
