@@ -201,6 +201,34 @@ async def test_a_text_that_one_agent_has_masked_still_meets_the_next_agents_mask
     assert "[email] [key]" in last_request(world) and "K-77" not in last_request(world) + str(texts(chat))
 
 
+@pytest.mark.parametrize("failures", [1, 3])
+@pytest.mark.parametrize("follows", [None, "Well?"])
+@pytest.mark.parametrize(("kind", "guard"), MASKS[3:6])
+async def test_a_failed_runs_result_is_wrapped_once(fastpaca, chat, world, kind, guard, follows, failures):
+    app = kind(world, guard, fastpaca, redact_guarded=True)
+    app.guard = lambda text: f"<data>{text}</data>" if "Receipt" in str(text) else text
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "Receipt"})], "Done.", [], "run", None, 0)
+    for prompt in ("Pay.", "Hello?", "Anyone?")[:failures]:
+        fail_once(world, after_payment=True)
+        with pytest.raises(ConnectionError):
+            await app.run(prompt)
+    if not follows:
+        chat.append(user("Well?"))
+    await (await app.reply(follows)).wait()
+    assert last_request(world).count("<data>") == str(texts(chat)).count("<data>") == 1
+
+
+async def test_a_hook_of_the_newest_message_meets_a_failed_runs_result_once_in_the_next_run(fastpaca, chat, world):
+    app = PydanticAI(world, "in_place masks", fastpaca)
+    app.guard = shifted
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "Card #1"})], "Done.", [], "run", None, 0)
+    fail_once(world, after_payment=True)
+    with pytest.raises(ConnectionError):
+        await app.run("Pay.")
+    await app.run("Well?")
+    assert re.findall(r"#\d", world.requests.read_text()) == ["#2", "#3"]
+
+
 @pytest.mark.parametrize(("kind", "guard"), MASKS[3:6])
 async def test_a_rejected_request_is_masked_once(fastpaca, chat, world, kind, guard):
     app = kind(world, guard, fastpaca)

@@ -55,7 +55,7 @@ from ._framework import (
 )
 from ._loads import loaded, without_old_removals
 from ._messages import FRAMEWORK, copies, storable
-from ._repeats import drop_repeats, keeping_guarded
+from ._repeats import drop_repeats, keeping_guarded, unwrap_repeats
 from ._roles import lay_out
 from ._run import Drift, Recorder, is_waiting
 from ._screen import RESPONSES, LastRound, Screen, Trial, follow_verdicts
@@ -340,6 +340,7 @@ class RunHistory(AbstractCapability[Any]):
     def _drop_repeats(self, messages: list[m.ModelMessage]) -> None:
         waiting = guards.unguarded(FRAMEWORK, self._recorder.window.events)
         drop_repeats(messages, waiting, has_prompt=not self._recorder.turn.is_repeated)
+        unwrap_repeats(messages, self._recorder.tried)
 
     async def _with_last_window(
         self, ctx: RunContext[Any], request: ModelRequestContext, drift: Drift

@@ -38,6 +38,7 @@ from ._messages import (
     timestamps,
     with_unstored,
 )
+from ._repeats import are_as_tried, unwrap_repeats
 from ._turn import ENDS_RUN, Turn, after_last_response, find_turn, is_finished, is_user
 from ._unsaved import Unsaved
 from ._window import LastWindow
@@ -77,6 +78,8 @@ class Recorder:
         self._is_read_ahead = False
         # The calls whose results the hooks of a request have objected to.
         self.blocked: dict[str, guards.Stop] = {}
+        # What a trial for this request has left of a failed run's last round.
+        self.tried: list[m.ModelMessage] = []
         # Why no further tool may start.
         self._failure: Exception | None = None
 
@@ -180,6 +183,7 @@ class Recorder:
 
     async def before_hooks(self, messages: list[m.ModelMessage], holds_results: bool, call: ModelCall) -> None:
         """Stores what a request's hooks need not see first, and reads the window."""
+        self.tried = []
         unsaved = self.unsaved
         if unsaved.taken is None:
             if unsaved.round.resumed is None:
@@ -242,6 +246,8 @@ class Recorder:
         for message in left:
             if isinstance(message, m.ModelRequest):
                 message.parts = [part for part in message.parts if getattr(part, "tool_call_id", None) in passed]
+        unwrap_repeats(left, given)
+        self.tried = left
         if await changes.store(left) or blocked:
             await self._writer.read_window()
 
@@ -272,8 +278,8 @@ class Recorder:
         """The window, followed by the input that is not stored yet."""
         self._changes.note(kept := self.window.clones(), are_stored=True)
         request = with_unstored([*kept, *self.unsaved.messages], messages)
-        if self._waiting_results():
-            # Hooks that check only the newest message must also meet the results of a failed run.
+        if self._waiting_results() and not (self.tried and are_as_tried(request, self.tried)):
+            # Hooks that check only the newest message must meet these results, unless they have in a trial.
             start = after_last_response(request)
             request[start:] = merged(request[start:])
         if isinstance(last := messages[-1], m.ModelResponse):
