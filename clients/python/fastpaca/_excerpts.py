@@ -68,6 +68,9 @@ class Expansion(Generic[T]):
 
     async def of(self, messages: T) -> T:
         """What the model gets. It is a copy if it has excerpts."""
+        if self._has_misplaced(messages):
+            remedy = f"A result of `{NAME}` must begin with its reference, so no hook may wrap it."
+            self._others.warn_unexpanded("moved", remedy)
         if not (references := self.references(messages)):
             if self._others.scope and self._has_misnamed(messages):
                 self._others.warn_unexpanded("name", f"If you have renamed the tool, name it `{NAME}` again.")
@@ -120,6 +123,10 @@ class Expansion(Generic[T]):
                 yield from islice(texts_at(place), 1)
             elif self._has_records and not place.is_result:
                 yield from texts_at(place)
+
+    def _has_misplaced(self, messages: T) -> bool:
+        texts = (holder[key] for holder, key, is_result, _ in self._texts_in(messages) if is_result)
+        return any(re.search(REFERENCE, text) and not IN_RESULT.match(text) for text in texts)
 
     def _has_misnamed(self, messages: T) -> bool:
         texts = (text for place in self._find(messages) if place.is_result for text in islice(texts_at(place), 1))

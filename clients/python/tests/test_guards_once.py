@@ -11,6 +11,7 @@ import test_pydantic_ai as pydantic_ai
 from agents import MaxTurnsExceeded, RunHooks
 from fastpaca import Fastpaca
 from fastpaca._adapters.guards import WITHHELD
+from fastpaca._adapters.langchain_messages import ERASED
 from fastpaca.pydantic_ai import FastpacaHistory
 from guarded_apps import AgentsSdk, BlockedError, LangChain, LangChainWithSaver, PydanticAI
 from langchain.agents.middleware import (
@@ -201,13 +202,13 @@ async def test_a_text_that_one_agent_has_masked_still_meets_the_next_agents_mask
     assert "[email] [key]" in last_request(world) and "K-77" not in last_request(world) + str(texts(chat))
 
 
-@pytest.mark.parametrize("failures", [1, 3])
+@pytest.mark.parametrize(("call", "failures"), [("k0", 1), ("k0", 3), ("k1", 3)])
 @pytest.mark.parametrize("follows", [None, "Well?"])
 @pytest.mark.parametrize(("kind", "guard"), MASKS[3:6])
-async def test_a_failed_runs_result_is_wrapped_once(fastpaca, chat, world, kind, guard, follows, failures):
+async def test_a_failed_runs_result_is_wrapped_once(fastpaca, chat, world, kind, guard, follows, call, failures):
     app = kind(world, guard, fastpaca, redact_guarded=True)
     app.guard = lambda text: f"<data>{text}</data>" if "Receipt" in str(text) else text
-    world.turn = Turn("Pay.", [("Wait.", {"k0": "Receipt"})], "Done.", [], "run", None, 0)
+    world.turn = Turn("Pay.", [("Wait.", {call: "Receipt"})], "Done.", [], "run", None, 0)
     for prompt in ("Pay.", "Hello?", "Anyone?")[:failures]:
         fail_once(world, after_payment=True)
         with pytest.raises(ConnectionError):
@@ -218,15 +219,40 @@ async def test_a_failed_runs_result_is_wrapped_once(fastpaca, chat, world, kind,
     assert last_request(world).count("<data>") == str(texts(chat)).count("<data>") == 1
 
 
-async def test_a_hook_of_the_newest_message_meets_a_failed_runs_result_once_in_the_next_run(fastpaca, chat, world):
-    app = PydanticAI(world, "in_place masks", fastpaca)
-    app.guard = shifted
-    world.turn = Turn("Pay.", [("Wait.", {"k0": "Card #1"})], "Done.", [], "run", None, 0)
+@pytest.mark.parametrize("follows", [None, "Well?"])
+@pytest.mark.parametrize("redacts", [False, True])
+async def test_a_checkpoint_keeps_the_masked_result_of_a_failed_run(fastpaca, chat, world, redacts, follows):
+    def wrap(text):
+        is_result = text in ("Receipt", ERASED, "<data>Receipt</data>")
+        return f"<data>{text}</data>" if is_result else text
+
+    app = LangChainWithSaver(world, "before_model masks", fastpaca, redact_guarded=redacts)
+    app.guard = wrap
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "Receipt"})], "Done.", [], "run", None, 0)
     fail_once(world, after_payment=True)
     with pytest.raises(ConnectionError):
         await app.run("Pay.")
+    state = await app.agent.aget_state({"configurable": {"thread_id": "chat"}})
+    assert state.values["messages"][-1].content == "<data>Receipt</data>"
+    if not follows:
+        chat.append(user("Well?"), if_replying="queue")
+    await (await app.reply(follows)).wait()
+    assert "<data>Receipt</data>" in last_request(world) and "<data>Receipt</data>" in str(texts(chat))
+    assert texts(chat)[-2:] == ["Well?", "Done."]
+
+
+@pytest.mark.parametrize("has_sibling", [False, True])
+async def test_an_appended_result_that_a_guard_blocks_leaves_no_chat_stuck(fastpaca, chat, world, has_sibling):
+    calls = [{"id": id, "type": "function", "function": {"name": "pay", "arguments": "{}"}} for id in ("a", "b")]
+    asked = [{"role": "user", "content": "Pay."}, {"role": "assistant", "tool_calls": calls[: 1 + has_sibling]}]
+    results = [{"role": "tool", "tool_call_id": id, "content": text} for id, text in (("a", "secret1"), ("b", "Paid."))]
+    chat.append([*asked, *results[: 1 + has_sibling]], format="openai-chat")
+    app = PydanticAI(world, "in_place blocks", fastpaca, redact_guarded=True)
+    with pytest.raises(BlockedError):
+        await app.run("Well?")
     await app.run("Well?")
-    assert re.findall(r"#\d", world.requests.read_text()) == ["#2", "#3"]
+    assert WITHHELD in last_request(world) and ("Paid." in last_request(world)) == has_sibling
+    assert "secret1" not in world.requests.read_text() and "secret1" in str(list(chat.events()))
 
 
 @pytest.mark.parametrize(("kind", "guard"), MASKS[3:6])

@@ -299,6 +299,15 @@ def test_only_a_window_with_references_costs_a_request_and_a_run_without_others_
     assert REFERENCE.search(sent(model)) and caplog.text.count("Pass `others`") == 1
 
 
+def test_a_hook_that_wraps_the_reference_gets_a_warning(fastpaca, model, caplog):
+    def wrap(_, *, result, **details):
+        return f"<data>{result}</data>"
+
+    tell(fastpaca)
+    PydanticAI(fastpaca, model.url, hooks=[Hooks(after_tool_execute=wrap)]).ask(SEARCH)
+    assert WORD not in sent(model) and "must begin with its reference" in caplog.text
+
+
 @pytest.mark.parametrize("kind", [LangChain, PydanticAI, AgentsSdk])
 def test_references_are_expanded_after_the_guards(fastpaca, model, kind):
     def guard(value):

@@ -472,6 +472,9 @@ class Step(Run):
                 if dropped and not is_reply_text(dropped):
                     message = "an open reply keeps the run from going back: start it with FastpacaMiddleware.reply"
                     raise Refused(409, {"error": "replying", "message": message})
+                if self.is_conditional:
+                    # An edit changes the version, by which one of several workers gets the turn.
+                    await self.lock(version)
                 return await self._mask(log)
             kept = [event for event in log if event["seq"] < undone["seq"] and not event.get("taken_back")]
             try:

@@ -19,7 +19,7 @@ from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, System
 from langgraph.checkpoint.serde.base import SerializerProtocol
 from langgraph.types import Overwrite, Send
 
-from .._adapters.langchain_messages import ERASED, MARK, as_input, base_of, input_id, original
+from .._adapters.langchain_messages import ERASED, FRAMEWORK, MARK, UNGUARDED, as_input, base_of, input_id, original
 from .._adapters.run import EVENTS_MAX
 from .._cache import clone, derived
 from .._http import Refused
@@ -92,7 +92,9 @@ class Known:
     # By seq. `None` if the event is redacted, or is neither from the middleware nor a user message.
     events: dict[int, BaseMessage | None] = field(default_factory=dict)
     seqs: dict[str, list[int]] = field(default_factory=dict)
+    # By ID: the seq of the newest event that is redacted, and of the newest that a guard has made.
     redacted: dict[str, int] = field(default_factory=dict)
+    guarded: dict[str, int] = field(default_factory=dict)
     # The events are consecutive from this seq on.
     first_seq: int = 0
     # False if a copy or an input was added since the log was last read.
@@ -338,7 +340,7 @@ class Values:
         if id not in self._known.redacted:
             return None
         # A run that began before the redaction still has the text.
-        message.stored = placeholder(message.node)
+        message.stored = self._after_redaction(message.node)
         message.data = None
         return Node(Kind.EVENT, self._known.redacted[id])
 
@@ -372,10 +374,12 @@ class Values:
             known.seqs.setdefault(message.id, []).append(event["seq"])
             known.by_content.setdefault(hash_of(message.content), message)
             self._entries.bytes += 1_000 + len(str(message.content))
+            if UNGUARDED in event["metadata"].get(FRAMEWORK, {}):
+                known.guarded[message.id] = max(event["seq"], known.guarded.get(message.id, 0))
         if event.get("erased"):
             known.redacted[input_id(event)] = event["seq"]
             if "id" in event:
-                known.redacted[event["id"]] = event["seq"]
+                known.redacted[event["id"]] = max(event["seq"], known.redacted.get(event["id"], 0))
 
     async def load(self, roots: Iterable[Node], *, only_messages: bool = False) -> None:
         """Reads what `decode` needs for these nodes, and learns which messages and lists they have."""
@@ -390,6 +394,10 @@ class Values:
             lacking = [key for key in lacking if key not in self._fetched]
         if seqs := [node.detail for node in found if node.kind == Kind.EVENT and node.detail not in known.events]:
             await self._read_events(min(seqs))
+        messages = {node.detail.key for node in found if node.kind == Kind.MESSAGE}
+        if self._refers and not messages <= self._entries.nodes.keys():
+            # A redaction has removed a copy, but the log may have a guard's edit of its message.
+            await self._read_events(known.first_seq or 1)
         for node in reversed(found):
             if node.kind == Kind.MESSAGE:
                 self._load_message(node.detail.key, node)
@@ -428,7 +436,14 @@ class Values:
         source = self._stored(node) if key in self._entries.nodes else None
         event = source and self._known.events.get(source.detail)
         mark = self.decode(source.children[0]) if source and source.children else None
-        self._remember(node, with_mark(event, mark) if event else placeholder(node))
+        self._remember(node, with_mark(event, mark) if event else self._after_redaction(node))
+
+    def _after_redaction(self, node: Node) -> BaseMessage:
+        """A guard's edit, if one has replaced the message. Hooks would take a placeholder for the message's text."""
+        known = self._known
+        seq = known.guarded.get(node.detail.id, 0)
+        edit = known.events.get(seq) if seq > known.redacted.get(node.detail.id, 0) else None
+        return edit or placeholder(node)
 
     def _is_copy(self, key: str) -> bool:
         return key in self._entries.nodes and self._stored(Node(Kind.STORED, key)).kind in (Kind.DATA, Kind.PIECES)

@@ -14,6 +14,7 @@ from pydantic_ai import messages as m
 
 from .._adapters import Chat, guards
 from .._adapters import events as shared
+from .._adapters.tool_parts import parts_of
 from .._types import Json
 from ._messages import (
     FRAMEWORK,
@@ -71,7 +72,8 @@ class Changes:
         """Replaces the results of these calls of the last round by a notice. The calls stay answered."""
         verdicts = []
         for event in guards.unseen(await guards.last_turn(self._chat)) if blocked else ():
-            message = own_message(event)
+            if not (message := own_message(event)):
+                verdicts += withheld_foreign(event, blocked)
             if not (message and isinstance(result := message.parts[0], m.ToolReturnPart)):
                 continue
             if (stop := blocked.get(result.tool_call_id)) and result.outcome != "interrupted":
@@ -117,6 +119,19 @@ def own_message(event: Json) -> m.ModelMessage | None:
     """`None` if another writer has appended or edited it, which takes precedence."""
     original = shared.original(FRAMEWORK, event)
     return parsed(original) if original else None
+
+
+def withheld_foreign(event: Json, blocked: Mapping[str, guards.Stop]) -> list[guards.Verdict]:
+    """For results that the application has appended, which would stop every later run. The log keeps them."""
+    results = [part for part in parts_of(event) if part["type"] == "tool-result" and event["role"] == "tool"]
+    if not (stops := [blocked[result["toolCallId"]] for result in results if result["toolCallId"] in blocked]):
+        return []
+    content = []
+    for result in results:
+        id = result["toolCallId"]
+        words = guards.WITHHELD if id in blocked else result["text"]
+        content.append(shared.tool_result(id, result["toolName"] or "tool", [shared.text(words)], result["failed"]))
+    return [guards.Verdict(event["seq"], {"role": "tool", "content": content}, "ai-sdk", stops[0], is_own=False)]
 
 
 def in_call_order(stored: list[tuple[Json, m.ModelMessage]]) -> list[tuple[Json, m.ModelMessage]]:

@@ -11,7 +11,6 @@ from pydantic_ai import messages as m
 
 from .._adapters import trials
 from .._adapters.events import text_of
-from .._adapters.guards import WITHHELD
 from .._cache import clone
 from .._types import Json
 from ._messages import time_of
@@ -36,19 +35,13 @@ def drop_repeats(messages: Messages, waiting: list[Json], has_prompt: bool) -> N
 
 
 def unwrap_repeats(messages: Messages, given: Messages) -> None:
-    """Restores each of the newest results that the hooks have only wrapped in what it was wrapped in already."""
-    texts = {part.tool_call_id: part.content for part in results(given)}
-    for part in results(messages):
-        if isinstance(text := texts.get(part.tool_call_id), str) and text and isinstance(part.content, str):
+    """Restores each text of the `given` round that the hooks have only wrapped in what it was wrapped in already."""
+    texts = {key(part): part.content for part in newest(given)}
+    for part in newest(messages):
+        if isinstance(text := texts.get(key(part)), str) and text and isinstance(part.content, str):
             before, found, after = part.content.partition(text)
             if found and text.startswith(before) and text.endswith(after):
                 part.content = text
-
-
-def are_as_tried(messages: Messages, tried: Messages) -> bool:
-    """Whether the newest results are what a trial has left of them, or notices in their place."""
-    left = {part.tool_call_id: part.content for part in results(tried)}
-    return all(part.content in (WITHHELD, left.get(part.tool_call_id, WITHHELD)) for part in results(messages))
 
 
 def keeping_guarded(guarded: Messages, window: Messages) -> Callable[[Messages], None]:
@@ -65,10 +58,6 @@ def keeping_guarded(guarded: Messages, window: Messages) -> Callable[[Messages],
 
 def key(part: Text) -> object:
     return part.tool_call_id if isinstance(part, m.ToolReturnPart) else part.timestamp
-
-
-def results(messages: Messages) -> list[m.ToolReturnPart]:
-    return [part for part in newest(messages) if isinstance(part, m.ToolReturnPart)]
 
 
 def newest(messages: Messages) -> list[Text]:

@@ -38,7 +38,7 @@ from ._messages import (
     timestamps,
     with_unstored,
 )
-from ._repeats import are_as_tried, unwrap_repeats
+from ._repeats import unwrap_repeats
 from ._turn import ENDS_RUN, Turn, after_last_response, find_turn, is_finished, is_user
 from ._unsaved import Unsaved
 from ._window import LastWindow
@@ -278,8 +278,8 @@ class Recorder:
         """The window, followed by the input that is not stored yet."""
         self._changes.note(kept := self.window.clones(), are_stored=True)
         request = with_unstored([*kept, *self.unsaved.messages], messages)
-        if self._waiting_results() and not (self.tried and are_as_tried(request, self.tried)):
-            # Hooks that check only the newest message must meet these results, unless they have in a trial.
+        if self._waiting_results():
+            # Hooks that check only the newest message must also meet the results of a failed run.
             start = after_last_response(request)
             request[start:] = merged(request[start:])
         if isinstance(last := messages[-1], m.ModelResponse):
