@@ -4,6 +4,7 @@ import asyncio
 import json
 import re
 import uuid
+from contextlib import nullcontext
 
 import pytest
 import test_guards
@@ -239,6 +240,55 @@ async def test_a_checkpoint_keeps_the_masked_result_of_a_failed_run(fastpaca, ch
     await (await app.reply(follows)).wait()
     assert "<data>Receipt</data>" in last_request(world) and "<data>Receipt</data>" in str(texts(chat))
     assert texts(chat)[-2:] == ["Well?", "Done."]
+
+
+@pytest.mark.parametrize("call", ["k0", "k1"])
+@pytest.mark.parametrize("is_down", [False, True])
+@pytest.mark.parametrize(("kind", "guard"), MASKS[:2] + MASKS[3:6])
+async def test_a_mask_of_a_shortened_result_loses_none_of_the_rest(fastpaca, chat, world, kind, guard, is_down, call):
+    def time_out():
+        if world.paid() and is_down:
+            world.on_guard = lambda: None
+            raise TimeoutError
+
+    app = kind(world, guard, fastpaca, redact_guarded=True, token_budget=4000, policy="auto")
+    result = f"secret1 {'word ' * 3000}secret2 in the middle {'word ' * 3000}"
+    world.turn = Turn("Pay.", [("Wait.", {call: result})], "Done.", [], "run", None, 0)
+    world.on_guard = time_out
+    with pytest.raises(TimeoutError) if is_down else nullcontext():
+        await app.run("Pay.")
+    await app.run("Well?")
+    requests = world.requests.read_text()
+    assert "*** word" in requests and "secret" not in requests and "in the middle" not in requests
+    assert "*** in the middle" in str(list(chat.events(include_taken_back=False)))
+    assert "secret" not in str(list(chat.events()))
+
+
+async def test_a_limit_on_a_requests_size_keeps_the_mask_of_a_shortened_result(fastpaca, chat, world):
+    def guard(text):
+        if len(str(text)) > 20_000:
+            raise BlockedError
+        return text.replace("secret1", "***")
+
+    app = PydanticAI(world, "in_place masks", fastpaca, token_budget=4000, policy="auto")
+    app.guard = guard
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "secret1" + " word" * 6000})], "Done.", [], "run", None, 0)
+    await app.run("Pay.")
+    await app.run("Well?")
+    assert "*** word" in last_request(world) and "secret" not in world.requests.read_text()
+
+
+async def test_a_guard_in_prepare_model_request_leaves_no_chat_stuck(fastpaca, chat):
+    def guard(_, request):
+        if "pay done" in str(request.messages[-1].parts):
+            raise BlockedError
+        return request
+
+    shop = pydantic_ai.Shop(fastpaca, ["pay"], capabilities=[Hooks(prepare_model_request=guard)])
+    with pytest.raises(BlockedError):
+        await shop.run("Pay.")
+    await shop.run("Well?")
+    assert shop.inputs[-1] == ["Pay.", "pay", WITHHELD, "Well?"]
 
 
 @pytest.mark.parametrize("has_sibling", [False, True])

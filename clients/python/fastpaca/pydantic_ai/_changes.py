@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
+from typing import NamedTuple
 
 from pydantic_ai import messages as m
 
@@ -34,6 +35,13 @@ Piece = m.ModelResponse | m.ToolReturnPart | m.UserPromptPart
 Key = tuple[datetime | None, str | int | None]
 
 
+class Tried(NamedTuple):
+    """Stored messages before and after a trial."""
+
+    given: list[m.ModelMessage]
+    left: list[m.ModelMessage]
+
+
 class Changes:
     def __init__(self, chat: Chat, run_id: str | None) -> None:
         self._chat = chat
@@ -47,11 +55,14 @@ class Changes:
             self._known.setdefault(key, set()).add(form(piece))
             self._stored.update([key] * are_stored)
 
-    async def store(self, *lists: Sequence[m.ModelMessage]) -> bool:
-        """Returns whether it has edited an event."""
-        found = (each for messages in lists for each in pieces(self._recent(messages)))
-        changed = {key: piece for key, piece in found if key in self._stored and form(piece) not in self._known[key]}
-        if not changed:
+    async def store(self, *lists: Sequence[m.ModelMessage], whole: Tried | None = None) -> bool:
+        """Returns whether it has edited an event. The last change of a piece counts, and those of `whole` come last."""
+        if whole:
+            self.note(whole.given, are_stored=True)
+            lists += (whole.left,)
+        found = [each for messages in lists for each in pieces(self._recent(messages)) if each[0] in self._stored]
+        found = [(key, piece) for key, piece in found if form(piece) not in self._known[key]]
+        if not (changed := dict(found)):
             return False
         oldest = min(time for time, _ in changed if time)
         events = await since(self._chat, lambda event: guards.is_from_model(event) and time_of(event) <= oldest)
@@ -64,7 +75,7 @@ class Changes:
                 is_own = message.run_id == self._run_id or isinstance(message, m.ModelRequest)
                 verdicts.append(guards.Verdict(event["seq"], edit_of(event, masked), "ai-sdk", is_own=is_own))
         await guards.carry_out(self._chat, verdicts)
-        for key, piece in changed.items():
+        for key, piece in found:
             self._known[key].add(form(piece))
         return bool(verdicts)
 

@@ -134,6 +134,11 @@ def source_of(error: BaseException) -> Source:
     return Source.STREAM if callers[-1].f_code.co_name == "wrap_run_event_stream" else Source.HOOK
 
 
+def is_from_preparing(error: Exception) -> bool:
+    """Whether a `prepare_model_request` has raised it."""
+    return any(frame.f_code.co_name == "prepare_model_request" for frame, _ in traceback.walk_tb(error.__traceback__))
+
+
 def is_blocked_by(error: BaseException, source: Source, guard_errors: tuple[type[Exception], ...]) -> bool:
     """Whether the error keeps the run's last response from being stored: its guards have not passed that."""
     return source in (Source.HOOK, Source.STREAM) or (source is Source.READER and isinstance(error, guard_errors))

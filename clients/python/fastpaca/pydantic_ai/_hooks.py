@@ -41,12 +41,14 @@ from .._outage import Outage
 from .._recovery import Recovery
 from .._runtime import Work
 from ._call import describe, enable_cache, places
+from ._changes import Tried
 from ._framework import (
     Source,
     failed_after,
     guards_of,
     has_processors,
     is_failure,
+    is_from_preparing,
     result_request,
     run_guards,
     source_of,
@@ -55,7 +57,7 @@ from ._framework import (
 )
 from ._loads import loaded, without_old_removals
 from ._messages import FRAMEWORK, copies, storable
-from ._repeats import drop_repeats, keeping_guarded, unwrap_repeats
+from ._repeats import changed_texts, drop_repeats, keeping_guarded, unwrap_repeats
 from ._roles import lay_out
 from ._run import Drift, Recorder, is_waiting
 from ._screen import RESPONSES, LastRound, Screen, Trial, follow_verdicts
@@ -114,6 +116,8 @@ class RunHistory(AbstractCapability[Any]):
         self._prepared: list[m.ModelMessage] | None = None
         # After a rejection of that request: how the window for the next attempt differs.
         self._retry: Drift | None = None
+        # Whether a trial for that request has passed the results of a failed run.
+        self._has_tried_results = False
         self._screen = Screen()
         self._outage = Outage()
         self._unavailable: set[str] = set()
@@ -200,7 +204,7 @@ class RunHistory(AbstractCapability[Any]):
 
     async def _screen_results(self, ctx: RunContext[Any], request: ModelRequestContext) -> None:
         """After a hook has failed. The results that are the cause are withheld when the run ends."""
-        trial = Trial(ctx, around_request=guards_of(ctx), request=request)
+        trial = Trial(ctx, around_request=guards_of(ctx), request=request, prepares=self._prepared is not None)
         recorder = self._recorder
         round = LastRound(recorder.request(ctx.messages), recorder.window.kept())
         recorder.blocked = await trial.of_results(round, are_new=recorder.has_new_results)
@@ -221,10 +225,25 @@ class RunHistory(AbstractCapability[Any]):
                 raise left.error or guards.nothing_left(self._chat)
             before = guards.unguarded(FRAMEWORK, recorder.window.events)
             given = [*round.history, round.request(set())]
+            unwrap_repeats(left, given)
+            if (whole := await self._try_whole(ctx, request, left)) and whole.left:
+                given, left = whole
+                unwrap_repeats(left, given)
             await self._do(recorder.after_results(given, left, calls, blocked))
+            self._has_tried_results = True
             after = guards.unguarded(FRAMEWORK, recorder.window.events)
             # An edit gives the later messages new timestamps.
             follow_verdicts(ctx.messages[-1], before, after, trials.Findings())
+
+    async def _try_whole(
+        self, ctx: RunContext[Any], request: ModelRequestContext, left: list[m.ModelMessage]
+    ) -> Tried | None:
+        """If the hooks have changed a shortened result, they get it whole. Storing `left` would lose the rest."""
+        window = self._recorder.window
+        if not ((calls := window.shortened_calls()) and calls & changed_texts(left, window.kept())):
+            return None
+        turn = await self._do(guards.last_turn(self._chat))
+        return await Trial(ctx, around_request=guards_of(ctx), request=request).of_whole_results(window.events, turn)
 
     async def _check_admitted(self, ctx: RunContext[Any]) -> None:
         if not self._screen.unadmitted(ctx, self._recorder.window.events):
@@ -279,6 +298,7 @@ class RunHistory(AbstractCapability[Any]):
         self._messages = ctx.messages
         self._prepared = None
         self._retry = None
+        self._has_tried_results = False
         self._recovery = self._chat.recovery()
         call = describe(request_context, ctx.messages)
         self._recorder.unsaved.loaded = loaded(ctx)
@@ -294,8 +314,8 @@ class RunHistory(AbstractCapability[Any]):
                 await self._do(self._recovery.succeeded())
             return response
         except Exception as error:
-            is_before_model = not (self._prepared or self._retry or isinstance(error, RESPONSES))
-            if is_before_model and source_of(error) is Source.HOOK:
+            is_before_model = not (self._prepared or self._retry) or is_from_preparing(error)
+            if is_before_model and not isinstance(error, RESPONSES) and source_of(error) is Source.HOOK:
                 await self._screen_results(ctx, request_context)
             raise
         finally:
@@ -330,7 +350,8 @@ class RunHistory(AbstractCapability[Any]):
             # A hook has changed our copy in place, and means the run's history, unless a processor has replaced that.
             messages = [outgoing.sent if message is outgoing.own else message for message in messages]
         call = describe(request, request.messages)
-        drift = await self._do(self._recorder.after_hooks(messages, outgoing.request, call))
+        whole = await self._try_whole(ctx, request, request.messages)
+        drift = await self._do(self._recorder.after_hooks(messages, outgoing.request, call, whole))
         # `run_stream` runs tools before this request ends.
         self._recorder.unsaved.skip_sent(ctx.messages)
         has_changed = await self._screen_in_request(ctx, request)
@@ -340,7 +361,8 @@ class RunHistory(AbstractCapability[Any]):
     def _drop_repeats(self, messages: list[m.ModelMessage]) -> None:
         waiting = guards.unguarded(FRAMEWORK, self._recorder.window.events)
         drop_repeats(messages, waiting, has_prompt=not self._recorder.turn.is_repeated)
-        unwrap_repeats(messages, self._recorder.tried)
+        if self._has_tried_results:
+            unwrap_repeats(messages, self._recorder.window.kept())
 
     async def _with_last_window(
         self, ctx: RunContext[Any], request: ModelRequestContext, drift: Drift

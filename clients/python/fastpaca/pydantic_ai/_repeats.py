@@ -44,6 +44,12 @@ def unwrap_repeats(messages: Messages, given: Messages) -> None:
                 part.content = text
 
 
+def changed_texts(messages: Messages, given: Messages) -> set[object]:
+    """The keys of the newest texts that the hooks have changed."""
+    texts = {key(part): part.content for part in newest(given)}
+    return {key(part) for part in newest(messages) if texts.get(key(part), part.content) != part.content}
+
+
 def keeping_guarded(guarded: Messages, window: Messages) -> Callable[[Messages], None]:
     """For hooks that run on a `window` after they have left `guarded`. The result restores what these two share."""
     before = {key(part): part.content for part in newest(guarded)}

@@ -20,7 +20,7 @@ from .._cache import clone
 from .._http import Refused
 from .._recovery import Recovery
 from .._types import Json, ModelCall
-from ._changes import Changes, edit_of
+from ._changes import Changes, Tried, edit_of
 from ._framework import FINAL_RESULT, Source, is_blocked_by
 from ._loads import last_loaded, load_parts, preamble_id
 from ._messages import (
@@ -38,7 +38,6 @@ from ._messages import (
     timestamps,
     with_unstored,
 )
-from ._repeats import unwrap_repeats
 from ._turn import ENDS_RUN, Turn, after_last_response, find_turn, is_finished, is_user
 from ._unsaved import Unsaved
 from ._window import LastWindow
@@ -78,8 +77,6 @@ class Recorder:
         self._is_read_ahead = False
         # The calls whose results the hooks of a request have objected to.
         self.blocked: dict[str, guards.Stop] = {}
-        # What a trial for this request has left of a failed run's last round.
-        self.tried: list[m.ModelMessage] = []
         # Why no further tool may start.
         self._failure: Exception | None = None
 
@@ -183,7 +180,6 @@ class Recorder:
 
     async def before_hooks(self, messages: list[m.ModelMessage], holds_results: bool, call: ModelCall) -> None:
         """Stores what a request's hooks need not see first, and reads the window."""
-        self.tried = []
         unsaved = self.unsaved
         if unsaved.taken is None:
             if unsaved.round.resumed is None:
@@ -202,7 +198,9 @@ class Recorder:
             may_be_stored = self.turn.is_repeated or self._writer.has_written
             unsaved.drop_stored(timestamps(self.window.kept()) if may_be_stored else set())
 
-    async def after_hooks(self, messages: list[m.ModelMessage], given: list[m.ModelMessage], call: ModelCall) -> Drift:
+    async def after_hooks(
+        self, messages: list[m.ModelMessage], given: list[m.ModelMessage], call: ModelCall, whole: Tried | None
+    ) -> Drift:
         """Stores the input as the hooks have left it. They may have changed the `given` messages in place."""
         writer = self._writer
         seen = self.window.kept_events()
@@ -210,7 +208,7 @@ class Recorder:
         is_changed = self._describe(call, messages) or bool(events) or not writer.has_written
         await (writer.write(events) if writer.has_written else writer.begin_turn(events))
         self.has_new_results = False
-        is_changed |= await self._changes.store(given, messages)
+        is_changed |= await self._changes.store(given, messages, whole=whole)
         is_changed |= await writer.release()
         await self._run.check()
         if is_changed:
@@ -246,8 +244,6 @@ class Recorder:
         for message in left:
             if isinstance(message, m.ModelRequest):
                 message.parts = [part for part in message.parts if getattr(part, "tool_call_id", None) in passed]
-        unwrap_repeats(left, given)
-        self.tried = left
         if await changes.store(left) or blocked:
             await self._writer.read_window()
 

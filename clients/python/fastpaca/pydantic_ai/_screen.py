@@ -24,6 +24,7 @@ from .._adapters.events import text_of
 from .._adapters.guards import Stop
 from .._cache import clone
 from .._types import Format, Json
+from ._changes import Tried
 from ._framework import guards_of, processes_history, wraps_run
 from ._messages import FRAMEWORK, merged, prompt_parts, time_of, to_messages
 from ._turn import after_last_response
@@ -89,6 +90,8 @@ class Trial:
     around_request: Sequence[Guard] = ()
     # Before the run's first request, only the agent's own settings are known.
     request: ModelRequestContext | None = None
+    # Whether `prepare_model_request` is called too. That may cost much, so only after it has failed.
+    prepares: bool = False
     format: Format = "ai-sdk"
 
     async def of_messages(self, window: list[Json], events: list[Json]) -> trials.Findings:
@@ -117,6 +120,19 @@ class Trial:
 
         ask_without = functools.partial(self._left, round.without(), self.ctx.run_step)
         return await trials.try_results(list(round.results), round.histories(), ask, ask_without)
+
+    async def of_whole_results(self, window: list[Json], turn: list[Json]) -> Tried:
+        """The last round as the log has it, and what the hooks make of that. Nothing is left if they stop.
+
+        Such a stop is no verdict, since they have passed the shortened round, and may limit a request's size.
+        """
+        last = max((event["seq"] for event in turn if event["role"] == "tool"), default=0)
+        events = [*(x for x in window if x["seq"] < turn[0]["seq"]), *(x for x in turn if x["seq"] <= last)]
+        given = merged(to_messages(events, self.ctx.conversation_id))
+        left = await self._left(given, self.ctx.run_step)
+        if isinstance(left, Stop) and left.error and trials.is_outage(left):
+            raise left.error
+        return Tried(given[-2:], [] if isinstance(left, Stop) else left[after_last_response(left) - 1 :])
 
     async def ask(self, history: list[m.ModelMessage], message: m.ModelMessage) -> m.ModelMessage | Stop:
         given = prompts_of([message])[0]
@@ -173,6 +189,8 @@ class Trial:
         for guard in self.around_request:
             with suppress(*RESPONSES):
                 request = await guard.before_model_request(ctx, request)
+        for guard in self.around_request if self.prepares else ():
+            request = await guard.prepare_model_request(ctx, request)
         raise Passed
 
 

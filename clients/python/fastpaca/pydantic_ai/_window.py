@@ -6,13 +6,13 @@ from dataclasses import replace
 
 from pydantic_ai import messages as m
 
-from .._adapters import Chat
+from .._adapters import Chat, guards
 from .._adapters import events as shared
 from .._adapters.roles import Layout
 from .._cache import clone
 from .._receipts import Receipt, changed, receipt_of
 from .._types import Json, ModelCall
-from ._messages import arranged, converted, merged, time_of
+from ._messages import FRAMEWORK, arranged, converted, merged, time_of
 
 
 class LastWindow:
@@ -66,6 +66,11 @@ class LastWindow:
         if (events := self.kept_events()) != self._converted[0]:
             self._converted = events, converted(events)
         return self._converted[1]
+
+    def shortened_calls(self) -> set[str]:
+        """Those whose results the adapter has stored, no model has seen, and this window has shortened."""
+        own = [x for x in guards.unseen(self.kept_events()) if x["role"] == "tool" and FRAMEWORK in x["metadata"]]
+        return {part.get("toolCallId") for x in own if not shared.is_whole(FRAMEWORK, x) for part in x["parts"]}
 
     def clones(self) -> list[m.ModelMessage]:
         """A run reuses its clones until a hook changes them."""
