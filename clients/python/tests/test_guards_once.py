@@ -264,11 +264,12 @@ async def test_a_mask_of_a_shortened_result_loses_none_of_the_rest(fastpaca, cha
     assert "secret" not in str(list(chat.events()))
 
 
-async def test_a_limit_on_a_requests_size_keeps_the_mask_of_a_shortened_result(fastpaca, chat, world):
+@pytest.mark.parametrize("error", [BlockedError, TimeoutError, None])
+async def test_a_hook_that_cannot_take_a_whole_result_still_masks_the_shortened_one(fastpaca, chat, world, error):
     def guard(text):
-        if len(str(text)) > 20_000:
-            raise BlockedError
-        return text.replace("secret1", "***")
+        if len(text) > 20_000 and error:
+            raise error
+        return f"{text} (unchecked)" if len(text) > 20_000 else text.replace("secret1", "***")
 
     app = PydanticAI(world, "in_place masks", fastpaca, token_budget=4000, policy="auto")
     app.guard = guard
@@ -276,6 +277,14 @@ async def test_a_limit_on_a_requests_size_keeps_the_mask_of_a_shortened_result(f
     await app.run("Pay.")
     await app.run("Well?")
     assert "*** word" in last_request(world) and "secret" not in world.requests.read_text()
+
+
+async def test_a_shortened_result_is_wrapped_once(fastpaca, chat, world):
+    app = PydanticAI(world, "processor masks", fastpaca, token_budget=4000, policy="auto")
+    app.guard = lambda text: f"<data>{text}</data>" if "word" in text else text
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "word " * 6000})], "Done.", [], "run", None, 0)
+    await app.run("Pay.")
+    assert last_request(world).count("<data>") == str(texts(chat)).count("<data>") == 1
 
 
 async def test_a_guard_in_prepare_model_request_leaves_no_chat_stuck(fastpaca, chat):

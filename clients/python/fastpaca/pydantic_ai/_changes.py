@@ -137,11 +137,14 @@ def withheld_foreign(event: Json, blocked: Mapping[str, guards.Stop]) -> list[gu
     results = [part for part in parts_of(event) if part["type"] == "tool-result" and event["role"] == "tool"]
     if not (stops := [blocked[result["toolCallId"]] for result in results if result["toolCallId"] in blocked]):
         return []
+    # Those in the AI SDK's format keep their files.
+    stored = {part.get("toolCallId"): part for part in event["parts"] if part["type"] == "tool-result"}
     content = []
     for result in results:
         id = result["toolCallId"]
-        words = guards.WITHHELD if id in blocked else result["text"]
-        content.append(shared.tool_result(id, result["toolName"] or "tool", [shared.text(words)], result["failed"]))
+        parts = [shared.text(guards.WITHHELD if id in blocked else result["text"])]
+        rebuilt = shared.tool_result(id, result["toolName"] or "tool", parts, result["failed"])
+        content.append(rebuilt if id in blocked else stored.get(id, rebuilt))
     return [guards.Verdict(event["seq"], {"role": "tool", "content": content}, "ai-sdk", stops[0], is_own=False)]
 
 

@@ -57,7 +57,7 @@ from ._framework import (
 )
 from ._loads import loaded, without_old_removals
 from ._messages import FRAMEWORK, copies, storable
-from ._repeats import changed_texts, drop_repeats, keeping_guarded, unwrap_repeats
+from ._repeats import changed_texts, drop_repeats, keeping_guarded, result_words, unwrap_repeats
 from ._roles import lay_out
 from ._run import Drift, Recorder, is_waiting
 from ._screen import RESPONSES, LastRound, Screen, Trial, follow_verdicts
@@ -116,7 +116,7 @@ class RunHistory(AbstractCapability[Any]):
         self._prepared: list[m.ModelMessage] | None = None
         # After a rejection of that request: how the window for the next attempt differs.
         self._retry: Drift | None = None
-        # Whether a trial for that request has passed the results of a failed run.
+        # Whether that request's newest results have been through a trial.
         self._has_tried_results = False
         self._screen = Screen()
         self._outage = Outage()
@@ -226,11 +226,10 @@ class RunHistory(AbstractCapability[Any]):
             before = guards.unguarded(FRAMEWORK, recorder.window.events)
             given = [*round.history, round.request(set())]
             unwrap_repeats(left, given)
+            self._has_tried_results = True
             if (whole := await self._try_whole(ctx, request, left)) and whole.left:
                 given, left = whole
-                unwrap_repeats(left, given)
             await self._do(recorder.after_results(given, left, calls, blocked))
-            self._has_tried_results = True
             after = guards.unguarded(FRAMEWORK, recorder.window.events)
             # An edit gives the later messages new timestamps.
             follow_verdicts(ctx.messages[-1], before, after, trials.Findings())
@@ -243,7 +242,14 @@ class RunHistory(AbstractCapability[Any]):
         if not ((calls := window.shortened_calls()) and calls & changed_texts(left, window.kept())):
             return None
         turn = await self._do(guards.last_turn(self._chat))
-        return await Trial(ctx, around_request=guards_of(ctx), request=request).of_whole_results(window.events, turn)
+        whole = await Trial(ctx, around_request=guards_of(ctx), request=request).of_whole_results(window.events, turn)
+        if (result_words(window.kept()) - result_words(left)) & result_words(whole.left):
+            # A hook has skipped the whole result, as one does that masks each call only once.
+            return Tried(whole.given, [])
+        if self._has_tried_results:
+            unwrap_repeats(whole.left, whole.given)
+        self._has_tried_results = True
+        return whole
 
     async def _check_admitted(self, ctx: RunContext[Any]) -> None:
         if not self._screen.unadmitted(ctx, self._recorder.window.events):

@@ -130,8 +130,6 @@ class Trial:
         events = [*(x for x in window if x["seq"] < turn[0]["seq"]), *(x for x in turn if x["seq"] <= last)]
         given = merged(to_messages(events, self.ctx.conversation_id))
         left = await self._left(given, self.ctx.run_step)
-        if isinstance(left, Stop) and left.error and trials.is_outage(left):
-            raise left.error
         return Tried(given[-2:], [] if isinstance(left, Stop) else left[after_last_response(left) - 1 :])
 
     async def ask(self, history: list[m.ModelMessage], message: m.ModelMessage) -> m.ModelMessage | Stop:
