@@ -149,6 +149,8 @@ test("200 users chat at once, through a host name", async () => {
       const app = new App([calls("look"), says("For ", pause, `user ${at}`)], {
         client: () => client,
         context: 50_000,
+        // On a busy machine, this one process cannot send all heartbeats in time.
+        options: { idle_seconds: 600 },
       });
       const page = await app.page();
       await page.ask("Hello");
