@@ -68,10 +68,11 @@ class Expansion(Generic[T]):
 
     async def of(self, messages: T) -> T:
         """What the model gets. It is a copy if it has excerpts."""
-        if self._has_misplaced(messages):
+        texts = list(self._texts_in(messages))
+        if any(map(is_misplaced, texts)):
             remedy = f"A result of `{NAME}` must begin with its reference, so no hook may wrap it."
             self._others.warn_unexpanded("moved", remedy)
-        if not (references := self.references(messages)):
+        if not (references := references_in(texts)):
             if self._others.scope and self._has_misnamed(messages):
                 self._others.warn_unexpanded("name", f"If you have renamed the tool, name it `{NAME}` again.")
             return messages
@@ -114,8 +115,7 @@ class Expansion(Generic[T]):
         return IN_RECORD.sub(lambda found: re.sub(r"(?<=[\n\r])\[", " [", self._texts[found[0]]), text)
 
     def references(self, messages: T) -> list[str]:
-        texts = ((holder[key], is_result) for holder, key, is_result, _ in self._texts_in(messages))
-        return [found for text, is_result in texts for found in (IN_RESULT if is_result else IN_RECORD).findall(text)]
+        return references_in(self._texts_in(messages))
 
     def _texts_in(self, messages: T) -> Iterator[Place]:
         for place in self._find(messages):
@@ -124,13 +124,20 @@ class Expansion(Generic[T]):
             elif self._has_records and not place.is_result:
                 yield from texts_at(place)
 
-    def _has_misplaced(self, messages: T) -> bool:
-        texts = (holder[key] for holder, key, is_result, _ in self._texts_in(messages) if is_result)
-        return any(re.search(REFERENCE, text) and not IN_RESULT.match(text) for text in texts)
-
     def _has_misnamed(self, messages: T) -> bool:
         texts = (text for place in self._find(messages) if place.is_result for text in islice(texts_at(place), 1))
         return any(IN_RESULT.match(text.holder[text.key]) for text in texts)
+
+
+def references_in(texts: Iterable[Place]) -> list[str]:
+    patterns = ((IN_RESULT if is_result else IN_RECORD, holder[key]) for holder, key, is_result, _ in texts)
+    return [found for pattern, text in patterns for found in pattern.findall(text)]
+
+
+def is_misplaced(place: Place) -> bool:
+    """Whether a result has its reference elsewhere than at its start."""
+    text = place.holder[place.key]
+    return place.is_result and bool(re.search(REFERENCE, text)) and not IN_RESULT.match(text)
 
 
 def texts_at(place: Place) -> Iterator[Place]:

@@ -6,6 +6,7 @@ In doubt, the second mask stays: it may be another one, which the text still nee
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import Any
 
 from pydantic_ai import messages as m
 
@@ -36,7 +37,7 @@ def drop_repeats(messages: Messages, waiting: list[Json], has_prompt: bool) -> N
 
 def unwrap_repeats(messages: Messages, given: Messages) -> None:
     """Restores each text of the `given` round that the hooks have only wrapped in what it was wrapped in already."""
-    texts = {key(part): part.content for part in newest(given)}
+    texts = contents(given)
     for part in newest(messages):
         if isinstance(text := texts.get(key(part)), str) and text and isinstance(part.content, str):
             before, found, after = part.content.partition(text)
@@ -46,7 +47,7 @@ def unwrap_repeats(messages: Messages, given: Messages) -> None:
 
 def changed_texts(messages: Messages, given: Messages) -> set[object]:
     """The keys of the newest texts that the hooks have changed."""
-    texts = {key(part): part.content for part in newest(given)}
+    texts = contents(given)
     return {key(part) for part in newest(messages) if texts.get(key(part), part.content) != part.content}
 
 
@@ -57,7 +58,7 @@ def result_words(messages: Messages) -> set[str]:
 
 def keeping_guarded(guarded: Messages, window: Messages) -> Callable[[Messages], None]:
     """For hooks that run on a `window` after they have left `guarded`. The result restores what these two share."""
-    before = {key(part): part.content for part in newest(guarded)}
+    before = contents(guarded)
     shared = {key(part): clone(part.content) for part in newest(window) if before.get(key(part)) == part.content}
 
     def restore(messages: Messages) -> None:
@@ -65,6 +66,10 @@ def keeping_guarded(guarded: Messages, window: Messages) -> Callable[[Messages],
             part.content = shared.get(key(part), part.content)
 
     return restore
+
+
+def contents(messages: Messages) -> dict[object, Any]:
+    return {key(part): part.content for part in newest(messages)}
 
 
 def key(part: Text) -> object:
