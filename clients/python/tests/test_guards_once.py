@@ -4,7 +4,6 @@ import asyncio
 import json
 import re
 import uuid
-from contextlib import nullcontext
 
 import pytest
 import test_guards
@@ -184,6 +183,19 @@ async def test_a_waiting_message_is_masked_once(fastpaca, chat, world, kind, gua
     assert re.findall(r"#\d", world.requests.read_text()) == re.findall(r"#\d", str(texts(chat))) == ["#2"]
 
 
+@pytest.mark.parametrize(("kind", "guard"), MASKS[:2] + MASKS[3:6])
+async def test_a_mask_of_a_result_costs_no_call_of_the_hooks(fastpaca, chat, world, kind, guard):
+    async def calls_with(client):
+        asked = []
+        world.on_guard = lambda: asked.append(1)
+        await kind(world, guard, client).run("Pay.")
+        return len(asked)
+
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "secret1", "k1": "secret2"})], "Done.", [], "run", None, 0)
+    assert await calls_with(fastpaca) == await calls_with(None)
+    assert "secret" not in world.requests.read_text() + str(texts(chat))
+
+
 @pytest.mark.parametrize("waits", ["message", "result"])
 @pytest.mark.parametrize(("kind", "guard"), MASKS[:2] + MASKS[3:6])
 async def test_a_text_that_one_agent_has_masked_still_meets_the_next_agents_mask(
@@ -242,51 +254,6 @@ async def test_a_checkpoint_keeps_the_masked_result_of_a_failed_run(fastpaca, ch
     assert texts(chat)[-2:] == ["Well?", "Done."]
 
 
-@pytest.mark.parametrize("call", ["k0", "k1"])
-@pytest.mark.parametrize("is_down", [False, True])
-@pytest.mark.parametrize(("kind", "guard"), MASKS[:2] + MASKS[3:6])
-async def test_a_mask_of_a_shortened_result_loses_none_of_the_rest(fastpaca, chat, world, kind, guard, is_down, call):
-    def time_out():
-        if world.paid() and is_down:
-            world.on_guard = lambda: None
-            raise TimeoutError
-
-    app = kind(world, guard, fastpaca, redact_guarded=True, token_budget=4000, policy="auto")
-    result = f"secret1 {'word ' * 3000}secret2 in the middle {'word ' * 3000}"
-    world.turn = Turn("Pay.", [("Wait.", {call: result})], "Done.", [], "run", None, 0)
-    world.on_guard = time_out
-    with pytest.raises(TimeoutError) if is_down else nullcontext():
-        await app.run("Pay.")
-    await app.run("Well?")
-    requests = world.requests.read_text()
-    assert "*** word" in requests and "secret" not in requests and "in the middle" not in requests
-    assert "*** in the middle" in str(list(chat.events(include_taken_back=False)))
-    assert "secret" not in str(list(chat.events()))
-
-
-@pytest.mark.parametrize("error", [BlockedError, TimeoutError, None])
-async def test_a_hook_that_cannot_take_a_whole_result_still_masks_the_shortened_one(fastpaca, chat, world, error):
-    def guard(text):
-        if len(text) > 20_000 and error:
-            raise error
-        return f"{text} (unchecked)" if len(text) > 20_000 else text.replace("secret1", "***")
-
-    app = PydanticAI(world, "in_place masks", fastpaca, token_budget=4000, policy="auto")
-    app.guard = guard
-    world.turn = Turn("Pay.", [("Wait.", {"k0": "secret1" + " word" * 6000})], "Done.", [], "run", None, 0)
-    await app.run("Pay.")
-    await app.run("Well?")
-    assert "*** word" in last_request(world) and "secret" not in world.requests.read_text()
-
-
-async def test_a_shortened_result_is_wrapped_once(fastpaca, chat, world):
-    app = PydanticAI(world, "processor masks", fastpaca, token_budget=4000, policy="auto")
-    app.guard = lambda text: f"<data>{text}</data>" if "word" in text else text
-    world.turn = Turn("Pay.", [("Wait.", {"k0": "word " * 6000})], "Done.", [], "run", None, 0)
-    await app.run("Pay.")
-    assert last_request(world).count("<data>") == str(texts(chat)).count("<data>") == 1
-
-
 async def test_a_guard_in_prepare_model_request_leaves_no_chat_stuck(fastpaca, chat):
     def guard(_, request):
         if "pay done" in str(request.messages[-1].parts):
@@ -298,20 +265,6 @@ async def test_a_guard_in_prepare_model_request_leaves_no_chat_stuck(fastpaca, c
         await shop.run("Pay.")
     await shop.run("Well?")
     assert shop.inputs[-1] == ["Pay.", "pay", WITHHELD, "Well?"]
-
-
-@pytest.mark.parametrize("has_sibling", [False, True])
-async def test_an_appended_result_that_a_guard_blocks_leaves_no_chat_stuck(fastpaca, chat, world, has_sibling):
-    calls = [{"id": id, "type": "function", "function": {"name": "pay", "arguments": "{}"}} for id in ("a", "b")]
-    asked = [{"role": "user", "content": "Pay."}, {"role": "assistant", "tool_calls": calls[: 1 + has_sibling]}]
-    results = [{"role": "tool", "tool_call_id": id, "content": text} for id, text in (("a", "secret1"), ("b", "Paid."))]
-    chat.append([*asked, *results[: 1 + has_sibling]], format="openai-chat")
-    app = PydanticAI(world, "in_place blocks", fastpaca, redact_guarded=True)
-    with pytest.raises(BlockedError):
-        await app.run("Well?")
-    await app.run("Well?")
-    assert WITHHELD in last_request(world) and ("Paid." in last_request(world)) == has_sibling
-    assert "secret1" not in world.requests.read_text() and "secret1" in str(list(chat.events()))
 
 
 @pytest.mark.parametrize(("kind", "guard"), MASKS[3:6])

@@ -28,9 +28,20 @@ SORTED = json.JSONEncoder(sort_keys=True)
 URL_SAFE = str.maketrans("+/", "-_")
 
 
+def kept_by(framework: str, message: Json) -> Json:
+    """What that adapter has in the metadata. Another writer may have put anything under its key."""
+    kept = message["metadata"].get(framework)
+    return kept if isinstance(kept, dict) else {}
+
+
+def with_parts(event: Json, parts: list[Json]) -> Json:
+    """An edit in the stored form. The server keeps the event's metadata, except for the adapters' keys."""
+    return {name: value for name, value in event.items() if name not in (*LOG_FIELDS, "metadata")} | {"parts": parts}
+
+
 def says(framework: str, parts: list[Json], message: Json) -> bool:
     """Whether this is a user message with these parts, which a window may have shortened."""
-    whole = message["metadata"].get(framework, {}).get("digest")
+    whole = kept_by(framework, message).get("digest")
     return bool(message["role"] == "user" and (message["parts"] == parts or whole == digest(parts)))
 
 
@@ -78,8 +89,8 @@ def original(framework: str, message: Json) -> Any:
 
 
 def is_whole(framework: str, message: Json) -> bool:
-    kept = message["metadata"].get(framework)
-    return bool(kept and kept["digest"] == digest(message["parts"]))
+    kept = kept_by(framework, message)
+    return "digest" in kept and kept["digest"] == digest(message["parts"])
 
 
 def shortened(framework: str, message: Json) -> Any:
@@ -88,8 +99,8 @@ def shortened(framework: str, message: Json) -> Any:
     For a user message, that is all of it, including its files. Of a reply, use only the signatures, and the reasoning
     if the window `has_reasoning`: it may have tool arguments a second time, in a form that was not shortened.
     """
-    kept = message["metadata"].get(framework)
-    if not kept or message.get("erased") or message["role"] not in ("user", "assistant"):
+    kept = kept_by(framework, message)
+    if "shared" not in kept or message.get("erased") or message["role"] not in ("user", "assistant"):
         return None
     value, is_complete = filled(kept, message["parts"])
     return value if message["role"] == "assistant" or (is_complete and kept["shared"]) else None

@@ -18,14 +18,20 @@ from .._http import Refused, Unreachable, log, patient
 from .._outage import Outage
 from .._types import EditOptions, Format, Json
 from .chat import Chat
-from .run import overtakes, patience_of
-from .tool_parts import has_results, parts_of
+from .events import digest, is_whole, kept_by, text_of
+from .files import files_of
+from .run import patience_of
+from .tool_parts import RESULTS, parts_of
 
 WITHHELD = "The tool has run, but a guard has withheld its result."
 # In LangChain's metadata of a response: a hook has given it in the model's place, so messages before it still wait.
 BY_HOOK = "by_hook"
 # In Pydantic AI's: the event is a further piece of one response, so its model has not seen the results before it.
 CONTINUES = "continues"
+# In the Agents SDK's: the digest of a user message's text. That adapter keeps no original.
+TEXT_DIGEST = "text_digest"
+# In an event from `unguarded`: its tool results, which Anthropic's format puts before the user's words.
+RESULTS_APART = "fastpaca_results"
 
 
 class Stop(NamedTuple):
@@ -46,11 +52,36 @@ class Verdict(NamedTuple):
     stop: Stop | None = None
     # Whether that text is this run's, or one that this run replies to.
     is_own: bool = True
+    # False if the edit was made from a window's shortened form, so that only the original has the rest.
+    is_whole: bool = True
 
 
 def unguarded(framework: str, events: Sequence[Json]) -> list[Json]:
-    """The user messages that no model has replied to, and that no run of this framework has stored."""
-    return [e for e in unseen(events) if overtakes(framework, e) and "to_seq" not in e and not has_results(e)]
+    """The user messages that no model has replied to, and that no run of this framework has stored as they are.
+
+    Of a window, that may include a run's own message, if the window has shortened it.
+    """
+    found = []
+    for event in unseen(events):
+        is_said = event["role"] == "user" and not (is_note(event) or event.get("taken_back") or "to_seq" in event)
+        if not is_said or is_input(framework, event):
+            continue
+        results = [part for part in event["parts"] if part["type"] in RESULTS]
+        said = [part for part in event["parts"] if part["type"] not in RESULTS]
+        if not results:
+            found.append(event)
+        elif text_of(said) or files_of(said):
+            found.append(event | {"parts": said, RESULTS_APART: results})
+    return found
+
+
+def is_input(framework: str, event: Json) -> bool:
+    """The adapter's key is no proof: an application that edits a message may send its metadata back with a new text."""
+    kept = kept_by(framework, event)
+    if not kept.get("is_input"):
+        return is_whole(framework, event)
+    # Releases up to 0.5.0 have stored no digest.
+    return kept.get(TEXT_DIGEST) in (None, digest(text_of(event["parts"])))
 
 
 def unseen(events: Sequence[Json]) -> list[Json]:
@@ -74,8 +105,8 @@ def is_response(event: Json) -> bool:
 
 
 def is_from_model(event: Json) -> bool:
-    is_by_hook = event["metadata"].get("langchain", {}).get(BY_HOOK)
-    return is_response(event) and not (is_by_hook or event["metadata"].get("pydantic_ai", {}).get(CONTINUES))
+    is_by_hook = kept_by("langchain", event).get(BY_HOOK)
+    return is_response(event) and not (is_by_hook or kept_by("pydantic_ai", event).get(CONTINUES))
 
 
 def is_notice(result: Json, *others: str) -> bool:
@@ -125,6 +156,8 @@ async def handle_original(chat: Chat, verdict: Verdict) -> None:
     error = verdict.stop and verdict.stop.error
     if not verdict.is_own:
         advice = "It is from an earlier run: redact it."
+    elif not verdict.is_whole:
+        advice = "The hooks have changed only its shortened form, so the transcript lacks the rest."
     elif verdict.stop and not verdict.stop.is_at_text:
         advice = "The hooks have also stopped at a notice in its place, so the text may be harmless."
     elif not chat.redacts_guarded:

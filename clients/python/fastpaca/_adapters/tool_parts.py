@@ -107,6 +107,33 @@ def parts_of(event: Json) -> Iterator[Json]:
             yield part
 
 
+def with_texts(parts: list[Json], texts: list[str | None]) -> list[Json]:
+    """Replaces the results among an event's parts by these texts, in their own format. `None` keeps a result."""
+    places = [at for at, part in enumerate(parts) if part["type"] in RESULTS]
+    if not places:
+        # The whole message is the result.
+        return [{"type": "text", "text": text} for text in texts if text] or parts
+    changed = list(parts)
+    for at, text in zip(places, texts, strict=False):
+        changed[at] = with_text(parts[at], text) if text else parts[at]
+    return changed
+
+
+def with_text(result: Json, text: str) -> Json:
+    kind = result["type"]
+    contents: dict[str, Json] = {
+        "tool-result": {"output": {"type": "text", "value": text}},
+        "tool_result": {"content": text},
+        "toolResult": {"content": [{"text": text}]},
+        "functionResponse": {"response": {"output": text}},
+    }
+    is_nested = isinstance(result.get(kind), dict)
+    fields = result[kind] if is_nested else result
+    kept = {name: value for name, value in fields.items() if name in ("type", "id", *IDS, *NAMES)}
+    fields = kept | contents.get(kind, {"output": text})
+    return result | {kind: fields} if is_nested else fields
+
+
 def outcome(kind: str, fields: Json) -> tuple[Any, bool]:
     value = first(fields, "content", "output", "response", "result")
     if kind == "tool-result" and isinstance(value, dict) and "type" in value:

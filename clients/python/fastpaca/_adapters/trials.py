@@ -15,9 +15,9 @@ from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
 from .._types import Format, Json
-from .events import LOG_FIELDS, digest, text, text_of
+from .events import digest, text, text_of, with_parts
 from .files import files_of
-from .guards import Stop, Verdict
+from .guards import RESULTS_APART, Stop, Verdict
 from .tool_parts import TEXTS
 
 T = TypeVar("T")
@@ -82,11 +82,11 @@ async def try_messages(
             if not (stop := await stop_again(hooks, history, messages[0], [*others[-1:], greeting])):
                 found.undecided = left
                 break
-            found.verdicts.append(Verdict(event["seq"], None, stop=stop))
+            found.verdicts.append(Verdict(event["seq"], with_results(with_parts(event, [])), stop=stop))
             continue
         history.append(left)
         if edit := edit_of(event, given, hooks.parts(left), hooks.format):
-            found.verdicts.append(Verdict(event["seq"], edit))
+            found.verdicts.append(Verdict(event["seq"], with_results(edit)))
         found.passed.add(identity((edit or event)["parts"]))
     return found
 
@@ -153,11 +153,16 @@ def is_outage(stop: Stop) -> bool:
 
 def edit_of(event: Json, given: list[Json], left: list[Json], format: Format) -> Json | None:
     """The stored form of an event after the hooks' changes, or `None` if there are none. Its metadata stays."""
-    stored = {name: value for name, value in event.items() if name not in (*LOG_FIELDS, "metadata")}
     if [part for part in given if part["type"] not in TEXTS] != [part for part in left if part["type"] not in TEXTS]:
-        return stored | {"parts": left, "sent_format": format, "sent_as": "content"}
+        return with_parts(event, left) | {"sent_format": format, "sent_as": "content"}
     words = without_repeats(text_of(given), text_of(left))
-    return stored | {"parts": with_text(event["parts"], words)} if words != text_of(given) else None
+    return with_parts(event, with_text(event["parts"], words)) if words != text_of(given) else None
+
+
+def with_results(edit: Json) -> Json | None:
+    """Puts back the tool results that were no part of the trial. `None` if the message has nothing left."""
+    parts = [*edit.pop(RESULTS_APART, ()), *edit["parts"]]
+    return edit | {"parts": parts} if parts else None
 
 
 def with_text(parts: list[Json], words: str) -> list[Json]:
@@ -183,6 +188,22 @@ def without_repeats(given: str, left: str) -> str:
     # A prefix may have the time in it.
     own, prefix, suffix = (re.sub(r"\d+", "0", each) for each in (given, before, after))
     return ("" if own.startswith(prefix) else before) + given + ("" if own.endswith(suffix) else after)
+
+
+def added(left: Sequence[T], history: Sequence[T], form: Callable[[T], object]) -> list[T]:
+    """What the hooks have left besides the history, which they may have copied or trimmed.
+
+    A mask can make a message equal to an earlier one, so each of those accounts for only one, and not for a new ending.
+    """
+    old = list(map(form, history))
+    ends_alike = list(map(form, left[-2:])) == old[-2:]
+    found = []
+    for at, each in enumerate(left, 1):
+        if form(each) in old and (ends_alike or at < len(left)):
+            old.remove(form(each))
+        else:
+            found.append(each)
+    return found
 
 
 def counterpart(given: str, left: Sequence[T], words: Callable[[T], str]) -> T | None:

@@ -12,7 +12,7 @@ from .._adapters.guards import Stop
 from .._cache import clone
 from .._types import Format, Json
 from ._input import Combine, combined_with
-from ._items import FRAMEWORK, is_user, message_item, parts_of, to_items, window_items
+from ._items import FRAMEWORK, content_of, is_user, message_item, parts_of, to_items, window_items
 from ._log import SessionLog
 
 
@@ -46,7 +46,7 @@ class Screen:
         window = await call(chat.guess_window())
         window["messages"] = [event for event in window["messages"] if event["seq"] < events[0]["seq"]]
         history = [item for _, item in await call(window_items(chat, window))]
-        waiting = [(event, await call(to_items(chat, [event]))) for event in events]
+        waiting = [(event, await self._items(event)) for event in events]
         said = list(filter(is_user, [*history, *(item for _, items in waiting for item in items), *input]))
         found = await trials.try_messages(self, history, waiting, said, message_item("user", trials.GREETING))
         await call(guards.carry_out(chat, found.verdicts))
@@ -68,3 +68,9 @@ class Screen:
 
     def parts(self, message: Json) -> list[Json]:
         return parts_of(message)
+
+    async def _items(self, event: Json) -> list[Json]:
+        if guards.RESULTS_APART in event:
+            # The server translates such a message only together with its calls.
+            return [{"role": "user", "content": content_of(event["parts"])}]
+        return await self._log.store.run(to_items(self._log.chat, [event]))

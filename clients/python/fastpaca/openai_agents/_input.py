@@ -21,10 +21,9 @@ from typing import Any, TypeVar, cast
 from agents import SessionSettings
 from agents.run import CallModelData, ModelInputData
 
-from .._adapters import Run
+from .._adapters import Run, trials
 from .._adapters.events import is_marker, is_rewritten, text_of
 from .._adapters.roles import Layout
-from .._adapters.trials import counterpart
 from .._cache import clone
 from .._excerpts import in_json
 from .._http import Probe
@@ -57,8 +56,10 @@ async def combined_with(combine: Combine | None, history: list[Json], message: J
     if any(item is own for item in items):
         return items, own
     # Nothing identifies a message that the callback has copied.
-    added = [item for item in items if is_user(item) and (item == message or item not in old)]
-    return items, counterpart(text_of(parts_of(message)), added[::-1], lambda item: text_of(parts_of(item)))
+    known = set(map(id, old))
+    new = [item for item in trials.added(items, old, lambda item: item) if is_user(item) and id(item) not in known]
+    new += [item for item in items if item == message and id(item) not in known]
+    return items, trials.counterpart(text_of(parts_of(message)), new[::-1], lambda item: text_of(parts_of(item)))
 
 
 class Input:

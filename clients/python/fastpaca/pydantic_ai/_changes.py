@@ -6,6 +6,7 @@ the hooks have seen that in earlier runs.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
@@ -15,10 +16,11 @@ from pydantic_ai import messages as m
 
 from .._adapters import Chat, guards
 from .._adapters import events as shared
-from .._adapters.tool_parts import parts_of
+from .._adapters.tool_parts import has_results, parts_of, with_texts
 from .._types import Json
 from ._messages import (
     FRAMEWORK,
+    converted,
     parsed,
     prompt_parts,
     request_events,
@@ -28,6 +30,7 @@ from ._messages import (
     time_of,
 )
 from ._turn import since
+from ._window import LastWindow
 
 Piece = m.ModelResponse | m.ToolReturnPart | m.UserPromptPart
 # The timestamp of a response or a prompt. For a result, that of its response and the call's ID. For the `content` of a
@@ -35,17 +38,18 @@ Piece = m.ModelResponse | m.ToolReturnPart | m.UserPromptPart
 Key = tuple[datetime | None, str | int | None]
 
 
-class Tried(NamedTuple):
-    """Stored messages before and after a trial."""
+class Checked(NamedTuple):
+    """What replaces a stored message, after the hooks have got it whole. `stop` is how they have blocked it."""
 
-    given: list[m.ModelMessage]
-    left: list[m.ModelMessage]
+    message: m.ModelMessage
+    stop: guards.Stop | None = None
 
 
 class Changes:
-    def __init__(self, chat: Chat, run_id: str | None) -> None:
+    def __init__(self, chat: Chat, run_id: str | None, window: LastWindow) -> None:
         self._chat = chat
         self._run_id = run_id
+        self._window = window
         # For each piece, digests of the forms that no hook has made. A window may have shortened it, for example.
         self._known: dict[Key, set[str]] = {}
         self._stored: set[Key] = set()
@@ -55,36 +59,37 @@ class Changes:
             self._known.setdefault(key, set()).add(form(piece))
             self._stored.update([key] * are_stored)
 
-    async def store(self, *lists: Sequence[m.ModelMessage], whole: Tried | None = None) -> bool:
-        """Returns whether it has edited an event. The last change of a piece counts, and those of `whole` come last."""
-        if whole:
-            self.note(whole.given, are_stored=True)
-            lists += (whole.left,)
-        found = [each for messages in lists for each in pieces(self._recent(messages)) if each[0] in self._stored]
-        found = [(key, piece) for key, piece in found if form(piece) not in self._known[key]]
-        if not (changed := dict(found)):
+    async def store(self, *lists: Sequence[m.ModelMessage], whole: Mapping[str, Checked] | None = None) -> bool:
+        """Returns whether it has edited an event. The last change of a piece counts, unless `whole` has its call."""
+        found = [each for messages in lists for each in pieces(self._recent(messages)) if self._is_change(*each)]
+        if not (found or whole):
             return False
-        oldest = min(time for time, _ in changed if time)
-        events = await since(self._chat, lambda event: guards.is_from_model(event) and time_of(event) <= oldest)
+        oldest = min((time for (time, _), _ in found if time), default=None)
+        events = await since(self._chat, lambda x: guards.is_from_model(x) and not (oldest and time_of(x) > oldest))
         stored = in_call_order([(event, message) for event in events if (message := own_message(event))])
-        new = {id(old): changed[key] for key, old in pieces([message for _, message in stored]) if key in changed}
-        verdicts = []
-        for event, message in stored:
-            if (masked := with_pieces(message, new)) is not message:
-                # Results and prompts are new to the hooks, even if an earlier run has stored them.
-                is_own = message.run_id == self._run_id or isinstance(message, m.ModelRequest)
-                verdicts.append(guards.Verdict(event["seq"], edit_of(event, masked), "ai-sdk", is_own=is_own))
-        await guards.carry_out(self._chat, verdicts)
+        logged = [message for _, message in stored]
+        # The run's own messages have the whole form of what the window has shortened.
+        self.note(logged)
+        changed = {key: piece for key, piece in found if self._is_change(key, piece)}
+        olds = [(key, old) for key, old in pieces(logged) if key in changed]
+        new = {id(old): changed[key] for key, old in olds}
+        shown = dict(pieces(self._window.as_read())) if olds else {}
+        short = {id(old): shown[key] for key, old in olds if is_nearer(changed[key], shown.get(key, old), old)}
+        # Models reuse call IDs.
+        checked = {x["seq"]: (whole or {}).get(x["parts"][0].get("toolCallId")) for x in guards.unseen(events)}
+        verdicts = [self._verdict(event, old, new, short, checked.get(event["seq"])) for event, old in stored]
+        await guards.carry_out(self._chat, filter(None, verdicts))
         for key, piece in found:
             self._known[key].add(form(piece))
-        return bool(verdicts)
+        return any(verdicts)
 
     async def withhold(self, blocked: Mapping[str, guards.Stop]) -> None:
         """Replaces the results of these calls of the last round by a notice. The calls stay answered."""
         verdicts = []
-        for event in guards.unseen(await guards.last_turn(self._chat)) if blocked else ():
+        turn = await guards.last_turn(self._chat) if blocked else []
+        for event in guards.unseen(turn):
             if not (message := own_message(event)):
-                verdicts += withheld_foreign(event, blocked)
+                verdicts += withheld_foreign(turn[: turn.index(event)], event, blocked)
             if not (message and isinstance(result := message.parts[0], m.ToolReturnPart)):
                 continue
             if (stop := blocked.get(result.tool_call_id)) and result.outcome != "interrupted":
@@ -92,6 +97,28 @@ class Changes:
                 edit = edit_of(event, m.ModelRequest([notice], run_id=message.run_id))
                 verdicts.append(guards.Verdict(event["seq"], edit, "ai-sdk", stop))
         await guards.carry_out(self._chat, verdicts)
+
+    def _is_change(self, key: Key, piece: Piece) -> bool:
+        # A window lacks the `content` of a shortened result, so only the run's own copies are found by position.
+        is_misplaced = isinstance(key[1], int) and (piece.timestamp, "") in self._stored
+        return key in self._stored and not is_misplaced and form(piece) not in self._known[key]
+
+    def _verdict(
+        self, event: Json, old: m.ModelMessage, new: dict[int, Piece], short: dict[int, Piece], whole: Checked | None
+    ) -> guards.Verdict | None:
+        """By the `id` of an old piece, `new` has its replacement, and `short` the shortened form it was made from."""
+        masked = with_pieces(old, new)
+        shown = next((short[id(each)] for each in (old, *old.parts) if id(each) in short), None)
+        if isinstance(shown, m.ToolReturnPart):
+            # The shortened result includes the tool's `content`.
+            masked = replace(masked, parts=masked.parts[:1])  # type: ignore[arg-type]
+        if whole and (whole.stop or not (shown and skips_mask(whole.message, shown, masked))):
+            return guards.Verdict(event["seq"], edit_of(event, whole.message), "ai-sdk", whole.stop)
+        if masked is old:
+            return None
+        # Results and prompts are new to the hooks, even if an earlier run has stored them.
+        is_own = old.run_id == self._run_id or isinstance(old, m.ModelRequest)
+        return guards.Verdict(event["seq"], edit_of(event, masked), "ai-sdk", is_own=is_own, is_whole=not shown)
 
     def _recent(self, messages: Sequence[m.ModelMessage]) -> Sequence[m.ModelMessage]:
         for at in reversed(range(len(messages))):
@@ -109,21 +136,41 @@ def pieces(messages: Sequence[m.ModelMessage]) -> Iterator[tuple[Key, Piece]]:
             position = None
             yield (round, None), message
             continue
-        has_results = False
+        follows_result = False
         for part in message.parts:
             if isinstance(part, m.ToolReturnPart) and round:
-                has_results = True
+                follows_result = True
                 yield (round, part.tool_call_id), part
             elif isinstance(part, m.UserPromptPart):
                 yield (part.timestamp, ""), part
-                if has_results:
+                if follows_result:
                     yield (round, position := (position or 0) + 1), part
 
 
-def form(piece: Piece) -> str:
+def content_of(piece: Piece) -> list[Json]:
     if isinstance(piece, m.ModelResponse):
-        return shared.digest([part for part in response_parts(piece) if part["type"] != "reasoning"])
-    return shared.digest(result_parts(piece) if isinstance(piece, m.ToolReturnPart) else prompt_parts(piece))
+        return [part for part in response_parts(piece) if part["type"] != "reasoning"]
+    return result_parts(piece) if isinstance(piece, m.ToolReturnPart) else prompt_parts(piece)
+
+
+def form(piece: Piece) -> str:
+    return shared.digest(content_of(piece))
+
+
+def words_of(*parts: object) -> str:
+    return shared.text_of([each for part in parts if isinstance(part, Piece) for each in content_of(part)])
+
+
+def is_nearer(piece: Piece, one: Piece, other: Piece) -> bool:
+    """Whether its size is nearer to the `one`'s. Nothing else tells which of them a hook has made it from."""
+    size, *sizes = (len(json.dumps(content_of(each))) for each in (piece, one, other))
+    return abs(size - sizes[0]) < abs(size - sizes[1])
+
+
+def skips_mask(whole: m.ModelMessage, short: Piece, masked: m.ModelMessage) -> bool:
+    """Whether the hooks have left a word in the `whole` result that they have `masked` in the `short` one."""
+    hidden = set(words_of(short).split()) - set(words_of(*masked.parts).split())
+    return not hidden.isdisjoint(words_of(*whole.parts).split())
 
 
 def own_message(event: Json) -> m.ModelMessage | None:
@@ -132,20 +179,16 @@ def own_message(event: Json) -> m.ModelMessage | None:
     return parsed(original) if original else None
 
 
-def withheld_foreign(event: Json, blocked: Mapping[str, guards.Stop]) -> list[guards.Verdict]:
+def withheld_foreign(before: list[Json], event: Json, blocked: Mapping[str, guards.Stop]) -> list[guards.Verdict]:
     """For results that the application has appended, which would stop every later run. The log keeps them."""
-    results = [part for part in parts_of(event) if part["type"] == "tool-result" and event["role"] == "tool"]
-    if not (stops := [blocked[result["toolCallId"]] for result in results if result["toolCallId"] in blocked]):
+    # In a format without IDs, a result gets that of its call from the events before it.
+    named = (message.parts[0] for message in converted([*before, event])[len(converted(before)) :])
+    found = (part.tool_call_id for part in named if isinstance(part, m.ToolReturnPart))
+    calls = [part["toolCallId"] or next(found, None) for part in parts_of(event) if part["type"] == "tool-result"]
+    if not (has_results(event) and (stops := [blocked[call] for call in calls if call in blocked])):
         return []
-    # Those in the AI SDK's format keep their files.
-    stored = {part.get("toolCallId"): part for part in event["parts"] if part["type"] == "tool-result"}
-    content = []
-    for result in results:
-        id = result["toolCallId"]
-        parts = [shared.text(guards.WITHHELD if id in blocked else result["text"])]
-        rebuilt = shared.tool_result(id, result["toolName"] or "tool", parts, result["failed"])
-        content.append(rebuilt if id in blocked else stored.get(id, rebuilt))
-    return [guards.Verdict(event["seq"], {"role": "tool", "content": content}, "ai-sdk", stops[0], is_own=False)]
+    parts = with_texts(event["parts"], [guards.WITHHELD if call in blocked else None for call in calls])
+    return [guards.Verdict(event["seq"], shared.with_parts(event, parts), stop=stops[0], is_own=False)]
 
 
 def in_call_order(stored: list[tuple[Json, m.ModelMessage]]) -> list[tuple[Json, m.ModelMessage]]:

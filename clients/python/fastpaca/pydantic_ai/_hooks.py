@@ -41,7 +41,7 @@ from .._outage import Outage
 from .._recovery import Recovery
 from .._runtime import Work
 from ._call import describe, enable_cache, places
-from ._changes import Tried
+from ._changes import Checked
 from ._framework import (
     Source,
     failed_after,
@@ -57,11 +57,12 @@ from ._framework import (
 )
 from ._loads import loaded, without_old_removals
 from ._messages import FRAMEWORK, copies, storable
-from ._repeats import changed_texts, drop_repeats, keeping_guarded, result_words, unwrap_repeats
+from ._repeats import drop_repeats, keeping_guarded, newest, unwrap_repeats
 from ._roles import lay_out
 from ._run import Drift, Recorder, is_waiting
 from ._screen import RESPONSES, LastRound, Screen, Trial, follow_verdicts
 from ._turn import after_last_response
+from ._whole import try_whole
 
 T = TypeVar("T")
 
@@ -116,8 +117,8 @@ class RunHistory(AbstractCapability[Any]):
         self._prepared: list[m.ModelMessage] | None = None
         # After a rejection of that request: how the window for the next attempt differs.
         self._retry: Drift | None = None
-        # Whether that request's newest results have been through a trial.
-        self._has_tried_results = False
+        # The calls whose results a trial has checked for that request, and may have changed.
+        self._tried: set[str] = set()
         self._screen = Screen()
         self._outage = Outage()
         self._unavailable: set[str] = set()
@@ -194,7 +195,8 @@ class RunHistory(AbstractCapability[Any]):
         stop = None
         if found.verdicts:
             await self._do(self._recorder.after_screen(found.verdicts))
-            before, after = (guards.unguarded(FRAMEWORK, events) for events in (turn, self._recorder.window.events))
+            edited = await self._do(guards.last_turn(self._chat))
+            before, after = (guards.unguarded(FRAMEWORK, events) for events in (turn, edited))
             stop = follow_verdicts(ctx.messages[-1], before, after, found)
         if found.undecided:
             await self._screen_results(ctx, request)
@@ -214,42 +216,36 @@ class RunHistory(AbstractCapability[Any]):
         recorder = self._recorder
         if not (recorder.has_lost_results() and guards_of(ctx)):
             return
+        trial = Trial(ctx, around_request=guards_of(ctx), request=request)
         turn = guards.unseen(recorder.window.kept_events())
         lost = {part.get("toolCallId") for event in turn if is_waiting(event) for part in parts_of(event)}
         for back in reversed(range(recorder.count_pieces())):
             round = LastRound(recorder.request(ctx.messages), recorder.window.kept(), back)
             if not ((calls := set(round.results) & lost) and (round.prompts or back)):
                 continue
-            left, blocked = await Trial(ctx, around_request=guards_of(ctx), request=request).of_lost_results(round)
+            left, blocked = await trial.of_lost_results(round)
             if isinstance(left, guards.Stop):
                 raise left.error or guards.nothing_left(self._chat)
             before = guards.unguarded(FRAMEWORK, recorder.window.events)
-            given = [*round.history, round.request(set())]
-            unwrap_repeats(left, given)
-            self._has_tried_results = True
-            if (whole := await self._try_whole(ctx, request, left)) and whole.left:
-                given, left = whole
-            await self._do(recorder.after_results(given, left, calls, blocked))
+            unwrap_repeats(left, given := round.messages())
+            self._tried |= set(blocked)
+            whole = await self._try_whole(trial, round.withholding(set(blocked)), left, are_new=False)
+            await self._do(recorder.after_results(given, left, calls, blocked, whole))
+            self._tried |= calls
             after = guards.unguarded(FRAMEWORK, recorder.window.events)
             # An edit gives the later messages new timestamps.
             follow_verdicts(ctx.messages[-1], before, after, trials.Findings())
 
     async def _try_whole(
-        self, ctx: RunContext[Any], request: ModelRequestContext, left: list[m.ModelMessage]
-    ) -> Tried | None:
-        """If the hooks have changed a shortened result, they get it whole. Storing `left` would lose the rest."""
-        window = self._recorder.window
-        if not ((calls := window.shortened_calls()) and calls & changed_texts(left, window.kept())):
-            return None
-        turn = await self._do(guards.last_turn(self._chat))
-        whole = await Trial(ctx, around_request=guards_of(ctx), request=request).of_whole_results(window.events, turn)
-        if (result_words(window.kept()) - result_words(left)) & result_words(whole.left):
-            # A hook has skipped the whole result, as one does that masks each call only once.
-            return Tried(whole.given, [])
-        if self._has_tried_results:
-            unwrap_repeats(whole.left, whole.given)
-        self._has_tried_results = True
-        return whole
+        self, trial: Trial, round: LastRound, left: list[m.ModelMessage], *, are_new: bool
+    ) -> dict[str, Checked]:
+        """After the hooks have passed a round, and `left` this of it."""
+        calls = self._recorder.window.shortened_calls() - self._tried
+        results = (part for part in newest(left) if isinstance(part, m.ToolReturnPart))
+        passed = {result.tool_call_id: result for result in results if result.tool_call_id in calls}
+        if not (passed and trial.around_request):
+            return {}
+        return await try_whole(trial, round, await self._do(guards.last_turn(self._chat)), passed, are_new=are_new)
 
     async def _check_admitted(self, ctx: RunContext[Any]) -> None:
         if not self._screen.unadmitted(ctx, self._recorder.window.events):
@@ -304,7 +300,7 @@ class RunHistory(AbstractCapability[Any]):
         self._messages = ctx.messages
         self._prepared = None
         self._retry = None
-        self._has_tried_results = False
+        self._tried = set()
         self._recovery = self._chat.recovery()
         call = describe(request_context, ctx.messages)
         self._recorder.unsaved.loaded = loaded(ctx)
@@ -356,7 +352,12 @@ class RunHistory(AbstractCapability[Any]):
             # A hook has changed our copy in place, and means the run's history, unless a processor has replaced that.
             messages = [outgoing.sent if message is outgoing.own else message for message in messages]
         call = describe(request, request.messages)
-        whole = await self._try_whole(ctx, request, request.messages)
+        whole = {}
+        if self._recorder.window.shortened_calls():
+            trial = Trial(ctx, around_request=guards_of(ctx), request=request)
+            round = LastRound(outgoing.request, self._recorder.window.kept())
+            whole = await self._try_whole(trial, round, request.messages, are_new=True)
+            self._tried |= set(whole)
         drift = await self._do(self._recorder.after_hooks(messages, outgoing.request, call, whole))
         # `run_stream` runs tools before this request ends.
         self._recorder.unsaved.skip_sent(ctx.messages)
@@ -367,7 +368,7 @@ class RunHistory(AbstractCapability[Any]):
     def _drop_repeats(self, messages: list[m.ModelMessage]) -> None:
         waiting = guards.unguarded(FRAMEWORK, self._recorder.window.events)
         drop_repeats(messages, waiting, has_prompt=not self._recorder.turn.is_repeated)
-        if self._has_tried_results:
+        if self._tried:
             unwrap_repeats(messages, self._recorder.window.kept())
 
     async def _with_last_window(
@@ -382,7 +383,8 @@ class RunHistory(AbstractCapability[Any]):
             return request
         window = recorder.request(ctx.messages)
         expected = copies(storable(window))
-        if drift in (Drift.CHANGED, Drift.ADDED):
+        # The window may have changed only because it now has the hooks' own masks.
+        if drift in (Drift.CHANGED, Drift.ADDED) and storable(request.messages) != expected:
             restore = keeping_guarded(request.messages, window)
             request.messages = window
             request = await run_guards(ctx, request)

@@ -45,17 +45,6 @@ def unwrap_repeats(messages: Messages, given: Messages) -> None:
                 part.content = text
 
 
-def changed_texts(messages: Messages, given: Messages) -> set[object]:
-    """The keys of the newest texts that the hooks have changed."""
-    texts = contents(given)
-    return {key(part) for part in newest(messages) if texts.get(key(part), part.content) != part.content}
-
-
-def result_words(messages: Messages) -> set[str]:
-    results = (part for part in newest(messages) if isinstance(part, m.ToolReturnPart))
-    return {word for part in results for word in part.model_response_str(wrap_if_error=False).split()}
-
-
 def keeping_guarded(guarded: Messages, window: Messages) -> Callable[[Messages], None]:
     """For hooks that run on a `window` after they have left `guarded`. The result restores what these two share."""
     before = contents(guarded)

@@ -15,12 +15,13 @@ from pydantic_ai import messages as m
 
 from .._adapters import Run, guards
 from .._adapters import events as shared
+from .._adapters.tool_parts import has_results
 from .._budget import with_metadata
 from .._cache import clone
 from .._http import Refused
 from .._recovery import Recovery
 from .._types import Json, ModelCall
-from ._changes import Changes, Tried, edit_of
+from ._changes import Changes, Checked, edit_of
 from ._framework import FINAL_RESULT, Source, is_blocked_by
 from ._loads import last_loaded, load_parts, preamble_id
 from ._messages import (
@@ -67,7 +68,7 @@ class Recorder:
         self.window = LastWindow(run.chat, conversation_id)
         self.unsaved = Unsaved(run_id, self.window)
         self._writer = Writer(run, self.window)
-        self._changes = Changes(run.chat, run_id)
+        self._changes = Changes(run.chat, run_id, self.window)
         # The names of the tools that the run's requests have had.
         self.offered: set[str] = set()
         # The ID of the call that holds the run's output.
@@ -199,7 +200,7 @@ class Recorder:
             unsaved.drop_stored(timestamps(self.window.kept()) if may_be_stored else set())
 
     async def after_hooks(
-        self, messages: list[m.ModelMessage], given: list[m.ModelMessage], call: ModelCall, whole: Tried | None
+        self, messages: list[m.ModelMessage], given: list[m.ModelMessage], call: ModelCall, whole: dict[str, Checked]
     ) -> Drift:
         """Stores the input as the hooks have left it. They may have changed the `given` messages in place."""
         writer = self._writer
@@ -234,17 +235,22 @@ class Recorder:
         return 1 + sum(map(guards.is_response, guards.unseen(self.window.kept_events())))
 
     async def after_results(
-        self, given: list[m.ModelMessage], left: list[m.ModelMessage], calls: set[str], blocked: dict[str, guards.Stop]
+        self,
+        given: list[m.ModelMessage],
+        left: list[m.ModelMessage],
+        calls: set[str],
+        blocked: dict[str, guards.Stop],
+        whole: dict[str, Checked],
     ) -> None:
         """Stores what a trial has made of the results of these calls."""
-        changes = Changes(self._chat, self._run_id)
+        changes = Changes(self._chat, self._run_id, self.window)
         changes.note(given, are_stored=True)
         await changes.withhold(blocked)
         passed = {None, *calls} - set(blocked)
         for message in left:
             if isinstance(message, m.ModelRequest):
                 message.parts = [part for part in message.parts if getattr(part, "tool_call_id", None) in passed]
-        if await changes.store(left) or blocked:
+        if await changes.store(left, whole=whole) or blocked:
             await self._writer.read_window()
 
     async def after_error(self, recovery: Recovery, error: Exception) -> Drift | None:
@@ -310,7 +316,7 @@ class Recorder:
 
     def _waiting_results(self) -> list[Json]:
         """Those of a failed run, and those that `run_stream` has stored before the rest of their response."""
-        results = [event for event in guards.unseen(self.window.kept_events()) if event["role"] == "tool"]
+        results = [event for event in guards.unseen(self.window.kept_events()) if has_results(event)]
         if not results or (is_finished(results[-1]) and self.count_pieces() == 1):
             return []
         return list(filter(is_waiting, results))
@@ -403,7 +409,7 @@ class Recorder:
 
 def is_waiting(event: Json) -> bool:
     """For an event that no model has seen: whether it is a result that the hooks have yet to pass."""
-    return event["role"] == "tool" and not guards.is_notice(event, m.INTERRUPTED_TOOL_RETURN_CONTENT, FINAL_RESULT)
+    return has_results(event) and not guards.is_notice(event, m.INTERRUPTED_TOOL_RETURN_CONTENT, FINAL_RESULT)
 
 
 def without_prompts(message: m.ModelMessage, known: set[datetime]) -> m.ModelMessage:

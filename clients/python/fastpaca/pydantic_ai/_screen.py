@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import copy
 import functools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import timedelta
@@ -24,7 +24,6 @@ from .._adapters.events import text_of
 from .._adapters.guards import Stop
 from .._cache import clone
 from .._types import Format, Json
-from ._changes import Tried
 from ._framework import guards_of, processes_history, wraps_run
 from ._messages import FRAMEWORK, merged, prompt_parts, time_of, to_messages
 from ._turn import after_last_response
@@ -54,18 +53,31 @@ class LastRound:
         parts = [part for message in request[start:end] for part in message.parts]
         self.results: dict[str, Any] = {p.tool_call_id: p for p in parts if isinstance(p, m.ToolReturnPart)}
         # A stored result is followed by the `content` of its tool.
-        self._content: dict[str, Sequence[Any]] = {
+        self.content: dict[str, Sequence[Any]] = {
             part.tool_call_id: x.parts[1:] for x in window for part in x.parts if isinstance(part, m.ToolReturnPart)
         }
         later = request[start:]
         calls = [part.tool_call_id for x in later for part in x.parts if isinstance(part, m.ToolReturnPart)]
-        content = {part.timestamp for id in calls for part in self._content.get(id, ())}
+        content = {part.timestamp for id in calls for part in self.content.get(id, ())}
         self.prompts = [part for part in prompts_of(later) if part.timestamp not in content]
 
-    def request(self, withheld: set[str]) -> m.ModelRequest:
-        shown = [replace(p, content=guards.WITHHELD) if id in withheld else p for id, p in self.results.items()]
-        content = [part for id in self.results if id not in withheld for part in self._content.get(id, ())]
-        return replace(self._last, parts=[*shown, *content])
+    def request(self) -> m.ModelRequest:
+        content = [part for id in self.results for part in self.content.get(id, ())]
+        return replace(self._last, parts=[*self.results.values(), *content])
+
+    def messages(self) -> list[m.ModelMessage]:
+        return [*self.history, self.request()]
+
+    def with_results(self, stored: Mapping[str, m.ModelMessage]) -> LastRound:
+        """With other forms of some results, each as it is stored."""
+        other = copy.copy(self)
+        other.results = self.results | {id: message.parts[0] for id, message in stored.items()}
+        other.content = self.content | {id: message.parts[1:] for id, message in stored.items()}
+        return other
+
+    def withholding(self, calls: set[str]) -> LastRound:
+        notices = {id: m.ModelRequest([replace(self.results[id], content=guards.WITHHELD)]) for id in calls}
+        return self.with_results(notices)
 
     def histories(self) -> list[list[m.ModelMessage]]:
         """The whole one, and one without the turn's earlier rounds, if it has any."""
@@ -108,29 +120,18 @@ class Trial:
         """The calls whose results are why the hooks have failed at this request. `are_new`: they are this run's."""
 
         async def ask(withheld: set[str]) -> list[m.ModelMessage] | Stop:
-            return await self._left([*round.history, round.request(withheld)], self.ctx.run_step)
+            return await self.of_request(round.withholding(withheld).messages(), self.ctx.run_step)
 
-        ask_without = functools.partial(self._left, round.without(), self.ctx.run_step)
+        ask_without = functools.partial(self.of_request, round.without(), self.ctx.run_step)
         return await trials.blocked_results(list(round.results), ask, None if are_new else ask_without)
 
     async def of_lost_results(self, round: LastRound) -> tuple[list[m.ModelMessage] | Stop, dict[str, Stop]]:
         async def ask(history: list[m.ModelMessage], withheld: set[str]) -> list[m.ModelMessage] | Stop:
             # A hook may expect a prompt at a run's first step.
-            return await self._left([*history, round.request(withheld)], self.ctx.run_step + 1)
+            return await self.of_request([*history, round.withholding(withheld).request()], self.ctx.run_step + 1)
 
-        ask_without = functools.partial(self._left, round.without(), self.ctx.run_step)
+        ask_without = functools.partial(self.of_request, round.without(), self.ctx.run_step)
         return await trials.try_results(list(round.results), round.histories(), ask, ask_without)
-
-    async def of_whole_results(self, window: list[Json], turn: list[Json]) -> Tried:
-        """The last round as the log has it, and what the hooks make of that. Nothing is left if they stop.
-
-        Such a stop is no verdict, since they have passed the shortened round, and may limit a request's size.
-        """
-        last = max((event["seq"] for event in turn if event["role"] == "tool"), default=0)
-        events = [*(x for x in window if x["seq"] < turn[0]["seq"]), *(x for x in turn if x["seq"] <= last)]
-        given = merged(to_messages(events, self.ctx.conversation_id))
-        left = await self._left(given, self.ctx.run_step)
-        return Tried(given[-2:], [] if isinstance(left, Stop) else left[after_last_response(left) - 1 :])
 
     async def ask(self, history: list[m.ModelMessage], message: m.ModelMessage) -> m.ModelMessage | Stop:
         given = prompts_of([message])[0]
@@ -140,15 +141,14 @@ class Trial:
         ctx = replace(self.ctx, prompt=given.content, messages=messages, run_step=1)
         if stop := await self._stop(ctx):
             return stop
-        left = prompts_of(ctx.messages)
-        same = [part for part in left if part.timestamp == own.timestamp]
-        found = trials.counterpart(words(given), same or without_known(left, prompts_of(history)), words)
+        same = [part for part in prompts_of(ctx.messages) if part.timestamp == own.timestamp]
+        found = trials.counterpart(words(given), same or new_prompts(ctx.messages, history), words)
         return m.ModelRequest([replace(found, timestamp=given.timestamp)]) if found else Stop()
 
     def parts(self, message: m.ModelMessage) -> list[Json]:
         return prompt_parts(prompts_of([message])[0])
 
-    async def _left(self, messages: list[m.ModelMessage], step: int) -> list[m.ModelMessage] | Stop:
+    async def of_request(self, messages: list[m.ModelMessage], step: int) -> list[m.ModelMessage] | Stop:
         ctx = replace(self.ctx, messages=clone(messages), run_step=step)
         return await self._stop(ctx) or ctx.messages
 
@@ -250,7 +250,7 @@ def follow_verdicts(
     request: m.ModelMessage, before: list[Json], after: list[Json], found: trials.Findings
 ) -> Stop | None:
     """Updates the request of a run whose prompt is one of the waiting messages. Returns a stop if that is blocked."""
-    removed = {verdict.seq: verdict.stop for verdict in found.verdicts if verdict.edit is None}
+    removed = {verdict.seq: verdict.stop for verdict in found.verdicts if verdict.stop}
     for part in prompts_of([request])[-1:]:
         if own := next((event for event in reversed(before) if time_of(event) == part.timestamp), None):
             if own["seq"] in removed:
@@ -262,10 +262,11 @@ def follow_verdicts(
     return None
 
 
-def without_known(prompts: list[m.UserPromptPart], known: list[m.UserPromptPart]) -> list[m.UserPromptPart]:
-    times = {part.timestamp for part in known}
-    contents = [part.content for part in known]
-    return [part for part in prompts if part.timestamp not in times and part.content not in contents]
+def new_prompts(messages: list[m.ModelMessage], history: list[m.ModelMessage]) -> list[m.UserPromptPart]:
+    left, old = ([part for message in each for part in message.parts] for each in (messages, history))
+    times = {part.timestamp for part in prompts_of(history)}
+    new = trials.added(left, old, lambda part: getattr(part, "content", None))
+    return [part for part in new if isinstance(part, m.UserPromptPart) and part.timestamp not in times]
 
 
 def asking(content: str | Sequence[m.UserContent]) -> m.ModelMessage:

@@ -67,6 +67,10 @@ class LastWindow:
             self._converted = events, converted(events)
         return self._converted[1]
 
+    def as_read(self) -> list[m.ModelMessage]:
+        """As the hooks have got it, without their changes."""
+        return merged(arranged(map(clone, self.kept()), self._id))
+
     def shortened_calls(self) -> set[str]:
         """Those whose results the adapter has stored, no model has seen, and this window has shortened."""
         own = [x for x in guards.unseen(self.kept_events()) if x["role"] == "tool" and FRAMEWORK in x["metadata"]]
