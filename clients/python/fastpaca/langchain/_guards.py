@@ -47,6 +47,8 @@ OVERTAKEN = "fastpaca_overtaken"
 passed_in: weakref.WeakKeyDictionary[object, set[str]] = weakref.WeakKeyDictionary()
 # For each run: its state before any hook.
 first_states: weakref.WeakKeyDictionary[object, State] = weakref.WeakKeyDictionary()
+# For each run without input: the waiting message that its hooks have got as their input, if there is one.
+newest_in: weakref.WeakKeyDictionary[object, list[BaseMessage]] = weakref.WeakKeyDictionary()
 
 
 class Screen:
@@ -124,7 +126,8 @@ class Screen:
         passed = [as_input(event) for event in waiting if trials.identity(event["parts"]) in self._passed]
         messages = list(filter(None, passed))[-1:]
         if any(message.id == NO_INPUT for message in self._step.given):
-            return [message.model_copy(update={"id": NO_INPUT}) for message in messages]
+            messages = [message.model_copy(update={"id": NO_INPUT}) for message in messages]
+        newest_in[_framework.current_run()] = clone(messages)
         return messages
 
     async def ask(self, history: list[BaseMessage], message: BaseMessage) -> BaseMessage | Stop:
@@ -133,9 +136,9 @@ class Screen:
         left = await self._try(self._state, [*history, own], "before_agent", "before_model")
         if isinstance(left, Stop):
             return left
-        said = [each for each in left if role_of(each) == "user"]
-        old = list(map(to_parts, history))
-        candidates = [each for each in said if each.id == own.id] or [m for m in said if to_parts(m) not in old]
+        known = {each.id for each in history}
+        new = [each for each in left if each.id == own.id] or trials.added(left, history, to_parts)
+        candidates = [each for each in new if role_of(each) == "user" and each.id not in known]
         found = trials.counterpart(message.text, candidates, lambda each: each.text)
         return found.model_copy(update={"id": None}) if found else Stop()
 
@@ -222,6 +225,17 @@ class Screen:
         except Exception as error:
             return Stop(error)
         return state
+
+
+def restore_input_id(messages: Sequence[BaseMessage], before_hooks: Sequence[BaseMessage]) -> None:
+    """A hook may have replaced a waiting message by one with another ID, which would be stored a second time."""
+    given = newest_in.get(_framework.current_run())
+    if not given or any(message.id == given[0].id for message in messages):
+        return
+    known = {message.id for message in before_hooks}
+    new = itertools.takewhile(lambda each: role_of(each) == "user" and each.id not in known, reversed(messages))
+    if found := trials.counterpart(given[0].text, list(new), lambda each: each.text):
+        found.id = given[0].id
 
 
 def has_own_fields(state: Mapping[str, Any]) -> bool:

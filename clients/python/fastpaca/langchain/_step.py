@@ -78,6 +78,7 @@ class Step(Run):
         state: Mapping[str, Any],
         metadata: Mapping[str, Any] | None,
         has_checkpointer: bool,
+        before_hooks: Sequence[BaseMessage] = (),
     ) -> None:
         super().__init__(chat, metadata=metadata)
         self.given: list[BaseMessage] = state["messages"]
@@ -91,6 +92,8 @@ class Step(Run):
         # Events since the mark, by ID.
         self.known: dict[str | None, Json] = {}
         self._has_checkpointer = has_checkpointer
+        # The graph's messages when the run began. One that a hook has removed since was trimmed, and stays in the log.
+        self._before_hooks = before_hooks
         self.is_first = not state.get("fastpaca_running")
         self._start, self._mark = self._find_mark(state.get("fastpaca_stored"))
         chat.count_for(self._mark.get("model"))
@@ -426,7 +429,7 @@ class Step(Run):
 
     def _first_dropped(self, log: list[Json]) -> Json | None:
         """The first event that the graph lacks because it has gone back to an earlier state."""
-        ids = {message.id for message in self.messages if message.id}
+        ids = {message.id for message in (*self.messages, *self._before_hooks) if message.id}
         shared_seqs = [event["seq"] for event in log if event.get("id") in ids]
         # What appears later in a run comes from a concurrent run.
         if not self.is_first or not log or not (shared_seqs or self._mark):

@@ -1,0 +1,153 @@
+"""What an application appends or edits meets the guards, in any format and with any metadata, and ends no chat."""
+
+import pytest
+import test_guards
+from fastpaca._adapters.guards import WITHHELD
+from guarded_apps import AgentsSdk, BlockedError, LangChain, LangChainWithSaver, PydanticAI
+from langchain.agents.middleware import before_agent, before_model
+from langchain_core.messages import RemoveMessage
+from langgraph.graph.message import REMOVE_ALL_MESSAGES
+from pydantic_ai import ModelRequest
+from pydantic_ai.capabilities import ProcessHistory
+from support import user
+from test_guards import texts
+from test_guards_once import fail_once
+from test_guards_verdicts import answer, last_request, with_saver
+
+pytestmark = pytest.mark.asyncio
+chat = test_guards.chat
+world = test_guards.world
+
+GUARDS = [
+    *((kind, f"before_model {action}") for kind in (LangChain, LangChainWithSaver) for action in ("masks", "blocks")),
+    *((PydanticAI, f"in_place {action}") for action in ("masks", "blocks")),
+    (AgentsSdk, "callback masks"),
+    (AgentsSdk, "input blocks"),
+]
+
+
+def tool_round(format, results, *said):
+    """A call for each result. In the formats whose results have the user's role, the words `said` follow them."""
+    ids = [f"c{at}" for at in range(len(results))]
+    pairs = list(zip(ids, results, strict=True))
+    if format == "openai-chat":
+        calls = [{"id": id, "type": "function", "function": {"name": "pay", "arguments": "{}"}} for id in ids]
+        answers = [{"role": "tool", "tool_call_id": id, "content": text} for id, text in pairs]
+        return [{"role": "assistant", "tool_calls": calls}, *answers]
+    if format == "ai-sdk":
+        parts = [({"toolCallId": id, "toolName": "pay"}, {"type": "text", "value": text}) for id, text in pairs]
+        calls = [{"type": "tool-call", "input": {}, **part} for part, _ in parts]
+        answers = [{"type": "tool-result", "output": output, **part} for part, output in parts]
+        return [{"role": "assistant", "content": calls}, {"role": "tool", "content": answers}]
+    words = [{"text": text} for text in said]
+    if format == "gemini":
+        calls = [{"functionCall": {"name": "pay", "args": {}}} for _ in ids]
+        answers = [{"functionResponse": {"name": "pay", "response": {"output": text}}} for text in results]
+        return [{"role": "model", "parts": calls}, {"role": "user", "parts": answers + words}]
+    if format == "bedrock":
+        calls = [{"toolUse": {"toolUseId": id, "name": "pay", "input": {}}} for id in ids]
+        answers = [{"toolResult": {"toolUseId": id, "content": [{"text": text}]}} for id, text in pairs]
+    else:
+        calls = [{"type": "tool_use", "id": id, "name": "pay", "input": {}} for id in ids]
+        answers = [{"type": "tool_result", "tool_use_id": id, "content": text} for id, text in pairs]
+        words = [{"type": "text", **each} for each in words]
+    return [{"role": "assistant", "content": calls}, {"role": "user", "content": answers + words}]
+
+
+@pytest.mark.parametrize("results", [["secret1"], ["secret1", "Paid."]])
+@pytest.mark.parametrize("format", ["openai-chat", "ai-sdk", "anthropic", "bedrock", "gemini"])
+async def test_an_appended_result_that_a_guard_blocks_leaves_no_chat_stuck(fastpaca, chat, world, format, results):
+    chat.append(user("Pay."))
+    chat.append(tool_round(format, results, "Thanks."), format=format)
+    app = PydanticAI(world, "in_place blocks", fastpaca, redact_guarded=True)
+    with pytest.raises(BlockedError):
+        await app.run("Well?")
+    await app.run("Well?")
+    assert WITHHELD in last_request(world) and ("Paid." in last_request(world)) == ("Paid." in results)
+    assert ("Thanks." in last_request(world)) == ("Thanks." in str(tool_round(format, results, "Thanks.")))
+    assert "secret1" not in world.requests.read_text() and "secret1" in str(list(chat.events()))
+
+
+@pytest.mark.parametrize(("kind", "guard"), GUARDS)
+async def test_a_users_words_after_a_result_meet_the_guards(fastpaca, world, kind, guard):
+    for format in ("anthropic", "bedrock", "gemini"):
+        chat = fastpaca.conversation(format, format, token_budget=100_000)
+        chat.append(user("Pay."), format="openai-chat")
+        chat.append(tool_round(format, ["Paid."], "Use secret1"))
+        await kind(world, guard, fastpaca, format, redact_guarded=True).run("Well?")
+        # Some formats would join the next message to this one.
+        chat.rewind(next(x["seq"] for x in chat.events(include_taken_back=False) if "Well?" in str(x["parts"])) - 1)
+        assert chat.messages()[2:] == tool_round(format, ["Paid."], *["Use ***"] * ("masks" in guard))[1:], format
+        assert "Paid." in last_request(world) and "secret" not in last_request(world) + str(list(chat.events())), format
+
+
+@pytest.mark.parametrize(("kind", "guard"), GUARDS)
+async def test_an_edit_that_sends_the_adapters_metadata_back_meets_the_guards(fastpaca, chat, world, kind, guard):
+    app = kind(world, guard, fastpaca)
+    fail_once(world)
+    with pytest.raises(ConnectionError):
+        await app.run("Pay.")
+    (stored,) = (event for event in chat.events(include_taken_back=False) if event["role"] == "user")
+    chat.edit(stored["seq"], user("Use secret1") | {"metadata": stored["metadata"]})
+    chat.append(user("Well?"))
+    await answer(app)
+    assert "secret" not in last_request(world) and ("Use ***" in last_request(world)) == ("masks" in guard)
+
+
+@pytest.mark.parametrize(("kind", "guard"), GUARDS)
+async def test_an_applications_own_use_of_an_adapters_key_passes_no_guard(fastpaca, chat, world, kind, guard):
+    keys = ("langchain", "openai_agents", "pydantic_ai")
+    chat.append([user("Use secret1") | {"metadata": dict.fromkeys(keys, value)} for value in ({}, {"trace": 1})])
+    await kind(world, guard, fastpaca).run("Well?")
+    assert "secret" not in last_request(world) and last_request(world).count("Use ***") == 2 * ("masks" in guard)
+
+
+@pytest.mark.parametrize("trims", [False, True])
+@pytest.mark.parametrize(("kind", "guard"), GUARDS[::2])
+async def test_a_mask_that_makes_a_message_equal_to_an_earlier_one_is_no_block(
+    fastpaca, chat, world, kind, guard, trims
+):
+    """These hooks make a new message, so no ID or timestamp tells which one it is."""
+
+    def in_state(state, runtime):
+        *history, new = state["messages"]
+        return {"messages": [RemoveMessage(REMOVE_ALL_MESSAGES), *history * (not trims), app.guard(new.text)]}
+
+    def process(messages):
+        new = ModelRequest.user_text_prompt(app.guard(messages[-1].parts[-1].content))
+        return [*messages[:-1] * (not trims), new]
+
+    def combine(history, new):
+        return history * (not trims) + [item | {"content": app.guard(item["content"])} for item in new]
+
+    class App(kind):
+        def others(self):
+            return [ProcessHistory(process) if kind is PydanticAI else before_agent(in_state)]
+
+    app = App(world, guard, fastpaca, redact_guarded=True)
+    if kind is AgentsSdk:
+        app.config = {"run_config": {"session_input_callback": combine}}
+    await app.run("Use secret1")
+    chat.append(user("Use secret2"))
+    await answer(app)
+    await app.run("Thanks.")
+    assert texts(chat) == ["Use ***", "Done.", "Use ***", "Done.", "Thanks.", "Done."]
+
+
+@pytest.mark.parametrize("is_appended", [False, True])
+@pytest.mark.parametrize("kept", [0, 1, 2])
+async def test_a_hook_that_trims_the_last_turn_from_the_state_rewinds_nothing(fastpaca, chat, kept, is_appended):
+    def trim(state, runtime):
+        *history, new = state["messages"]
+        return {"messages": [RemoveMessage(REMOVE_ALL_MESSAGES), *history[:kept], new]}
+
+    shop = with_saver(fastpaca, before_model(trim))
+    shop.ask("One.")
+    for text in ("Two.", "Three."):
+        if is_appended:
+            chat.append(user(text))
+            shop.reply().wait()
+        else:
+            shop.ask(text)
+    shop.ask("Four.")
+    assert shop.stored() == ["One.", "Done.", "Two.", "Done.", "Three.", "Done.", "Four.", "Done."]
