@@ -32,10 +32,12 @@ def encode(value: Any) -> bytes:
     except ValueError:
         loose = json.dumps(value, default=plain)
         text = json.dumps(json.loads(loose, parse_constant=NOT_FINITE.get), separators=(",", ":"))
-    if "\\ud" in text:
-        # The server rejects half a character, such as an undecodable byte of a file's name.
-        text = ESCAPE.sub(lambda escape: "\\ufffd" if escape[1] else escape[0], text)
-    return text.encode()
+    return well_formed(text).encode()
+
+
+def well_formed(text: str) -> str:
+    """For JSON in ASCII. The server rejects half a character, such as an undecodable byte of a file's name."""
+    return ESCAPE.sub(lambda escape: "\\ufffd" if escape[1] else escape[0], text) if "\\ud" in text else text
 
 
 def plain(value: Any, exclude: set[str] | None = None) -> Any:

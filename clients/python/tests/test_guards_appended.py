@@ -111,14 +111,14 @@ async def test_a_mask_that_makes_a_message_equal_to_an_earlier_one_is_no_block(
 
     def in_state(state, runtime):
         *history, new = state["messages"]
-        return {"messages": [RemoveMessage(REMOVE_ALL_MESSAGES), *history * (not trims), app.guard(new.text)]}
+        return {"messages": [RemoveMessage(REMOVE_ALL_MESSAGES), *history[-trims:], app.guard(new.text)]}
 
     def process(messages):
         new = ModelRequest.user_text_prompt(app.guard(messages[-1].parts[-1].content))
-        return [*messages[:-1] * (not trims), new]
+        return [*messages[:-1][-trims:], new]
 
     def combine(history, new):
-        return history * (not trims) + [item | {"content": app.guard(item["content"])} for item in new]
+        return history[-trims:] + [item | {"content": app.guard(item["content"])} for item in new]
 
     class App(kind):
         def others(self):
@@ -134,20 +134,50 @@ async def test_a_mask_that_makes_a_message_equal_to_an_earlier_one_is_no_block(
     assert texts(chat) == ["Use ***", "Done.", "Use ***", "Done.", "Thanks.", "Done."]
 
 
-@pytest.mark.parametrize("is_appended", [False, True])
-@pytest.mark.parametrize("kept", [0, 1, 2])
-async def test_a_hook_that_trims_the_last_turn_from_the_state_rewinds_nothing(fastpaca, chat, kept, is_appended):
+@pytest.mark.parametrize("keeps", ["all", "the last", "the user's"])
+async def test_a_message_that_a_copying_callback_drops_is_no_copy_of_an_earlier_one(fastpaca, chat, world, keeps):
+    def combine(history, new):
+        items = [dict(item) for item in history + new if "secret" not in str(item)]
+        return {"all": items, "the last": items[-1:]}.get(keeps) or [item for item in items if item["role"] == "user"]
+
+    app = AgentsSdk(world, "callback masks", fastpaca)
+    app.config = {"run_config": {"session_input_callback": combine}}
+    await app.run("One.")
+    chat.append(user("Pay 5."), user("Use secret1"))
+    await app.run("Well?")
+    assert texts(chat) == ["One.", "Done.", "Pay 5.", "Well?", "Done."]
+
+
+async def test_a_hook_that_keeps_only_the_newest_message_rewinds_no_reply_to_an_appended_one(fastpaca, chat):
     def trim(state, runtime):
-        *history, new = state["messages"]
-        return {"messages": [RemoveMessage(REMOVE_ALL_MESSAGES), *history[:kept], new]}
+        return {"messages": [RemoveMessage(REMOVE_ALL_MESSAGES), state["messages"][-1]]}
 
     shop = with_saver(fastpaca, before_model(trim))
     shop.ask("One.")
     for text in ("Two.", "Three."):
-        if is_appended:
-            chat.append(user(text))
-            shop.reply().wait()
-        else:
-            shop.ask(text)
+        chat.append(user(text))
+        shop.reply().wait()
     shop.ask("Four.")
     assert shop.stored() == ["One.", "Done.", "Two.", "Done.", "Three.", "Done.", "Four.", "Done."]
+
+
+async def test_a_hook_that_removes_the_last_reply_still_rewinds_it(fastpaca):
+    def drop(state, runtime):
+        return {"messages": [RemoveMessage(each.id) for each in state["messages"] if each.text == "Rude."]}
+
+    shop = with_saver(fastpaca, before_model(drop))
+    shop.will("Rude.").ask("One.")
+    shop.ask("Two.")
+    assert shop.seen() == ["One.", "Two."]
+
+
+@pytest.mark.parametrize(("kind", "guard"), [GUARDS[0], GUARDS[6]])
+async def test_a_runs_own_input_with_half_a_character_gets_no_trial(fastpaca, chat, world, kind, guard):
+    app = kind(world, guard, fastpaca)
+    fail_once(world)
+    with pytest.raises(ConnectionError):
+        await app.run("a\ud83d b")
+    asked = []
+    app.guard = lambda text: asked.append(text) or text
+    await app.run("Well?")
+    assert asked == ["Well?"]

@@ -137,3 +137,42 @@ async def test_a_hook_that_changes_an_older_shortened_result_destroys_none_of_it
     world.turn.rounds.append(("Wait.", {"k2": "Paid."}))
     await App(world, "in_place masks", fastpaca, **SMALL).run("Pay.")
     assert "Head" not in last_request(world) + transcript(chat) and "in the middle" in log(chat)
+
+
+@pytest.mark.parametrize("call", ["k0", "k1"])
+@pytest.mark.parametrize("hook", ["caps", "replaces a large text", "replaces a repetition"])
+async def test_a_hook_that_cuts_any_long_or_repeated_text_loses_none_of_it(fastpaca, chat, world, hook, call):
+    def guard(text):
+        is_repeated = text[:40] in seen and "word" in text
+        seen.add(text[:40])
+        if hook == "caps":
+            return text[:12_000]
+        return "Left out." if (is_repeated if hook == "replaces a repetition" else len(text) > 12_000) else text
+
+    seen = set()
+    app = PydanticAI(world, "processor masks", fastpaca, **SMALL)
+    app.guard = guard
+    pays(world, call)
+    await app.run("Pay.")
+    assert "word word" in last_request(world) and "in the middle" in transcript(chat)
+
+
+async def test_a_hook_that_replaces_a_result_for_its_middle_still_does(fastpaca, chat, world):
+    app = PydanticAI(world, "processor masks", fastpaca, **SMALL)
+    app.guard = lambda text: "Left out." if "secret" in text else text
+    pays(world, "k0", middle="secret2")
+    await app.run("Pay.")
+    assert "Left out." in last_request(world) and "secret" not in log(chat)
+
+
+async def test_a_mask_that_only_the_shortened_json_gets_stays(fastpaca, chat, world):
+    def guard(value):
+        return value.replace("secret1", "***") if isinstance(value, str) else value | {"debug": None}
+
+    app = PydanticAI(world, "in_place masks", fastpaca, **SMALL)
+    app.guard = guard
+    result = {"mail": "secret1", "rows": list(range(9000)), "debug": 1}
+    world.turn = Turn("Pay.", [("Wait.", {"k0": result})], "Done.", [], "run", None, 0)
+    await app.run("Pay.")
+    await app.run("Well?")
+    assert "secret" not in world.requests.read_text() + transcript(chat) and "4500" in log(chat)

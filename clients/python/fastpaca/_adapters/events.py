@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 
 from .._budget import is_marker as is_marker
 from .._cache import derived
+from .._formats import well_formed
 from .._types import Json
 from .files import files_of
 from .tool_parts import parts_of, steps
@@ -64,7 +65,7 @@ def has_reasoning(message: Json) -> bool:
 
 
 def digest(value: Any) -> str:
-    return hashlib.sha256(SORTED.encode(value).encode()).hexdigest()[:24]
+    return hashlib.sha256(well_formed(SORTED.encode(value)).encode()).hexdigest()[:24]
 
 
 def event(framework: str, id: str, role: str, parts: list[Json], original: Any) -> Json:

@@ -193,17 +193,18 @@ def without_repeats(given: str, left: str) -> str:
 def added(left: Sequence[T], history: Sequence[T], form: Callable[[T], object]) -> list[T]:
     """What the hooks have left besides the history, which they may have copied or trimmed.
 
-    A mask can make a message equal to an earlier one, so each of those accounts for only one, and not for a new ending.
+    A mask can make a message equal to an earlier one. So each of those accounts for only one, and for none after the
+    history's end.
     """
     old = list(map(form, history))
-    ends_alike = list(map(form, left[-2:])) == old[-2:]
+    end = max((at for at, each in enumerate(left, 1) if [form(each)] == old[-1:]), default=len(left))
     found = []
-    for at, each in enumerate(left, 1):
-        if form(each) in old and (ends_alike or at < len(left)):
+    for each in left[:end]:
+        if form(each) in old:
             old.remove(form(each))
         else:
             found.append(each)
-    return found
+    return [*found, *left[end:]]
 
 
 def counterpart(given: str, left: Sequence[T], words: Callable[[T], str]) -> T | None:

@@ -386,13 +386,11 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         if saver and saver.prefix == self._store.prefix and not saver.keeps_messages:
             # The saver writes first. It would create the conversation without the middleware's settings.
             raise ValueError("pass the middleware to the checkpointer instead of the client: FastpacaSaver(middleware)")
-        is_first = not (state.get("fastpaca_running") or self._has_own_start)
-        before_hooks = first_states.get(_framework.current_run(), state)["messages"] if is_first else ()
-        if is_first:
-            restore_input_id(state["messages"], before_hooks)
+        if not (state.get("fastpaca_running") or self._has_own_start):
+            restore_input_id(state["messages"])
         of_run = self._store.configured(ensure_config())
         metadata = of_run.get("conversation_metadata")
-        return Step(self._store.conversation(id, of_run), state, metadata, bool(checkpointer), before_hooks)
+        return Step(self._store.conversation(id, of_run), state, metadata, bool(checkpointer))
 
     async def _check_turn(self, id: str, config: RunnableConfig, options: ReplyOptions) -> None:
         """Rejects a run before the graph starts. A checkpointer would keep its input, and pass it to a later run."""

@@ -63,6 +63,8 @@ class Mark(TypedDict, total=False):
     # The graph's last message, and a digest of all messages up to it.
     id: str | None
     digest: str
+    # If the graph has no message but a waiting one as its input: that one's ID.
+    input: str | None
     # For the ID of a first message that has none.
     seed: str
     # Of the model call. An earlier release saved a receipt of its own as `receipt`.
@@ -78,7 +80,6 @@ class Step(Run):
         state: Mapping[str, Any],
         metadata: Mapping[str, Any] | None,
         has_checkpointer: bool,
-        before_hooks: Sequence[BaseMessage] = (),
     ) -> None:
         super().__init__(chat, metadata=metadata)
         self.given: list[BaseMessage] = state["messages"]
@@ -92,8 +93,6 @@ class Step(Run):
         # Events since the mark, by ID.
         self.known: dict[str | None, Json] = {}
         self._has_checkpointer = has_checkpointer
-        # The graph's messages when the run began. One that a hook has removed since was trimmed, and stays in the log.
-        self._before_hooks = before_hooks
         self.is_first = not state.get("fastpaca_running")
         self._start, self._mark = self._find_mark(state.get("fastpaca_stored"))
         chat.count_for(self._mark.get("model"))
@@ -259,7 +258,7 @@ class Step(Run):
         if not window or not self.base:
             return {}
         newest = max(window, key=lambda event: event["seq"])
-        return {
+        mark: Mark = {
             "conversation": self.chat.id,
             "version": self.base["version"],
             "seq": newest["seq"],
@@ -268,6 +267,9 @@ class Step(Run):
             "digest": self._digest(len(self.messages)),
             "seed": self._seed,
         }
+        if not self.messages and self.given and str(self.given[-1].id).startswith(NO_INPUT):
+            mark["input"] = self.given[-1].id
+        return mark
 
     async def check_turn(self, window: list[Json]) -> None:
         """Raises if the window has lost the newest user message or results. Earlier steps have checked the others."""
@@ -286,6 +288,9 @@ class Step(Run):
 
     def _find_mark(self, saved: Mark | None) -> tuple[int, Mark]:
         """The newest mark, and the number of messages that it covers."""
+        if saved and self.is_first and "input" in saved and all(each.id != saved["input"] for each in self.given):
+            # A hook has trimmed all that the mark covers, so a missing response does not show that the graph went back.
+            saved = None
         for at in reversed(range(len(self.messages))):
             message = self.messages[at]
             if saved and saved.get("id") == message.id and saved.get("conversation", self.chat.id) == self.chat.id:
@@ -429,7 +434,7 @@ class Step(Run):
 
     def _first_dropped(self, log: list[Json]) -> Json | None:
         """The first event that the graph lacks because it has gone back to an earlier state."""
-        ids = {message.id for message in (*self.messages, *self._before_hooks) if message.id}
+        ids = {message.id for message in self.messages if message.id}
         shared_seqs = [event["seq"] for event in log if event.get("id") in ids]
         # What appears later in a run comes from a concurrent run.
         if not self.is_first or not log or not (shared_seqs or self._mark):

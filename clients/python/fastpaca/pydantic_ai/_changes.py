@@ -7,6 +7,7 @@ the hooks have seen that in earlier runs.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
@@ -36,6 +37,8 @@ Piece = m.ModelResponse | m.ToolReturnPart | m.UserPromptPart
 # The timestamp of a response or a prompt. For a result, that of its response and the call's ID. For the `content` of a
 # tool, that of its response and its position in the round.
 Key = tuple[datetime | None, str | int | None]
+# Also in JSON that has no spaces.
+WORD = re.compile(r'[^\s"\\,:{}\[\]]+')
 
 
 class Checked(NamedTuple):
@@ -169,8 +172,8 @@ def is_nearer(piece: Piece, one: Piece, other: Piece) -> bool:
 
 def skips_mask(whole: m.ModelMessage, short: Piece, masked: m.ModelMessage) -> bool:
     """Whether the hooks have left a word in the `whole` result that they have `masked` in the `short` one."""
-    hidden = set(words_of(short).split()) - set(words_of(*masked.parts).split())
-    return not hidden.isdisjoint(words_of(*whole.parts).split())
+    before, after, left = (set(WORD.findall(words_of(*parts))) for parts in ([short], masked.parts, whole.parts))
+    return bool((before - after) & left)
 
 
 def own_message(event: Json) -> m.ModelMessage | None:

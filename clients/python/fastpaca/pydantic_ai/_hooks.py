@@ -62,7 +62,7 @@ from ._roles import lay_out
 from ._run import Drift, Recorder, is_waiting
 from ._screen import RESPONSES, LastRound, Screen, Trial, follow_verdicts
 from ._turn import after_last_response
-from ._whole import try_whole
+from ._whole import WholeResults
 
 T = TypeVar("T")
 
@@ -245,7 +245,8 @@ class RunHistory(AbstractCapability[Any]):
         passed = {result.tool_call_id: result for result in results if result.tool_call_id in calls}
         if not (passed and trial.around_request):
             return {}
-        return await try_whole(trial, round, await self._do(guards.last_turn(self._chat)), passed, are_new=are_new)
+        turn = await self._do(guards.last_turn(self._chat))
+        return await WholeResults(trial, round, turn, passed, are_new=are_new).check()
 
     async def _check_admitted(self, ctx: RunContext[Any]) -> None:
         if not self._screen.unadmitted(ctx, self._recorder.window.events):

@@ -19,48 +19,71 @@ from ._messages import converted
 from ._repeats import unwrap_repeats
 from ._screen import LastRound, Trial
 
+# By the ID of their call.
+Results = dict[str, m.ModelMessage]
 
-async def try_whole(
-    trial: Trial, round: LastRound, turn: list[Json], passed: Mapping[str, m.ToolReturnPart], *, are_new: bool
-) -> dict[str, Checked]:
-    """By call: what replaces each result that the hooks mask or block, after they have `passed` its shortened form.
 
-    Unless the results `are_new`, the hooks of a failed run may have changed them already.
-    """
-    stored = {part.tool_call_id: x for x in converted(turn) for part in x.parts if isinstance(part, m.ToolReturnPart)}
-    whole = {call: stored[call] for call in passed if call in stored}
+class WholeResults:
+    """The hooks have `passed` their shortened forms. Unless they `are_new`, a failed run's may have changed them."""
 
-    def given(replaced: set[str]) -> list[m.ModelMessage]:
-        results = {call: stand_in(passed[call], x) if call in replaced else x for call, x in whole.items()}
-        return round.with_results(results).messages()
+    def __init__(
+        self, trial: Trial, round: LastRound, turn: list[Json], passed: Mapping[str, m.ToolReturnPart], *, are_new: bool
+    ) -> None:
+        self._trial = trial
+        self._round = round
+        self._passed = passed
+        self._are_new = are_new
+        stored = {p.tool_call_id: x for x in converted(turn) for p in x.parts if isinstance(p, m.ToolReturnPart)}
+        self._whole = {call: stored[call] for call in passed if call in stored}
+        self._stand_ins = {call: stand_in(passed[call], whole) for call, whole in self._whole.items()}
 
-    async def ask(replaced: set[str]) -> list[m.ModelMessage] | Stop:
+    async def check(self) -> dict[str, Checked]:
+        """By call: what replaces each result that the hooks mask or block."""
+        blocked: dict[str, Stop] = {}
+        if isinstance(left := await self._ask(set()), Stop):
+            blocked = await trials.blocked_results(list(self._whole), self._ask, None)
+            left = await self._ask(set(blocked)) if len(blocked) < len(self._whole) else {}
+        if isinstance(left, Stop):
+            self._warn(f"raised {type(left.error).__name__}")
+            left = {}
+        masked = {call: x for call, x in left.items() if call not in blocked and x is not self._whole[call]}
+        if cut := await self._cut_whatever_they_say(masked, set(blocked)):
+            self._warn("cut or replaced a harmless text too")
+        short = {call: replace(self._whole[call], parts=[self._passed[call]]) for call in blocked}
+        return {call: Checked(x, blocked.get(call)) for call, x in (masked | short).items() if call not in cut}
+
+    async def _cut_whatever_they_say(self, masked: Results, blocked: set[str]) -> set[str]:
+        """A hook may cap a text's length, or replace a result that it has met before. Neither is a mask."""
+        losses = {call: loss for call, x in masked.items() if (loss := length(self._whole[call]) - length(x)) > 0}
+        if not losses or isinstance(left := await self._ask(blocked | set(losses)), Stop):
+            return set()
+        return {call for call, loss in losses.items() if length(self._stand_ins[call]) - length(left[call]) > loss / 2}
+
+    async def _ask(self, replaced: set[str]) -> Results | Stop:
+        """What the hooks make of the results, with stand-ins for some."""
+        results = self._whole | {call: self._stand_ins[call] for call in replaced}
+        given = self._round.with_results(results).messages()
         # A hook may expect a prompt at a run's first step.
-        return await trial.of_request(given(replaced), trial.ctx.run_step + (not are_new))
+        left = await self._trial.of_request(given, self._trial.ctx.run_step + (not self._are_new))
+        if isinstance(left, Stop):
+            return left
+        if not self._are_new:
+            unwrap_repeats(left, given)
+        changed = dict(pieces(left))
+        new = {id(old): changed[key] for key, old in pieces(given) if key in changed}
+        return {call: with_pieces(result, new) for call, result in results.items()}
 
-    blocked: dict[str, Stop] = {}
-    if isinstance(left := await ask(set()), Stop):
-        blocked = await trials.blocked_results(list(whole), ask, None)
-        left = await ask(set(blocked)) if len(blocked) < len(whole) else []
-    if isinstance(left, Stop):
-        message = "The hooks have raised %s at a long result in %r, so they have checked only its beginning and end."
-        log.warning(message, type(left.error).__name__, trial.ctx.conversation_id)
-        left = []
-    if not are_new:
-        unwrap_repeats(left, given(set()))
-    changed = dict(pieces(left))
-    new = {id(old): changed[key] for key, old in pieces(given(set(blocked))) if key in changed}
-    checked = {}
-    for call, message in whole.items():
-        if call in blocked:
-            checked[call] = Checked(replace(message, parts=[passed[call]]), blocked[call])
-        elif (masked := with_pieces(message, new)) is not message:
-            checked[call] = Checked(masked)
-    return checked
+    def _warn(self, outcome: str) -> None:
+        message = "Only the beginning and the end of a long result in %r are checked. At its full length, the hooks %s."
+        log.warning(message, self._trial.ctx.conversation_id, outcome)
+
+
+def length(result: m.ModelMessage) -> int:
+    return len(words_of(*result.parts))
 
 
 def stand_in(passed: m.ToolReturnPart, whole: m.ModelMessage) -> m.ModelMessage:
     """A text that has passed, repeated to the result's length. So a limit on the size is not taken for a verdict."""
     words = words_of(passed) or " "
-    length = len(words_of(*whole.parts))
-    return m.ModelRequest([replace(passed, content=(words * (length // len(words) + 1))[:length])])
+    size = length(whole)
+    return m.ModelRequest([replace(passed, content=(words * (size // len(words) + 1))[:size])])
