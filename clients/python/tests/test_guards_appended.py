@@ -6,6 +6,7 @@ from fastpaca._adapters.guards import WITHHELD
 from guarded_apps import AgentsSdk, BlockedError, LangChain, LangChainWithSaver, PydanticAI
 from langchain.agents.middleware import before_agent, before_model
 from langchain_core.messages import RemoveMessage
+from langchain_shop import calls
 from langgraph.graph.message import REMOVE_ALL_MESSAGES
 from pydantic_ai import ModelRequest
 from pydantic_ai.capabilities import ProcessHistory
@@ -161,14 +162,24 @@ async def test_a_hook_that_keeps_only_the_newest_message_rewinds_no_reply_to_an_
     assert shop.stored() == ["One.", "Done.", "Two.", "Done.", "Three.", "Done.", "Four.", "Done."]
 
 
-async def test_a_hook_that_removes_the_last_reply_still_rewinds_it(fastpaca):
+@pytest.mark.parametrize("way", ["input", "appended", "both"])
+@pytest.mark.parametrize("count", [1, 3, 4])
+async def test_a_hook_that_removes_the_last_reply_takes_no_waiting_message_with_it(fastpaca, chat, count, way):
     def drop(state, runtime):
-        return {"messages": [RemoveMessage(each.id) for each in state["messages"] if each.text == "Rude."]}
+        *history, _ = state["messages"]
+        is_rude = any(message.text == "Rude." for message in history)
+        return {"messages": [RemoveMessage(message.id) for message in history[-count:] if is_rude]}
 
     shop = with_saver(fastpaca, before_model(drop))
-    shop.will("Rude.").ask("One.")
-    shop.ask("Two.")
-    assert shop.seen() == ["One.", "Two."]
+    shop.ask("Hello.")
+    shop.will(calls("pay"), "Rude.").ask("Pay.")
+    said = [*shop.stored()[:-count], "Two.", *["And?"] * (way == "both")]
+    if way != "input":
+        chat.append(user("Two."))
+    shop.reply().wait() if way == "appended" else shop.ask("Two." if way == "input" else "And?")
+    assert shop.seen() == said
+    shop.ask("Three.")
+    assert shop.stored() == [*said, "Done.", "Three.", "Done."]
 
 
 @pytest.mark.parametrize(("kind", "guard"), [GUARDS[0], GUARDS[6]])

@@ -386,11 +386,13 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         if saver and saver.prefix == self._store.prefix and not saver.keeps_messages:
             # The saver writes first. It would create the conversation without the middleware's settings.
             raise ValueError("pass the middleware to the checkpointer instead of the client: FastpacaSaver(middleware)")
+        before_hooks: Sequence[BaseMessage] = ()
         if not (state.get("fastpaca_running") or self._has_own_start):
-            restore_input_id(state["messages"])
+            before_hooks = first_states.get(_framework.current_run(), state)["messages"]
+            restore_input_id(state["messages"], before_hooks)
         of_run = self._store.configured(ensure_config())
         metadata = of_run.get("conversation_metadata")
-        return Step(self._store.conversation(id, of_run), state, metadata, bool(checkpointer))
+        return Step(self._store.conversation(id, of_run), state, metadata, bool(checkpointer), before_hooks)
 
     async def _check_turn(self, id: str, config: RunnableConfig, options: ReplyOptions) -> None:
         """Rejects a run before the graph starts. A checkpointer would keep its input, and pass it to a later run."""

@@ -227,13 +227,12 @@ class Screen:
         return state
 
 
-def restore_input_id(messages: Sequence[BaseMessage]) -> None:
+def restore_input_id(messages: Sequence[BaseMessage], before_hooks: Sequence[BaseMessage]) -> None:
     """A hook may have replaced a waiting message by one with another ID, which would be stored a second time."""
-    run = _framework.current_run()
-    given = newest_in.get(run)
+    given = newest_in.get(_framework.current_run())
     if not given or any(message.id == given[0].id for message in messages):
         return
-    known = {message.id for message in first_states[run]["messages"]}
+    known = {message.id for message in before_hooks}
     new = itertools.takewhile(lambda each: role_of(each) == "user" and each.id not in known, reversed(messages))
     if found := trials.counterpart(given[0].text, list(new), lambda each: each.text):
         found.id = given[0].id

@@ -80,6 +80,7 @@ class Step(Run):
         state: Mapping[str, Any],
         metadata: Mapping[str, Any] | None,
         has_checkpointer: bool,
+        before_hooks: Sequence[BaseMessage] = (),
     ) -> None:
         super().__init__(chat, metadata=metadata)
         self.given: list[BaseMessage] = state["messages"]
@@ -93,6 +94,8 @@ class Step(Run):
         # Events since the mark, by ID.
         self.known: dict[str | None, Json] = {}
         self._has_checkpointer = has_checkpointer
+        # At a run's first step: the IDs of the graph's messages before any hook.
+        self._before_hooks = {message.id for message in before_hooks if message.id}
         self.is_first = not state.get("fastpaca_running")
         self._start, self._mark = self._find_mark(state.get("fastpaca_stored"))
         chat.count_for(self._mark.get("model"))
@@ -472,6 +475,9 @@ class Step(Run):
             version = await self._version()
             log = [event async for event in self.chat.events(versions=True)]
             dropped = self._first_dropped(log)
+            if dropped and await self._remove_before_waiting(dropped, log):
+                await self._mask([event async for event in self.chat.events(versions=True)])
+                return True
             if not (undone := self._first_edited(log) or dropped):
                 return attempt > 1
             is_guarded = not dropped and (not self.is_first or undone in unseen_results(log))
@@ -492,6 +498,17 @@ class Step(Run):
                 # Parallel tool calls go back at the same time.
                 if rejection.code not in ("conflict", "replying") or attempt == ATTEMPTS_MAX:
                     raise
+        return True
+
+    async def _remove_before_waiting(self, dropped: Json, log: list[Json]) -> bool:
+        """If a hook has removed messages, a rewind would also take those that wait after them."""
+        later = [event for event in transcript(log) if event["seq"] >= dropped["seq"]]
+        gone = self._before_hooks - {message.id for message in self.messages}
+        if dropped.get("id") not in gone or not guards.unguarded(FRAMEWORK, later):
+            return False
+        # A result is removed with its call.
+        removed = [event for event in later if event.get("id") in gone and not has_results(event)]
+        await guards.carry_out(self.chat, [guards.Verdict(event["seq"], None, is_own=False) for event in removed])
         return True
 
     def _returning(self, log: list[Json], kept: list[Json], *, has_dropped: bool) -> list[Json]:
