@@ -5,7 +5,7 @@ import test_guards
 from fastpaca._adapters.guards import WITHHELD
 from guarded_apps import AgentsSdk, BlockedError, LangChain, LangChainWithSaver, PydanticAI
 from langchain.agents.middleware import before_agent, before_model
-from langchain_core.messages import RemoveMessage
+from langchain_core.messages import AIMessage, RemoveMessage
 from langchain_shop import calls
 from langgraph.graph.message import REMOVE_ALL_MESSAGES
 from pydantic_ai import ModelRequest
@@ -180,6 +180,20 @@ async def test_a_hook_that_removes_the_last_reply_takes_no_waiting_message_with_
     assert shop.seen() == said
     shop.ask("Three.")
     assert shop.stored() == [*said, "Done.", "Three.", "Done."]
+
+
+async def test_a_hook_that_replaces_the_last_reply_keeps_it_before_a_waiting_message(fastpaca, chat):
+    def soften(state, runtime):
+        messages = [AIMessage("Sorry.") if message.text == "Rude." else message for message in state["messages"]]
+        return {"messages": [RemoveMessage(REMOVE_ALL_MESSAGES), *messages]}
+
+    shop = with_saver(fastpaca, before_model(soften))
+    shop.will("Rude.").ask("One.")
+    chat.append(user("Two."))
+    shop.reply().wait()
+    assert shop.seen() == ["One.", "Sorry.", "Two."]
+    shop.ask("Three.")
+    assert shop.stored() == ["One.", "Sorry.", "Two.", "Done.", "Three.", "Done."]
 
 
 @pytest.mark.parametrize(("kind", "guard"), [GUARDS[0], GUARDS[6]])

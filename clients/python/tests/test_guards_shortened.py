@@ -162,7 +162,15 @@ async def test_a_hook_that_replaces_a_result_for_its_middle_still_does(fastpaca,
     app.guard = lambda text: "Left out." if "secret" in text else text
     pays(world, "k0", middle="secret2")
     await app.run("Pay.")
-    assert "Left out." in last_request(world) and "secret" not in log(chat)
+    assert "Left out." in last_request(world) and "secret" not in transcript(chat) and "in the middle" in log(chat)
+
+
+async def test_a_harmless_text_that_resembles_a_masked_one_keeps_no_mask_from_the_whole_result(fastpaca, chat, world):
+    app = PydanticAI(world, "processor masks", fastpaca, **SMALL)
+    app.guard = lambda text: text.replace("https://secret1", "[link]")
+    pays(world, "k0", "https://secret1", "https://harmless")
+    await app.run("Pay.")
+    assert "https://harmless" in transcript(chat) and "secret" not in log(chat)
 
 
 async def test_a_mask_that_only_the_shortened_json_gets_stays(fastpaca, chat, world):

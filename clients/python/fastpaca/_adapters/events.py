@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
@@ -25,6 +26,9 @@ JsonPath = list[str | int]
 SHARED_LENGTH_MIN = 100
 # What a read says about an event's place in the log.
 LOG_FIELDS = ("seq", "inserted_at", "token_count", "taken_back", "copy_of", "versions", "next_versions")
+# In an adapter's metadata of a user message that has no digest of its stored parts.
+TEXT_DIGEST = "text_digest"
+SURROGATE = re.compile(r"[\ud800-\udfff]")
 SORTED = json.JSONEncoder(sort_keys=True)
 URL_SAFE = str.maketrans("+/", "-_")
 
@@ -65,7 +69,12 @@ def has_reasoning(message: Json) -> bool:
 
 
 def digest(value: Any) -> str:
-    return hashlib.sha256(well_formed(SORTED.encode(value)).encode()).hexdigest()[:24]
+    return hashlib.sha256(SORTED.encode(value).encode()).hexdigest()[:24]
+
+
+def text_digest(parts: list[Json]) -> str:
+    """That of the text as the server stores it."""
+    return digest(well_formed(json.dumps(text_of(parts))))
 
 
 def event(framework: str, id: str, role: str, parts: list[Json], original: Any) -> Json:
@@ -81,6 +90,9 @@ def event(framework: str, id: str, role: str, parts: list[Json], original: Any) 
     for path, _ in shared:
         at(original, path[:-1])[path[-1]] = None
     kept = {"original": original, "shared": shared, "digest": digest(parts)}
+    if role == "user" and SURROGATE.search(text_of(parts)):
+        # The stored parts will not match their digest.
+        kept[TEXT_DIGEST] = text_digest(parts)
     return {"id": id, "role": role, "content": parts, "metadata": {framework: kept}}
 
 

@@ -18,7 +18,7 @@ from .._http import Refused, Unreachable, log, patient
 from .._outage import Outage
 from .._types import EditOptions, Format, Json
 from .chat import Chat
-from .events import digest, is_whole, kept_by, text_of
+from .events import TEXT_DIGEST, is_whole, kept_by, text_digest, text_of
 from .files import files_of
 from .run import patience_of
 from .tool_parts import RESULTS, parts_of
@@ -28,8 +28,6 @@ WITHHELD = "The tool has run, but a guard has withheld its result."
 BY_HOOK = "by_hook"
 # In Pydantic AI's: the event is a further piece of one response, so its model has not seen the results before it.
 CONTINUES = "continues"
-# In the Agents SDK's: the digest of a user message's text. That adapter keeps no original.
-TEXT_DIGEST = "text_digest"
 # In an event from `unguarded`: its tool results, which Anthropic's format puts before the user's words.
 RESULTS_APART = "fastpaca_results"
 
@@ -52,7 +50,7 @@ class Verdict(NamedTuple):
     stop: Stop | None = None
     # Whether that text is this run's, or one that this run replies to.
     is_own: bool = True
-    # False if the edit was made from a window's shortened form, so that only the original has the rest.
+    # False if the edit lacks much that the hooks may not object to, as when it was made from a shortened form.
     is_whole: bool = True
 
 
@@ -78,10 +76,10 @@ def unguarded(framework: str, events: Sequence[Json]) -> list[Json]:
 def is_input(framework: str, event: Json) -> bool:
     """The adapter's key is no proof: an application that edits a message may send its metadata back with a new text."""
     kept = kept_by(framework, event)
-    if not kept.get("is_input"):
-        return is_whole(framework, event)
-    # Releases up to 0.5.0 have stored no digest.
-    return kept.get(TEXT_DIGEST) in (None, digest(text_of(event["parts"])))
+    if kept.get(TEXT_DIGEST) == text_digest(event["parts"]) or is_whole(framework, event):
+        return True
+    # Up to release 0.5.0, the Agents SDK's adapter has stored no digest.
+    return "is_input" in kept and TEXT_DIGEST not in kept
 
 
 def unseen(events: Sequence[Json]) -> list[Json]:
@@ -157,7 +155,7 @@ async def handle_original(chat: Chat, verdict: Verdict) -> None:
     if not verdict.is_own:
         advice = "It is from an earlier run: redact it."
     elif not verdict.is_whole:
-        advice = "The hooks have changed only its shortened form, so the transcript lacks the rest."
+        advice = "The transcript lacks much of that long text, which may be harmless."
     elif verdict.stop and not verdict.stop.is_at_text:
         advice = "The hooks have also stopped at a notice in its place, so the text may be harmless."
     elif not chat.redacts_guarded:

@@ -508,6 +508,10 @@ class Step(Run):
             return False
         # A result is removed with its call.
         removed = [event for event in later if event.get("id") in gone and not has_results(event)]
+        new = [m for m in self.messages if m.type == "ai" and m.id not in self._before_hooks and not call_ids(m)]
+        if len(new) == len(removed) == 1 and ends_turn(removed[0]):
+            # It is a replacement, which can keep its place only as an edit.
+            new[0].id = removed.pop()["id"]
         await guards.carry_out(self.chat, [guards.Verdict(event["seq"], None, is_own=False) for event in removed])
         return True
 

@@ -10,9 +10,8 @@ from itertools import pairwise
 from typing import cast
 
 from .._adapters import Chat
-from .._adapters.events import digest, is_rewritten, text_of
+from .._adapters.events import TEXT_DIGEST, is_rewritten, text_digest, text_of
 from .._adapters.files import files_of, is_url
-from .._adapters.guards import TEXT_DIGEST
 from .._adapters.run import EVENTS_MAX
 from .._adapters.tool_parts import has_calls, has_results
 from .._budget import is_models, is_note, with_metadata
@@ -72,7 +71,7 @@ def to_event(item: Json) -> Json:
         kept: Json = {"is_input": True}
         # The server decides about content of another shape.
         with suppress(KeyError, TypeError):
-            kept[TEXT_DIGEST] = digest(text_of(parts_of(item)))
+            kept[TEXT_DIGEST] = text_digest(parts_of(item))
         return with_metadata(item, **{FRAMEWORK: kept})
     is_readable = item.keys() & {"role", "type"}
     return item if is_readable else {"role": "assistant", "parts": [{"type": OPAQUE, "data": item}]}

@@ -37,8 +37,6 @@ Piece = m.ModelResponse | m.ToolReturnPart | m.UserPromptPart
 # The timestamp of a response or a prompt. For a result, that of its response and the call's ID. For the `content` of a
 # tool, that of its response and its position in the round.
 Key = tuple[datetime | None, str | int | None]
-# Also in JSON that has no spaces.
-WORD = re.compile(r'[^\s"\\,:{}\[\]]+')
 
 
 class Checked(NamedTuple):
@@ -116,7 +114,9 @@ class Changes:
             # The shortened result includes the tool's `content`.
             masked = replace(masked, parts=masked.parts[:1])  # type: ignore[arg-type]
         if whole and (whole.stop or not (shown and skips_mask(whole.message, shown, masked))):
-            return guards.Verdict(event["seq"], edit_of(event, whole.message), "ai-sdk", whole.stop)
+            # If only a trial has cut it, the cause may be its size.
+            is_whole = bool(whole.stop) or masked is not old or not is_cut(old, whole.message)
+            return guards.Verdict(event["seq"], edit_of(event, whole.message), "ai-sdk", whole.stop, is_whole=is_whole)
         if masked is old:
             return None
         # Results and prompts are new to the hooks, even if an earlier run has stored them.
@@ -164,6 +164,15 @@ def words_of(*parts: object) -> str:
     return shared.text_of([each for part in parts if isinstance(part, Piece) for each in content_of(part)])
 
 
+def length(result: m.ModelMessage) -> int:
+    return len(words_of(*result.parts))
+
+
+def is_cut(result: m.ModelMessage, left: m.ModelMessage) -> bool:
+    """Whether it has lost more than masks usually take."""
+    return length(left) < 0.9 * length(result)
+
+
 def is_nearer(piece: Piece, one: Piece, other: Piece) -> bool:
     """Whether its size is nearer to the `one`'s. Nothing else tells which of them a hook has made it from."""
     size, *sizes = (len(json.dumps(content_of(each))) for each in (piece, one, other))
@@ -172,7 +181,9 @@ def is_nearer(piece: Piece, one: Piece, other: Piece) -> bool:
 
 def skips_mask(whole: m.ModelMessage, short: Piece, masked: m.ModelMessage) -> bool:
     """Whether the hooks have left a word in the `whole` result that they have `masked` in the `short` one."""
-    before, after, left = (set(WORD.findall(words_of(*parts))) for parts in ([short], masked.parts, whole.parts))
+    # The JSON of a structured result has no spaces.
+    word = r"\S+" if isinstance(getattr(whole.parts[0], "content", ""), str) else r'[^\s"\\,{}\[\]]+'
+    before, after, left = (set(re.findall(word, words_of(*parts))) for parts in ([short], masked.parts, whole.parts))
     return bool((before - after) & left)
 
 

@@ -14,7 +14,7 @@ from .._adapters import trials
 from .._adapters.guards import Stop
 from .._http import log
 from .._types import Json
-from ._changes import Checked, pieces, with_pieces, words_of
+from ._changes import Checked, is_cut, length, pieces, with_pieces, words_of
 from ._messages import converted
 from ._repeats import unwrap_repeats
 from ._screen import LastRound, Trial
@@ -48,7 +48,7 @@ class WholeResults:
             left = {}
         masked = {call: x for call, x in left.items() if call not in blocked and x is not self._whole[call]}
         if cut := await self._cut_whatever_they_say(masked, set(blocked)):
-            self._warn("cut or replaced a harmless text too")
+            self._warn("cut or replaced it, apparently for its size")
         short = {call: replace(self._whole[call], parts=[self._passed[call]]) for call in blocked}
         return {call: Checked(x, blocked.get(call)) for call, x in (masked | short).items() if call not in cut}
 
@@ -56,7 +56,7 @@ class WholeResults:
         """A hook may cap a text's length, or replace a result that it has met before. Neither is a mask."""
         losses = {call: loss for call, x in masked.items() if (loss := length(self._whole[call]) - length(x)) > 0}
         if not losses or isinstance(left := await self._ask(blocked | set(losses)), Stop):
-            return set()
+            return {call for call in losses if is_cut(self._whole[call], masked[call])}
         return {call for call, loss in losses.items() if length(self._stand_ins[call]) - length(left[call]) > loss / 2}
 
     async def _ask(self, replaced: set[str]) -> Results | Stop:
@@ -76,10 +76,6 @@ class WholeResults:
     def _warn(self, outcome: str) -> None:
         message = "Only the beginning and the end of a long result in %r are checked. At its full length, the hooks %s."
         log.warning(message, self._trial.ctx.conversation_id, outcome)
-
-
-def length(result: m.ModelMessage) -> int:
-    return len(words_of(*result.parts))
 
 
 def stand_in(passed: m.ToolReturnPart, whole: m.ModelMessage) -> m.ModelMessage:
