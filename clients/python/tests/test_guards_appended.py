@@ -6,7 +6,7 @@ from fastpaca._adapters.guards import WITHHELD
 from guarded_apps import AgentsSdk, BlockedError, LangChain, LangChainWithSaver, PydanticAI
 from langchain.agents.middleware import before_agent, before_model
 from langchain_core.messages import AIMessage, RemoveMessage
-from langchain_shop import calls
+from langchain_shop import OutageError, calls, fail
 from langgraph.graph.message import REMOVE_ALL_MESSAGES
 from pydantic_ai import ModelRequest
 from pydantic_ai.capabilities import ProcessHistory
@@ -182,7 +182,8 @@ async def test_a_hook_that_removes_the_last_reply_takes_no_waiting_message_with_
     assert shop.stored() == [*said, "Done.", "Three.", "Done."]
 
 
-async def test_a_hook_that_replaces_the_last_reply_keeps_it_before_a_waiting_message(fastpaca, chat):
+@pytest.mark.parametrize("fails", [False, True])
+async def test_a_hook_that_replaces_the_last_reply_keeps_it_before_a_waiting_message(fastpaca, chat, fails):
     def soften(state, runtime):
         messages = [AIMessage("Sorry.") if message.text == "Rude." else message for message in state["messages"]]
         return {"messages": [RemoveMessage(REMOVE_ALL_MESSAGES), *messages]}
@@ -190,6 +191,9 @@ async def test_a_hook_that_replaces_the_last_reply_keeps_it_before_a_waiting_mes
     shop = with_saver(fastpaca, before_model(soften))
     shop.will("Rude.").ask("One.")
     chat.append(user("Two."))
+    if fails:
+        with pytest.raises(OutageError):
+            shop.will([fail]).reply().wait()
     shop.reply().wait()
     assert shop.seen() == ["One.", "Sorry.", "Two."]
     shop.ask("Three.")

@@ -504,11 +504,15 @@ class Step(Run):
         """If a hook has removed messages, a rewind would also take those that wait after them."""
         later = [event for event in transcript(log) if event["seq"] >= dropped["seq"]]
         gone = self._before_hooks - {message.id for message in self.messages}
+        known = {event.get("id") for event in log}
+        new = [m for m in self.messages[self._start :] if m.type == "ai" and m.id not in known and not call_ids(m)]
+        if "id" in dropped and shared.is_whole(FRAMEWORK, dropped) and [dropped["parts"]] == list(map(to_parts, new)):
+            # A run has stored that replacement, and then failed.
+            gone.add(dropped["id"])
         if dropped.get("id") not in gone or not guards.unguarded(FRAMEWORK, later):
             return False
         # A result is removed with its call.
         removed = [event for event in later if event.get("id") in gone and not has_results(event)]
-        new = [m for m in self.messages if m.type == "ai" and m.id not in self._before_hooks and not call_ids(m)]
         if len(new) == len(removed) == 1 and ends_turn(removed[0]):
             # It is a replacement, which can keep its place only as an edit.
             new[0].id = removed.pop()["id"]
