@@ -254,12 +254,13 @@ impl Server {
         );
 
         let in_data_dir = |source| StartError::DataDir { dir: config.data_dir.display().to_string(), source };
+        // Its lock comes first, so that a second process overwrites no file of a running node.
+        let journal = RealDisk::open(&config.data_dir.join("journal"))?;
         let node_id = node_id(&config.data_dir).map_err(in_data_dir)?;
         let (file, membership) = DurableFile::open(&config.data_dir).map_err(in_data_dir)?;
         if config.replace && config.cluster_seeds.is_empty() && membership.cluster().is_none() {
             return Err(StartError::ReplaceWithoutSeeds);
         }
-        let journal = RealDisk::open(&config.data_dir.join("journal"))?;
         if membership.cluster().is_some() && journal::oldest_segment(&journal).map_err(in_data_dir)?.is_none()
         {
             return Err(StartError::JournalGone { dir: config.data_dir.display().to_string() });

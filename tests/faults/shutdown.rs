@@ -1,5 +1,5 @@
 //! SIGTERM: the server finishes its requests, closes streams with 1001 and exits with 0. A second signal ends
-//! it immediately.
+//! it immediately. Until it has ended, no other process may use its directory.
 
 use std::time::{Duration, Instant};
 
@@ -70,4 +70,22 @@ async fn a_second_signal_ends_it_immediately() {
     process.terminate();
     let status = process.wait_exit(MARGIN).expect("the second signal ends it");
     assert!(begin.elapsed() < MARGIN && !status.success(), "it ended with {status}");
+}
+
+/// It would put an outdated copy of the node's membership in place, or make the node's own write of it fail.
+#[test]
+fn a_second_process_changes_no_file_of_a_running_node() {
+    let dir = test_dir();
+    let node = small_node(&dir);
+    let _running = node.start().unwrap();
+    let starts = || {
+        let saved = std::fs::read(node.data_dir().join("cluster.json")).unwrap();
+        serde_json::from_slice::<serde_json::Value>(&saved).unwrap()["incarnation"].as_u64().unwrap()
+    };
+    let before = starts();
+
+    let mut second = node.spawn().unwrap();
+    assert!(!second.wait_exit(MARGIN).expect("it is rejected").success());
+    assert!(second.log().contains("is in use by another process"), "{}", second.log_end());
+    assert_eq!(starts(), before);
 }
