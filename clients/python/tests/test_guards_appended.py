@@ -6,7 +6,7 @@ from fastpaca._adapters.guards import WITHHELD
 from guarded_apps import AgentsSdk, BlockedError, LangChain, LangChainWithSaver, PydanticAI
 from langchain.agents.middleware import before_agent, before_model
 from langchain_core.messages import AIMessage, RemoveMessage
-from langchain_shop import OutageError, calls, fail
+from langchain_shop import OutageError, Shop, calls, fail
 from langgraph.graph.message import REMOVE_ALL_MESSAGES
 from pydantic_ai import ModelRequest
 from pydantic_ai.capabilities import ProcessHistory
@@ -198,6 +198,20 @@ async def test_a_hook_that_replaces_the_last_reply_keeps_it_before_a_waiting_mes
     assert shop.seen() == ["One.", "Sorry.", "Two."]
     shop.ask("Three.")
     assert shop.stored() == ["One.", "Sorry.", "Two.", "Done.", "Three.", "Done."]
+
+
+@pytest.mark.parametrize("build", [Shop, with_saver])
+async def test_an_input_that_ends_with_a_prefill_meets_the_guards_while_a_message_waits(fastpaca, chat, build):
+    def guard(state, runtime):
+        if any("secret" in message.text for message in state["messages"][-2:]):
+            raise BlockedError
+
+    shop = build(fastpaca, before_agent(guard))
+    shop.ask("One.")
+    chat.append(user("Two."))
+    with pytest.raises(BlockedError):
+        shop.agent.invoke({"messages": ["Use secret1", AIMessage("Sure,")]}, {"configurable": {"thread_id": "chat"}})
+    assert "secret" not in str(list(chat.events()))
 
 
 @pytest.mark.parametrize(("kind", "guard"), [GUARDS[0], GUARDS[6]])

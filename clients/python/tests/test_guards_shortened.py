@@ -1,6 +1,7 @@
 """A result that the window shortens meets the guards whole, and loses nothing that they have not objected to."""
 
 import asyncio
+import json
 from contextlib import nullcontext
 
 import pytest
@@ -173,13 +174,17 @@ async def test_a_harmless_text_that_resembles_a_masked_one_keeps_no_mask_from_th
     assert "https://harmless" in transcript(chat) and "secret" not in log(chat)
 
 
-async def test_a_mask_that_only_the_shortened_json_gets_stays(fastpaca, chat, world):
+@pytest.mark.parametrize("is_text", [False, True])
+async def test_a_mask_that_only_the_shortened_json_gets_stays(fastpaca, chat, world, is_text):
     def guard(value):
-        return value.replace("secret1", "***") if isinstance(value, str) else value | {"debug": None}
+        if not isinstance(value, str):
+            return value | {"debug": None}
+        return value.replace("secret1", "***") if len(value) < 20_000 else value.replace("debug", "Debug")
 
     app = PydanticAI(world, "in_place masks", fastpaca, **SMALL)
     app.guard = guard
     result = {"mail": "secret1", "rows": list(range(9000)), "debug": 1}
+    result = json.dumps(result, separators=(",", ":")) if is_text else result
     world.turn = Turn("Pay.", [("Wait.", {"k0": result})], "Done.", [], "run", None, 0)
     await app.run("Pay.")
     await app.run("Well?")

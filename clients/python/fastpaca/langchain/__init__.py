@@ -440,7 +440,7 @@ class Start:
 
     async def begin(self) -> bool:
         """Returns whether `screen` has to run."""
-        if not await self.screen.find():
+        if not await self.screen.find() or await self._step.ends_unsaved():
             _framework.hide_step()
             return False
         # This takes the turn, before an edit changes the version by which one of several workers gets it.

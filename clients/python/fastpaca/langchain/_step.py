@@ -248,6 +248,12 @@ class Step(Run):
     def _needs_turn(self) -> bool:
         return self.reply is not None and not self.has_begun and self.if_replying() in (None, "reject")
 
+    async def ends_unsaved(self) -> bool:
+        """An input may end with the beginning of the model's reply. It must not be saved before the hooks have run."""
+        if not self.messages or MARK in (last := self.messages[-1]).response_metadata:
+            return False
+        return not (last.id and [event async for event in self.chat.events(id=last.id)])
+
     async def _has_lost_mark(self) -> bool:
         """Whether this turn is stored already, but a subclass has replaced the response that had its mark."""
         asked = [message for message in self.messages if role_of(message) == "user"][-1:]
@@ -475,13 +481,13 @@ class Step(Run):
             version = await self._version()
             log = [event async for event in self.chat.events(versions=True)]
             dropped = self._first_dropped(log)
-            if dropped and await self._remove_before_waiting(dropped, log):
-                await self._mask([event async for event in self.chat.events(versions=True)])
-                return True
             if not (undone := self._first_edited(log) or dropped):
                 return attempt > 1
             is_guarded = not dropped and (not self.is_first or undone in unseen_results(log))
             self._alone_since = None
+            if dropped and await self._remove_before_waiting(dropped, log, version):
+                await self._mask([event async for event in self.chat.events(versions=True)])
+                return True
             if self.has_begun or is_guarded:
                 if dropped and not is_reply_text(dropped):
                     message = "an open reply keeps the run from going back: start it with FastpacaMiddleware.reply"
@@ -500,17 +506,20 @@ class Step(Run):
                     raise
         return True
 
-    async def _remove_before_waiting(self, dropped: Json, log: list[Json]) -> bool:
+    async def _remove_before_waiting(self, dropped: Json, log: list[Json], version: int) -> bool:
         """If a hook has removed messages, a rewind would also take those that wait after them."""
         later = [event for event in transcript(log) if event["seq"] >= dropped["seq"]]
         gone = self._before_hooks - {message.id for message in self.messages}
         known = {event.get("id") for event in log}
-        new = [m for m in self.messages[self._start :] if m.type == "ai" and m.id not in known and not call_ids(m)]
+        unknown = (message for message in self.messages[self._start :] if message.id not in known)
+        new = list(itertools.takewhile(lambda message: message.type == "ai" and not call_ids(message), unknown))
         if "id" in dropped and shared.is_whole(FRAMEWORK, dropped) and [dropped["parts"]] == list(map(to_parts, new)):
             # A run has stored that replacement, and then failed.
             gone.add(dropped["id"])
         if dropped.get("id") not in gone or not guards.unguarded(FRAMEWORK, later):
             return False
+        if self.is_conditional:
+            await self.lock(version)
         # A result is removed with its call.
         removed = [event for event in later if event.get("id") in gone and not has_results(event)]
         if len(new) == len(removed) == 1 and ends_turn(removed[0]):

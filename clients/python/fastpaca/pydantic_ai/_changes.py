@@ -37,6 +37,8 @@ Piece = m.ModelResponse | m.ToolReturnPart | m.UserPromptPart
 # The timestamp of a response or a prompt. For a result, that of its response and the call's ID. For the `content` of a
 # tool, that of its response and its position in the round.
 Key = tuple[datetime | None, str | int | None]
+# In JSON that has no spaces, that is a field or an item.
+WORD = re.compile(r"[^\s\\,{}\[\]]+")
 
 
 class Checked(NamedTuple):
@@ -181,9 +183,7 @@ def is_nearer(piece: Piece, one: Piece, other: Piece) -> bool:
 
 def skips_mask(whole: m.ModelMessage, short: Piece, masked: m.ModelMessage) -> bool:
     """Whether the hooks have left a word in the `whole` result that they have `masked` in the `short` one."""
-    # The JSON of a structured result has no spaces.
-    word = r"\S+" if isinstance(getattr(whole.parts[0], "content", ""), str) else r'[^\s"\\,{}\[\]]+'
-    before, after, left = (set(re.findall(word, words_of(*parts))) for parts in ([short], masked.parts, whole.parts))
+    before, after, left = (set(WORD.findall(words_of(*parts))) for parts in ([short], masked.parts, whole.parts))
     return bool((before - after) & left)
 
 

@@ -14,7 +14,7 @@ from .._adapters import trials
 from .._adapters.guards import Stop
 from .._http import log
 from .._types import Json
-from ._changes import Checked, is_cut, length, pieces, with_pieces, words_of
+from ._changes import Checked, length, pieces, with_pieces, words_of
 from ._messages import converted
 from ._repeats import unwrap_repeats
 from ._screen import LastRound, Trial
@@ -55,9 +55,11 @@ class WholeResults:
     async def _cut_whatever_they_say(self, masked: Results, blocked: set[str]) -> set[str]:
         """A hook may cap a text's length, or replace a result that it has met before. Neither is a mask."""
         losses = {call: loss for call, x in masked.items() if (loss := length(self._whole[call]) - length(x)) > 0}
-        if not losses or isinstance(left := await self._ask(blocked | set(losses)), Stop):
-            return {call for call in losses if is_cut(self._whole[call], masked[call])}
-        return {call for call, loss in losses.items() if length(self._stand_ins[call]) - length(left[call]) > loss / 2}
+        # One stop may be a timeout. A hook that parses results stops at every stand-in.
+        for _ in range(2 if losses else 0):
+            if not isinstance(left := await self._ask(blocked | set(losses)), Stop):
+                return {id for id, loss in losses.items() if length(self._stand_ins[id]) - length(left[id]) > loss / 2}
+        return set()
 
     async def _ask(self, replaced: set[str]) -> Results | Stop:
         """What the hooks make of the results, with stand-ins for some."""
