@@ -4,9 +4,10 @@ target=${CARGO_TARGET_DIR:-$root/target}
 # Nothing is written to the user's home directory.
 export PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1 UV_CACHE_DIR=$target/cache/uv UV_SYSTEM_CERTS=1
 export npm_config_cache=$target/cache/npm npm_config_update_notifier=false
-# Without bytecode, each Python process would spend seconds compiling the frameworks.
+# Without bytecode, each Python and Node process would spend seconds compiling the frameworks.
 export PYTHONPYCACHEPREFIX=$target/packages/bytecode
 unset PYTHONDONTWRITEBYTECODE
+export NODE_COMPILE_CACHE=$target/cache/node
 
 # The exit status of an installer when the machine lacks a program, as opposed to an installation that failed.
 UNAVAILABLE=3

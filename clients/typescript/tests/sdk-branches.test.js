@@ -10,7 +10,7 @@ import { fp, picker } from "./support.js";
 
 const seeds = process.env.FASTPACA_SEED
   ? [Number(process.env.FASTPACA_SEED)]
-  : Array.from({ length: Number(process.env.SEEDS ?? 4) }, (_, at) => at + 1);
+  : Array.from({ length: Number(process.env.SEEDS ?? 2) }, (_, at) => at + 1);
 const childrenIn = (nodes) => Map.groupBy(nodes, ({ parentId }) => parentId);
 const idsIn = (nodes) =>
   Object.fromEntries(

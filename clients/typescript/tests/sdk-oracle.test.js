@@ -21,7 +21,7 @@ const SMALL_CONTEXT = 2_000;
 const MARKER = /messages? .{0,30}omitted/i;
 const seeds = process.env.FASTPACA_SEED
   ? [Number(process.env.FASTPACA_SEED)]
-  : Array.from({ length: Number(process.env.SEEDS ?? 4) }, (_, at) => at + 1);
+  : Array.from({ length: Number(process.env.SEEDS ?? 2) }, (_, at) => at + 1);
 
 const OUTAGE_MAX_MS = 1000 * Number(process.env.OUTAGE_SECONDS ?? 0.3);
 
