@@ -513,8 +513,8 @@ class Step(Run):
         known = {event.get("id") for event in log}
         unknown = (message for message in self.messages[self._start :] if message.id not in known)
         new = list(itertools.takewhile(lambda message: message.type == "ai" and not call_ids(message), unknown))
-        if "id" in dropped and shared.is_whole(FRAMEWORK, dropped) and [dropped["parts"]] == list(map(to_parts, new)):
-            # A run has stored that replacement, and then failed.
+        if len(new) == 1 and "id" in dropped and ends_turn(dropped) and guards.unseen(later) == later[1:]:
+            # The last reply may also have been replaced before this run, as by the hook of one that has failed.
             gone.add(dropped["id"])
         if dropped.get("id") not in gone or not guards.unguarded(FRAMEWORK, later):
             return False

@@ -6,11 +6,7 @@ the hooks have seen that in earlier runs.
 
 from __future__ import annotations
 
-import json
-import re
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
-from datetime import datetime
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from pydantic_ai import messages as m
@@ -23,22 +19,13 @@ from ._messages import (
     FRAMEWORK,
     converted,
     parsed,
-    prompt_parts,
     request_events,
     response_event,
-    response_parts,
-    result_parts,
     time_of,
 )
+from ._pieces import Key, Piece, form, is_cut, is_nearer, only, pieces, skips_mask, with_pieces
 from ._turn import since
 from ._window import LastWindow
-
-Piece = m.ModelResponse | m.ToolReturnPart | m.UserPromptPart
-# The timestamp of a response or a prompt. For a result, that of its response and the call's ID. For the `content` of a
-# tool, that of its response and its position in the round.
-Key = tuple[datetime | None, str | int | None]
-# In JSON that has no spaces, that is a field or an item.
-WORD = re.compile(r"[^\s\\,{}\[\]]+")
 
 
 class Checked(NamedTuple):
@@ -79,7 +66,8 @@ class Changes:
         shown = dict(pieces(self._window.as_read())) if olds else {}
         short = {id(old): shown[key] for key, old in olds if is_nearer(changed[key], shown.get(key, old), old)}
         # Models reuse call IDs.
-        checked = {x["seq"]: (whole or {}).get(x["parts"][0].get("toolCallId")) for x in guards.unseen(events)}
+        calls = {part.get("toolCallId"): x["seq"] for x in guards.unseen(events) for part in x["parts"]}
+        checked = {calls.get(call): each for call, each in (whole or {}).items()}
         verdicts = [self._verdict(event, old, new, short, checked.get(event["seq"])) for event, old in stored]
         await guards.carry_out(self._chat, filter(None, verdicts))
         for key, piece in found:
@@ -113,8 +101,7 @@ class Changes:
         masked = with_pieces(old, new)
         shown = next((short[id(each)] for each in (old, *old.parts) if id(each) in short), None)
         if isinstance(shown, m.ToolReturnPart):
-            # The shortened result includes the tool's `content`.
-            masked = replace(masked, parts=masked.parts[:1])  # type: ignore[arg-type]
+            masked = only(masked, masked.parts[0])
         if whole and (whole.stop or not (shown and skips_mask(whole.message, shown, masked))):
             # If only a trial has cut it, the cause may be its size.
             is_whole = bool(whole.stop) or masked is not old or not is_cut(old, whole.message)
@@ -132,61 +119,6 @@ class Changes:
         return messages
 
 
-def pieces(messages: Sequence[m.ModelMessage]) -> Iterator[tuple[Key, Piece]]:
-    round = None
-    position = None
-    for message in messages:
-        if isinstance(message, m.ModelResponse):
-            round = message.timestamp
-            position = None
-            yield (round, None), message
-            continue
-        follows_result = False
-        for part in message.parts:
-            if isinstance(part, m.ToolReturnPart) and round:
-                follows_result = True
-                yield (round, part.tool_call_id), part
-            elif isinstance(part, m.UserPromptPart):
-                yield (part.timestamp, ""), part
-                if follows_result:
-                    yield (round, position := (position or 0) + 1), part
-
-
-def content_of(piece: Piece) -> list[Json]:
-    if isinstance(piece, m.ModelResponse):
-        return [part for part in response_parts(piece) if part["type"] != "reasoning"]
-    return result_parts(piece) if isinstance(piece, m.ToolReturnPart) else prompt_parts(piece)
-
-
-def form(piece: Piece) -> str:
-    return shared.digest(content_of(piece))
-
-
-def words_of(*parts: object) -> str:
-    return shared.text_of([each for part in parts if isinstance(part, Piece) for each in content_of(part)])
-
-
-def length(result: m.ModelMessage) -> int:
-    return len(words_of(*result.parts))
-
-
-def is_cut(result: m.ModelMessage, left: m.ModelMessage) -> bool:
-    """Whether it has lost more than masks usually take."""
-    return length(left) < 0.9 * length(result)
-
-
-def is_nearer(piece: Piece, one: Piece, other: Piece) -> bool:
-    """Whether its size is nearer to the `one`'s. Nothing else tells which of them a hook has made it from."""
-    size, *sizes = (len(json.dumps(content_of(each))) for each in (piece, one, other))
-    return abs(size - sizes[0]) < abs(size - sizes[1])
-
-
-def skips_mask(whole: m.ModelMessage, short: Piece, masked: m.ModelMessage) -> bool:
-    """Whether the hooks have left a word in the `whole` result that they have `masked` in the `short` one."""
-    before, after, left = (set(WORD.findall(words_of(*parts))) for parts in ([short], masked.parts, whole.parts))
-    return bool((before - after) & left)
-
-
 def own_message(event: Json) -> m.ModelMessage | None:
     """`None` if another writer has appended or edited it, which takes precedence."""
     original = shared.original(FRAMEWORK, event)
@@ -198,7 +130,7 @@ def withheld_foreign(before: list[Json], event: Json, blocked: Mapping[str, guar
     # In a format without IDs, a result gets that of its call from the events before it.
     named = (message.parts[0] for message in converted([*before, event])[len(converted(before)) :])
     found = (part.tool_call_id for part in named if isinstance(part, m.ToolReturnPart))
-    calls = [part["toolCallId"] or next(found, None) for part in parts_of(event) if part["type"] == "tool-result"]
+    calls = [part["toolCallId"] or next(found, "") for part in parts_of(event) if part["type"] == "tool-result"]
     if not (has_results(event) and (stops := [blocked[call] for call in calls if call in blocked])):
         return []
     parts = with_texts(event["parts"], [guards.WITHHELD if call in blocked else None for call in calls])
@@ -216,24 +148,6 @@ def in_call_order(stored: list[tuple[Json, m.ModelMessage]]) -> list[tuple[Json,
         first = message.parts[0] if message.parts else None
         places.append(calls.get(first.tool_call_id, (at, 0)) if isinstance(first, m.ToolReturnPart) else (at, 0))
     return [stored[at] for at in sorted(range(len(stored)), key=places.__getitem__)]
-
-
-def with_pieces(message: m.ModelMessage, new: dict[int, Piece]) -> m.ModelMessage:
-    """The message itself if nothing differs. `new` has the replacements by the `id` of the old pieces."""
-    if isinstance(message, m.ModelResponse):
-        other = new.get(id(message), message)
-        assert isinstance(other, m.ModelResponse)
-        # A call is dropped by a trimmer, and its tool may have run.
-        has_calls = [call.tool_call_id for call in other.tool_calls] == [c.tool_call_id for c in message.tool_calls]
-        return replace(message, parts=other.parts) if has_calls and form(other) != form(message) else message
-    parts = list(message.parts)
-    for at, part in enumerate(parts):
-        piece = new.get(id(part))
-        if isinstance(piece, m.ToolReturnPart | m.UserPromptPart) and isinstance(
-            part, m.ToolReturnPart | m.UserPromptPart
-        ):
-            parts[at] = replace(piece, timestamp=part.timestamp) if form(piece) != form(part) else part
-    return message if parts == list(message.parts) else replace(message, parts=parts)
 
 
 def edit_of(old: Json, message: m.ModelMessage) -> Json:

@@ -14,8 +14,9 @@ from .._adapters import trials
 from .._adapters.guards import Stop
 from .._http import log
 from .._types import Json
-from ._changes import Checked, length, pieces, with_pieces, words_of
+from ._changes import Checked
 from ._messages import converted
+from ._pieces import length, only, pieces, with_pieces, words_of
 from ._repeats import unwrap_repeats
 from ._screen import LastRound, Trial
 
@@ -49,7 +50,7 @@ class WholeResults:
         masked = {call: x for call, x in left.items() if call not in blocked and x is not self._whole[call]}
         if cut := await self._cut_whatever_they_say(masked, set(blocked)):
             self._warn("cut or replaced it, apparently for its size")
-        short = {call: replace(self._whole[call], parts=[self._passed[call]]) for call in blocked}
+        short = {call: only(self._whole[call], self._passed[call]) for call in blocked}
         return {call: Checked(x, blocked.get(call)) for call, x in (masked | short).items() if call not in cut}
 
     async def _cut_whatever_they_say(self, masked: Results, blocked: set[str]) -> set[str]:

@@ -1,0 +1,102 @@
+"""Splits messages into the pieces that a hook may change, and compares the forms of a piece."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from datetime import datetime
+from typing import Any
+
+from pydantic_ai import messages as m
+
+from .._adapters import events as shared
+from .._types import Json
+from ._messages import prompt_parts, response_parts, result_parts
+
+Piece = m.ModelResponse | m.ToolReturnPart | m.UserPromptPart
+# The timestamp of a response or a prompt. For a result, that of its response and the call's ID. For the `content` of a
+# tool, that of its response and its position in the round.
+Key = tuple[datetime | None, str | int | None]
+# In JSON that has no spaces, that is a field or an item.
+WORD = re.compile(r"[^\s\\,{}\[\]]+")
+
+
+def pieces(messages: Sequence[m.ModelMessage]) -> Iterator[tuple[Key, Piece]]:
+    round = None
+    position = None
+    for message in messages:
+        if isinstance(message, m.ModelResponse):
+            round = message.timestamp
+            position = None
+            yield (round, None), message
+            continue
+        follows_result = False
+        for part in message.parts:
+            if isinstance(part, m.ToolReturnPart) and round:
+                follows_result = True
+                yield (round, part.tool_call_id), part
+            elif isinstance(part, m.UserPromptPart):
+                yield (part.timestamp, ""), part
+                if follows_result:
+                    yield (round, position := (position or 0) + 1), part
+
+
+def with_pieces(message: m.ModelMessage, new: dict[int, Piece]) -> m.ModelMessage:
+    """The message itself if nothing differs. `new` has the replacements by the `id` of the old pieces."""
+    if isinstance(message, m.ModelResponse):
+        other = new.get(id(message), message)
+        assert isinstance(other, m.ModelResponse)
+        # A call is dropped by a trimmer, and its tool may have run.
+        has_calls = [call.tool_call_id for call in other.tool_calls] == [c.tool_call_id for c in message.tool_calls]
+        return replace(message, parts=other.parts) if has_calls and form(other) != form(message) else message
+    parts = list(message.parts)
+    for at, part in enumerate(parts):
+        piece = new.get(id(part))
+        if isinstance(piece, m.ToolReturnPart | m.UserPromptPart) and isinstance(
+            part, m.ToolReturnPart | m.UserPromptPart
+        ):
+            parts[at] = replace(piece, timestamp=part.timestamp) if form(piece) != form(part) else part
+    return message if parts == list(message.parts) else replace(message, parts=parts)
+
+
+def only(result: m.ModelMessage, part: Any) -> m.ModelMessage:
+    """A stored result without its tool's `content`, which the shortened `part` includes."""
+    assert isinstance(result, m.ModelRequest)
+    return replace(result, parts=[part])
+
+
+def content_of(piece: Piece) -> list[Json]:
+    if isinstance(piece, m.ModelResponse):
+        return [part for part in response_parts(piece) if part["type"] != "reasoning"]
+    return result_parts(piece) if isinstance(piece, m.ToolReturnPart) else prompt_parts(piece)
+
+
+def form(piece: Piece) -> str:
+    return shared.digest(content_of(piece))
+
+
+def words_of(*parts: object) -> str:
+    return shared.text_of([each for part in parts if isinstance(part, Piece) for each in content_of(part)])
+
+
+def length(result: m.ModelMessage) -> int:
+    return len(words_of(*result.parts))
+
+
+def is_cut(result: m.ModelMessage, left: m.ModelMessage) -> bool:
+    """Whether it has lost more than masks usually take."""
+    return length(left) < 0.9 * length(result)
+
+
+def is_nearer(piece: Piece, one: Piece, other: Piece) -> bool:
+    """Whether its size is nearer to the `one`'s. Nothing else tells which of them a hook has made it from."""
+    size, *sizes = (len(json.dumps(content_of(each))) for each in (piece, one, other))
+    return abs(size - sizes[0]) < abs(size - sizes[1])
+
+
+def skips_mask(whole: m.ModelMessage, short: Piece, masked: m.ModelMessage) -> bool:
+    """Whether the hooks have left a word in the `whole` result that they have `masked` in the `short` one."""
+    before, after, left = (set(WORD.findall(words_of(*parts))) for parts in ([short], masked.parts, whole.parts))
+    return bool((before - after) & left)
