@@ -76,10 +76,10 @@ def unguarded(framework: str, events: Sequence[Json]) -> list[Json]:
 def is_input(framework: str, event: Json) -> bool:
     """The adapter's key is no proof: an application that edits a message may send its metadata back with a new text."""
     kept = kept_by(framework, event)
-    if kept.get(TEXT_DIGEST) == text_digest(event["parts"]) or is_whole(framework, event):
+    if is_whole(framework, event):
         return True
     # Up to release 0.5.0, the Agents SDK's adapter has stored no digest.
-    return "is_input" in kept and TEXT_DIGEST not in kept
+    return bool(kept[TEXT_DIGEST] == text_digest(event["parts"])) if TEXT_DIGEST in kept else "is_input" in kept
 
 
 def unseen(events: Sequence[Json]) -> list[Json]:

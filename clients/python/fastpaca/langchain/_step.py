@@ -189,7 +189,7 @@ class Step(Run):
     async def save_pause(self) -> None:
         """Saves the calls that wait for an approval, so that queued messages wait for their results."""
         awaits = self._mark and self.messages and call_ids(self.messages[-1])
-        if awaits and not [event async for event in self.chat.events(id=self.messages[-1].id)]:
+        if awaits and not await self._is_logged(self.messages[-1].id):
             await self.save()
 
     async def save_response(self, *, is_end: bool = False) -> int | None:
@@ -252,14 +252,17 @@ class Step(Run):
         """An input may end with the beginning of the model's reply. It must not be saved before the hooks have run."""
         if not self.messages or MARK in (last := self.messages[-1]).response_metadata:
             return False
-        return not (last.id and [event async for event in self.chat.events(id=last.id)])
+        return not (last.id and await self._is_logged(last.id))
 
     async def _has_lost_mark(self) -> bool:
         """Whether this turn is stored already, but a subclass has replaced the response that had its mark."""
         asked = [message for message in self.messages if role_of(message) == "user"][-1:]
         if not asked or asked[0] is self.messages[-1] or not asked[0].id:
             return False
-        return bool([event async for event in self.chat.events(id=asked[0].id)])
+        return await self._is_logged(asked[0].id)
+
+    async def _is_logged(self, id: str | None) -> bool:
+        return bool([event async for event in self.chat.events(id=id)])
 
     def mark(self, window: list[Json]) -> Mark:
         """The mark for the model call that gets this window."""

@@ -79,7 +79,7 @@ class Changes:
         verdicts = []
         turn = await guards.last_turn(self._chat) if blocked else []
         for event in guards.unseen(turn):
-            if not (message := own_message(event)):
+            if not (message := own_message(event)) and has_results(event):
                 verdicts += withheld_foreign(turn[: turn.index(event)], event, blocked)
             if not (message and isinstance(result := message.parts[0], m.ToolReturnPart)):
                 continue
@@ -131,7 +131,7 @@ def withheld_foreign(before: list[Json], event: Json, blocked: Mapping[str, guar
     named = (message.parts[0] for message in converted([*before, event])[len(converted(before)) :])
     found = (part.tool_call_id for part in named if isinstance(part, m.ToolReturnPart))
     calls = [part["toolCallId"] or next(found, "") for part in parts_of(event) if part["type"] == "tool-result"]
-    if not (has_results(event) and (stops := [blocked[call] for call in calls if call in blocked])):
+    if not (stops := [blocked[call] for call in calls if call in blocked]):
         return []
     parts = with_texts(event["parts"], [guards.WITHHELD if call in blocked else None for call in calls])
     return [guards.Verdict(event["seq"], shared.with_parts(event, parts), stop=stops[0], is_own=False)]

@@ -12,7 +12,7 @@ from .._adapters.roles import Layout
 from .._cache import clone
 from .._receipts import Receipt, changed, receipt_of
 from .._types import Json, ModelCall
-from ._messages import FRAMEWORK, arranged, converted, merged, time_of
+from ._messages import FRAMEWORK, arranged, converted, merged, time_of, to_messages
 
 
 class LastWindow:
@@ -69,7 +69,7 @@ class LastWindow:
 
     def as_read(self) -> list[m.ModelMessage]:
         """As the hooks have got it, without their changes."""
-        return merged(arranged(map(clone, self.kept()), self._id))
+        return merged(to_messages(self.kept_events(), self._id))
 
     def shortened_calls(self) -> set[str]:
         """Those whose results the adapter has stored, no model has seen, and this window has shortened."""
