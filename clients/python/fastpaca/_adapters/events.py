@@ -59,6 +59,11 @@ def is_rewritten(message: Json) -> bool:
     return bool(message["metadata"].get("window", {}).get("fallback"))
 
 
+def is_shortened(value: object) -> bool:
+    """Whether a window has left out the middle of one of its texts."""
+    return " characters omitted ...]" in str(value)
+
+
 def result_files(message: Json, call: str | None) -> list[Json]:
     outputs = (part["output"] for part in message["parts"] if part.get("toolCallId") == call and "output" in part)
     return [found for output in outputs if output["type"] == "content" for found in files_of(output["value"])]
@@ -203,6 +208,12 @@ def converted(window: list[Json], convert: Callable[[Json, str, list[Json]], T])
             # Most providers accept system messages only at the start.
             role = role if role == "assistant" or not has_begun else "user"
             yield derived(message, convert_one, convert, at, role, call, tools.get(call or ""))
+
+
+def with_sources(window: list[Json], convert: Callable[[Json, str, list[Json]], T]) -> Iterator[tuple[Json, T]]:
+    """Like `converted`, each with the message that it is a step of."""
+    sources = (message for message in window for _ in derived(message, outline))
+    return zip(sources, converted(window, convert), strict=True)
 
 
 def outline(message: Json) -> list[tuple[str, dict[str, str], Json | None]]:

@@ -42,6 +42,7 @@ from .._http import ATTEMPTS_MAX, Refused
 from .._receipts import Receipt
 from .._types import Json
 from ._framework import is_summary
+from ._rebuilt import find_response, restore_earlier, restore_later
 
 # LangGraph writes the ID that it assigns into the caller's message. Passing that object again says it again.
 given: weakref.WeakValueDictionary[str | None, BaseMessage] = weakref.WeakValueDictionary()
@@ -97,7 +98,10 @@ class Step(Run):
         # At a run's first step: the IDs of the graph's messages before any hook.
         self._before_hooks = {message.id for message in before_hooks if message.id}
         self.is_first = not state.get("fastpaca_running")
-        self._start, self._mark = self._find_mark(state.get("fastpaca_stored"))
+        self._saved = cast(Mark, state.get("fastpaca_stored") or {})
+        # The IDs that messages after the mark have got back, after a hook has rebuilt them.
+        self._restored: set[str] = set()
+        self._start, self._mark = self._find_mark(self._saved)
         chat.count_for(self._mark.get("model"))
         # Of two simultaneous replies, the one that is rejected must not leave its user message in the log.
         self._alone_since: int | None = None
@@ -134,12 +138,22 @@ class Step(Run):
             self._alone_since = await self._version() or await self._create()
         if not self._mark:
             await self._mark_stale_list(has_history)
+        if not self._mark and has_history and self._saved.get("conversation") == self.chat.id:
+            await self._mark_rebuilt_list()
         if self._mark or self._has_checkpointer or (has_history and await self._has_lost_mark()):
             await self._save_by_ids(is_end)
         elif has_history and not is_end:
             await self._sync_history(replied)
         else:
             await self._save_input(self.messages, is_end)
+
+    async def _mark_rebuilt_list(self) -> None:
+        """A hook may have rebuilt every message, without its ID and its mark."""
+        log = [event async for event in self.chat.events()]
+        earlier = [event for event in log if event["seq"] <= self._saved["seq"]]
+        if (start := find_response(self.messages, self._saved["id"], earlier, log[len(earlier) :])) is not None:
+            self._start, self._mark = start, self._saved
+            restore_earlier(self.messages[:start], earlier)
 
     async def _mark_stale_list(self, has_history: bool) -> None:
         """If the transcript has lost a listed message, only what follows the listed messages is new."""
@@ -317,6 +331,8 @@ class Step(Run):
         log = await self.read()
         if mark and not (log and is_marked(log[0], mark)):
             return await self._begin_anew(is_end)
+        if mark:
+            self._restored = restore_later(self.messages[self._start :], log[1:])
         is_changed = bool(mark) and mark.get("digest") != self._digest(self._start)
         has_gone_back = (is_changed or self._first_edited(log) or self._first_dropped(log)) and await self._go_back()
         # A sync would take a new message for any redacted one that has no ID, and is newer than its base.
@@ -484,9 +500,11 @@ class Step(Run):
             version = await self._version()
             log = [event async for event in self.chat.events(versions=True)]
             dropped = self._first_dropped(log)
-            if not (undone := self._first_edited(log) or dropped):
+            edited = self._first_edited(log)
+            in_place = edited and self._keeps_foreign(edited, dropped, log)
+            if not (undone := (dropped or edited) if in_place else (edited or dropped)):
                 return attempt > 1
-            is_guarded = not dropped and (not self.is_first or undone in unseen_results(log))
+            is_guarded = not dropped and (in_place or not self.is_first or undone in unseen_results(log))
             self._alone_since = None
             if dropped and await self._remove_before_waiting(dropped, log, version):
                 await self._mask([event async for event in self.chat.events(versions=True)])
@@ -502,12 +520,22 @@ class Step(Run):
             kept = [event for event in log if event["seq"] < undone["seq"] and not event.get("taken_back")]
             try:
                 await self._rewind(kept, self._returning(log, kept, has_dropped=bool(dropped)), version)
+                if in_place:
+                    await self._mask([event async for event in self.chat.events(versions=True)])
                 return True
             except Refused as rejection:
                 # Parallel tool calls go back at the same time.
                 if rejection.code not in ("conflict", "replying") or attempt == ATTEMPTS_MAX:
                     raise
         return True
+
+    def _keeps_foreign(self, edited: Json, dropped: Json | None, log: list[Json]) -> bool:
+        """Whether a rewind to an edited message would take a user message that the graph cannot append again."""
+        ids = {message.id for message in self.messages}
+        later = [event for event in transcript(log) if event["seq"] > edited["seq"]]
+        while dropped and later and later[-1].get("id") not in ids:
+            later.pop()
+        return any(event["role"] == "user" and FRAMEWORK not in event["metadata"] for event in later)
 
     async def _remove_before_waiting(self, dropped: Json, log: list[Json], version: int) -> bool:
         """If a hook has removed messages, a rewind would also take those that wait after them."""
@@ -560,7 +588,8 @@ class Step(Run):
         edited = [event for event in log if event.get("id") in by_id and is_edited(event, by_id[event["id"]])]
         edited = [event for event in edited if not is_switched_from(by_id[event["id"]], event, log)]
         turn = itertools.takewhile(lambda event: not ends_turn(event), reversed(transcript(log)))
-        own = unseen_results(log) if self.is_first else list(turn)
+        # Between two runs, the application may have replaced a result.
+        own = [e for e in unseen_results(log) if e.get("id") not in self._restored] if self.is_first else list(turn)
         verdicts = [guards.Verdict(e["seq"], masked(e, by_id[e["id"]]), "ai-sdk", is_own=e in own) for e in edited]
         await guards.carry_out(self.chat, verdicts)
         return bool(edited)
@@ -582,8 +611,7 @@ class Step(Run):
 def listed(conversation: str, events: list[Json]) -> list[BaseMessage]:
     """The messages of these events, each with its position in the log."""
     messages: list[BaseMessage] = []
-    sources = (event for event in events for _ in shared.outline(event))
-    for event, converted in zip(sources, shared.converted(events, from_event), strict=True):
+    for event, converted in shared.with_sources(events, from_event):
         for message in converted:
             mark: Mark = {"conversation": conversation, "seq": event["seq"], "inserted_at": event["inserted_at"]}
             message.response_metadata[MARK] = {LISTED: mark}

@@ -1,0 +1,109 @@
+"""A hook that rebuilds messages without their IDs, or edits an earlier one, stores nothing twice and loses nothing."""
+
+from contextlib import suppress
+
+import pytest
+import test_guards
+from langchain.agents import middleware as hooks
+from langchain_core.messages import AIMessage, HumanMessage, RemoveMessage, ToolMessage
+from langchain_shop import OutageError, Shop, calls, fail
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.graph.message import REMOVE_ALL_MESSAGES
+from support import user
+from test_guards_verdicts import with_saver
+
+chat = test_guards.chat
+
+
+def in_memory(fastpaca, *guards, **options):
+    return Shop(fastpaca, *guards, checkpointer=InMemorySaver(), **options)
+
+
+def rebuilt(message):
+    text = message.text.replace("bob@example.com", "[email]")
+    if message.type == "tool":
+        return ToolMessage(text, tool_call_id=message.tool_call_id)
+    return AIMessage(text, tool_calls=message.tool_calls) if message.type == "ai" else HumanMessage(text)
+
+
+def rebuilding(hook, types, last=0):
+    def rebuild(state, runtime):
+        messages = [rebuilt(each) if each.type in types else each for each in state["messages"][-last:]]
+        return {"messages": [RemoveMessage(REMOVE_ALL_MESSAGES), *messages]}
+
+    return getattr(hooks, hook)(rebuild)
+
+
+@pytest.mark.parametrize("build", [Shop, with_saver])
+@pytest.mark.parametrize("types", ["tool", "tool human ai"])
+@pytest.mark.parametrize("hook", ["before_agent", "before_model", "after_model"])
+def test_rebuilt_messages_are_stored_once(fastpaca, chat, hook, types, build):
+    shop = build(fastpaca, rebuilding(hook, types))
+    shop.ask("Yes.")
+    shop.will(calls("pay", "notify"), calls("pay")).ask("Yes.")
+    chat.append(user("And?"))
+    shop.reply().wait()
+    shop.ask("Yes.")
+    rounds = ["c0:pay c1:notify", "c0=paid 1", "c1=sent", "c0:pay", "c0=paid 1"]
+    said = ["Yes.", "Done.", "Yes.", *rounds, "Done.", "And?", "Done.", "Yes."]
+    assert shop.seen() == said and sorted(shop.stored()) == sorted([*said, "Done."])
+    assert not any(event.get("taken_back") for event in chat.events())
+
+
+@pytest.mark.parametrize("build", [Shop, in_memory])
+@pytest.mark.parametrize("fails", [False, True])
+@pytest.mark.parametrize(("types", "last"), [("tool", 0), ("tool human ai", 0), ("tool human ai", 3)])
+def test_a_rebuilt_result_is_edited(fastpaca, types, last, fails, build):
+    shop = build(fastpaca, rebuilding("before_model", types, last))
+    shop.ask("Hello.")
+    with suppress(OutageError):
+        shop.will(calls("look_up"), [fail] if fails else "Done.").ask("Who?")
+    shop.ask("Thanks.")
+    said = ["Hello.", "Done.", "Who?", "c0:look_up", "c0=[email]", *["Done."] * (not fails), "Thanks."]
+    assert shop.seen() == said and shop.stored() == [*said, "Done."]
+    assert "bob@" not in str(shop.model.inputs)
+
+
+def test_a_result_that_the_application_replaces_is_not_redacted(fastpaca, chat):
+    shop = in_memory(fastpaca, limits={"token_budget": 100_000, "redact_guarded": True})
+    with pytest.raises(OutageError):
+        shop.will(calls("pay"), [fail]).ask("Pay.")
+    old = shop.agent.get_state(shop.config).values["messages"][-1]
+    shop.agent.update_state(shop.config, {"messages": [RemoveMessage(old.id), ToolMessage("No.", tool_call_id="c0")]})
+    shop.ask("Well?")
+    assert shop.seen() == ["Pay.", "c0:pay", "c0=No.", "Well?"] and "paid 1" in str(list(chat.events()))
+
+
+@pytest.mark.parametrize("way", ["ask", "ask without input", "reply", "reply without input"])
+@pytest.mark.parametrize("changed", ["One.", "Rude."])
+def test_a_hook_that_edits_an_earlier_message_takes_no_waiting_one_with_it(fastpaca, chat, changed, way):
+    def soften(state, runtime):
+        return {"messages": [x.model_copy(update={"content": "***"}) for x in state["messages"] if x.text in words]}
+
+    words = []
+    shop = with_saver(fastpaca, hooks.before_model(soften))
+    shop.will("Rude.").ask("One.")
+    chat.append(user("Two."))
+    words.append(changed)
+    input = [] if "without" in way else ["And?"]
+    shop.ask(*input) if "ask" in way else shop.reply(*input).wait()
+    said = ["***" if text == changed else text for text in ("One.", "Rude.", "Two.", *input)]
+    assert shop.seen() == said
+    shop.ask("Three.")
+    assert shop.stored() == [*said, "Done.", "Three.", "Done."]
+
+
+@pytest.mark.parametrize("removes", [False, True])
+def test_a_hook_that_edits_an_earlier_message_keeps_an_appended_one_that_has_its_reply(fastpaca, chat, removes):
+    def soften(state, runtime):
+        if state["messages"][-1].text != "Four.":
+            return None
+        first, *_, reply, _ = state["messages"]
+        return {"messages": [first.model_copy(update={"content": "***"}), *[RemoveMessage(reply.id)] * removes]}
+
+    shop = in_memory(fastpaca, hooks.before_model(soften))
+    shop.ask("One.")
+    chat.append(user("Two."))
+    shop.ask("Three.")
+    shop.ask("Four.")
+    assert shop.stored() == ["***", "Done.", "Two.", "Three.", *["Done."] * (not removes), "Four.", "Done."]
