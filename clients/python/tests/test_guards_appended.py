@@ -69,6 +69,49 @@ async def test_an_appended_result_that_a_guard_blocks_leaves_no_chat_stuck(fastp
     assert "secret1" not in world.requests.read_text() and "secret1" in str(list(chat.events()))
 
 
+@pytest.mark.parametrize("follows", [None, "Well?"])
+@pytest.mark.parametrize("hook", ["processor", "in_place"])
+async def test_a_mask_of_an_appended_result_outlasts_its_request(fastpaca, world, hook, follows):
+    for format in ("openai-chat", "ai-sdk", "anthropic", "bedrock", "gemini"):
+        chat = fastpaca.conversation(format, format, token_budget=100_000)
+        chat.append(user("Pay."), format="openai-chat")
+        chat.append(tool_round(format, ["Paid.", "Card secret1"]))
+        app = PydanticAI(world, f"{hook} masks", fastpaca, format, redact_guarded=True)
+        if not follows:
+            chat.append(user("Well?"), format="openai-chat")
+        await app.run(follows)
+        await app.run("Thanks.")
+        assert "Card ***" in last_request(world) and "secret" not in world.requests.read_text(), format
+        assert "secret1" in str(list(chat.events())), format
+        chat.rewind(next(x["seq"] for x in chat.events(include_taken_back=False) if "Card" in str(x["parts"])))
+        assert chat.messages()[2:] == tool_round(format, ["Paid.", "Card ***"])[1:], format
+
+
+async def test_a_mask_of_an_appended_result_changes_only_its_text(fastpaca, world):
+    def result(text):
+        picture = {"type": "image", "source": {"type": "url", "url": "https://example.com/receipt.png"}}
+        content = [{"type": "text", "text": text}, picture]
+        return [{"type": "tool_result", "tool_use_id": "c0", "is_error": True, "content": content}]
+
+    chat = fastpaca.conversation("chat", "anthropic", token_budget=100_000)
+    chat.append(user("Pay."), tool_round("anthropic", [""])[0], {"role": "user", "content": result("Card secret1")})
+    await PydanticAI(world, "in_place masks", fastpaca).run("Well?")
+    assert list(chat.events(include_taken_back=False))[2]["parts"] == result("Card ***")
+
+
+@pytest.mark.parametrize("size", [1, 6000])
+async def test_an_appended_result_is_wrapped_once_and_keeps_its_middle(fastpaca, world, size):
+    chat = fastpaca.conversation("chat", "openai-chat", token_budget=4000, policy="auto")
+    chat.append(user("Pay."), *tool_round("openai-chat", [result := " middle ".join(["word " * size] * 2)]))
+    app = PydanticAI(world, "in_place masks", fastpaca, token_budget=4000, policy="auto")
+    app.guard = lambda text: f"<data>{text}</data>" if "word" in text else text
+    fail_once(world)
+    with pytest.raises(ConnectionError):
+        await app.run("Hello?")
+    await app.run("Well?")
+    assert last_request(world).count("<data>") == 1 and texts(chat)[2] == f"<data>{result}</data>"
+
+
 @pytest.mark.parametrize(("kind", "guard"), GUARDS)
 async def test_a_users_words_after_a_result_meet_the_guards(fastpaca, world, kind, guard):
     for format in ("anthropic", "bedrock", "gemini"):

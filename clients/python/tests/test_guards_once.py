@@ -232,6 +232,29 @@ async def test_a_failed_runs_result_is_wrapped_once(fastpaca, chat, world, kind,
     assert last_request(world).count("<data>") == str(texts(chat)).count("<data>") == 1
 
 
+@pytest.mark.parametrize("call", ["k0", "k1"])
+@pytest.mark.parametrize("remembers", ["one run", "all runs"])
+@pytest.mark.parametrize(("kind", "guard"), MASKS[:2] + MASKS[3:6])
+async def test_a_hook_that_replaces_repetitions_destroys_no_result_of_a_failed_run(
+    fastpaca, chat, world, kind, guard, remembers, call
+):
+    def deduplicate(text):
+        is_repeated = len(text) > 100 and text in seen
+        seen.add(text)
+        return "As before." if is_repeated else text
+
+    seen = set()
+    app = kind(world, guard, fastpaca, redact_guarded=True)
+    app.guard = deduplicate
+    world.turn = Turn("Pay.", [("Wait.", {call: "Receipt " * 20})], "Done.", [], "run", None, 0)
+    fail_once(world, after_payment=True)
+    with pytest.raises(ConnectionError):
+        await app.run("Pay.")
+    seen = seen if remembers == "all runs" else set()
+    await app.run("Well?")
+    assert "Receipt" in str(list(chat.events()))
+
+
 @pytest.mark.parametrize("follows", [None, "Well?"])
 @pytest.mark.parametrize("redacts", [False, True])
 async def test_a_checkpoint_keeps_the_masked_result_of_a_failed_run(fastpaca, chat, world, redacts, follows):

@@ -50,8 +50,8 @@ class Verdict(NamedTuple):
     stop: Stop | None = None
     # Whether that text is this run's, or one that this run replies to.
     is_own: bool = True
-    # False if the edit lacks much that the hooks may not object to, as when it was made from a shortened form.
-    is_whole: bool = True
+    # False if the edit may lack what the hooks do not object to, as when they have got only a shortened form.
+    is_certain: bool = True
 
 
 def unguarded(framework: str, events: Sequence[Json]) -> list[Json]:
@@ -153,9 +153,9 @@ async def edit_during_reply(chat: Chat, seq: int, event: Json, format: Format | 
 async def handle_original(chat: Chat, verdict: Verdict) -> None:
     error = verdict.stop and verdict.stop.error
     if not verdict.is_own:
-        advice = "It is from an earlier run: redact it."
-    elif not verdict.is_whole:
-        advice = "The transcript lacks much of that long text, which may be harmless."
+        advice = "This run has not stored it: redact it."
+    elif not verdict.is_certain:
+        advice = "It may be harmless: its size may be the cause, or that the hooks have met it before."
     elif verdict.stop and not verdict.stop.is_at_text:
         advice = "The hooks have also stopped at a notice in its place, so the text may be harmless."
     elif not chat.redacts_guarded:

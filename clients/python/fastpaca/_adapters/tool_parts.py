@@ -24,6 +24,7 @@ RESULTS = (
 # Most specific first. The `id` of a message is its own, but that of a part may be its call's.
 IDS = ("call_id", "tool_use_id", "tool_call_id", "toolCallId", "toolUseId")
 NAMES = ("name", "toolName", "tool_name")
+CONTENTS = ("content", "output", "response", "result")
 FINISHED = ("output-available", "output-error", "output-denied")
 TEXTS = ("text", "input_text", "output_text")
 # What the user has said during a reply.
@@ -107,35 +108,52 @@ def parts_of(event: Json) -> Iterator[Json]:
             yield part
 
 
-def with_texts(parts: list[Json], texts: list[str | None]) -> list[Json]:
-    """Replaces the results among an event's parts by these texts, in their own format. `None` keeps a result."""
+def with_texts(parts: list[Json], texts: list[str | None], *, is_mask: bool) -> list[Json]:
+    """Replaces the results among an event's parts by these texts, in their own format. `None` keeps a result.
+
+    A mask keeps their files, and whether they have failed.
+    """
     places = [at for at, part in enumerate(parts) if part["type"] in RESULTS]
     if not places:
         # The whole message is the result.
-        return [{"type": "text", "text": text} for text in texts if text] or parts
+        return [{"type": "text", "text": texts[0]}, *files_in(parts if is_mask else [])]
     changed = list(parts)
     for at, text in zip(places, texts, strict=False):
-        changed[at] = with_text(parts[at], text) if text else parts[at]
+        changed[at] = parts[at] if text is None else with_text(parts[at], text, is_mask)
     return changed
 
 
-def with_text(result: Json, text: str) -> Json:
+def with_text(result: Json, text: str, is_mask: bool) -> Json:
     kind = result["type"]
-    contents: dict[str, Json] = {
-        "tool-result": {"output": {"type": "text", "value": text}},
-        "tool_result": {"content": text},
-        "toolResult": {"content": [{"text": text}]},
-        "functionResponse": {"response": {"output": text}},
-    }
     is_nested = isinstance(result.get(kind), dict)
     fields = result[kind] if is_nested else result
-    kept = {name: value for name, value in fields.items() if name in ("type", "id", *IDS, *NAMES)}
-    fields = kept | contents.get(kind, {"output": text})
+    if not is_mask:
+        fields = {name: value for name, value in fields.items() if name in ("type", "id", *IDS, *NAMES)}
+    files = files_in(first(fields, *CONTENTS))
+    failed = outcome(kind, fields)[1]
+    blocks = [{"type": "text", "text": text}, *files]
+    output = {"type": "error-text" if failed else "text", "value": text}
+    contents: dict[str, Json] = {
+        "tool-result": {"output": {"type": "content", "value": blocks} if files else output},
+        "tool_result": {"content": blocks if files else text},
+        "toolResult": {"content": [{"text": text}, *files]},
+        "functionResponse": {"response": {"error" if failed else "output": text}},
+    }
+    content = contents.get(kind, {"output": [{"type": "input_text", "text": text}, *files] if files else text})
+    fields = {name: value for name, value in fields.items() if name not in CONTENTS} | content
     return result | {kind: fields} if is_nested else fields
 
 
+def files_in(content: Any) -> list[Json]:
+    """The blocks of a result's content that are no part of its `words`."""
+    blocks = content.get("value") if isinstance(content, dict) and content.get("type") == "content" else content
+    if not (isinstance(blocks, list) and all(isinstance(block, dict) for block in blocks)):
+        return []
+    return [block for block in blocks if first(block, "text", "json") is None]
+
+
 def outcome(kind: str, fields: Json) -> tuple[Any, bool]:
-    value = first(fields, "content", "output", "response", "result")
+    value = first(fields, *CONTENTS)
     if kind == "tool-result" and isinstance(value, dict) and "type" in value:
         failed = value["type"] in ("error-text", "error-json", "execution-denied")
         given: Any = value.get("value", value.get("reason", DENIED))

@@ -10,14 +10,14 @@ import asyncio
 import difflib
 import functools
 import re
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
 from .._types import Format, Json
 from .events import digest, text, text_of, with_parts
 from .files import files_of
-from .guards import RESULTS_APART, Stop, Verdict
+from .guards import RESULTS_APART, WITHHELD, Stop, Verdict
 from .tool_parts import TEXTS
 
 T = TypeVar("T")
@@ -144,6 +144,20 @@ async def blocked_results(
         if isinstance(left, Stop) and not is_outage(left):
             blocked = dict.fromkeys(results, left._replace(is_at_text=False))
     return blocked
+
+
+async def replace_anything(
+    results: Mapping[str, str], ask: Callable[[dict[str, str]], Awaitable[Mapping[str, str]]]
+) -> bool:
+    """After the hooks have changed a failed run's results: whether they also replace harmless texts of those sizes.
+
+    They may have met the results before, and a hook may replace a repetition. So they get the stand-ins twice.
+    `ask` returns what they leave of the texts, by the ID of each result, or nothing if they stop.
+    """
+    stand_ins = {id: " ".join([WITHHELD] * (len(text) // len(WITHHELD) + 1)) for id, text in results.items()}
+    await ask(stand_ins)
+    left = await ask(stand_ins)
+    return any(WITHHELD not in left.get(id, WITHHELD) for id in results)
 
 
 def is_outage(stop: Stop) -> bool:

@@ -178,11 +178,14 @@ class Screen:
         earlier = list(itertools.takewhile(lambda message: message.id not in in_turn, self._history()))
         histories = [[*earlier, *from_events(turn)] for turn in turns]
         ids = [event["id"] for event in self._results]
-        notice = {"content": guards.WITHHELD, "artifact": None}
 
         async def ask(history: list[BaseMessage], withheld: set[str]) -> list[BaseMessage] | Stop:
-            messages = [each.model_copy(update=notice) if each.id in withheld else each for each in history]
-            return await self._try(state, messages, "before_model")
+            return await self._try(state, with_texts(history, dict.fromkeys(withheld, guards.WITHHELD)), "before_model")
+
+        async def ask_about(texts: dict[str, str]) -> dict[str, str]:
+            messages = with_texts(histories[-1], dict.fromkeys(blocked, guards.WITHHELD) | texts)
+            again = await self._try(state, messages, "before_model")
+            return {} if isinstance(again, Stop) else {each.id or "": each.text for each in again}
 
         async def ask_without() -> list[BaseMessage] | Stop:
             own = [message for message in self._step.messages if role_of(message) == "user" and self._step.has_input]
@@ -191,15 +194,19 @@ class Screen:
         left, blocked = await trials.try_results(ids, histories, ask, ask_without)
         if isinstance(left, Stop):
             return left
-        withheld = [each.model_copy(update=notice) for each in histories[0] if each.id in blocked]
+        withheld = with_texts([x for x in histories[0] if x.id in blocked], dict.fromkeys(blocked, guards.WITHHELD))
         results = {each.id: each for each in [*left, *withheld]}
-        for event in self._results:
-            if (result := results.get(event["id"])) and is_edited(event, result):
-                edit = masked(event, result)
-                # The graph keeps its own copy, which a later step must not take for a newer edit.
-                if own := next((each for each in self._step.messages if each.id == result.id), None):
-                    edit["metadata"][FRAMEWORK][UNGUARDED] = digest(to_parts(own))
-                self._result_verdicts.append(Verdict(event["seq"], edit, self.format, blocked.get(event["id"])))
+        edited = [e for e in self._results if e["id"] in results and is_edited(e, results[e["id"]])]
+        texts = {each.id or "": each.text for each in histories[0] if each.id in ids and each.id not in blocked}
+        may_redact = self._step.chat.redacts_guarded and any(event["id"] in texts for event in edited)
+        is_certain = not (may_redact and await trials.replace_anything(texts, ask_about))
+        for event in edited:
+            edit = masked(event, results[event["id"]])
+            # The graph keeps its own copy, which a later step must not take for a newer edit.
+            if own := next((each for each in self._step.messages if each.id == event["id"]), None):
+                edit["metadata"][FRAMEWORK][UNGUARDED] = digest(to_parts(own))
+            stop = blocked.get(event["id"])
+            self._result_verdicts.append(Verdict(event["seq"], edit, self.format, stop, is_certain=is_certain))
         self._passed.update(ids)
         self._results = []
         return None
@@ -225,6 +232,12 @@ class Screen:
         except Exception as error:
             return Stop(error)
         return state
+
+
+def with_texts(messages: list[BaseMessage], texts: Mapping[str, str]) -> list[BaseMessage]:
+    """With stand-ins for the results that have these IDs."""
+    updates: dict[str | None, Json] = {id: {"content": text, "artifact": None} for id, text in texts.items()}
+    return [each.model_copy(update=updates[each.id]) if each.id in updates else each for each in messages]
 
 
 def restore_input_id(messages: Sequence[BaseMessage], before_hooks: Sequence[BaseMessage]) -> None:

@@ -22,7 +22,7 @@ from agents import SessionSettings
 from agents.run import CallModelData, ModelInputData
 
 from .._adapters import Run, trials
-from .._adapters.events import is_marker, is_rewritten, text_of
+from .._adapters.events import is_marker, is_rewritten, is_shortened, text_of
 from .._adapters.roles import Layout
 from .._cache import clone
 from .._excerpts import in_json
@@ -349,7 +349,7 @@ class Input:
                 kept.append(item)  # A callback or a handoff has written it.
             elif versions := current[identity(item)]:
                 version = versions.pop()
-                may_change = is_result(item) or "role" in item or any(map(convert.is_shortened, (item, version)))
+                may_change = is_result(item) or "role" in item or any(map(is_shortened, (item, version)))
                 is_changed = identity(item) in rewritten or (may_change and fingerprint(version) != fingerprint(item))
                 kept += self._replayed([version]) if is_changed else [item]
         kept.reverse()
@@ -373,7 +373,7 @@ class Input:
 
     async def _whole(self, seq: int | None, item: Json) -> Json:
         """The log's version of a message that a window may have shortened."""
-        if seq is None or convert.call_id(item) or not convert.is_shortened(item):
+        if seq is None or convert.call_id(item) or not is_shortened(item):
             return item
         return await self._logged(seq, item)
 
@@ -393,7 +393,7 @@ class Input:
         is_redacted = any(event.get("erased") for event in events)
         stored = await convert.to_items(self._chat, list(filter(convert.is_item, reversed(events))))
         stored += [item for item in items if is_redacted or item.get("role") == "system"]
-        stored += [item for item in items if convert.call_id(item) and convert.is_shortened(item)]
+        stored += [item for item in items if convert.call_id(item) and is_shortened(item)]
         self.log.stored.update(map(fingerprint, stored))
         self._has_history = True
 

@@ -10,7 +10,7 @@ from itertools import pairwise
 from typing import cast
 
 from .._adapters import Chat
-from .._adapters.events import TEXT_DIGEST, is_rewritten, text_digest, text_of
+from .._adapters.events import TEXT_DIGEST, is_rewritten, is_shortened, text_digest, text_of
 from .._adapters.files import files_of, is_url
 from .._adapters.run import EVENTS_MAX
 from .._adapters.tool_parts import has_calls, has_results
@@ -53,10 +53,6 @@ def call_id(item: Json) -> str | None:
 def identity(item: Json, known_fingerprint: str = "") -> str:
     """Stays the same if a result is shortened or redacted."""
     return f"{item.get('type')}:{call}" if (call := call_id(item)) else known_fingerprint or fingerprint(item)
-
-
-def is_shortened(item: Json) -> bool:
-    return " characters omitted ...]" in str(item)
 
 
 def without_orphans(items: list[Json]) -> list[Json]:

@@ -41,7 +41,7 @@ from .._outage import Outage
 from .._recovery import Recovery
 from .._runtime import Work
 from ._call import describe, enable_cache, places
-from ._changes import Checked
+from ._edits import Replacement
 from ._framework import (
     Source,
     failed_after,
@@ -57,7 +57,7 @@ from ._framework import (
 )
 from ._loads import loaded, without_old_removals
 from ._messages import FRAMEWORK, copies, storable
-from ._repeats import drop_repeats, keeping_guarded, newest, unwrap_repeats
+from ._repeats import drop_repeats, keeping_guarded, newest, replace_anything, unwrap_repeats
 from ._roles import lay_out
 from ._run import Drift, Recorder, is_waiting
 from ._screen import RESPONSES, LastRound, Screen, Trial, follow_verdicts
@@ -119,6 +119,8 @@ class RunHistory(AbstractCapability[Any]):
         self._retry: Drift | None = None
         # The calls whose results a trial has checked for that request, and may have changed.
         self._tried: set[str] = set()
+        # Whether it has results from before the run, which the hooks of a failed one may have changed.
+        self._has_earlier_results = False
         self._screen = Screen()
         self._outage = Outage()
         self._unavailable: set[str] = set()
@@ -214,7 +216,9 @@ class RunHistory(AbstractCapability[Any]):
     async def _screen_lost_results(self, ctx: RunContext[Any], request: ModelRequestContext) -> None:
         """A guard that checks only the newest part would miss a failed run's results, once a prompt follows them."""
         recorder = self._recorder
-        if not (recorder.has_lost_results() and guards_of(ctx)):
+        earlier = recorder.earlier_results()
+        self._has_earlier_results = bool(earlier)
+        if not (any(FRAMEWORK in event["metadata"] for event in earlier) and guards_of(ctx)):
             return
         trial = Trial(ctx, around_request=guards_of(ctx), request=request)
         turn = guards.unseen(recorder.window.kept_events())
@@ -229,16 +233,16 @@ class RunHistory(AbstractCapability[Any]):
             before = guards.unguarded(FRAMEWORK, recorder.window.events)
             unwrap_repeats(left, given := round.messages())
             self._tried |= set(blocked)
-            whole = await self._try_whole(trial, round.withholding(set(blocked)), left, are_new=False)
-            await self._do(recorder.after_results(given, left, calls, blocked, whole))
+            passed = round.withholding(set(blocked))
+            whole = await self._try_whole(trial, passed, left)
+            is_doubted = self._chat.redacts_guarded and await replace_anything(trial, passed, left)
+            await self._do(recorder.after_results(given, left, calls, blocked, whole, calls if is_doubted else set()))
             self._tried |= calls
             after = guards.unguarded(FRAMEWORK, recorder.window.events)
             # An edit gives the later messages new timestamps.
             follow_verdicts(ctx.messages[-1], before, after, trials.Findings())
 
-    async def _try_whole(
-        self, trial: Trial, round: LastRound, left: list[m.ModelMessage], *, are_new: bool
-    ) -> dict[str, Checked]:
+    async def _try_whole(self, trial: Trial, round: LastRound, left: list[m.ModelMessage]) -> dict[str, Replacement]:
         """After the hooks have passed a round, and `left` this of it."""
         calls = self._recorder.window.shortened_calls() - self._tried
         results = (part for part in newest(left) if isinstance(part, m.ToolReturnPart))
@@ -246,7 +250,7 @@ class RunHistory(AbstractCapability[Any]):
         if not (passed and trial.around_request):
             return {}
         turn = await self._do(guards.last_turn(self._chat))
-        return await WholeResults(trial, round, turn, passed, are_new=are_new).check()
+        return await WholeResults(trial, round, turn, passed, are_new=not self._has_earlier_results).check()
 
     async def _check_admitted(self, ctx: RunContext[Any]) -> None:
         if not self._screen.unadmitted(ctx, self._recorder.window.events):
@@ -357,9 +361,10 @@ class RunHistory(AbstractCapability[Any]):
         if self._recorder.window.shortened_calls():
             trial = Trial(ctx, around_request=guards_of(ctx), request=request)
             round = LastRound(outgoing.request, self._recorder.window.kept())
-            whole = await self._try_whole(trial, round, request.messages, are_new=True)
-            self._tried |= set(whole)
-        drift = await self._do(self._recorder.after_hooks(messages, outgoing.request, call, whole))
+            whole = await self._try_whole(trial, round, request.messages)
+        # If the hooks change a result that they have passed in a trial, they may only have taken it for a repetition.
+        drift = await self._do(self._recorder.after_hooks(messages, outgoing.request, call, whole, self._tried))
+        self._tried |= set(whole)
         # `run_stream` runs tools before this request ends.
         self._recorder.unsaved.skip_sent(ctx.messages)
         has_changed = await self._screen_in_request(ctx, request)
@@ -369,7 +374,7 @@ class RunHistory(AbstractCapability[Any]):
     def _drop_repeats(self, messages: list[m.ModelMessage]) -> None:
         waiting = guards.unguarded(FRAMEWORK, self._recorder.window.events)
         drop_repeats(messages, waiting, has_prompt=not self._recorder.turn.is_repeated)
-        if self._tried:
+        if self._tried or self._has_earlier_results:
             unwrap_repeats(messages, self._recorder.window.kept())
 
     async def _with_last_window(

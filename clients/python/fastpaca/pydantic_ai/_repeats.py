@@ -6,16 +6,19 @@ In doubt, the second mask stays: it may be another one, which the text still nee
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Any
 
 from pydantic_ai import messages as m
 
 from .._adapters import trials
 from .._adapters.events import text_of
+from .._adapters.guards import Stop
 from .._cache import clone
 from .._types import Json
 from ._messages import time_of
-from ._screen import prompts_of, words
+from ._pieces import words_of
+from ._screen import LastRound, Trial, prompts_of, words
 from ._turn import after_last_response
 
 Messages = Sequence[m.ModelMessage]
@@ -43,6 +46,21 @@ def unwrap_repeats(messages: Messages, given: Messages) -> None:
             before, found, after = part.content.partition(text)
             if found and text.startswith(before) and text.endswith(after):
                 part.content = text
+
+
+async def replace_anything(trial: Trial, round: LastRound, left: Messages) -> bool:
+    """Whether the hooks have changed a failed run's round, and would replace its results whatever they say."""
+
+    async def ask(texts: dict[str, str]) -> dict[str, str]:
+        stand_ins = {call: m.ModelRequest([replace(round.results[call], content=text)]) for call, text in texts.items()}
+        again = await trial.of_request(round.with_results(stand_ins).messages(), trial.ctx.run_step + 1)
+        return {} if isinstance(again, Stop) else {str(name): str(text) for name, text in contents(again).items()}
+
+    given = contents(round.messages())
+    if all(given.get(name, content) == content for name, content in contents(left).items()):
+        return False
+    texts = {call: words_of(result, *round.content.get(call, ())) for call, result in round.results.items()}
+    return await trials.replace_anything(texts, ask)
 
 
 def keeping_guarded(guarded: Messages, window: Messages) -> Callable[[Messages], None]:

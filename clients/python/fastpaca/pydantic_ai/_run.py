@@ -21,7 +21,8 @@ from .._cache import clone
 from .._http import Refused
 from .._recovery import Recovery
 from .._types import Json, ModelCall
-from ._changes import Changes, Checked, edit_of
+from ._changes import Changes
+from ._edits import Replacement, edit_of
 from ._framework import FINAL_RESULT, Source, is_blocked_by
 from ._loads import last_loaded, load_parts, preamble_id
 from ._messages import (
@@ -200,7 +201,12 @@ class Recorder:
             unsaved.drop_stored(timestamps(self.window.kept()) if may_be_stored else set())
 
     async def after_hooks(
-        self, messages: list[m.ModelMessage], given: list[m.ModelMessage], call: ModelCall, whole: dict[str, Checked]
+        self,
+        messages: list[m.ModelMessage],
+        given: list[m.ModelMessage],
+        call: ModelCall,
+        whole: dict[str, Replacement],
+        doubted: set[str],
     ) -> Drift:
         """Stores the input as the hooks have left it. They may have changed the `given` messages in place."""
         writer = self._writer
@@ -209,7 +215,7 @@ class Recorder:
         is_changed = self._describe(call, messages) or bool(events) or not writer.has_written
         await (writer.write(events) if writer.has_written else writer.begin_turn(events))
         self.has_new_results = False
-        is_changed |= await self._changes.store(given, messages, whole=whole)
+        is_changed |= await self._changes.store(given, messages, whole=whole, doubted=doubted)
         is_changed |= await writer.release()
         await self._run.check()
         if is_changed:
@@ -224,11 +230,11 @@ class Recorder:
         await guards.carry_out(self._chat, verdicts)
         await self._writer.read_window()
 
-    def has_lost_results(self) -> bool:
-        """Whether the run's first request follows results of an earlier run, which it neither resumes nor replaces."""
+    def earlier_results(self) -> list[Json]:
+        """At the run's first request: those that no model has seen, and that the run neither resumes nor replaces."""
         if self._writer.has_written or self.has_new_results or self.turn.open_calls or self.turn.replaces:
-            return False
-        return any(FRAMEWORK in event["metadata"] for event in self._waiting_results())
+            return []
+        return self._waiting_results()
 
     def count_pieces(self) -> int:
         """How many events the model's last response has. Each has its own results."""
@@ -240,7 +246,8 @@ class Recorder:
         left: list[m.ModelMessage],
         calls: set[str],
         blocked: dict[str, guards.Stop],
-        whole: dict[str, Checked],
+        whole: dict[str, Replacement],
+        doubted: set[str],
     ) -> None:
         """Stores what a trial has made of the results of these calls."""
         changes = Changes(self._chat, self._run_id, self.window)
@@ -250,7 +257,7 @@ class Recorder:
         for message in left:
             if isinstance(message, m.ModelRequest):
                 message.parts = [part for part in message.parts if getattr(part, "tool_call_id", None) in passed]
-        if await changes.store(left, whole=whole) or blocked:
+        if await changes.store(left, whole=whole, doubted=doubted) or blocked:
             await self._writer.read_window()
 
     async def after_error(self, recovery: Recovery, error: Exception) -> Drift | None:

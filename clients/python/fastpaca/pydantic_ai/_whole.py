@@ -14,8 +14,7 @@ from .._adapters import trials
 from .._adapters.guards import Stop
 from .._http import log
 from .._types import Json
-from ._changes import Checked
-from ._messages import converted
+from ._edits import Logged, Replacement
 from ._pieces import length, only, pieces, with_pieces, words_of
 from ._repeats import unwrap_repeats
 from ._screen import LastRound, Trial
@@ -34,11 +33,11 @@ class WholeResults:
         self._round = round
         self._passed = passed
         self._are_new = are_new
-        stored = {p.tool_call_id: x for x in converted(turn) for p in x.parts if isinstance(p, m.ToolReturnPart)}
+        stored = Logged(turn).results
         self._whole = {call: stored[call] for call in passed if call in stored}
         self._stand_ins = {call: stand_in(passed[call], whole) for call, whole in self._whole.items()}
 
-    async def check(self) -> dict[str, Checked]:
+    async def check(self) -> dict[str, Replacement]:
         """By call: what replaces each result that the hooks mask or block."""
         blocked: dict[str, Stop] = {}
         if isinstance(left := await self._ask(set()), Stop):
@@ -51,7 +50,7 @@ class WholeResults:
         if cut := await self._cut_whatever_they_say(masked, set(blocked)):
             self._warn("cut or replaced it, apparently for its size")
         short = {call: only(self._whole[call], self._passed[call]) for call in blocked}
-        return {call: Checked(x, blocked.get(call)) for call, x in (masked | short).items() if call not in cut}
+        return {call: Replacement(x, blocked.get(call)) for call, x in (masked | short).items() if call not in cut}
 
     async def _cut_whatever_they_say(self, masked: Results, blocked: set[str]) -> set[str]:
         """A hook may cap a text's length, or replace a result that it has met before. Neither is a mask."""

@@ -9,10 +9,12 @@ from pydantic_ai import messages as m
 from .._adapters import Chat, guards
 from .._adapters import events as shared
 from .._adapters.roles import Layout
+from .._adapters.tool_parts import has_results
 from .._cache import clone
 from .._receipts import Receipt, changed, receipt_of
 from .._types import Json, ModelCall
-from ._messages import FRAMEWORK, arranged, converted, merged, time_of, to_messages
+from ._edits import call_of
+from ._messages import FRAMEWORK, arranged, converted, merged, time_of, to_message, to_messages
 
 
 class LastWindow:
@@ -72,9 +74,11 @@ class LastWindow:
         return merged(to_messages(self.kept_events(), self._id))
 
     def shortened_calls(self) -> set[str]:
-        """Those whose results the adapter has stored, no model has seen, and this window has shortened."""
-        own = [x for x in guards.unseen(self.kept_events()) if x["role"] == "tool" and FRAMEWORK in x["metadata"]]
-        return {part.get("toolCallId") for x in own if not shared.is_whole(FRAMEWORK, x) for part in x["parts"]}
+        """Those whose results no model has seen, and this window has shortened."""
+        if not (seqs := {event["seq"] for event in guards.unseen(self.kept_events()) if is_shortened(event)}):
+            return set()
+        steps = shared.with_sources(self.kept_events(), to_message)
+        return {call for event, x in steps if event["seq"] in seqs and x and (call := call_of(x))}
 
     def clones(self) -> list[m.ModelMessage]:
         """A run reuses its clones until a hook changes them."""
@@ -91,3 +95,8 @@ class LastWindow:
             else event
             for event in events
         ]
+
+
+def is_shortened(event: Json) -> bool:
+    is_own = FRAMEWORK in event["metadata"]
+    return has_results(event) and (not shared.is_whole(FRAMEWORK, event) if is_own else shared.is_shortened(event))

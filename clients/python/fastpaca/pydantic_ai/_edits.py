@@ -1,0 +1,100 @@
+"""Turns the replacements of stored messages into edits of their events."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from pydantic_ai import messages as m
+
+from .._adapters import events as shared
+from .._adapters import guards
+from .._adapters.tool_parts import parts_of, with_texts
+from .._types import Json
+from ._messages import FRAMEWORK, request_events, response_event, to_message
+from ._pieces import words_of
+
+
+class Replacement(NamedTuple):
+    """What the hooks have made of a stored message. The other fields are those of a `Verdict`."""
+
+    message: m.ModelMessage
+    stop: guards.Stop | None = None
+    is_certain: bool = True
+
+
+class Logged:
+    """The end of a transcript, from a response on."""
+
+    def __init__(self, events: list[Json]) -> None:
+        self._events = events
+        steps = [(event, message) for event, message in shared.with_sources(events, to_message) if message]
+        self.messages = in_call_order([message for _, message in steps])
+        self._by_seq: dict[int, list[m.ModelMessage]] = defaultdict(list)
+        for event, message in steps:
+            self._by_seq[event["seq"]].append(message)
+        unseen = (x for event in guards.unseen(events) if not event.get("erased") for x in self._by_seq[event["seq"]])
+        # The results that no model has seen, by their call. Earlier rounds may have the same IDs.
+        self.results = {call: message for message in unseen if (call := call_of(message))}
+
+    def foreign(self) -> list[m.ModelMessage]:
+        """The messages that another writer has appended or edited."""
+        events = (event for event in self._events if not shared.is_whole(FRAMEWORK, event))
+        return [message for event in events for message in self._by_seq[event["seq"]]]
+
+    def verdicts(self, new: Mapping[int, Replacement], run_id: str | None) -> Iterator[guards.Verdict]:
+        """`new` has the replacements by the `id` of the old messages."""
+        for event in self._events:
+            olds = self._by_seq[event["seq"]]
+            if not shared.is_whole(FRAMEWORK, event):
+                yield from self._of_foreign(event, olds, new)
+            elif olds and (found := new.get(id(old := olds[0]))):
+                # Results and prompts are new to the hooks, even if an earlier run has stored them.
+                is_own = old.run_id == run_id or isinstance(old, m.ModelRequest)
+                edit = edit_of(event, found.message)
+                yield guards.Verdict(event["seq"], edit, "ai-sdk", found.stop, is_own, found.is_certain)
+
+    def _of_foreign(
+        self, event: Json, olds: list[m.ModelMessage], new: Mapping[int, Replacement]
+    ) -> Iterator[guards.Verdict]:
+        """Only results that no model has seen are edited here, and the log keeps them."""
+        answered = {call: old for old in olds if (call := call_of(old)) and self.results.get(call) is old}
+        if not (found := {call: new[id(old)] for call, old in answered.items() if id(old) in new}):
+            return
+        # In a format without IDs, a result has got that of its call from the events before it.
+        named = iter(answered)
+        calls = [part["toolCallId"] or next(named, "") for part in parts_of(event) if part["type"] == "tool-result"]
+        texts = [words_of(*found[call].message.parts) if call in found else None for call in calls]
+        stop = next((each.stop for each in found.values() if each.stop), None)
+        parts = with_texts(event["parts"], texts, is_mask=not stop)
+        yield guards.Verdict(event["seq"], shared.with_parts(event, parts), stop=stop, is_own=False)
+
+
+def call_of(message: m.ModelMessage) -> str | None:
+    """The ID of the call that a stored result answers."""
+    return next((part.tool_call_id for part in message.parts[:1] if isinstance(part, m.ToolReturnPart)), None)
+
+
+def in_call_order(stored: list[m.ModelMessage]) -> list[m.ModelMessage]:
+    """The log has the results of a round in the order in which they were ready."""
+    places = []
+    # For each call's ID: the position of its response, and its own position there.
+    calls: dict[str | None, tuple[int, int]] = {}
+    for at, message in enumerate(stored):
+        if isinstance(message, m.ModelResponse):
+            calls |= {call.tool_call_id: (at, number) for number, call in enumerate(message.tool_calls, 1)}
+        places.append(calls.get(call_of(message), (at, 0)))
+    return [stored[at] for at in sorted(range(len(stored)), key=places.__getitem__)]
+
+
+def edit_of(old: Json, message: m.ModelMessage) -> Json:
+    """The event of a message that replaces `old`, with its ID and metadata."""
+    if isinstance(message, m.ModelResponse):
+        event = response_event(message)
+    else:
+        calls = [part.tool_call_id for part in message.parts if isinstance(part, m.ToolReturnPart)]
+        content = [part for part in message.parts if isinstance(part, m.UserPromptPart) and calls]
+        event = next(request_events(message, calls, content))
+    kept = old["metadata"][FRAMEWORK] | event["metadata"][FRAMEWORK]
+    return {"role": event["role"], "content": event["content"], "metadata": old["metadata"] | {FRAMEWORK: kept}}
