@@ -25,8 +25,8 @@ CHARACTERS_PER_TOKEN = 4
 SUMMARY_INPUT_MIN = 400
 # No plainer request helps against any other status.
 STATUSES = (400, 403, 404, 413, 422, 429, 500)
-# The errors of SDKs and HTTP libraries for a request without any response.
-UNCONNECTED = ("APIConnectionError", "ConnectError", "WriteError", "ConnectionClosedError")
+# The base classes for a lost connection or a timeout in Python, the SDKs, httpx, requests, aiohttp and botocore.
+UNCONNECTED = re.compile(r"(API|Client)?ConnectionError|(Transport|HTTPClient|URL|Timeout)Error|Timeout")
 # The chunks of OpenAI Responses that precede the error of a stream.
 PRELUDE = ("response.queued", "response.created", "response.in_progress")
 # The JSON of every model call has one of these fields.
@@ -70,7 +70,7 @@ class Recovery:
         if given and is_from_other_service(error, given):
             self.error = error
             return False
-        if not await self._is_advised(error, receipt, given is not None):
+        if not await self._is_advised(error, receipt):
             return False
         if given and given.was_continued(causes_of(error)):
             message = (
@@ -81,7 +81,7 @@ class Recovery:
             return False
         return True
 
-    async def _is_advised(self, error: Exception, receipt: str | None, is_from_function: bool) -> bool:
+    async def _is_advised(self, error: Exception, receipt: str | None) -> bool:
         if self._has_retried and is_exhausted(error):
             return False
         self.error = error
@@ -90,7 +90,7 @@ class Recovery:
         described = describe(error)
         # Only such a receipt can be that of a probe, which the server retries after an outage too.
         if described is None and "~" in receipt:
-            described = describe_outage(error, is_from_function)
+            described = describe_outage(error)
         if described is None:
             return False
         try:
@@ -190,15 +190,11 @@ def describe(error: object) -> Json | None:
     return None
 
 
-def describe_outage(error: BaseException, is_from_function: bool) -> Json | None:
+def describe_outage(error: BaseException) -> Json | None:
     """The report of a call that has failed before its response began, but was not rejected."""
     for cause in causes_of(error):
         status = status_of(cause)
-        # Within a framework, Python's own error may also have interrupted a stream.
-        is_unconnected = any(kind.__name__ in UNCONNECTED for kind in type(cause).__mro__) or (
-            is_from_function and isinstance(cause, ConnectionResetError | ConnectionAbortedError)
-        )
-        if is_unconnected or (status or 0) >= 400:
+        if any(UNCONNECTED.fullmatch(kind.__name__) for kind in type(cause).__mro__) or (status or 0) >= 400:
             return present(status=status, error=shortened(f"{cause} {body_of(cause) or ''}") + codes_of(cause))
     return None
 

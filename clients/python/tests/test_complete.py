@@ -179,6 +179,9 @@ def test_a_request_that_an_sdk_has_made_up_for_its_error_does_not_count(fastpaca
     [
         (rejection(502, "Bad Gateway"), True),
         (ConnectionResetError(), True),
+        (httpx2.RemoteProtocolError("Server disconnected"), True),
+        (httpx2.ReadTimeout(""), True),
+        (TimeoutError(), True),
         (rejection(400, "content_filter"), False),
         (ValueError("The function's own"), False),
     ],
