@@ -11,17 +11,28 @@ from uuid import UUID
 Id = str | int | UUID
 
 
-def conversation_id(value: object, prefix: str = "") -> str:
+def conversation_id(value: object) -> str:
+    if is_missing(value):
+        raise invalid(value)
+    return str(value)
+
+
+def adapters_id(value: object, prefix: str) -> str:
     # An empty ID is rejected later, but the prefix alone would be a valid one.
     if is_missing(value) or (prefix and value == ""):
-        raise TypeError(f"a conversation ID must be a text, a number or a UUID, not {value!r:.80}")
-    return prefix + str(value)
+        raise invalid(value)
+    # Stored chats depend on this form. In Python 3.10, `str` gives another for a member of a `(str, Enum)`.
+    return f"{prefix}{value}"
+
+
+def invalid(value: object) -> TypeError:
+    return TypeError(f"a conversation ID must be a text, a number or a UUID, not {value!r:.80}")
 
 
 def id_prefix(value: object) -> str:
     if is_missing(value):
         raise TypeError(f"`prefix` must be a text, not {value!r:.80}")
-    return str(value)
+    return f"{value}"
 
 
 def is_missing(value: object) -> bool:

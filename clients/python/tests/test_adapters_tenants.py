@@ -104,6 +104,18 @@ def test_a_saver_lists_only_the_threads_of_its_owner(fastpaca):
         assert {each.config["configurable"]["thread_id"] for each in listed} == {"other"}
 
 
+def test_a_thread_keeps_its_conversation_if_its_id_is_formatted_like_an_enum_in_python_3_10(fastpaca):
+    class Room(str):
+        def __str__(self):
+            return "Room.LOBBY"
+
+        def __format__(self, spec):
+            return "lobby"
+
+    fastpaca.conversation("lobby", "openai-chat").append({"role": "user", "content": "Hello"})
+    assert len(FastpacaMiddleware(fastpaca).messages(Room())) == 1
+
+
 def test_a_missing_id_or_prefix_is_rejected(fastpaca):
     for call in (
         lambda: FastpacaSession(None, fastpaca),

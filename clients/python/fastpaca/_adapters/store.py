@@ -18,7 +18,7 @@ from .._budget import policy_of, split
 from .._client import AsyncFastpaca
 from .._conversation import Summarise
 from .._http import Refused, patient
-from .._ids import conversation_id, id_prefix
+from .._ids import adapters_id, id_prefix
 from .._others import required_owner, values_of
 from .._outage import Outage
 from .._owner import has_owner
@@ -80,7 +80,7 @@ class Store:
             raise ValueError("`model`, `output_tokens` and `cache_ttl` need `context_tokens`")
 
     def id_of(self, frameworks_id: object) -> str:
-        return conversation_id(frameworks_id, self.prefix)
+        return adapters_id(frameworks_id, self.prefix)
 
     @property
     def has_others(self) -> bool:
