@@ -1,18 +1,24 @@
 """What an application appends or edits meets the guards, in any format and with any metadata, and ends no chat."""
 
+from contextlib import nullcontext
+from dataclasses import replace
+
 import pytest
 import test_guards
+from fastpaca._adapters import events as shared
 from fastpaca._adapters.guards import WITHHELD
+from fastpaca._adapters.tool_parts import parts_of
 from guarded_apps import AgentsSdk, BlockedError, LangChain, LangChainWithSaver, PydanticAI
 from langchain.agents.middleware import before_agent, before_model
 from langchain_core.messages import AIMessage, RemoveMessage
 from langchain_shop import OutageError, Shop, calls, fail
 from langgraph.graph.message import REMOVE_ALL_MESSAGES
-from pydantic_ai import ModelRequest
-from pydantic_ai.capabilities import ProcessHistory
+from pydantic_ai import ModelRequest, UserPromptPart
+from pydantic_ai.capabilities import Hooks, ProcessHistory
 from support import user
 from test_guards import texts
 from test_guards_once import fail_once
+from test_guards_oracle import Turn
 from test_guards_verdicts import answer, last_request, with_saver
 
 pytestmark = pytest.mark.asyncio
@@ -97,6 +103,53 @@ async def test_a_mask_of_an_appended_result_changes_only_its_text(fastpaca, worl
     chat.append(user("Pay."), tool_round("anthropic", [""])[0], {"role": "user", "content": result("Card secret1")})
     await PydanticAI(world, "in_place masks", fastpaca).run("Well?")
     assert list(chat.events(include_taken_back=False))[2]["parts"] == result("Card ***")
+
+
+@pytest.mark.parametrize("action", ["masks", "blocks"])
+async def test_a_result_at_the_end_of_a_ui_message_is_edited_too(fastpaca, chat, world, action):
+    part = {"type": "tool-pay", "toolCallId": "c0", "input": {}, "state": "output-available", "output": "Card secret1"}
+    chat.append(user("Pay."))
+    fastpaca.conversation("chat").append({"role": "assistant", "parts": [part]})
+    app = PydanticAI(world, f"processor {action}", fastpaca)
+    with pytest.raises(BlockedError) if action == "blocks" else nullcontext():
+        await app.run("Well?")
+    await app.run("Thanks.")
+    assert texts(chat)[1] == ("Card ***" if action == "masks" else WITHHELD)
+    assert "secret" not in world.requests.read_text()
+
+
+@pytest.mark.parametrize("is_appended", [False, True])
+@pytest.mark.parametrize("hook", ["processor", "before_model_request", "in_place"])
+async def test_an_edit_of_a_result_outlasts_a_mask_of_its_old_text(fastpaca, chat, world, hook, is_appended):
+    def moderate():
+        for event in chat.events(include_taken_back=False):
+            if "secret1" in str(event["parts"]):
+                result = shared.tool_result(next(parts_of(event))["toolCallId"], "pay", [shared.text("Gone.")], False)
+                chat.edit(event["seq"], {"role": "tool", "content": [result]}, format="ai-sdk", if_replying="proceed")
+
+    if is_appended:
+        chat.append([user("Pay."), *tool_round("ai-sdk", ["Card secret1"])], format="ai-sdk")
+    else:
+        world.turn = Turn("Pay.", [("Wait.", {"k0": "Card secret1"})], "Done.", [], "run", None, 0)
+    world.on_guard = moderate
+    app = PydanticAI(world, f"{hook} masks", fastpaca)
+    await app.run("Go.")
+    await app.run("Thanks.")
+    assert "Gone." in last_request(world) and "Card" not in last_request(world) + str(texts(chat))
+
+
+async def test_a_repeated_request_has_each_message_of_one_append(fastpaca, chat, world):
+    def remind(ctx, request):
+        *history, last = request.messages
+        return replace(request, messages=[*history, replace(last, parts=[UserPromptPart("Be brief."), *last.parts])])
+
+    class App(PydanticAI):
+        def others(self):
+            return [Hooks(before_model_request=remind)]
+
+    chat.append([user("Pay."), *tool_round("openai-chat", ["Card secret1"]), user("One."), user("Two.")])
+    await App(world, "processor masks", fastpaca).run("Well?")
+    assert [last_request(world).count(text) for text in ("One.", "Two.")] == [1, 1]
 
 
 @pytest.mark.parametrize("size", [1, 6000])

@@ -255,6 +255,18 @@ async def test_a_hook_that_replaces_repetitions_destroys_no_result_of_a_failed_r
     assert "Receipt" in str(list(chat.events()))
 
 
+@pytest.mark.parametrize(("kind", "guard"), MASKS[:1] + MASKS[3:4])
+async def test_a_hook_that_hides_every_result_still_destroys_a_failed_runs(fastpaca, chat, world, kind, guard):
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "Receipt"})], "Done.", [], "run", None, 0)
+    fail_once(world, after_payment=True)
+    app = kind(world, guard, fastpaca, redact_guarded=True)
+    with pytest.raises(ConnectionError):
+        await app.run("Pay.")
+    app.guard = lambda text: text if text == "Well?" else "[hidden]"
+    await app.run("Well?")
+    assert "Receipt" not in str(list(chat.events()))
+
+
 @pytest.mark.parametrize("follows", [None, "Well?"])
 @pytest.mark.parametrize("redacts", [False, True])
 async def test_a_checkpoint_keeps_the_masked_result_of_a_failed_run(fastpaca, chat, world, redacts, follows):

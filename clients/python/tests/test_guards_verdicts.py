@@ -3,7 +3,7 @@
 import asyncio
 import itertools
 import re
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 
 import agents
@@ -525,3 +525,15 @@ async def test_a_callback_gets_the_newest_message_as_its_input_and_may_add_other
     await answer(app)
     assert texts(chat)[:3] == ["Hello.", "Hi.", "Use *** now"] and str(texts(chat)).count("***") == 1
     assert "Found: Use" in last_request(world) and "secret" not in last_request(world)
+
+
+@pytest.mark.parametrize("queued", [["Maths 2", "Poem", "Song"], ["Poem", "Song"]])
+@pytest.mark.parametrize(("kind", "guard"), BLOCKING)
+async def test_a_guard_of_the_topic_blocks_several_waiting_messages(fastpaca, chat, world, kind, guard, queued):
+    app = kind(world, guard, fastpaca)
+    app.finds = lambda value: value and "Maths" not in str(value)
+    await app.run("Maths 1")
+    chat.append(list(map(user, queued)))
+    with nullcontext() if "Maths 2" in queued else pytest.raises(kind.ERRORS):
+        await answer(app)
+    assert texts(chat) == ["Maths 1", "Done.", *["Maths 2", "Done."] * ("Maths 2" in queued)]

@@ -4,12 +4,14 @@ from contextlib import suppress
 
 import pytest
 import test_guards
+from fastpaca.langchain import FastpacaMiddleware
+from langchain.agents import create_agent
 from langchain.agents import middleware as hooks
 from langchain_core.messages import AIMessage, HumanMessage, RemoveMessage, ToolMessage
-from langchain_shop import OutageError, Shop, calls, fail
+from langchain_shop import OutageError, Scripted, Shop, calls, fail
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph.message import REMOVE_ALL_MESSAGES
-from support import user
+from support import assistant, user
 from test_guards_verdicts import with_saver
 
 chat = test_guards.chat
@@ -64,14 +66,77 @@ def test_a_rebuilt_result_is_edited(fastpaca, types, last, fails, build):
     assert "bob@" not in str(shop.model.inputs)
 
 
-def test_a_result_that_the_application_replaces_is_not_redacted(fastpaca, chat):
-    shop = in_memory(fastpaca, limits={"token_budget": 100_000, "redact_guarded": True})
-    with pytest.raises(OutageError):
-        shop.will(calls("pay"), [fail]).ask("Pay.")
-    old = shop.agent.get_state(shop.config).values["messages"][-1]
-    shop.agent.update_state(shop.config, {"messages": [RemoveMessage(old.id), ToolMessage("No.", tool_call_id="c0")]})
+@pytest.mark.parametrize("build", [Shop, in_memory])
+def test_a_rebuilt_result_of_a_failed_run_is_edited(fastpaca, build):
+    def time_out(state, runtime):
+        if state["messages"][-1].type == "tool" and next(is_down, False):
+            raise TimeoutError
+
+    is_down = iter([True])
+    shop = build(fastpaca, hooks.before_model(time_out), rebuilding("before_model", "tool"))
+    with pytest.raises(TimeoutError):
+        shop.will(calls("look_up")).ask("Who?")
     shop.ask("Well?")
-    assert shop.seen() == ["Pay.", "c0:pay", "c0=No.", "Well?"] and "paid 1" in str(list(chat.events()))
+    assert shop.seen() == ["Who?", "c0:look_up", "c0=[email]", "Well?"]
+
+
+def test_a_rebuilt_reply_does_not_undo_its_redaction(fastpaca, chat):
+    shop = in_memory(fastpaca, rebuilding("before_model", "human ai"))
+    shop.will("Secret.").ask("One.")
+    chat.redact(2)
+    shop.ask("Two.")
+    assert "Secret." not in shop.seen() + shop.stored()
+
+
+def test_a_prefill_that_equals_a_stored_one_hides_no_new_message(fastpaca):
+    shop = in_memory(fastpaca)
+    shop.ask("One.")
+    before = shop.agent.get_state(shop.config).config
+    shop.ask("Two.", AIMessage("{"))
+    shop.agent.invoke({"messages": ["Three.", AIMessage("{")]}, before)
+    assert shop.seen() == ["One.", "Done.", "Three.", "{"]
+
+
+def test_a_placeholder_replaces_no_result_that_the_graph_has_missed(fastpaca):
+    def fill(state, runtime):
+        *history, new = state["messages"]
+        results = [ToolMessage("cancelled", tool_call_id=x["id"]) for each in history[-1:] for x in each.tool_calls]
+        return {"messages": [RemoveMessage(REMOVE_ALL_MESSAGES), *history, *results, new]}
+
+    shop = in_memory(fastpaca, hooks.before_agent(fill))
+    shop.during["notify"] = fail
+    with pytest.raises(OutageError):
+        shop.will(calls("pay", "notify")).ask("Pay.")
+    shop.ask("Well?")
+    assert "c0=paid 1" in shop.seen()
+
+
+@pytest.mark.parametrize("others", [[], [rebuilding("before_model", "")]])
+def test_a_result_that_outer_middleware_replaces_is_not_redacted(fastpaca, chat, others):
+    def pay():
+        """Pays."""
+        return "Receipt"
+
+    def audit(request, handler):
+        return ToolMessage("Tool error", tool_call_id=handler(request).tool_call_id)
+
+    history = FastpacaMiddleware(fastpaca, token_budget=100_000, redact_guarded=True)
+    model = Scripted(script=[calls("pay")], inputs=[])
+    agent = create_agent(model, [pay], middleware=[hooks.wrap_tool_call(audit), history, *others])
+    agent.invoke({"messages": ["Pay."]}, {"configurable": {"thread_id": "chat"}})
+    assert "Receipt" in str(list(chat.events()))
+
+
+def test_an_edit_of_the_state_keeps_what_others_have_appended_and_can_be_undone(fastpaca, chat):
+    shop = in_memory(fastpaca)
+    first = shop.ask("One.")[0]
+    chat.append(user("Help!"), assistant("Hold on."))
+    shop.ask("Two.")
+    chat.append(assistant("Still there?"))
+    for text in ("Changed.", "One."):
+        shop.agent.update_state(shop.config, {"messages": [HumanMessage(text, id=first.id)]})
+        shop.ask("And?")
+        assert shop.seen()[:8] == [text, "Done.", "Help!", "Hold on.", "Two.", "Done.", "Still there?", "And?"]
 
 
 @pytest.mark.parametrize("way", ["ask", "ask without input", "reply", "reply without input"])

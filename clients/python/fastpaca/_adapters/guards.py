@@ -155,7 +155,7 @@ async def handle_original(chat: Chat, verdict: Verdict) -> None:
     if not verdict.is_own:
         advice = "This run has not stored it: redact it."
     elif not verdict.is_certain:
-        advice = "It may be harmless: its size may be the cause, or that the hooks have met it before."
+        advice = "It is not certain that a guard objects to all that the transcript now lacks."
     elif verdict.stop and not verdict.stop.is_at_text:
         advice = "The hooks have also stopped at a notice in its place, so the text may be harmless."
     elif not chat.redacts_guarded:

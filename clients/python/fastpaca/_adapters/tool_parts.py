@@ -93,8 +93,7 @@ def parts_of(event: Json) -> Iterator[Json]:
         fields = part | part[kind] if isinstance(part.get(kind), dict) else part
         id = first(fields, *IDS, "id")
         name = first(fields, *NAMES)
-        if "state" in part and (kind == "dynamic-tool" or kind.startswith("tool-")):
-            # A `UIMessage` has the call and its result in one part.
+        if is_use(part):
             if part["state"] in FINISHED:
                 name = name or kind.removeprefix("tool-")
                 failed = part["state"] != "output-available"
@@ -108,12 +107,17 @@ def parts_of(event: Json) -> Iterator[Json]:
             yield part
 
 
+def is_use(part: Json) -> bool:
+    """A `UIMessage` has a call and its result in one part."""
+    return "state" in part and (part["type"] == "dynamic-tool" or part["type"].startswith("tool-"))
+
+
 def with_texts(parts: list[Json], texts: list[str | None], *, is_mask: bool) -> list[Json]:
     """Replaces the results among an event's parts by these texts, in their own format. `None` keeps a result.
 
     A mask keeps their files, and whether they have failed.
     """
-    places = [at for at, part in enumerate(parts) if part["type"] in RESULTS]
+    places = [at for at, x in enumerate(parts) if (x["state"] in FINISHED if is_use(x) else x["type"] in RESULTS)]
     if not places:
         # The whole message is the result.
         return [{"type": "text", "text": texts[0]}, *files_in(parts if is_mask else [])]
@@ -125,6 +129,8 @@ def with_texts(parts: list[Json], texts: list[str | None], *, is_mask: bool) -> 
 
 def with_text(result: Json, text: str, is_mask: bool) -> Json:
     kind = result["type"]
+    if is_use(result):
+        return result | {"output" if result["state"] == "output-available" else "errorText": text}
     is_nested = isinstance(result.get(kind), dict)
     fields = result[kind] if is_nested else result
     if not is_mask:

@@ -9,7 +9,9 @@ from __future__ import annotations
 import asyncio
 import difflib
 import functools
+import random
 import re
+import string
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
@@ -70,6 +72,7 @@ async def try_messages(
     """
     found = Findings()
     history = list(history)
+    pending = [hooks.parts(message) for _, messages in waiting for message in messages[:1]]
     for event, messages in waiting:
         if not messages:
             # The model gets nothing of it either.
@@ -79,12 +82,16 @@ async def try_messages(
         left = await hooks.ask(history, messages[0])
         if isinstance(left, Stop):
             others = [other for other in said if hooks.parts(other) != given]
-            if not (stop := await stop_again(hooks, history, messages[0], [*others[-1:], greeting])):
+            # The newest may still wait, and a guard of the topic may block it as well as the greeting.
+            passed = [other for other in others if hooks.parts(other) not in pending]
+            stand_ins = [*others[-1:], *(x for x in passed[-1:] if x is not others[-1]), greeting]
+            if not (stop := await stop_again(hooks, history, messages[0], stand_ins)):
                 found.undecided = left
                 break
             found.verdicts.append(Verdict(event["seq"], with_results(with_parts(event, [])), stop=stop))
             continue
         history.append(left)
+        pending.remove(given)
         if edit := edit_of(event, given, hooks.parts(left), hooks.format):
             found.verdicts.append(Verdict(event["seq"], with_results(edit)))
         found.passed.add(identity((edit or event)["parts"]))
@@ -146,18 +153,21 @@ async def blocked_results(
     return blocked
 
 
-async def replace_anything(
+async def taken_for_repeats(
     results: Mapping[str, str], ask: Callable[[dict[str, str]], Awaitable[Mapping[str, str]]]
-) -> bool:
-    """After the hooks have changed a failed run's results: whether they also replace harmless texts of those sizes.
+) -> set[str]:
+    """Of a failed run's results that the hooks have changed: those that they replace if they have met them before.
 
-    They may have met the results before, and a hook may replace a repetition. So they get the stand-ins twice.
-    `ask` returns what they leave of the texts, by the ID of each result, or nothing if they stop.
+    They get a new stand-in of each text's size, twice. `ask` returns what they leave of each, or nothing if they stop.
     """
-    stand_ins = {id: " ".join([WITHHELD] * (len(text) // len(WITHHELD) + 1)) for id, text in results.items()}
-    await ask(stand_ins)
-    left = await ask(stand_ins)
-    return any(WITHHELD not in left.get(id, WITHHELD) for id in results)
+    stand_ins = {id: f"{new_word()} {WITHHELD} " * (len(text) // len(WITHHELD) + 1) for id, text in results.items()}
+    first, second = [await ask(stand_ins) if results else {} for _ in range(2)]
+    return {id for id in results if WITHHELD in first.get(id, "") and WITHHELD not in second.get(id, WITHHELD)}
+
+
+def new_word() -> str:
+    """It has no digits, which a mask might take for a number."""
+    return "".join(random.choices(string.ascii_lowercase, k=10))
 
 
 def is_outage(stop: Stop) -> bool:

@@ -63,6 +63,7 @@ from ._framework import is_blocking, shown
 from ._guards import Screen, first_states, note_overtaken, restore_input_id
 from ._output import Output
 from ._parallel import alone
+from ._rebuilt import restore_unchanged
 from ._roles import Messages
 from ._step import Mark, Step, has_input, is_by_hook, listed
 from ._tools import ToolCall, ToolResult, calling
@@ -389,6 +390,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         before_hooks: Sequence[BaseMessage] = ()
         if not (state.get("fastpaca_running") or self._has_own_start):
             before_hooks = first_states.get(_framework.current_run(), state)["messages"]
+            restore_unchanged(state["messages"], before_hooks)
             restore_input_id(state["messages"], before_hooks)
         of_run = self._store.configured(ensure_config())
         metadata = of_run.get("conversation_metadata")

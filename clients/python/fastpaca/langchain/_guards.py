@@ -36,6 +36,7 @@ from .._adapters.langchain_messages import (
 from .._cache import clone
 from .._types import Format, Json
 from . import _framework
+from ._rebuilt import restore_later
 from ._step import Step, ends_turn, is_edited, masked
 
 # A guard may ask a model, whose text is not the agent's.
@@ -180,11 +181,11 @@ class Screen:
         ids = [event["id"] for event in self._results]
 
         async def ask(history: list[BaseMessage], withheld: set[str]) -> list[BaseMessage] | Stop:
-            return await self._try(state, with_texts(history, dict.fromkeys(withheld, guards.WITHHELD)), "before_model")
+            return await self._try_round(state, with_texts(history, dict.fromkeys(withheld, guards.WITHHELD)))
 
         async def ask_about(texts: dict[str, str]) -> dict[str, str]:
             messages = with_texts(histories[-1], dict.fromkeys(blocked, guards.WITHHELD) | texts)
-            again = await self._try(state, messages, "before_model")
+            again = await self._try_round(state, messages)
             return {} if isinstance(again, Stop) else {each.id or "": each.text for each in again}
 
         async def ask_without() -> list[BaseMessage] | Stop:
@@ -197,19 +198,25 @@ class Screen:
         withheld = with_texts([x for x in histories[0] if x.id in blocked], dict.fromkeys(blocked, guards.WITHHELD))
         results = {each.id: each for each in [*left, *withheld]}
         edited = [e for e in self._results if e["id"] in results and is_edited(e, results[e["id"]])]
-        texts = {each.id or "": each.text for each in histories[0] if each.id in ids and each.id not in blocked}
-        may_redact = self._step.chat.redacts_guarded and any(event["id"] in texts for event in edited)
-        is_certain = not (may_redact and await trials.replace_anything(texts, ask_about))
+        masks = {event["id"] for event in edited} - set(blocked) if self._step.chat.redacts_guarded else set()
+        doubted = await trials.taken_for_repeats({str(x.id): x.text for x in histories[0] if x.id in masks}, ask_about)
         for event in edited:
             edit = masked(event, results[event["id"]])
             # The graph keeps its own copy, which a later step must not take for a newer edit.
             if own := next((each for each in self._step.messages if each.id == event["id"]), None):
                 edit["metadata"][FRAMEWORK][UNGUARDED] = digest(to_parts(own))
-            stop = blocked.get(event["id"])
-            self._result_verdicts.append(Verdict(event["seq"], edit, self.format, stop, is_certain=is_certain))
+            verdict = Verdict(event["seq"], edit, self.format, blocked.get(event["id"]))
+            self._result_verdicts.append(verdict._replace(is_certain=event["id"] not in doubted))
         self._passed.update(ids)
         self._results = []
         return None
+
+    async def _try_round(self, state: Mapping[str, Any], messages: list[BaseMessage]) -> list[BaseMessage] | Stop:
+        left = await self._try(state, messages, "before_model")
+        if not isinstance(left, Stop):
+            last = itertools.takewhile(lambda message: message.type != "ai", reversed(left))
+            restore_later([message for message in last if message.type == "tool"], self._results, lambda _: True)
+        return left
 
     async def _try(
         self, state: Mapping[str, Any], messages: list[BaseMessage], *kinds: str

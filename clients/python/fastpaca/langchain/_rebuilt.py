@@ -6,7 +6,8 @@ A message is recognised by its whole content, and a result of the last round als
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from itertools import takewhile
 
 from langchain_core.messages import BaseMessage, ToolMessage
 
@@ -23,7 +24,7 @@ def find_response(
     If the response is not stored yet or has changed, it follows the message that had the ID `last`.
     """
     replies = [at for at, message in enumerate(messages) if role_of(message) == "assistant"]
-    if any(is_rebuilt(event, messages[replies[-1]]) for event in missing(messages, later)[:1]):
+    if any(is_same(event, messages[replies[-1]]) for event in missing(messages, later)[:1]):
         return replies[-1]
     forms = [form(event["role"], event["parts"]) for event in missing(messages, earlier) if event["id"] == last]
     before = next((at for at in reversed(range(replies[-1])) if forms and form_of(messages[at]) in forms), None)
@@ -40,17 +41,30 @@ def restore_earlier(messages: Sequence[BaseMessage], log: list[Json]) -> None:
             restore(message, same.pop())
 
 
-def restore_later(messages: Sequence[BaseMessage], log: list[Json]) -> set[str]:
-    """For the response and its results. Returns the IDs that it has restored."""
+def restore_later(messages: Sequence[BaseMessage], log: list[Json], may_change: Callable[[Json], bool]) -> set[str]:
+    """For the response and its results, of which some `may_change`. Returns the IDs that it has restored."""
     restored = set()
-    events = [event for event in missing(messages, log) if event["role"] != "user"]
-    # A response that still has its mark has not been rebuilt, so an equal event is that of a concurrent run.
-    for message in (each for each in unknown(messages, log) if MARK not in each.response_metadata):
-        if event := next((event for event in events if is_rebuilt(event, message)), None):
+    events = missing(messages, log)
+    # What follows a new user message is new too, even if it equals a stored message, as a prefill does.
+    for message in takewhile(lambda each: role_of(each) != "user", unknown(messages, log)):
+        same = (e for e in events if is_same(e, message) or (has_same_call(e, message) and may_change(e)))
+        # A response that still has its mark has not been rebuilt, so an equal event is that of a concurrent run.
+        if MARK not in message.response_metadata and (event := next(same, None)):
             restore(message, event)
             restored.add(event["id"])
             events.remove(event)
     return restored
+
+
+def restore_unchanged(messages: Sequence[BaseMessage], before_hooks: Sequence[BaseMessage]) -> None:
+    """For those that the hooks have left in their position. The log may lack them by now, as after a redaction."""
+    before, after = ({message.id for message in each} for each in (before_hooks, messages))
+    for message, old in zip(reversed(messages), reversed(before_hooks), strict=False):
+        if message.type != old.type:
+            break
+        if message.id not in before and old.id not in after and form_of(message) == form_of(old):
+            message.id = old.id
+            message.name = message.name or old.name
 
 
 def restore(message: BaseMessage, event: Json) -> None:
@@ -60,10 +74,13 @@ def restore(message: BaseMessage, event: Json) -> None:
         message.name = message.name or event["parts"][0]["toolName"]
 
 
-def is_rebuilt(event: Json, message: BaseMessage) -> bool:
-    if isinstance(message, ToolMessage):
-        return bool(event["role"] == "tool" and event["parts"][0]["toolCallId"] == message.tool_call_id)
+def is_same(event: Json, message: BaseMessage) -> bool:
     return form_of(message) == form(event["role"], event["parts"])
+
+
+def has_same_call(event: Json, message: BaseMessage) -> bool:
+    is_result = isinstance(message, ToolMessage) and event["role"] == "tool"
+    return bool(is_result and event["parts"][0]["toolCallId"] == to_parts(message)[0]["toolCallId"])
 
 
 def form_of(message: BaseMessage) -> str:

@@ -8,6 +8,7 @@ that to the events since the last model call.
 from __future__ import annotations
 
 import hashlib
+import heapq
 import itertools
 import uuid
 import weakref
@@ -41,7 +42,7 @@ from .._budget import is_note
 from .._http import ATTEMPTS_MAX, Refused
 from .._receipts import Receipt
 from .._types import Json
-from ._framework import is_summary
+from ._framework import hooks, is_summary
 from ._rebuilt import find_response, restore_earlier, restore_later
 
 # LangGraph writes the ID that it assigns into the caller's message. Passing that object again says it again.
@@ -332,7 +333,7 @@ class Step(Run):
         if mark and not (log and is_marked(log[0], mark)):
             return await self._begin_anew(is_end)
         if mark:
-            self._restored = restore_later(self.messages[self._start :], log[1:])
+            self._restored = restore_later(self.messages[self._start :], log[1:], self._hooks_have_met)
         is_changed = bool(mark) and mark.get("digest") != self._digest(self._start)
         has_gone_back = (is_changed or self._first_edited(log) or self._first_dropped(log)) and await self._go_back()
         # A sync would take a new message for any redacted one that has no ID, and is newer than its base.
@@ -354,6 +355,10 @@ class Step(Run):
         if self.is_first and self._has_checkpointer:
             new = without_rejected(new)
         await self._add(new, version, is_end)
+
+    def _hooks_have_met(self, result: Json) -> bool:
+        """Otherwise another result of its call is no mask, but a placeholder for one that the graph has missed."""
+        return result["id"] in self._before_hooks if self.is_first else bool(hooks("before_model"))
 
     def _without_outdated(self, new: list[BaseMessage]) -> list[BaseMessage]:
         """A response must not follow a user message that it has not seen. Raises unless the model gets another turn."""
@@ -500,11 +505,9 @@ class Step(Run):
             version = await self._version()
             log = [event async for event in self.chat.events(versions=True)]
             dropped = self._first_dropped(log)
-            edited = self._first_edited(log)
-            in_place = edited and self._keeps_foreign(edited, dropped, log)
-            if not (undone := (dropped or edited) if in_place else (edited or dropped)):
+            if not (undone := self._first_edited(log) or dropped):
                 return attempt > 1
-            is_guarded = not dropped and (in_place or not self.is_first or undone in unseen_results(log))
+            is_guarded = not dropped and (not self.is_first or undone in unseen_results(log))
             self._alone_since = None
             if dropped and await self._remove_before_waiting(dropped, log, version):
                 await self._mask([event async for event in self.chat.events(versions=True)])
@@ -520,22 +523,12 @@ class Step(Run):
             kept = [event for event in log if event["seq"] < undone["seq"] and not event.get("taken_back")]
             try:
                 await self._rewind(kept, self._returning(log, kept, has_dropped=bool(dropped)), version)
-                if in_place:
-                    await self._mask([event async for event in self.chat.events(versions=True)])
                 return True
             except Refused as rejection:
                 # Parallel tool calls go back at the same time.
                 if rejection.code not in ("conflict", "replying") or attempt == ATTEMPTS_MAX:
                     raise
         return True
-
-    def _keeps_foreign(self, edited: Json, dropped: Json | None, log: list[Json]) -> bool:
-        """Whether a rewind to an edited message would take a user message that the graph cannot append again."""
-        ids = {message.id for message in self.messages}
-        later = [event for event in transcript(log) if event["seq"] > edited["seq"]]
-        while dropped and later and later[-1].get("id") not in ids:
-            later.pop()
-        return any(event["role"] == "user" and FRAMEWORK not in event["metadata"] for event in later)
 
     async def _remove_before_waiting(self, dropped: Json, log: list[Json], version: int) -> bool:
         """If a hook has removed messages, a rewind would also take those that wait after them."""
@@ -560,7 +553,7 @@ class Step(Run):
         return True
 
     def _returning(self, log: list[Json], kept: list[Json], *, has_dropped: bool) -> list[Json]:
-        """The events of the graph's stored messages that follow the `kept` ones."""
+        """The events of the graph's stored messages that follow the `kept` ones, and other writers' among them."""
         saves = defaultdict(list)
         for event in log:
             saves[event.get("id")].append(event)
@@ -571,8 +564,20 @@ class Step(Run):
         def returns(newest: Json) -> bool:
             return not newest.get("erased") and (has_changed_branch or not newest.get("taken_back"))
 
-        later = self._after({event.get("id") for event in kept})
-        return [stored_again(m, saves[m.id]) for m in later if m.id in saves and returns(saves[m.id][-1])]
+        later = [m for m in self._after({e.get("id") for e in kept}) if m.id in saves and returns(saves[m.id][-1])]
+        own = [(saves[m.id][-1]["seq"], stored_again(m, saves[m.id])) for m in later]
+        foreign = [(e["seq"], without_place(e)) for e in self._foreign(log, kept, has_dropped=has_dropped)]
+        return [event for _, event in heapq.merge(own, foreign, key=lambda each: each[0])]
+
+    def _foreign(self, log: list[Json], kept: list[Json], *, has_dropped: bool) -> list[Json]:
+        """What others have appended after the `kept` events, unless it follows a turn that the graph does again."""
+        ids = {message.id for message in self.messages}
+        later = transcript(log)[len(transcript(kept)) :]
+        end = max((at for at, event in enumerate(later, 1) if event.get("id") in ids), default=0)
+        rest = [] if has_dropped else later[end:]
+        is_resent = end and later[end - 1]["role"] == "user"
+        events = [*later[:end], *(guards.unseen(rest) if is_resent else rest)]
+        return [e for e in events if not (FRAMEWORK in e["metadata"] or e.get("id") in ids or e.get("erased"))]
 
     async def _rewind(self, kept: list[Json], events: list[Json], version: int) -> None:
         """Replaces all that follows the `kept` events."""
@@ -588,9 +593,12 @@ class Step(Run):
         edited = [event for event in log if event.get("id") in by_id and is_edited(event, by_id[event["id"]])]
         edited = [event for event in edited if not is_switched_from(by_id[event["id"]], event, log)]
         turn = itertools.takewhile(lambda event: not ends_turn(event), reversed(transcript(log)))
-        # Between two runs, the application may have replaced a result.
-        own = [e for e in unseen_results(log) if e.get("id") not in self._restored] if self.is_first else list(turn)
-        verdicts = [guards.Verdict(e["seq"], masked(e, by_id[e["id"]]), "ai-sdk", is_own=e in own) for e in edited]
+        own = unseen_results(log) if self.is_first else list(turn)
+        # A rebuilt result may also come from middleware around this one, as after an error.
+        verdicts = [
+            guards.Verdict(e["seq"], masked(e, by_id[e["id"]]), "ai-sdk", None, e in own, e["id"] not in self._restored)
+            for e in edited
+        ]
         await guards.carry_out(self.chat, verdicts)
         return bool(edited)
 
@@ -698,9 +706,13 @@ def stored_again(message: BaseMessage, saves: list[Json]) -> Json:
     form = shared.digest(to_parts(message))
     is_guarded = is_unguarded(message, saves[-1])
     if is_guarded or (not shared.is_whole(FRAMEWORK, saves[-1]) and (not own or form in own)):
-        return {name: value for name, value in saves[-1].items() if name not in shared.LOG_FIELDS}
+        return without_place(saves[-1])
     event = to_event(message)
     return {"parts": event.pop("content"), "sent_format": "ai-sdk", "sent_as": "content", **event}
+
+
+def without_place(event: Json) -> Json:
+    return {name: value for name, value in event.items() if name not in shared.LOG_FIELDS}
 
 
 def is_copy(event: Json) -> bool:

@@ -7,15 +7,31 @@ the hooks have seen that in earlier runs.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
 
 from pydantic_ai import messages as m
 
 from .._adapters import Chat, guards
+from .._adapters.events import is_whole
+from .._types import Json
 from ._edits import Logged, Replacement, call_of
-from ._messages import time_of
+from ._messages import FRAMEWORK, time_of
 from ._pieces import Key, Piece, form, is_cut, is_nearer, only, pieces, skips_mask, with_pieces
 from ._turn import since
 from ._window import LastWindow
+
+Messages = Sequence[m.ModelMessage]
+
+
+class Made(NamedTuple):
+    """What hooks have made of a window."""
+
+    window: list[Json]
+    lists: Sequence[Messages]
+    # By call: what a trial has made of the whole of each shortened result.
+    whole: Mapping[str, Replacement]
+    # The calls whose results the log keeps in any case.
+    doubted: Collection[str]
 
 
 class Changes:
@@ -27,48 +43,45 @@ class Changes:
         self._known: dict[Key, set[str]] = {}
         self._stored: set[Key] = set()
 
-    def note(self, messages: Sequence[m.ModelMessage], *, are_stored: bool = False) -> None:
+    def note(self, messages: Messages, *, are_stored: bool = False) -> None:
         for key, piece in pieces(self._recent(messages)):
             self._known.setdefault(key, set()).add(form(piece))
             self._stored.update([key] * are_stored)
 
-    async def store(
-        self,
-        *lists: Sequence[m.ModelMessage],
-        whole: Mapping[str, Replacement] | None = None,
-        doubted: Collection[str] = (),
-    ) -> bool:
-        """Returns whether it has edited an event. The last change of a piece counts.
-
-        By call, `whole` has what a trial has made of whole results, and `doubted` the results that the log keeps.
-        """
-        found = [each for messages in lists for each in pieces(self._recent(messages)) if self._is_change(*each)]
-        if not (found or whole):
+    async def store(self, own: Messages, made: Made | None = None) -> bool:
+        """Takes the run's `own` messages, whose changes count last. Returns whether it has edited an event."""
+        made = made or Made([], [], {}, ())
+        in_window, in_run = self._changed(*made.lists), self._changed(own)
+        if not ((found := in_window + in_run) or made.whole):
             return False
         oldest = min((time for (time, _), _ in found if time), default=None)
         events = await since(self._chat, lambda x: guards.is_from_model(x) and not (oldest and time_of(x) > oldest))
         log = Logged(events)
         # The run's own messages have the whole form of what the window has shortened.
         self.note(log.messages)
-        changed = {key: piece for key, piece in found if self._is_change(key, piece)}
-        olds = [(key, old) for key, old in pieces(log.messages) if key in changed]
-        shown = dict(pieces(self._window.as_read())) if olds else {}
-        # If the run has a third form, another writer has edited the piece since, which takes precedence.
-        foreign = {id(part) for message in log.foreign() for part in message.parts}
-        olds = [(k, x) for k, x in olds if id(x) not in foreign or self._known[k] <= {form(x), form(shown.get(k, x))}]
-        new = {id(old): changed[key] for key, old in olds}
-        short = {id(old): shown[key] for key, old in olds if is_nearer(changed[key], shown.get(key, old), old)}
-        tried = {id(log.results.get(call)): each for call, each in (whole or {}).items()}
-        replacements = {
-            id(old): each._replace(is_certain=False) if call_of(old) in doubted else each
-            for old in log.messages
-            if (each := replacement(old, new, short, tried.get(id(old))))
-        }
-        verdicts = list(log.verdicts(replacements, self._run_id))
+        # Another writer's edit takes precedence over them, and over what the hooks have made of an older window.
+        foreign = log.foreign_keys()
+        stale = {x["seq"] for x in events if not is_whole(FRAMEWORK, x)} - {x["seq"] for x in made.window}
+        changes = [*in_window, *((key, piece) for key, piece in in_run if key not in foreign)]
+        new = self._replacements(log, {key: piece for key, piece in changes if self._is_change(key, piece)}, made)
+        verdicts = [verdict for verdict in log.verdicts(new, self._run_id) if verdict.seq not in stale]
         await guards.carry_out(self._chat, verdicts)
         for key, piece in found:
             self._known[key].add(form(piece))
         return bool(verdicts)
+
+    def _replacements(self, log: Logged, changed: dict[Key, Piece], made: Made) -> dict[int, Replacement]:
+        """By the `id` of the old messages."""
+        olds = [(key, old) for key, old in pieces(log.messages) if key in changed]
+        new = {id(old): changed[key] for key, old in olds}
+        shown = dict(pieces(self._window.as_read())) if olds else {}
+        short = {id(old): shown[key] for key, old in olds if is_nearer(changed[key], shown.get(key, old), old)}
+        whole = {id(log.results.get(call)): each for call, each in made.whole.items()}
+        return {
+            id(old): each._replace(is_certain=False) if call_of(old) in made.doubted else each
+            for old in log.messages
+            if (each := replacement(old, new, short, whole.get(id(old))))
+        }
 
     async def withhold(self, blocked: Mapping[str, guards.Stop]) -> None:
         """Replaces the results of these calls of the last round by a notice. The calls stay answered."""
@@ -81,12 +94,15 @@ class Changes:
                 notices[id(old)] = Replacement(m.ModelRequest([notice], run_id=old.run_id), blocked[call])
         await guards.carry_out(self._chat, log.verdicts(notices, self._run_id))
 
+    def _changed(self, *lists: Messages) -> list[tuple[Key, Piece]]:
+        return [each for messages in lists for each in pieces(self._recent(messages)) if self._is_change(*each)]
+
     def _is_change(self, key: Key, piece: Piece) -> bool:
         # A window lacks the `content` of a shortened result, so only the run's own copies are found by position.
         is_misplaced = isinstance(key[1], int) and (piece.timestamp, "") in self._stored
         return key in self._stored and not is_misplaced and form(piece) not in self._known[key]
 
-    def _recent(self, messages: Sequence[m.ModelMessage]) -> Sequence[m.ModelMessage]:
+    def _recent(self, messages: Messages) -> Messages:
         for at in reversed(range(len(messages))):
             if isinstance(messages[at], m.ModelResponse) and messages[at].run_id != self._run_id:
                 return messages[at:]

@@ -13,7 +13,7 @@ from .._adapters import guards
 from .._adapters.tool_parts import parts_of, with_texts
 from .._types import Json
 from ._messages import FRAMEWORK, request_events, response_event, to_message
-from ._pieces import words_of
+from ._pieces import Key, pieces, words_of
 
 
 class Replacement(NamedTuple):
@@ -34,14 +34,19 @@ class Logged:
         self._by_seq: dict[int, list[m.ModelMessage]] = defaultdict(list)
         for event, message in steps:
             self._by_seq[event["seq"]].append(message)
-        unseen = (x for event in guards.unseen(events) if not event.get("erased") for x in self._by_seq[event["seq"]])
-        # The results that no model has seen, by their call. Earlier rounds may have the same IDs.
-        self.results = {call: message for message in unseen if (call := call_of(message))}
+        # The results that no model has seen, by their call. They may be the end of a `UIMessage`.
+        self.results: dict[str, m.ModelMessage] = {}
+        for event, message in steps:
+            if isinstance(message, m.ModelResponse) and guards.is_from_model(event):
+                self.results.clear()
+            elif (call := call_of(message)) and not event.get("erased"):
+                self.results[call] = message
 
-    def foreign(self) -> list[m.ModelMessage]:
-        """The messages that another writer has appended or edited."""
+    def foreign_keys(self) -> set[Key]:
+        """Those of the parts that another writer has appended or edited."""
         events = (event for event in self._events if not shared.is_whole(FRAMEWORK, event))
-        return [message for event in events for message in self._by_seq[event["seq"]]]
+        parts = {id(part) for event in events for message in self._by_seq[event["seq"]] for part in message.parts}
+        return {key for key, piece in pieces(self.messages) if id(piece) in parts}
 
     def verdicts(self, new: Mapping[int, Replacement], run_id: str | None) -> Iterator[guards.Verdict]:
         """`new` has the replacements by the `id` of the old messages."""

@@ -56,8 +56,8 @@ from ._framework import (
     ui_id,
 )
 from ._loads import loaded, without_old_removals
-from ._messages import FRAMEWORK, copies, storable
-from ._repeats import drop_repeats, keeping_guarded, newest, replace_anything, unwrap_repeats
+from ._messages import FRAMEWORK, copies, storable, untimed
+from ._repeats import drop_repeats, keeping_guarded, newest, taken_for_repeats, unwrap_repeats
 from ._roles import lay_out
 from ._run import Drift, Recorder, is_waiting
 from ._screen import RESPONSES, LastRound, Screen, Trial, follow_verdicts
@@ -235,8 +235,8 @@ class RunHistory(AbstractCapability[Any]):
             self._tried |= set(blocked)
             passed = round.withholding(set(blocked))
             whole = await self._try_whole(trial, passed, left)
-            is_doubted = self._chat.redacts_guarded and await replace_anything(trial, passed, left)
-            await self._do(recorder.after_results(given, left, calls, blocked, whole, calls if is_doubted else set()))
+            doubted = await taken_for_repeats(trial, passed, left) if self._chat.redacts_guarded else set()
+            await self._do(recorder.after_results(given, left, calls, blocked, whole, doubted))
             self._tried |= calls
             after = guards.unguarded(FRAMEWORK, recorder.window.events)
             # An edit gives the later messages new timestamps.
@@ -389,15 +389,15 @@ class RunHistory(AbstractCapability[Any]):
             return request
         window = recorder.request(ctx.messages)
         expected = copies(storable(window))
-        # The window may have changed only because it now has the hooks' own masks.
-        if drift in (Drift.CHANGED, Drift.ADDED) and storable(request.messages) != expected:
+        # The window may have changed only because it now has the hooks' own masks, and their edits' new timestamps.
+        if drift in (Drift.CHANGED, Drift.ADDED) and untimed(storable(request.messages)) != untimed(expected):
             restore = keeping_guarded(request.messages, window)
             request.messages = window
             request = await run_guards(ctx, request)
             restore(request.messages)
             self._drop_repeats(request.messages)
         # Hooks that have changed only the new input have changed the log too.
-        recorder.window.is_rewritten = storable(request.messages) != expected
+        recorder.window.is_rewritten = untimed(storable(request.messages)) != untimed(expected)
         return request
 
     async def on_model_request_error(

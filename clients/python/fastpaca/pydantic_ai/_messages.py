@@ -298,3 +298,7 @@ def copies(parts: list[Any]) -> list[object]:
     for copy, part in zip(new, parts, strict=True):
         copy.__dict__.update(part.__dict__)
     return new
+
+
+def untimed(parts: list[Any]) -> list[object]:
+    return [replace(part, timestamp=FROM_LOG) if hasattr(part, "timestamp") else part for part in parts]

@@ -5,6 +5,7 @@ In doubt, the second mask stays: it may be another one, which the text still nee
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
@@ -48,25 +49,27 @@ def unwrap_repeats(messages: Messages, given: Messages) -> None:
                 part.content = text
 
 
-async def replace_anything(trial: Trial, round: LastRound, left: Messages) -> bool:
-    """Whether the hooks have changed a failed run's round, and would replace its results whatever they say."""
+async def taken_for_repeats(trial: Trial, round: LastRound, left: Messages) -> set[str]:
+    """The calls of a failed run's round whose results the hooks may have changed only because they had met them."""
+
+    def stand_in(result: m.ToolReturnPart, text: str) -> m.ModelMessage:
+        return m.ModelRequest([replace(result, content={"text": text} if isinstance(result.content, dict) else text)])
 
     async def ask(texts: dict[str, str]) -> dict[str, str]:
-        stand_ins = {call: m.ModelRequest([replace(round.results[call], content=text)]) for call, text in texts.items()}
+        stand_ins = {call: stand_in(round.results[call], text) for call, text in texts.items()}
         again = await trial.of_request(round.with_results(stand_ins).messages(), trial.ctx.run_step + 1)
         return {} if isinstance(again, Stop) else {str(name): str(text) for name, text in contents(again).items()}
 
-    given = contents(round.messages())
-    if all(given.get(name, content) == content for name, content in contents(left).items()):
-        return False
-    texts = {call: words_of(result, *round.content.get(call, ())) for call, result in round.results.items()}
-    return await trials.replace_anything(texts, ask)
+    made = contents(left)
+    stored = {call: [result, *round.content.get(call, ())] for call, result in round.results.items()}
+    changed = {call: x for call, x in stored.items() if any(made.get(key(p), p.content) != p.content for p in x)}
+    return await trials.taken_for_repeats({call: words_of(*parts) for call, parts in changed.items()}, ask)
 
 
 def keeping_guarded(guarded: Messages, window: Messages) -> Callable[[Messages], None]:
     """For hooks that run on a `window` after they have left `guarded`. The result restores what these two share."""
     before = contents(guarded)
-    shared = {key(part): clone(part.content) for part in newest(window) if before.get(key(part)) == part.content}
+    shared = {name: clone(content) for name, content in contents(window).items() if before.get(name) == content}
 
     def restore(messages: Messages) -> None:
         for part in newest(messages):
@@ -76,7 +79,9 @@ def keeping_guarded(guarded: Messages, window: Messages) -> Callable[[Messages],
 
 
 def contents(messages: Messages) -> dict[object, Any]:
-    return {key(part): part.content for part in newest(messages)}
+    """Without the user messages of one append, which have one timestamp, and so cannot be told apart."""
+    counts = Counter(map(key, parts := newest(messages)))
+    return {key(part): part.content for part in parts if counts[key(part)] == 1}
 
 
 def key(part: Text) -> object:

@@ -21,7 +21,7 @@ from .._cache import clone
 from .._http import Refused
 from .._recovery import Recovery
 from .._types import Json, ModelCall
-from ._changes import Changes
+from ._changes import Changes, Made
 from ._edits import Replacement, edit_of
 from ._framework import FINAL_RESULT, Source, is_blocked_by
 from ._loads import last_loaded, load_parts, preamble_id
@@ -76,7 +76,7 @@ class Recorder:
         self.output_call: str | None = None
         # Whether the log has results that no request's hooks have accepted.
         self.has_new_results = False
-        self._is_read_ahead = False
+        self._is_read_ahead = self._has_processors = False
         # The calls whose results the hooks of a request have objected to.
         self.blocked: dict[str, guards.Stop] = {}
         # Why no further tool may start.
@@ -180,8 +180,9 @@ class Recorder:
                     raise
                 await self._writer.write(events)
 
-    async def before_hooks(self, messages: list[m.ModelMessage], holds_results: bool, call: ModelCall) -> None:
+    async def before_hooks(self, messages: list[m.ModelMessage], has_processors: bool, call: ModelCall) -> None:
         """Stores what a request's hooks need not see first, and reads the window."""
+        self._has_processors = has_processors
         unsaved = self.unsaved
         if unsaved.taken is None:
             if unsaved.round.resumed is None:
@@ -190,7 +191,7 @@ class Recorder:
             unsaved.taken = min(unsaved.start(messages), len(messages) - 1)
         if unsaved.take(messages):
             await self._writer.write(unsaved.pop(unsaved.response_end))
-        if not (holds_results or unsaved.response_end):
+        if not (has_processors or unsaved.response_end):
             await self._writer.write(unsaved.result_events())
         is_other_call = self._describe(call, messages)
         if is_other_call or not self._is_read_ahead:
@@ -215,7 +216,9 @@ class Recorder:
         is_changed = self._describe(call, messages) or bool(events) or not writer.has_written
         await (writer.write(events) if writer.has_written else writer.begin_turn(events))
         self.has_new_results = False
-        is_changed |= await self._changes.store(given, messages, whole=whole, doubted=doubted)
+        # A processor replaces the run's messages by what it has made of the window.
+        lists, own = ([given, messages], []) if self._has_processors else ([given], messages)
+        is_changed |= await self._changes.store(own, Made(seen, lists, whole, doubted))
         is_changed |= await writer.release()
         await self._run.check()
         if is_changed:
@@ -257,7 +260,7 @@ class Recorder:
         for message in left:
             if isinstance(message, m.ModelRequest):
                 message.parts = [part for part in message.parts if getattr(part, "tool_call_id", None) in passed]
-        if await changes.store(left, whole=whole, doubted=doubted) or blocked:
+        if await changes.store([], Made(self.window.events, [left], whole, doubted)) or blocked:
             await self._writer.read_window()
 
     async def after_error(self, recovery: Recovery, error: Exception) -> Drift | None:

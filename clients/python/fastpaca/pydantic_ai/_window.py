@@ -9,12 +9,12 @@ from pydantic_ai import messages as m
 from .._adapters import Chat, guards
 from .._adapters import events as shared
 from .._adapters.roles import Layout
-from .._adapters.tool_parts import has_results
 from .._cache import clone
 from .._receipts import Receipt, changed, receipt_of
 from .._types import Json, ModelCall
 from ._edits import call_of
-from ._messages import FRAMEWORK, arranged, converted, merged, time_of, to_message, to_messages
+from ._messages import FRAMEWORK, arranged, converted, merged, time_of, to_messages
+from ._turn import after_last_response
 
 
 class LastWindow:
@@ -75,10 +75,13 @@ class LastWindow:
 
     def shortened_calls(self) -> set[str]:
         """Those whose results no model has seen, and this window has shortened."""
-        if not (seqs := {event["seq"] for event in guards.unseen(self.kept_events()) if is_shortened(event)}):
-            return set()
-        steps = shared.with_sources(self.kept_events(), to_message)
-        return {call for event, x in steps if event["seq"] in seqs and x and (call := call_of(x))}
+        unseen = guards.unseen(self.kept_events())
+        own = [x for x in unseen if x["role"] == "tool" and FRAMEWORK in x["metadata"]]
+        calls = {part.get("toolCallId") for x in own if not shared.is_whole(FRAMEWORK, x) for part in x["parts"]}
+        last = self.kept()[after_last_response(self.kept()) :]
+        # Only its text shows that of another writer's result.
+        foreign = (x for x in last if x.run_id is None and shared.is_shortened(x.parts))
+        return calls | set(filter(None, map(call_of, foreign)))
 
     def clones(self) -> list[m.ModelMessage]:
         """A run reuses its clones until a hook changes them."""
@@ -95,8 +98,3 @@ class LastWindow:
             else event
             for event in events
         ]
-
-
-def is_shortened(event: Json) -> bool:
-    is_own = FRAMEWORK in event["metadata"]
-    return has_results(event) and (not shared.is_whole(FRAMEWORK, event) if is_own else shared.is_shortened(event))
