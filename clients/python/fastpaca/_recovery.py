@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import traceback
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
@@ -25,8 +26,10 @@ CHARACTERS_PER_TOKEN = 4
 SUMMARY_INPUT_MIN = 400
 # No plainer request helps against any other status.
 STATUSES = (400, 403, 404, 413, 422, 429, 500)
-# The base classes for a lost connection or a timeout in Python, the SDKs, httpx, requests, aiohttp and botocore.
-UNCONNECTED = re.compile(r"(API|Client)?ConnectionError|(Transport|HTTPClient|URL|Timeout)Error|Timeout")
+# The base classes for a lost connection or a timeout in the SDKs, httpx, requests, urllib, aiohttp and botocore.
+UNCONNECTED = re.compile(r"(API|Client)?ConnectionError|(Transport|URL|HTTPClient)Error|Timeout")
+# The functions with which httpx and requests read the body of a response.
+BODY_READERS = re.compile(r"httpx.*:a?iter_raw|requests.models:generate")
 # The chunks of OpenAI Responses that precede the error of a stream.
 PRELUDE = ("response.queued", "response.created", "response.in_progress")
 # The JSON of every model call has one of these fields.
@@ -70,7 +73,7 @@ class Recovery:
         if given and is_from_other_service(error, given):
             self.error = error
             return False
-        if not await self._is_advised(error, receipt):
+        if not await self._is_advised(error, receipt, given is not None):
             return False
         if given and given.was_continued(causes_of(error)):
             message = (
@@ -81,7 +84,7 @@ class Recovery:
             return False
         return True
 
-    async def _is_advised(self, error: Exception, receipt: str | None) -> bool:
+    async def _is_advised(self, error: Exception, receipt: str | None, is_from_function: bool) -> bool:
         if self._has_retried and is_exhausted(error):
             return False
         self.error = error
@@ -90,7 +93,7 @@ class Recovery:
         described = describe(error)
         # Only such a receipt can be that of a probe, which the server retries after an outage too.
         if described is None and "~" in receipt:
-            described = describe_outage(error)
+            described = describe_outage(error, is_from_function)
         if described is None:
             return False
         try:
@@ -190,21 +193,38 @@ def describe(error: object) -> Json | None:
     return None
 
 
-def describe_outage(error: BaseException) -> Json | None:
+def describe_outage(error: BaseException, is_from_function: bool) -> Json | None:
     """The report of a call that has failed before its response began, but was not rejected."""
+    if is_from_function and has_response_begun(error):
+        return None
     for cause in causes_of(error):
         status = status_of(cause)
-        if any(UNCONNECTED.fullmatch(kind.__name__) for kind in type(cause).__mro__) or (status or 0) >= 400:
+        # Within a framework, Python's own error may also be that of a hook.
+        is_reset = is_from_function and isinstance(cause, ConnectionResetError | ConnectionAbortedError)
+        if is_unconnected(cause) or is_reset or (status or 0) >= 400:
             return present(status=status, error=shortened(f"{cause} {body_of(cause) or ''}") + codes_of(cause))
     return None
 
 
+def is_unconnected(error: BaseException) -> bool:
+    """Python's own `ConnectionError` may be that of a database, or of a reader that has left."""
+    return any(UNCONNECTED.fullmatch(kind.__name__) for kind in type(error).__mro__ if kind is not ConnectionError)
+
+
+def has_response_begun(error: BaseException) -> bool:
+    """The function of `complete` may have shown some of it. Frameworks retry nothing after output."""
+    frames = (frame for cause in causes_of(error) for frame, _ in traceback.walk_tb(cause.__traceback__))
+    return any(BODY_READERS.fullmatch(f"{each.f_globals.get('__name__')}:{each.f_code.co_name}") for each in frames)
+
+
 def is_from_other_service(error: BaseException, given: GivenRequest) -> bool:
     """Whether an HTTP library's error has a request that neither calls a model nor loads a file of the messages."""
-    cause: Any = next(filter(status_of, causes_of(error)), None)
+    causes = causes_of(error)
+    cause: Any = next(filter(status_of, causes), None)
     # An SDK may make up the request of its own errors.
-    if type(cause).__name__ not in ("HTTPStatusError", "HTTPError"):
+    if cause and type(cause).__name__ not in ("HTTPStatusError", "HTTPError"):
         return False
+    cause = cause or next((each for each in causes if type(each).__module__.startswith(("httpx", "requests"))), None)
     # That of urllib has no request, and others raise for a body that they have not kept.
     with suppress(Exception):
         request = cause.request

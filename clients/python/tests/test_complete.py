@@ -174,6 +174,16 @@ def test_a_request_that_an_sdk_has_made_up_for_its_error_does_not_count(fastpaca
     assert begun(fastpaca).complete(model(error, RESPONSES["anthropic"]))
 
 
+def stalled_stream():
+    def body():
+        yield b"Hello"
+        raise httpx2.ReadTimeout("")
+
+    with pytest.raises(httpx2.ReadTimeout) as raised:
+        httpx2.Response(200, content=body()).read()
+    return raised.value
+
+
 @pytest.mark.parametrize(
     ("error", "is_retried"),
     [
@@ -181,7 +191,10 @@ def test_a_request_that_an_sdk_has_made_up_for_its_error_does_not_count(fastpaca
         (ConnectionResetError(), True),
         (httpx2.RemoteProtocolError("Server disconnected"), True),
         (httpx2.ReadTimeout(""), True),
-        (TimeoutError(), True),
+        (httpx2.ReadTimeout("", request=httpx2.Request("GET", "http://127.0.0.1/rates")), False),
+        (stalled_stream(), False),
+        (BrokenPipeError(), False),
+        (TimeoutError(), False),
         (rejection(400, "content_filter"), False),
         (ValueError("The function's own"), False),
     ],

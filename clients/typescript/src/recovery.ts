@@ -224,9 +224,7 @@ function isProviders(error: any): boolean {
 }
 
 function isUnconnected(error: any): boolean {
-  if (!(error instanceof Error)) return false;
-  const label = `${error.constructor.name} ${error.message} ${Object(error).code}`;
-  return error.name === "TimeoutError" || UNCONNECTED.test(label);
+  return error instanceof Error && UNCONNECTED.test(`${error.constructor.name} ${error.message} ${Object(error).code}`);
 }
 
 /** A function that uses `fetch` may throw only the provider's words, and a framework may wrap its error. */

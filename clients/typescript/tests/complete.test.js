@@ -143,7 +143,6 @@ test("a probe is retried after an outage, but not after the function's own error
   for (const [error, expected] of [
     [withStatus(502), 2],
     [new TypeError("fetch failed"), 2],
-    [new DOMException("Too late", "TimeoutError"), 2],
     [new Error("The function's own"), 1],
   ]) {
     const chat = await begun({ format: "openai-chat" });
