@@ -172,3 +172,14 @@ def test_a_hook_that_edits_an_earlier_message_keeps_an_appended_one_that_has_its
     shop.ask("Three.")
     shop.ask("Four.")
     assert shop.stored() == ["***", "Done.", "Two.", "Three.", *["Done."] * (not removes), "Four.", "Done."]
+
+
+def test_a_waiting_message_meets_the_guards_after_an_edit_of_the_state(fastpaca, chat):
+    shop = in_memory(fastpaca, hooks.PIIMiddleware("email"))
+    reply = shop.ask("One.")[-1]
+    chat.append(user("I am ada@example.com") | {"id": "mine"})
+    shop.agent.update_state(shop.config, {"messages": [AIMessage("Changed.", id=reply.id)]})
+    shop.reply().wait()
+    assert shop.seen() == ["One.", "Changed.", "I am [REDACTED_EMAIL]"]
+    chat.redact("mine")
+    assert "I am" not in str(shop.stored())

@@ -448,6 +448,8 @@ class Start:
         # This takes the turn, before an edit changes the version by which one of several workers gets it.
         self._step.calls_model = True
         await self._step.save()
+        if self._step.has_gone_back:
+            await self.screen.find()
         await self.screen.read_history()
         return True
 

@@ -36,8 +36,9 @@ from .._adapters.langchain_messages import (
 from .._cache import clone
 from .._types import Format, Json
 from . import _framework
+from ._events import ends_turn, is_edited, masked
 from ._rebuilt import restore_later
-from ._step import Step, ends_turn, is_edited, masked
+from ._step import Step
 
 # A guard may ask a model, whose text is not the agent's.
 HIDDEN: RunnableConfig = {"tags": [TAG_NOSTREAM]}

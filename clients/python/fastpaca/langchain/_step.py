@@ -8,7 +8,6 @@ that to the events since the last model call.
 from __future__ import annotations
 
 import hashlib
-import heapq
 import itertools
 import uuid
 import weakref
@@ -23,11 +22,9 @@ from langchain_core.messages import BaseMessage, ToolMessage
 from .._adapters import Chat, Run, guards
 from .._adapters import events as shared
 from .._adapters.langchain_messages import (
-    ERASED,
     FRAMEWORK,
     MARK,
     NO_INPUT,
-    UNGUARDED,
     call_ids,
     from_event,
     is_instruction,
@@ -42,6 +39,19 @@ from .._budget import is_note
 from .._http import ATTEMPTS_MAX, Refused
 from .._receipts import Receipt
 from .._types import Json
+from ._events import (
+    calls_in,
+    ends_turn,
+    is_copy,
+    is_edited,
+    is_reply_text,
+    is_switched_from,
+    is_tool_use,
+    masked,
+    stored_again,
+    transcript,
+    unseen_results,
+)
 from ._framework import hooks, is_summary
 from ._rebuilt import find_response, restore_earlier, restore_later
 
@@ -112,6 +122,8 @@ class Step(Run):
         self._outdated: set[str | None] = set()
         # Whether the run ends although a message has yet to pass the guards.
         self.leaves_waiting = False
+        # Whether `save` has rewound or edited events, which gives the later ones new seqs.
+        self.has_gone_back = False
 
     @property
     def has_input(self) -> bool:
@@ -335,9 +347,10 @@ class Step(Run):
         if mark:
             self._restored = restore_later(self.messages[self._start :], log[1:], self._hooks_have_met)
         is_changed = bool(mark) and mark.get("digest") != self._digest(self._start)
-        has_gone_back = (is_changed or self._first_edited(log) or self._first_dropped(log)) and await self._go_back()
+        if is_changed or self._first_edited(log) or self._first_dropped(log):
+            self.has_gone_back = await self._go_back()
         # A sync would take a new message for any redacted one that has no ID, and is newer than its base.
-        if has_gone_back or any(event.get("erased") and "id" not in event for event in log):
+        if self.has_gone_back or any(event.get("erased") and "id" not in event for event in log):
             version = await self._version()
             log = await self.read()
 
@@ -505,30 +518,50 @@ class Step(Run):
             version = await self._version()
             log = [event async for event in self.chat.events(versions=True)]
             dropped = self._first_dropped(log)
-            if not (undone := self._first_edited(log) or dropped):
+            edited = self._first_edited(log)
+            in_place = edited is not None and self._edits_in_place(edited, log, has_dropped=bool(dropped))
+            if not (undone := (dropped or edited) if in_place else (edited or dropped)):
                 return attempt > 1
             is_guarded = not dropped and (not self.is_first or undone in unseen_results(log))
             self._alone_since = None
             if dropped and await self._remove_before_waiting(dropped, log, version):
                 await self._mask([event async for event in self.chat.events(versions=True)])
                 return True
-            if self.has_begun or is_guarded:
+            if self.has_begun or is_guarded or (in_place and not dropped):
                 if dropped and not is_reply_text(dropped):
                     message = "an open reply keeps the run from going back: start it with FastpacaMiddleware.reply"
                     raise Refused(409, {"error": "replying", "message": message})
                 if self.is_conditional:
                     # An edit changes the version, by which one of several workers gets the turn.
                     await self.lock(version)
-                return await self._mask(log)
+                return await self._mask(log, may_be_undone=not (self.has_begun or is_guarded))
             kept = [event for event in log if event["seq"] < undone["seq"] and not event.get("taken_back")]
             try:
                 await self._rewind(kept, self._returning(log, kept, has_dropped=bool(dropped)), version)
+                if in_place:
+                    await self._mask([event async for event in self.chat.events(versions=True)], may_be_undone=True)
                 return True
             except Refused as rejection:
                 # Parallel tool calls go back at the same time.
                 if rejection.code not in ("conflict", "replying") or attempt == ATTEMPTS_MAX:
                     raise
         return True
+
+    def _edits_in_place(self, edited: Json, log: list[Json], *, has_dropped: bool) -> bool:
+        """Whether only texts have changed, and a rewind would take other writers' events, which the graph lacks."""
+        by_id = {message.id: message for message in self.messages}
+        listed = {message.response_metadata.get(MARK, {}).get(LISTED, {}).get("seq") for message in self.messages}
+        later = [event for event in log if event["seq"] >= edited["seq"] and not event.get("taken_back")]
+        while has_dropped and later[-1].get("id") not in by_id:
+            later.pop()
+        missing = [event for event in later if event.get("id") not in by_id and event["seq"] not in listed]
+        # The graph may lack the results of a failed run.
+        has_removed = any(FRAMEWORK in event["metadata"] and not has_results(event) for event in missing)
+        calls = (event for event in later if event.get("id") in by_id and has_calls(event))
+        has_calls_kept = all(calls_in(event) == call_ids(by_id[event["id"]]) for event in calls)
+        is_resent = self.given[-1].id == edited["id"] and edited["role"] == "user"
+        has_foreign = any(FRAMEWORK not in event["metadata"] for event in missing)
+        return has_foreign and has_calls_kept and not (has_removed or is_resent)
 
     async def _remove_before_waiting(self, dropped: Json, log: list[Json], version: int) -> bool:
         """If a hook has removed messages, a rewind would also take those that wait after them."""
@@ -553,7 +586,7 @@ class Step(Run):
         return True
 
     def _returning(self, log: list[Json], kept: list[Json], *, has_dropped: bool) -> list[Json]:
-        """The events of the graph's stored messages that follow the `kept` ones, and other writers' among them."""
+        """The events of the graph's stored messages that follow the `kept` ones."""
         saves = defaultdict(list)
         for event in log:
             saves[event.get("id")].append(event)
@@ -564,20 +597,8 @@ class Step(Run):
         def returns(newest: Json) -> bool:
             return not newest.get("erased") and (has_changed_branch or not newest.get("taken_back"))
 
-        later = [m for m in self._after({e.get("id") for e in kept}) if m.id in saves and returns(saves[m.id][-1])]
-        own = [(saves[m.id][-1]["seq"], stored_again(m, saves[m.id])) for m in later]
-        foreign = [(e["seq"], without_place(e)) for e in self._foreign(log, kept, has_dropped=has_dropped)]
-        return [event for _, event in heapq.merge(own, foreign, key=lambda each: each[0])]
-
-    def _foreign(self, log: list[Json], kept: list[Json], *, has_dropped: bool) -> list[Json]:
-        """What others have appended after the `kept` events, unless it follows a turn that the graph does again."""
-        ids = {message.id for message in self.messages}
-        later = transcript(log)[len(transcript(kept)) :]
-        end = max((at for at, event in enumerate(later, 1) if event.get("id") in ids), default=0)
-        rest = [] if has_dropped else later[end:]
-        is_resent = end and later[end - 1]["role"] == "user"
-        events = [*later[:end], *(guards.unseen(rest) if is_resent else rest)]
-        return [e for e in events if not (FRAMEWORK in e["metadata"] or e.get("id") in ids or e.get("erased"))]
+        later = self._after({event.get("id") for event in kept})
+        return [stored_again(m, saves[m.id]) for m in later if m.id in saves and returns(saves[m.id][-1])]
 
     async def _rewind(self, kept: list[Json], events: list[Json], version: int) -> None:
         """Replaces all that follows the `kept` events."""
@@ -587,18 +608,19 @@ class Step(Run):
         else:
             await self.chat.rewind(to_seq, if_version=version, if_replying=self.if_replying())
 
-    async def _mask(self, log: list[Json]) -> bool:
-        """Edits the events whose messages middleware has changed. Returns whether there were any."""
+    async def _mask(self, log: list[Json], *, may_be_undone: bool = False) -> bool:
+        """Edits the events whose messages the graph has changed. Returns whether there were any."""
         by_id = {message.id: message for message in self.messages}
         edited = [event for event in log if event.get("id") in by_id and is_edited(event, by_id[event["id"]])]
         edited = [event for event in edited if not is_switched_from(by_id[event["id"]], event, log)]
         turn = itertools.takewhile(lambda event: not ends_turn(event), reversed(transcript(log)))
         own = unseen_results(log) if self.is_first else list(turn)
-        # A rebuilt result may also come from middleware around this one, as after an error.
-        verdicts = [
-            guards.Verdict(e["seq"], masked(e, by_id[e["id"]]), "ai-sdk", None, e in own, e["id"] not in self._restored)
-            for e in edited
-        ]
+        verdicts = []
+        for event in edited:
+            edit = masked(event, by_id[event["id"]], may_be_undone=may_be_undone)
+            # A rebuilt result may also come from middleware around this one, as after an error.
+            is_certain = event["id"] not in self._restored
+            verdicts.append(guards.Verdict(event["seq"], edit, "ai-sdk", is_own=event in own, is_certain=is_certain))
         await guards.carry_out(self.chat, verdicts)
         return bool(edited)
 
@@ -662,86 +684,8 @@ def digest(messages: Sequence[BaseMessage]) -> str:
     return hashlib.blake2b(data, digest_size=12).hexdigest()
 
 
-def is_edited(event: Json, message: BaseMessage) -> bool:
-    kept = event["metadata"].get(FRAMEWORK)
-    if not kept or event.get("taken_back"):
-        return False
-    return shared.digest(to_parts(message)) != kept["digest"] and not is_unguarded(message, event)
-
-
-def is_unguarded(message: BaseMessage, event: Json) -> bool:
-    """Whether the message is what a guard has replaced by this event, or what a redaction has left of that."""
-    form = event["metadata"].get(FRAMEWORK, {}).get(UNGUARDED)
-    return form is not None and (message.content == ERASED or form == shared.digest(to_parts(message)))
-
-
-def transcript(log: list[Json]) -> list[Json]:
-    return [event for event in log if not event.get("taken_back") and not is_note(event)]
-
-
-def unseen_results(log: list[Json]) -> list[Json]:
-    """The results that no model has seen yet."""
-    turn = itertools.takewhile(lambda event: event["role"] != "assistant", reversed(transcript(log)))
-    return list(filter(has_results, turn))
-
-
-def masked(old: Json, message: BaseMessage) -> Json:
-    """The edit of an event. It keeps the event's calls, since their tools may have run."""
-    event = to_event(message)
-    calls = [part for part in old["parts"] if part["type"] == "tool-call"]
-    if [call["toolCallId"] for call in calls] != call_ids(message):
-        event["content"] = [part for part in event["content"] if part["type"] != "tool-call"] + calls
-    kept = old["metadata"][FRAMEWORK] | event["metadata"][FRAMEWORK]
-    if not calls:
-        kept.setdefault(UNGUARDED, old["metadata"][FRAMEWORK]["digest"])
-    return event | {"metadata": old["metadata"] | {FRAMEWORK: kept}}
-
-
-def stored_again(message: BaseMessage, saves: list[Json]) -> Json:
-    """The event, in the stored form, with which a message returns after a rewind. `saves` are the events with its ID.
-
-    The graph never learns of another client's edit, so that stands unless the graph has changed the message too.
-    """
-    own = {event["metadata"][FRAMEWORK]["digest"] for event in saves if FRAMEWORK in event["metadata"]}
-    form = shared.digest(to_parts(message))
-    is_guarded = is_unguarded(message, saves[-1])
-    if is_guarded or (not shared.is_whole(FRAMEWORK, saves[-1]) and (not own or form in own)):
-        return without_place(saves[-1])
-    event = to_event(message)
-    return {"parts": event.pop("content"), "sent_format": "ai-sdk", "sent_as": "content", **event}
-
-
-def without_place(event: Json) -> Json:
-    return {name: value for name, value in event.items() if name not in shared.LOG_FIELDS}
-
-
-def is_copy(event: Json) -> bool:
-    """Whether a switch has appended it. Only a read with `versions` tells."""
-    return "copy_of" in event
-
-
-def is_switched_from(message: BaseMessage, event: Json, log: list[Json]) -> bool:
-    """Whether the message is an earlier edit, which a switch has replaced by this event."""
-    saves = (e["metadata"].get(FRAMEWORK, {}) for e in log if e.get("id") == message.id)
-    return is_copy(event) and any(save.get("digest") == shared.digest(to_parts(message)) for save in saves)
-
-
 def is_marked(event: Json, mark: Mark) -> bool:
     return bool(event["inserted_at"] == mark.get("inserted_at") or event.get("id", "") == mark.get("id"))
-
-
-def is_tool_use(event: Json) -> bool:
-    return has_calls(event) or has_results(event)
-
-
-def is_reply_text(event: Json) -> bool:
-    """Whether the server has stored it from a reply's text, as after a stop."""
-    return "id" not in event and "reply" in event["metadata"] and FRAMEWORK not in event["metadata"]
-
-
-def ends_turn(event: Json) -> bool:
-    is_reply = event["role"] == "assistant" and not is_tool_use(event) and not is_note(event)
-    return is_reply or bool(event["metadata"].get(FRAMEWORK, {}).get("ends_turn"))
 
 
 def without_retried(new: list[BaseMessage], log: list[Json]) -> list[BaseMessage]:

@@ -1,0 +1,91 @@
+"""Compares a graph's messages with their events, and makes the events that replace those."""
+
+from __future__ import annotations
+
+import itertools
+
+from langchain_core.messages import BaseMessage
+
+from .._adapters import events as shared
+from .._adapters.langchain_messages import ERASED, FRAMEWORK, UNGUARDED, call_ids, to_event, to_parts
+from .._adapters.tool_parts import has_calls, has_results
+from .._budget import is_note
+from .._types import Json
+
+
+def is_edited(event: Json, message: BaseMessage) -> bool:
+    kept = event["metadata"].get(FRAMEWORK)
+    if not kept or event.get("taken_back"):
+        return False
+    return shared.digest(to_parts(message)) != kept["digest"] and not is_unguarded(message, event)
+
+
+def is_unguarded(message: BaseMessage, event: Json) -> bool:
+    """Whether the message is what a guard has replaced by this event, or what a redaction has left of that."""
+    form = event["metadata"].get(FRAMEWORK, {}).get(UNGUARDED)
+    return form is not None and (message.content == ERASED or form == shared.digest(to_parts(message)))
+
+
+def transcript(log: list[Json]) -> list[Json]:
+    return [event for event in log if not event.get("taken_back") and not is_note(event)]
+
+
+def unseen_results(log: list[Json]) -> list[Json]:
+    """The results that no model has seen yet."""
+    turn = itertools.takewhile(lambda event: event["role"] != "assistant", reversed(transcript(log)))
+    return list(filter(has_results, turn))
+
+
+def masked(old: Json, message: BaseMessage, *, may_be_undone: bool = False) -> Json:
+    """The edit of an event. It keeps the event's calls, since their tools may have run."""
+    event = to_event(message)
+    calls = [part for part in old["parts"] if part["type"] == "tool-call"]
+    if calls_in(old) != call_ids(message):
+        event["content"] = [part for part in event["content"] if part["type"] != "tool-call"] + calls
+    kept = old["metadata"][FRAMEWORK] | event["metadata"][FRAMEWORK]
+    if not (calls or may_be_undone):
+        kept.setdefault(UNGUARDED, old["metadata"][FRAMEWORK]["digest"])
+    return event | {"metadata": old["metadata"] | {FRAMEWORK: kept}}
+
+
+def calls_in(event: Json) -> list[str]:
+    return [part["toolCallId"] for part in event["parts"] if part["type"] == "tool-call"]
+
+
+def stored_again(message: BaseMessage, saves: list[Json]) -> Json:
+    """The event, in the stored form, with which a message returns after a rewind. `saves` are the events with its ID.
+
+    The graph never learns of another client's edit, so that stands unless the graph has changed the message too.
+    """
+    own = {event["metadata"][FRAMEWORK]["digest"] for event in saves if FRAMEWORK in event["metadata"]}
+    form = shared.digest(to_parts(message))
+    is_guarded = is_unguarded(message, saves[-1])
+    if is_guarded or (not shared.is_whole(FRAMEWORK, saves[-1]) and (not own or form in own)):
+        return {name: value for name, value in saves[-1].items() if name not in shared.LOG_FIELDS}
+    event = to_event(message)
+    return {"parts": event.pop("content"), "sent_format": "ai-sdk", "sent_as": "content", **event}
+
+
+def is_copy(event: Json) -> bool:
+    """Whether a switch has appended it. Only a read with `versions` tells."""
+    return "copy_of" in event
+
+
+def is_switched_from(message: BaseMessage, event: Json, log: list[Json]) -> bool:
+    """Whether the message is an earlier edit, which a switch has replaced by this event."""
+    saves = (e["metadata"].get(FRAMEWORK, {}) for e in log if e.get("id") == message.id)
+    return is_copy(event) and any(save.get("digest") == shared.digest(to_parts(message)) for save in saves)
+
+
+def is_tool_use(event: Json) -> bool:
+    return has_calls(event) or has_results(event)
+
+
+def is_reply_text(event: Json) -> bool:
+    """Whether the server has stored it from a reply's text, as after a stop."""
+    return "id" not in event and "reply" in event["metadata"] and FRAMEWORK not in event["metadata"]
+
+
+def ends_turn(event: Json) -> bool:
+    is_reply = event["role"] == "assistant" and not is_tool_use(event) and not is_note(event)
+    return is_reply or bool(event["metadata"].get(FRAMEWORK, {}).get("ends_turn"))
