@@ -118,6 +118,26 @@ async def test_a_result_at_the_end_of_a_ui_message_is_edited_too(fastpaca, chat,
     assert "secret" not in world.requests.read_text()
 
 
+async def test_a_mask_in_a_ui_message_changes_only_its_own_result_and_only_once(fastpaca, chat, world):
+    def step(output):
+        use = {"type": "tool-pay", "toolCallId": "c0", "input": {}, "state": "output-available", "output": output}
+        return [{"type": "step-start"}, use]
+
+    chat.append(user("Pay."))
+    fastpaca.conversation("chat").append({"role": "assistant", "parts": [*step("Paid."), *step({"card": "secret1"})]})
+    app = PydanticAI(world, "processor masks", fastpaca)
+    await app.run("Well?")
+    assert texts(chat)[1:5] == [None, "Paid.", None, {"card": "***"}]
+
+    fastpaca.conversation("chat").append({"role": "assistant", "parts": step("Receipt")})
+    app.guard = lambda text: f"<data>{text}</data>" if "Receipt" in text else text
+    fail_once(world)
+    with pytest.raises(ConnectionError):
+        await app.run("Hello?")
+    await app.run("And?")
+    assert last_request(world).count("<data>") == 1
+
+
 @pytest.mark.parametrize("is_appended", [False, True])
 @pytest.mark.parametrize("hook", ["processor", "before_model_request", "in_place"])
 async def test_an_edit_of_a_result_outlasts_a_mask_of_its_old_text(fastpaca, chat, world, hook, is_appended):

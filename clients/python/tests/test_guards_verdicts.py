@@ -537,3 +537,29 @@ async def test_a_guard_of_the_topic_blocks_several_waiting_messages(fastpaca, ch
     with nullcontext() if "Maths 2" in queued else pytest.raises(kind.ERRORS):
         await answer(app)
     assert texts(chat) == ["Maths 1", "Done.", *["Maths 2", "Done."] * ("Maths 2" in queued)]
+
+
+@pytest.mark.parametrize(("kind", "guard"), BLOCKING)
+async def test_an_outage_behind_a_cache_of_verdicts_removes_no_message(fastpaca, chat, world, kind, guard):
+    def moderate(value):
+        if value and "One." not in str(value):
+            raise ConnectionError
+
+    app = kind(world, guard, fastpaca)
+    await app.run("One.")
+    app.finds = moderate
+    chat.append(user("Two."), user("Three."))
+    with pytest.raises(ConnectionError):
+        await answer(app)
+    assert texts(chat) == ["One.", "Done.", "Two.", "Three."]
+
+
+@pytest.mark.parametrize(("kind", "guard"), BLOCKING)
+async def test_a_late_worker_has_nothing_to_do_after_a_blocked_message_was_redacted(fastpaca, chat, world, kind, guard):
+    app = kind(world, guard, fastpaca, redact_guarded=True)
+    await app.run("One.")
+    chat.append(user("secret1"))
+    with pytest.raises(kind.ERRORS):
+        await answer(app)
+    with pytest.raises(Refused, match="moved_on"):
+        await answer(app)

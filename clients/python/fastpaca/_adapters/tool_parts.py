@@ -130,7 +130,8 @@ def with_texts(parts: list[Json], texts: list[str | None], *, is_mask: bool) -> 
 def with_text(result: Json, text: str, is_mask: bool) -> Json:
     kind = result["type"]
     if is_use(result):
-        return result | {"output" if result["state"] == "output-available" else "errorText": text}
+        is_output = result["state"] == "output-available"
+        return result | ({"output": like(result.get("output"), text)} if is_output else {"errorText": text})
     is_nested = isinstance(result.get(kind), dict)
     fields = result[kind] if is_nested else result
     if not is_mask:
@@ -148,6 +149,13 @@ def with_text(result: Json, text: str, is_mask: bool) -> Json:
     content = contents.get(kind, {"output": [{"type": "input_text", "text": text}, *files] if files else text})
     fields = {name: value for name, value in fields.items() if name not in CONTENTS} | content
     return result | {kind: fields} if is_nested else fields
+
+
+def like(old: Any, text: str) -> Any:
+    """A page may read the fields of a result."""
+    with suppress(ValueError):
+        return text if isinstance(old, str) else json.loads(text)
+    return text
 
 
 def files_in(content: Any) -> list[Json]:

@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, 
 from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
+from .._recovery import is_unconnected
 from .._types import Format, Json
 from .events import digest, text, text_of, with_parts
 from .files import files_of
@@ -84,7 +85,9 @@ async def try_messages(
             others = [other for other in said if hooks.parts(other) != given]
             # The newest may still wait, and a guard of the topic may block it as well as the greeting.
             passed = [other for other in others if hooks.parts(other) not in pending]
-            stand_ins = [*others[-1:], *(x for x in passed[-1:] if x is not others[-1]), greeting]
+            known = [*others[-1:], *(other for other in passed[-1:] if other is not others[-1])]
+            # During an outage, those may pass from a cache.
+            stand_ins = [greeting] if is_outage(left) else [*known, greeting]
             if not (stop := await stop_again(hooks, history, messages[0], stand_ins)):
                 found.undecided = left
                 break
@@ -172,7 +175,9 @@ def new_word() -> str:
 
 def is_outage(stop: Stop) -> bool:
     """Whether a service that checks texts may be down. It can come back, so they still wait."""
-    return isinstance(stop.error, OSError | asyncio.TimeoutError)
+    if not stop.error or isinstance(stop.error, PermissionError):
+        return False
+    return isinstance(stop.error, OSError | asyncio.TimeoutError) or is_unconnected(stop.error)
 
 
 def edit_of(event: Json, given: list[Json], left: list[Json], format: Format) -> Json | None:

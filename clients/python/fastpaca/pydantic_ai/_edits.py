@@ -64,14 +64,16 @@ class Logged:
         self, event: Json, olds: list[m.ModelMessage], new: Mapping[int, Replacement]
     ) -> Iterator[guards.Verdict]:
         """Only results that no model has seen are edited here, and the log keeps them."""
-        answered = {call: old for old in olds if (call := call_of(old)) and self.results.get(call) is old}
-        if not (found := {call: new[id(old)] for call, old in answered.items() if id(old) in new}):
+        results = [old for old in olds if call_of(old)]
+        found = [new.get(id(old)) if self.results.get(call_of(old) or "") is old else None for old in results]
+        if not any(found):
             return
-        # In a format without IDs, a result has got that of its call from the events before it.
-        named = iter(answered)
-        calls = [part["toolCallId"] or next(named, "") for part in parts_of(event) if part["type"] == "tool-result"]
-        texts = [words_of(*found[call].message.parts) if call in found else None for call in calls]
-        stop = next((each.stop for each in found.values() if each.stop), None)
+        # A result whose call is missing has no message. In a format without IDs, it has got that of its call.
+        calls = [part["toolCallId"] for part in parts_of(event) if part["type"] == "tool-result"]
+        known = {None, *map(call_of, results)}
+        changes = iter(found)
+        texts = [words_of(*x.message.parts) if call in known and (x := next(changes, None)) else None for call in calls]
+        stop = next((each.stop for each in found if each and each.stop), None)
         parts = with_texts(event["parts"], texts, is_mask=not stop)
         yield guards.Verdict(event["seq"], shared.with_parts(event, parts), stop=stop, is_own=False)
 

@@ -216,9 +216,7 @@ class RunHistory(AbstractCapability[Any]):
     async def _screen_lost_results(self, ctx: RunContext[Any], request: ModelRequestContext) -> None:
         """A guard that checks only the newest part would miss a failed run's results, once a prompt follows them."""
         recorder = self._recorder
-        earlier = recorder.earlier_results()
-        self._has_earlier_results = bool(earlier)
-        if not (any(FRAMEWORK in event["metadata"] for event in earlier) and guards_of(ctx)):
+        if not (recorder.has_lost_results() and guards_of(ctx)):
             return
         trial = Trial(ctx, around_request=guards_of(ctx), request=request)
         turn = guards.unseen(recorder.window.kept_events())
@@ -310,6 +308,7 @@ class RunHistory(AbstractCapability[Any]):
         call = describe(request_context, ctx.messages)
         self._recorder.unsaved.loaded = loaded(ctx)
         await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
+        self._has_earlier_results = self._recorder.has_earlier_results()
         await self._screen_lost_results(ctx, request_context)
         await self._screen_in_request(ctx, request_context)
         request_context.messages = request = self._recorder.request(ctx.messages)
@@ -357,13 +356,15 @@ class RunHistory(AbstractCapability[Any]):
             # A hook has changed our copy in place, and means the run's history, unless a processor has replaced that.
             messages = [outgoing.sent if message is outgoing.own else message for message in messages]
         call = describe(request, request.messages)
+        window = self._recorder.window
+        trial = Trial(ctx, around_request=guards_of(ctx), request=request)
         whole = {}
-        if self._recorder.window.shortened_calls():
-            trial = Trial(ctx, around_request=guards_of(ctx), request=request)
-            round = LastRound(outgoing.request, self._recorder.window.kept())
-            whole = await self._try_whole(trial, round, request.messages)
-        # If the hooks change a result that they have passed in a trial, they may only have taken it for a repetition.
-        drift = await self._do(self._recorder.after_hooks(messages, outgoing.request, call, whole, self._tried))
+        if window.shortened_calls():
+            whole = await self._try_whole(trial, LastRound(outgoing.request, window.kept()), request.messages)
+        doubted = set()
+        if self._tried and self._chat.redacts_guarded:
+            doubted = await taken_for_repeats(trial, LastRound(window.as_read(), window.kept()), request.messages)
+        drift = await self._do(self._recorder.after_hooks(messages, outgoing.request, call, whole, doubted))
         self._tried |= set(whole)
         # `run_stream` runs tools before this request ends.
         self._recorder.unsaved.skip_sent(ctx.messages)

@@ -22,7 +22,7 @@ from .._http import Refused
 from .._recovery import Recovery
 from .._types import Json, ModelCall
 from ._changes import Changes, Made
-from ._edits import Replacement, edit_of
+from ._edits import Replacement, call_of, edit_of
 from ._framework import FINAL_RESULT, Source, is_blocked_by
 from ._loads import last_loaded, load_parts, preamble_id
 from ._messages import (
@@ -233,11 +233,16 @@ class Recorder:
         await guards.carry_out(self._chat, verdicts)
         await self._writer.read_window()
 
-    def earlier_results(self) -> list[Json]:
-        """At the run's first request: those that no model has seen, and that the run neither resumes nor replaces."""
+    def has_earlier_results(self) -> bool:
+        """Whether the run's first request follows results that it neither resumes nor replaces."""
         if self._writer.has_written or self.has_new_results or self.turn.open_calls or self.turn.replaces:
-            return []
-        return self._waiting_results()
+            return False
+        kept = self.window.kept()
+        return bool(self._waiting_results()) or any(map(call_of, kept[after_last_response(kept) :]))
+
+    def has_lost_results(self) -> bool:
+        """Whether an earlier run has stored some of those."""
+        return self.has_earlier_results() and any(FRAMEWORK in event["metadata"] for event in self._waiting_results())
 
     def count_pieces(self) -> int:
         """How many events the model's last response has. Each has its own results."""
