@@ -97,6 +97,7 @@ class AsyncConversation(Generic[Request]):
         options: ConversationOptions,
     ) -> None:
         self.id = conversation_id(id)
+        self._may_have_failed_probe = False
         self.format = format
         self._summarise = summarise
         self._options = options
@@ -292,6 +293,10 @@ class AsyncConversation(Generic[Request]):
         """
         format = self._format_of(options)
         recovery = Recovery(self)
+        if self._may_have_failed_probe:
+            # The probe would be due again, and its error was none that is retried.
+            recovery.query = {}
+            self._may_have_failed_probe = False
         receipt: Json = {}
         given = None
         while True:
@@ -306,6 +311,7 @@ class AsyncConversation(Generic[Request]):
                 should_retry = await recovery.should_retry(error, receipt.get("receipt"), given)
             # Outside the handler, so that the provider's error keeps its own cause and context.
             if not should_retry:
+                self._may_have_failed_probe = "~" in (receipt.get("receipt") or "")
                 raise recovery.error
         await recovery.succeeded(receipt.get("receipt"))
         messages, usage = read_response(response, format)

@@ -26,10 +26,13 @@ CHARACTERS_PER_TOKEN = 4
 SUMMARY_INPUT_MIN = 400
 # No plainer request helps against any other status.
 STATUSES = (400, 403, 404, 413, 422, 429, 500)
-# The base classes for a lost connection or a timeout in the SDKs, httpx, requests, urllib, aiohttp and botocore.
-UNCONNECTED = re.compile(r"(API|Client)?ConnectionError|(Transport|URL|HTTPClient)Error|Timeout")
-# The functions with which httpx and requests read the body of a response.
-BODY_READERS = re.compile(r"httpx.*:a?iter_raw|requests.models:generate")
+# The base classes for a lost connection or a timeout in the SDKs and the HTTP libraries.
+UNCONNECTED = re.compile(
+    r".*\.(API|Client)ConnectionError|httpx.*\.TransportError"
+    r"|(requests|botocore)\.exceptions\.(ConnectionError|Timeout|HTTPClientError)"
+)
+# The methods with which a response of httpx or requests reads its body.
+BODY_READERS = ("iter_raw", "aiter_raw", "generate")
 # The chunks of OpenAI Responses that precede the error of a stream.
 PRELUDE = ("response.queued", "response.created", "response.in_progress")
 # The JSON of every model call has one of these fields.
@@ -207,14 +210,14 @@ def describe_outage(error: BaseException, is_from_function: bool) -> Json | None
 
 
 def is_unconnected(error: BaseException) -> bool:
-    """Python's own `ConnectionError` may be that of a database, or of a reader that has left."""
-    return any(UNCONNECTED.fullmatch(kind.__name__) for kind in type(error).__mro__ if kind is not ConnectionError)
+    return any(UNCONNECTED.fullmatch(f"{kind.__module__}.{kind.__name__}") for kind in type(error).__mro__)
 
 
 def has_response_begun(error: BaseException) -> bool:
-    """The function of `complete` may have shown some of it. Frameworks retry nothing after output."""
+    """Whether httpx or requests may have read some of the body, which the function of `complete` may have shown."""
     frames = (frame for cause in causes_of(error) for frame, _ in traceback.walk_tb(cause.__traceback__))
-    return any(BODY_READERS.fullmatch(f"{each.f_globals.get('__name__')}:{each.f_code.co_name}") for each in frames)
+    readers = (frame.f_locals.get("self") for frame in frames if frame.f_code.co_name in BODY_READERS)
+    return any(getattr(each, "num_bytes_downloaded", hasattr(each, "iter_content")) for each in readers)
 
 
 def is_from_other_service(error: BaseException, given: GivenRequest) -> bool:
@@ -243,7 +246,7 @@ def causes_of(error: BaseException) -> list[BaseException]:
         if cause is None or isinstance(cause, Refused):
             break
         # A web framework's exception has the status of the application's own response.
-        if all(kind.__name__ != "HTTPException" for kind in type(cause).__mro__):
+        if all(kind.__name__ != "HTTPException" or kind.__module__ == "http.client" for kind in type(cause).__mro__):
             causes.append(cause)
         cause = cause.__cause__
     return causes

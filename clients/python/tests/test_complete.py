@@ -214,6 +214,18 @@ def test_a_failed_probe_costs_at_most_its_own_turn(fastpaca, error, is_retried):
     assert ["Long." in str(request) for request in call.requests] == [True, False]
 
 
+def test_a_call_that_the_application_repeats_after_a_failed_probe_is_no_probe(fastpaca):
+    chat = begun(fastpaca)
+    chat.append([assistant("Long. " * 400), user("Three")], format="openai-chat")
+    chat.complete(model(rejection(413, "Too large"), RESPONSES["anthropic"]))
+    chat.append(user("Four"))
+    call = model(TimeoutError(), RESPONSES["anthropic"])
+    with pytest.raises(TimeoutError):
+        chat.complete(call)
+    chat.complete(call)
+    assert ["Long." in str(request) for request in call.requests] == [True, False]
+
+
 def test_probes_are_asked_for_within_a_turn_too_and_an_older_server_costs_no_warning(proxied, proxy, caplog):
     requests = []
     proxy.fault = requests.append

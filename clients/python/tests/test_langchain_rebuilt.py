@@ -183,3 +183,31 @@ def test_a_waiting_message_meets_the_guards_after_an_edit_of_the_state(fastpaca,
     assert shop.seen() == ["One.", "Changed.", "I am [REDACTED_EMAIL]"]
     chat.redact("mine")
     assert "I am" not in str(shop.stored())
+
+
+def clear_old_results(state, runtime):
+    old = [message for message in state["messages"] if message.type == "tool" and message.text != "Cleared."]
+    is_new_turn = state["messages"][-1].type == "human"
+    return {"messages": [message.model_copy(update={"content": "Cleared."}) for message in old if is_new_turn]}
+
+
+def test_an_edit_in_place_is_no_switch_that_keeps_a_branch_from_returning(fastpaca, chat):
+    shop = in_memory(fastpaca, hooks.before_model(clear_old_results))
+    shop.will(calls("pay")).ask("Pay.")
+    chat.append(user("Help!"))
+    before = shop.agent.get_state(shop.config).config
+    shop.ask("One.")
+    branch = shop.agent.get_state(shop.config).config
+    shop.agent.invoke({"messages": ["Other."]}, before)
+    shop.agent.invoke({"messages": ["Two."]}, branch)
+    assert shop.seen() == ["Pay.", "c0:pay", "c0=Cleared.", "Done.", "Help!", "One.", "Done.", "Two."]
+
+
+@pytest.mark.parametrize("waits", [False, True])
+def test_many_edits_copy_the_chat_only_once_unless_a_message_waits(fastpaca, chat, caplog, waits):
+    shop = in_memory(fastpaca, hooks.before_model(clear_old_results))
+    shop.will(calls(*["pay"] * 9)).ask("Pay.")
+    chat.append(user("Help!") if waits else assistant("Hold on."))
+    shop.ask("Well?")
+    assert ("Help!" in shop.seen()) if waits else len(list(chat.events())) < 30
+    assert ("including the appended events [13]" in caplog.text) != waits

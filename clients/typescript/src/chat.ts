@@ -102,6 +102,7 @@ export class Chat {
   private readonly create: Settings;
   /** The limits of the last read. Summaries are planned for them. */
   private room: Room;
+  private mayHaveFailedProbe = false;
   private readonly receipts = new Receipts();
   private readonly base = new SyncBase(this.receipts);
   /** How many functions of `complete` are running, and whether an SDK runs the tools of the last request. */
@@ -205,6 +206,9 @@ export class Chat {
     let receipt: string | undefined;
     const recovery = new Recovery(this.caller, () => ({ receipt }));
     recovery.isInFunction = true;
+    // The probe would be due again, and its error was none that is retried.
+    if (this.mayHaveFailedProbe) recovery.query = {};
+    this.mayHaveFailedProbe = false;
     const attempt = async (): Promise<T> => {
       let given: GivenRequest | undefined;
       try {
@@ -217,6 +221,7 @@ export class Chat {
       } catch (error) {
         signal?.throwIfAborted();
         if (await recovery.shouldRetry(error, given)) return attempt();
+        this.mayHaveFailedProbe = receipt?.includes("~") === true;
         throw recovery.error;
       }
     };

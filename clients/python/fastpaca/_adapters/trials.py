@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, 
 from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
-from .._recovery import is_unconnected
+from .._recovery import is_unconnected, status_of
 from .._types import Format, Json
 from .events import digest, text, text_of, with_parts
 from .files import files_of
@@ -87,8 +87,8 @@ async def try_messages(
             passed = [other for other in others if hooks.parts(other) not in pending]
             known = [*others[-1:], *(other for other in passed[-1:] if other is not others[-1])]
             # During an outage, those may pass from a cache.
-            stand_ins = [greeting] if is_outage(left) else [*known, greeting]
-            if not (stop := await stop_again(hooks, history, messages[0], stand_ins)):
+            stand_ins = [greeting, *known] if is_outage(left) else [*known, greeting]
+            if not (stop := await stop_again(hooks, history, messages[0], stand_ins, greeting)):
                 found.undecided = left
                 break
             found.verdicts.append(Verdict(event["seq"], with_results(with_parts(event, [])), stop=stop))
@@ -101,12 +101,14 @@ async def try_messages(
     return found
 
 
-async def stop_again(hooks: Hooks[T], history: list[T], message: T, stand_ins: Sequence[T]) -> Stop | None:
+async def stop_again(hooks: Hooks[T], history: list[T], message: T, stand_ins: Sequence[T], greeting: T) -> Stop | None:
     """The hooks' second stop at a message, after they have passed a stand-in."""
     for stand_in in stand_ins:
-        if not isinstance(await hooks.ask(history, stand_in), Stop):
+        if not isinstance(left := await hooks.ask(history, stand_in), Stop):
             left = await hooks.ask(history, message)
             return left if isinstance(left, Stop) else None
+        if stand_in is greeting and is_outage(left):
+            break
     return None
 
 
@@ -175,7 +177,7 @@ def new_word() -> str:
 
 def is_outage(stop: Stop) -> bool:
     """Whether a service that checks texts may be down. It can come back, so they still wait."""
-    if not stop.error or isinstance(stop.error, PermissionError):
+    if not stop.error or isinstance(stop.error, PermissionError) or status_of(stop.error) in (400, 403, 422):
         return False
     return isinstance(stop.error, OSError | asyncio.TimeoutError) or is_unconnected(stop.error)
 

@@ -37,6 +37,7 @@ from .._adapters.run import overtaken, overtakes
 from .._adapters.tool_parts import has_calls, has_results
 from .._budget import is_note
 from .._http import ATTEMPTS_MAX, Refused
+from .._http import log as logger
 from .._receipts import Receipt
 from .._types import Json
 from ._events import (
@@ -59,6 +60,8 @@ from ._rebuilt import find_response, restore_earlier, restore_later
 given: weakref.WeakValueDictionary[str | None, BaseMessage] = weakref.WeakValueDictionary()
 # In a message of `FastpacaMiddleware.messages`, this key of `response_metadata[MARK]` has the `Mark` of its own event.
 LISTED = "listed"
+# Each edit in place copies all later events.
+EDITS_IN_PLACE_MAX = 8
 
 
 class Mark(TypedDict, total=False):
@@ -560,8 +563,15 @@ class Step(Run):
         calls = (event for event in later if event.get("id") in by_id and has_calls(event))
         has_calls_kept = all(calls_in(event) == call_ids(by_id[event["id"]]) for event in calls)
         is_resent = self.given[-1].id == edited["id"] and edited["role"] == "user"
-        has_foreign = any(FRAMEWORK not in event["metadata"] for event in missing)
-        return has_foreign and has_calls_kept and not (has_removed or is_resent)
+        if is_resent or not (foreign := [event for event in missing if FRAMEWORK not in event["metadata"]]):
+            return False
+        count = sum(event.get("id") in by_id and is_edited(event, by_id[event["id"]]) for event in later)
+        is_affordable = count <= EDITS_IN_PLACE_MAX or guards.unguarded(FRAMEWORK, later)
+        if has_calls_kept and is_affordable and not has_removed:
+            return True
+        message = "An edit of the graph's state rewinds %r, including the appended events %s. The log keeps them."
+        logger.warning(message, self.chat.id, [event["seq"] for event in foreign])
+        return False
 
     async def _remove_before_waiting(self, dropped: Json, log: list[Json], version: int) -> bool:
         """If a hook has removed messages, a rewind would also take those that wait after them."""
@@ -591,7 +601,11 @@ class Step(Run):
         for event in log:
             saves[event.get("id")].append(event)
         # Rewound messages return only if the graph has changed to their branch, and no switch has replaced them.
-        is_switched = kept and is_copy(kept[-1]) and all(m.id != kept[-1].get("id") for m in self.messages)
+        ids = {message.id for message in self.messages}
+        last = next((e for e in reversed(kept) if FRAMEWORK in e["metadata"] or not is_copy(e)), {})
+        # An edit of one of the graph's messages copies the later events too.
+        follows_edit = last.get("id") in ids and len(saves[last.get("id")]) > 1
+        is_switched = kept and is_copy(kept[-1]) and kept[-1].get("id") not in ids and not follows_edit
         has_changed_branch = has_dropped and not is_switched
 
         def returns(newest: Json) -> bool:

@@ -56,7 +56,7 @@ from ._framework import (
     ui_id,
 )
 from ._loads import loaded, without_old_removals
-from ._messages import FRAMEWORK, copies, storable, untimed
+from ._messages import FRAMEWORK, copies, say_the_same, storable
 from ._repeats import drop_repeats, keeping_guarded, newest, taken_for_repeats, unwrap_repeats
 from ._roles import lay_out
 from ._run import Drift, Recorder, is_waiting
@@ -390,15 +390,15 @@ class RunHistory(AbstractCapability[Any]):
             return request
         window = recorder.request(ctx.messages)
         expected = copies(storable(window))
-        # The window may have changed only because it now has the hooks' own masks, and their edits' new timestamps.
-        if drift in (Drift.CHANGED, Drift.ADDED) and untimed(storable(request.messages)) != untimed(expected):
+        # The window may have changed only because it now has the hooks' own masks.
+        if drift in (Drift.CHANGED, Drift.ADDED) and not say_the_same(storable(request.messages), expected):
             restore = keeping_guarded(request.messages, window)
             request.messages = window
             request = await run_guards(ctx, request)
             restore(request.messages)
             self._drop_repeats(request.messages)
         # Hooks that have changed only the new input have changed the log too.
-        recorder.window.is_rewritten = untimed(storable(request.messages)) != untimed(expected)
+        recorder.window.is_rewritten = not say_the_same(storable(request.messages), expected)
         return request
 
     async def on_model_request_error(

@@ -6,6 +6,7 @@ import base64
 import json
 import uuid
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime, timezone
 from typing import Any, TypeGuard
@@ -300,5 +301,14 @@ def copies(parts: list[Any]) -> list[object]:
     return new
 
 
-def untimed(parts: list[Any]) -> list[object]:
-    return [replace(part, timestamp=FROM_LOG) if hasattr(part, "timestamp") else part for part in parts]
+def say_the_same(parts: list[Any], others: list[Any]) -> bool:
+    """An edit gives other writers' messages new timestamps, and stores their results as text."""
+
+    def plain(part: Any) -> object:
+        if isinstance(part, m.ToolReturnPart) and not part.files:
+            part = replace(part, content=part.model_response_str(wrap_if_error=False))
+            with suppress(ValueError):
+                part.content = json.loads(part.content)
+        return replace(part, timestamp=FROM_LOG) if hasattr(part, "timestamp") else part
+
+    return len(parts) == len(others) and all(a == b or plain(a) == plain(b) for a, b in zip(parts, others, strict=True))
