@@ -20,7 +20,7 @@ from ._ids import Id, conversation_id
 from ._owner import OwnedHttp, with_owner
 from ._pages import full_page
 from ._receipts import Requests, receipt_of
-from ._recovery import Recovery, report_overflow, smaller_summary_input
+from ._recovery import Recovery, may_be_probe, report_overflow, smaller_summary_input
 from ._reply import AsyncReply
 from ._runtime import Threads, finish
 from ._tool_runs import GivenRequest
@@ -97,7 +97,6 @@ class AsyncConversation(Generic[Request]):
         options: ConversationOptions,
     ) -> None:
         self.id = conversation_id(id)
-        self._may_have_failed_probe = False
         self.format = format
         self._summarise = summarise
         self._options = options
@@ -293,16 +292,18 @@ class AsyncConversation(Generic[Request]):
         """
         format = self._format_of(options)
         recovery = Recovery(self)
-        if self._may_have_failed_probe:
-            # The probe would be due again, and its error was none that is retried.
+        unanswered = self._client._unanswered_probes
+        if self.id in unanswered:
+            # It was cancelled, or has failed with an error that is not retried, and would be due again.
             recovery.query = {}
-            self._may_have_failed_probe = False
         receipt: Json = {}
         given = None
         while True:
             try:
                 request, window = await self._request(instructions, options, recovery.query)
                 receipt = receipt_of(window)
+                if may_be_probe(receipt.get("receipt")):
+                    unanswered.add(self.id)
                 given = GivenRequest(request)
                 with _excerpts.bypassing(True):
                     response = await self._http.runtime.call(call, request)
@@ -311,8 +312,8 @@ class AsyncConversation(Generic[Request]):
                 should_retry = await recovery.should_retry(error, receipt.get("receipt"), given)
             # Outside the handler, so that the provider's error keeps its own cause and context.
             if not should_retry:
-                self._may_have_failed_probe = "~" in (receipt.get("receipt") or "")
                 raise recovery.error
+        unanswered.discard(self.id)
         await recovery.succeeded(receipt.get("receipt"))
         messages, usage = read_response(response, format)
         if stamped := [_budget.with_window(message, **receipt) for message in _budget.as_list(messages)]:

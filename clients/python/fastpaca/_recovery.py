@@ -94,8 +94,8 @@ class Recovery:
         if receipt is None:
             return False
         described = describe(error)
-        # Only such a receipt can be that of a probe, which the server retries after an outage too.
-        if described is None and "~" in receipt:
+        # The server retries a probe after an outage too.
+        if described is None and may_be_probe(receipt):
             described = describe_outage(error, is_from_function)
         if described is None:
             return False
@@ -145,6 +145,10 @@ def loggable(chat: AsyncConversation[Any], error: BaseException) -> object:
 def first_query(chat: AsyncConversation[Any]) -> Json:
     """What a read adds to its query if a rejection of its request will be retried."""
     return {"probe": True, "probe_in_turn": True} if chat._falls_back else {}
+
+
+def may_be_probe(receipt: str | None) -> bool:
+    return "~" in (receipt or "")
 
 
 async def report_overflow(chat: AsyncConversation[Any], receipt: str | None, error: object) -> bool:

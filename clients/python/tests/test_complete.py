@@ -214,16 +214,21 @@ def test_a_failed_probe_costs_at_most_its_own_turn(fastpaca, error, is_retried):
     assert ["Long." in str(request) for request in call.requests] == [True, False]
 
 
-def test_a_call_that_the_application_repeats_after_a_failed_probe_is_no_probe(fastpaca):
+@pytest.mark.parametrize("error", [TimeoutError, KeyboardInterrupt])
+def test_a_call_that_the_application_repeats_after_a_failed_probe_is_no_probe(fastpaca, error):
     chat = begun(fastpaca)
     chat.append([assistant("Long. " * 400), user("Three")], format="openai-chat")
     chat.complete(model(rejection(413, "Too large"), RESPONSES["anthropic"]))
     chat.append(user("Four"))
-    call = model(TimeoutError(), RESPONSES["anthropic"])
-    with pytest.raises(TimeoutError):
-        chat.complete(call)
-    chat.complete(call)
-    assert ["Long." in str(request) for request in call.requests] == [True, False]
+
+    def fail(request):
+        assert "Long." in str(request)
+        raise error
+
+    with pytest.raises(error):
+        chat.complete(fail)
+    fastpaca.conversation("chat", "anthropic").complete(call := model(RESPONSES["anthropic"]))
+    assert "Long." not in str(call.requests)
 
 
 def test_probes_are_asked_for_within_a_turn_too_and_an_older_server_costs_no_warning(proxied, proxy, caplog):

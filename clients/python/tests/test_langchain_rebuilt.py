@@ -203,6 +203,20 @@ def test_an_edit_in_place_is_no_switch_that_keeps_a_branch_from_returning(fastpa
     assert shop.seen() == ["Pay.", "c0:pay", "c0=Cleared.", "Done.", "Help!", "One.", "Done.", "Two."]
 
 
+def test_a_switch_after_an_earlier_edit_still_keeps_the_other_branch_from_returning(fastpaca, chat):
+    shop = in_memory(fastpaca)
+    shop.ask("One.")
+    chat.edit(1, user("First."))
+    shop.ask("Two.")
+    chat.rewind(4)
+    chat.append(user("Help!"), assistant("Hold on."))
+    chat.switch(6)
+    chat.switch(8)
+    *_, asked, reply = shop.ask("Three.")
+    shop.ask(RemoveMessage(reply.id), HumanMessage("Four.", id=asked.id))
+    assert shop.seen() == ["First.", "Done.", "Help!", "Hold on.", "Four."]
+
+
 @pytest.mark.parametrize("waits", [False, True])
 def test_many_edits_copy_the_chat_only_once_unless_a_message_waits(fastpaca, chat, caplog, waits):
     shop = in_memory(fastpaca, hooks.before_model(clear_old_results))

@@ -102,7 +102,6 @@ export class Chat {
   private readonly create: Settings;
   /** The limits of the last read. Summaries are planned for them. */
   private room: Room;
-  private mayHaveFailedProbe = false;
   private readonly receipts = new Receipts();
   private readonly base = new SyncBase(this.receipts);
   /** How many functions of `complete` are running, and whether an SDK runs the tools of the last request. */
@@ -206,14 +205,15 @@ export class Chat {
     let receipt: string | undefined;
     const recovery = new Recovery(this.caller, () => ({ receipt }));
     recovery.isInFunction = true;
-    // The probe would be due again, and its error was none that is retried.
-    if (this.mayHaveFailedProbe) recovery.query = {};
-    this.mayHaveFailedProbe = false;
+    const { unansweredProbes } = this.caller.http;
+    // It was aborted, or has failed with an error that is not retried, and would be due again.
+    if (unansweredProbes.has(this.id)) recovery.query = {};
     const attempt = async (): Promise<T> => {
       let given: GivenRequest | undefined;
       try {
         const read = await this.repeatableRequest(options, recovery.query);
         ({ receipt, given } = read);
+        if (receipt?.includes("~")) unansweredProbes.add(this.id);
         signal?.throwIfAborted();
         const response = await this.running(() => call(read.request));
         await throwIfRejected(response, this.others.hasExpanded);
@@ -221,11 +221,11 @@ export class Chat {
       } catch (error) {
         signal?.throwIfAborted();
         if (await recovery.shouldRetry(error, given)) return attempt();
-        this.mayHaveFailedProbe = receipt?.includes("~") === true;
         throw recovery.error;
       }
     };
     const finish = async (response: T): Promise<T> => {
+      unansweredProbes.delete(this.id);
       await recovery.succeeded();
       return stored(response, format, this.others.hasExpanded, async ({ messages, usage }) => {
         if (messages.length > 0) await unlessAborted(this.append(messages, { format, usage, receipt }), signal);

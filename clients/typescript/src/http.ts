@@ -70,6 +70,8 @@ export class Http {
   node = 0;
   private token?: Promise<string>;
   private readonly warned = new Set<string>();
+  /** The conversations in which `complete` has sent a probe, and has got no response since. */
+  readonly unansweredProbes = new Set<string>();
   private readonly leaders: Leaders;
   private readonly urls: string[];
   private readonly basic: (string | undefined)[];

@@ -96,8 +96,8 @@ def has_answered_outsider(framework: str, log: list[Json]) -> bool:
     for event, following in itertools.zip_longest(log, log[1:]):
         is_new = "copy_of" not in event
         # What a guard has removed and redacted looks like a note. A run's own message has an ID and a response.
-        is_own = "id" in event and following is not None and following["role"] == "assistant"
-        is_removed = event.get("erased") and event.get("taken_back") and not is_own
+        is_answered = following and following["role"] != "user" and (is_response(following) or "erased" in following)
+        is_removed = event.get("erased") and event.get("taken_back") and not ("id" in event and is_answered)
         if event["role"] == "user" and (is_removed or not (has_results(event) or is_note(event))):
             is_awaited |= is_new and framework not in event["metadata"]
         elif is_awaited and is_response(event):

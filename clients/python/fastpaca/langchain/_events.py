@@ -71,6 +71,14 @@ def is_copy(event: Json) -> bool:
     return "copy_of" in event
 
 
+def ends_with_edit(events: list[Json], ids: set[str | None]) -> bool:
+    """Whether the last copies are those that the edit of one of these messages has appended right after it."""
+    at = max((at for at, event in enumerate(events) if not is_copy(event)), default=0)
+    is_adjacent = events[-1]["seq"] - events[at]["seq"] == len(events) - 1 - at
+    is_own = events[at].get("id") in ids and FRAMEWORK in events[at]["metadata"]
+    return is_adjacent and is_own and not is_copy(events[at])
+
+
 def is_switched_from(message: BaseMessage, event: Json, log: list[Json]) -> bool:
     """Whether the message is an earlier edit, which a switch has replaced by this event."""
     saves = (e["metadata"].get(FRAMEWORK, {}) for e in log if e.get("id") == message.id)

@@ -43,6 +43,7 @@ from .._types import Json
 from ._events import (
     calls_in,
     ends_turn,
+    ends_with_edit,
     is_copy,
     is_edited,
     is_reply_text,
@@ -602,10 +603,7 @@ class Step(Run):
             saves[event.get("id")].append(event)
         # Rewound messages return only if the graph has changed to their branch, and no switch has replaced them.
         ids = {message.id for message in self.messages}
-        last = next((e for e in reversed(kept) if FRAMEWORK in e["metadata"] or not is_copy(e)), {})
-        # An edit of one of the graph's messages copies the later events too.
-        follows_edit = last.get("id") in ids and len(saves[last.get("id")]) > 1
-        is_switched = kept and is_copy(kept[-1]) and kept[-1].get("id") not in ids and not follows_edit
+        is_switched = kept and is_copy(kept[-1]) and kept[-1].get("id") not in ids and not ends_with_edit(kept, ids)
         has_changed_branch = has_dropped and not is_switched
 
         def returns(newest: Json) -> bool:
