@@ -83,8 +83,8 @@ class Client:
         self.key_name = key_name
         self._http = Http(type(self)._runtime(trust_env), url, key, timeout, trust_env)
         self._cache = Cache(cache_bytes)
-        # The conversations in which `complete` has sent a probe, and has got no response since.
-        self._unanswered_probes: set[str] = set()
+        # By conversation: how many probes of `complete` have got no response, since its last success.
+        self._failed_probes: dict[str, int] = {}
         self._summarising: dict[str, object] = {}
         # Set once an event loop has ended before its summary, as with one `asyncio.run` for each job.
         self._waits_for_summaries = threading.Event()

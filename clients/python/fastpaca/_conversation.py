@@ -20,7 +20,7 @@ from ._ids import Id, conversation_id
 from ._owner import OwnedHttp, with_owner
 from ._pages import full_page
 from ._receipts import Requests, receipt_of
-from ._recovery import Recovery, may_be_probe, report_overflow, smaller_summary_input
+from ._recovery import FAILED_PROBES_MAX, Recovery, may_be_probe, report_overflow, smaller_summary_input
 from ._reply import AsyncReply
 from ._runtime import Threads, finish
 from ._tool_runs import GivenRequest
@@ -292,28 +292,30 @@ class AsyncConversation(Generic[Request]):
         """
         format = self._format_of(options)
         recovery = Recovery(self)
-        unanswered = self._client._unanswered_probes
-        if self.id in unanswered:
-            # It was cancelled, or has failed with an error that is not retried, and would be due again.
+        failures = self._client._failed_probes
+        if failures.get(self.id, 0) >= FAILED_PROBES_MAX:
             recovery.query = {}
         receipt: Json = {}
         given = None
-        while True:
-            try:
-                request, window = await self._request(instructions, options, recovery.query)
-                receipt = receipt_of(window)
-                if may_be_probe(receipt.get("receipt")):
-                    unanswered.add(self.id)
-                given = GivenRequest(request)
-                with _excerpts.bypassing(True):
-                    response = await self._http.runtime.call(call, request)
-                break
-            except Exception as error:
-                should_retry = await recovery.should_retry(error, receipt.get("receipt"), given)
-            # Outside the handler, so that the provider's error keeps its own cause and context.
-            if not should_retry:
-                raise recovery.error
-        unanswered.discard(self.id)
+        try:
+            while True:
+                try:
+                    request, window = await self._request(instructions, options, recovery.query)
+                    receipt = receipt_of(window)
+                    given = GivenRequest(request)
+                    with _excerpts.bypassing(True):
+                        response = await self._http.runtime.call(call, request)
+                    break
+                except Exception as error:
+                    should_retry = await recovery.should_retry(error, receipt.get("receipt"), given)
+                # Outside the handler, so that the provider's error keeps its own cause and context.
+                if not should_retry:
+                    raise recovery.error
+        except BaseException:
+            if may_be_probe(receipt.get("receipt")):
+                failures[self.id] = failures.get(self.id, 0) + 1
+            raise
+        failures.pop(self.id, None)
         await recovery.succeeded(receipt.get("receipt"))
         messages, usage = read_response(response, format)
         if stamped := [_budget.with_window(message, **receipt) for message in _budget.as_list(messages)]:

@@ -31,6 +31,8 @@ UNCONNECTED = re.compile(
     r".*\.(API|Client)ConnectionError|httpx.*\.TransportError"
     r"|(requests|botocore)\.exceptions\.(ConnectionError|Timeout|HTTPClientError)"
 )
+# A probe stays due if it is cancelled, or fails with an error that is not retried. Once may be a user's stop.
+FAILED_PROBES_MAX = 2
 # The methods with which a response of httpx or requests reads its body.
 BODY_READERS = ("iter_raw", "aiter_raw", "generate")
 # The chunks of OpenAI Responses that precede the error of a stream.

@@ -215,7 +215,7 @@ def test_a_failed_probe_costs_at_most_its_own_turn(fastpaca, error, is_retried):
 
 
 @pytest.mark.parametrize("error", [TimeoutError, KeyboardInterrupt])
-def test_a_call_that_the_application_repeats_after_a_failed_probe_is_no_probe(fastpaca, error):
+def test_a_call_that_the_application_repeats_after_two_failed_probes_is_no_probe(fastpaca, error):
     chat = begun(fastpaca)
     chat.append([assistant("Long. " * 400), user("Three")], format="openai-chat")
     chat.complete(model(rejection(413, "Too large"), RESPONSES["anthropic"]))
@@ -225,8 +225,9 @@ def test_a_call_that_the_application_repeats_after_a_failed_probe_is_no_probe(fa
         assert "Long." in str(request)
         raise error
 
-    with pytest.raises(error):
-        chat.complete(fail)
+    for _ in range(2):
+        with pytest.raises(error):
+            chat.complete(fail)
     fastpaca.conversation("chat", "anthropic").complete(call := model(RESPONSES["anthropic"]))
     assert "Long." not in str(call.requests)
 

@@ -12,7 +12,7 @@ import { ExcerptSource, Others, OTHERS_DEFINITION, RecallOthersOptions } from ".
 import { Owner, OwnerOptions, withoutOwner } from "./owner.js";
 import { recall, RECALL_DEFINITION, RecallOptions, toolFor } from "./recall.js";
 import { Receipts } from "./receipts.js";
-import { Caller, Recovery, reportOverflow, RetryQuery } from "./recovery.js";
+import { FAILED_PROBES_MAX, Caller, Recovery, reportOverflow, RetryQuery } from "./recovery.js";
 import { areRunnable, GivenRequest, watched } from "./tool-runs.js";
 import { Reply, ReplyOptions, Source } from "./reply.js";
 import { stored, throwIfRejected } from "./responses.js";
@@ -205,15 +205,14 @@ export class Chat {
     let receipt: string | undefined;
     const recovery = new Recovery(this.caller, () => ({ receipt }));
     recovery.isInFunction = true;
-    const { unansweredProbes } = this.caller.http;
-    // It was aborted, or has failed with an error that is not retried, and would be due again.
-    if (unansweredProbes.has(this.id)) recovery.query = {};
+    const { failedProbes } = this.caller.http;
+    if ((failedProbes.get(this.id) ?? 0) >= FAILED_PROBES_MAX) recovery.query = {};
+    let hasResponse = false;
     const attempt = async (): Promise<T> => {
       let given: GivenRequest | undefined;
       try {
         const read = await this.repeatableRequest(options, recovery.query);
         ({ receipt, given } = read);
-        if (receipt?.includes("~")) unansweredProbes.add(this.id);
         signal?.throwIfAborted();
         const response = await this.running(() => call(read.request));
         await throwIfRejected(response, this.others.hasExpanded);
@@ -225,13 +224,16 @@ export class Chat {
       }
     };
     const finish = async (response: T): Promise<T> => {
-      unansweredProbes.delete(this.id);
+      hasResponse = true;
+      failedProbes.delete(this.id);
       await recovery.succeeded();
       return stored(response, format, this.others.hasExpanded, async ({ messages, usage }) => {
         if (messages.length > 0) await unlessAborted(this.append(messages, { format, usage, receipt }), signal);
       });
     };
-    return unlessAborted(attempt().then(finish), signal);
+    return unlessAborted(attempt().then(finish), signal).finally(() => {
+      if (!hasResponse && receipt?.includes("~")) failedProbes.set(this.id, (failedProbes.get(this.id) ?? 0) + 1);
+    });
   }
 
   private async running<T>(call: () => T | PromiseLike<T>): Promise<T> {

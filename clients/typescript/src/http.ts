@@ -70,8 +70,8 @@ export class Http {
   node = 0;
   private token?: Promise<string>;
   private readonly warned = new Set<string>();
-  /** The conversations in which `complete` has sent a probe, and has got no response since. */
-  readonly unansweredProbes = new Set<string>();
+  /** By conversation: how many probes of `complete` have got no response, since its last success. */
+  readonly failedProbes = new Map<string, number>();
   private readonly leaders: Leaders;
   private readonly urls: string[];
   private readonly basic: (string | undefined)[];

@@ -11,6 +11,8 @@ import type { Room } from "./types.js";
 const STATUSES = [400, 403, 404, 413, 422, 429, 500];
 /** In the errors of SDKs and of `fetch` for a request without any response. */
 const UNCONNECTED = /APIConnection|fetch failed|ECONNRESET|EPIPE/;
+/** A probe stays due if it is aborted, or fails with an error that is not retried. Once may be a user's stop. */
+export const FAILED_PROBES_MAX = 2;
 /** An error may quote the whole request. Its code often follows that. */
 const HEAD_CHARACTERS = 2_500;
 const TAIL_CHARACTERS = 500;

@@ -158,10 +158,10 @@ test("a probe is retried after an outage, but not after the function's own error
   }
 });
 
-test("a call that the application repeats after a failed probe is no probe", async (t) => {
+test("a call that the application repeats after two failed probes is no probe", async (t) => {
   t.mock.method(console, "warn", () => {});
   const chat = await begun({ format: "openai-chat" });
-  const errors = [Object.assign(new Error("E17"), { status: 413 }), undefined, new Error("The function's own")];
+  const errors = [Object.assign(new Error("E17"), { status: 413 }), undefined, new Error("Own"), new Error("Own")];
   const areWhole = [];
   const call = (request) => {
     areWhole.push(JSON.stringify(request).includes("Yes. Yes."));
@@ -172,8 +172,9 @@ test("a call that the application repeats after a failed probe is no probe", asy
   await chat.complete(call);
   await chat.append(user("Four"));
   await assert.rejects(chat.complete(call));
+  await assert.rejects(chat.complete(call));
   await chat.complete(call);
-  assert.deepEqual(areWhole, [true, false, true, false]);
+  assert.deepEqual(areWhole, [true, false, true, true, false]);
 });
 
 test("only a read whose call can be retried allows probes, also within a turn", async (t) => {
