@@ -24,7 +24,7 @@ from langchain.agents.middleware import (
 from langchain.agents.middleware.model_call_limit import ModelCallLimitExceededError
 from langchain_shop import Shop, calls
 from langgraph.checkpoint.memory import InMemorySaver
-from pydantic_ai import Agent, ModelHTTPError, UsageLimitExceeded, UsageLimits
+from pydantic_ai import Agent, ModelHTTPError, UsageLimitExceeded, UsageLimits, capture_run_messages
 from pydantic_ai.capabilities import Hooks
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 from support import assistant, user
@@ -253,6 +253,23 @@ async def test_a_hook_that_replaces_repetitions_destroys_no_result_of_a_failed_r
     seen = seen if remembers == "all runs" else set()
     await app.run("Well?")
     assert "Receipt" in str(list(chat.events()))
+
+
+async def test_such_a_hook_destroys_no_result_if_the_run_is_retried_with_its_messages(fastpaca, chat, world):
+    def deduplicate(text):
+        seen.append(text)
+        return "As before." if seen.count(text) > 1 else text
+
+    seen = []
+    app = PydanticAI(world, "processor masks", fastpaca, redact_guarded=True)
+    app.guard = deduplicate
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "Receipt"})], "Done.", [], "run", None, 0)
+    fail_once(world, after_payment=True)
+    with pytest.raises(ConnectionError), capture_run_messages() as messages:
+        await app.run("Pay.")
+    async with app.agent.run_stream(message_history=list(messages), conversation_id="chat") as run:
+        await run.get_output()
+    assert "As before." in last_request(world) and "Receipt" in str(list(chat.events()))
 
 
 @pytest.mark.parametrize(("kind", "guard"), MASKS[:1] + MASKS[3:4])

@@ -362,7 +362,7 @@ class RunHistory(AbstractCapability[Any]):
         if window.shortened_calls():
             whole = await self._try_whole(trial, LastRound(outgoing.request, window.kept()), request.messages)
         doubted = set()
-        if self._tried and self._chat.redacts_guarded:
+        if self._chat.redacts_guarded and self._recorder.has_lost_results():
             doubted = await taken_for_repeats(trial, LastRound(window.as_read(), window.kept()), request.messages)
         drift = await self._do(self._recorder.after_hooks(messages, outgoing.request, call, whole, doubted))
         self._tried |= set(whole)
