@@ -217,6 +217,18 @@ def test_a_switch_after_an_earlier_edit_still_keeps_the_other_branch_from_return
     assert shop.seen() == ["First.", "Done.", "Help!", "Hold on.", "Four."]
 
 
+def test_edits_during_a_run_warn_of_no_rewind(fastpaca, chat, caplog):
+    def clear_after_second_round(state, runtime):
+        results = [message for message in state["messages"] if message.type == "tool"]
+        return {"messages": [each.model_copy(update={"content": "Cleared."}) for each in results if len(results) > 9]}
+
+    shop = in_memory(fastpaca, hooks.before_model(clear_after_second_round))
+    shop.will(calls(*["pay"] * 9)).ask("Pay.")
+    chat.append(assistant("Hold on."))
+    shop.will(calls("pay")).ask("Again.")
+    assert "Hold on." in shop.seen() and "including the appended events" not in caplog.text
+
+
 @pytest.mark.parametrize("waits", [False, True])
 def test_many_edits_copy_the_chat_only_once_unless_a_message_waits(fastpaca, chat, caplog, waits):
     shop = in_memory(fastpaca, hooks.before_model(clear_old_results))

@@ -63,6 +63,7 @@ given: weakref.WeakValueDictionary[str | None, BaseMessage] = weakref.WeakValueD
 LISTED = "listed"
 # Each edit in place copies all later events.
 EDITS_IN_PLACE_MAX = 8
+REWOUND = "An edit of the graph's state has rewound %r, including the appended events %s. The log keeps them."
 
 
 class Mark(TypedDict, total=False):
@@ -523,7 +524,7 @@ class Step(Run):
             log = [event async for event in self.chat.events(versions=True)]
             dropped = self._first_dropped(log)
             edited = self._first_edited(log)
-            in_place = edited is not None and self._edits_in_place(edited, log, has_dropped=bool(dropped))
+            foreign, in_place = self._after_edit(edited, log, has_dropped=bool(dropped)) if edited else ([], False)
             if not (undone := (dropped or edited) if in_place else (edited or dropped)):
                 return attempt > 1
             is_guarded = not dropped and (not self.is_first or undone in unseen_results(log))
@@ -544,6 +545,8 @@ class Step(Run):
                 await self._rewind(kept, self._returning(log, kept, has_dropped=bool(dropped)), version)
                 if in_place:
                     await self._mask([event async for event in self.chat.events(versions=True)], may_be_undone=True)
+                elif foreign:
+                    logger.warning(REWOUND, self.chat.id, [event["seq"] for event in foreign])
                 return True
             except Refused as rejection:
                 # Parallel tool calls go back at the same time.
@@ -551,8 +554,8 @@ class Step(Run):
                     raise
         return True
 
-    def _edits_in_place(self, edited: Json, log: list[Json], *, has_dropped: bool) -> bool:
-        """Whether only texts have changed, and a rewind would take other writers' events, which the graph lacks."""
+    def _after_edit(self, edited: Json, log: list[Json], *, has_dropped: bool) -> tuple[list[Json], bool]:
+        """Other writers' events that a rewind would take, and whether an edit in place can keep them."""
         by_id = {message.id: message for message in self.messages}
         listed = {message.response_metadata.get(MARK, {}).get(LISTED, {}).get("seq") for message in self.messages}
         later = [event for event in log if event["seq"] >= edited["seq"] and not event.get("taken_back")]
@@ -565,14 +568,10 @@ class Step(Run):
         has_calls_kept = all(calls_in(event) == call_ids(by_id[event["id"]]) for event in calls)
         is_resent = self.given[-1].id == edited["id"] and edited["role"] == "user"
         if is_resent or not (foreign := [event for event in missing if FRAMEWORK not in event["metadata"]]):
-            return False
+            return [], False
         count = sum(event.get("id") in by_id and is_edited(event, by_id[event["id"]]) for event in later)
-        is_affordable = count <= EDITS_IN_PLACE_MAX or guards.unguarded(FRAMEWORK, later)
-        if has_calls_kept and is_affordable and not has_removed:
-            return True
-        message = "An edit of the graph's state rewinds %r, including the appended events %s. The log keeps them."
-        logger.warning(message, self.chat.id, [event["seq"] for event in foreign])
-        return False
+        is_affordable = count <= EDITS_IN_PLACE_MAX or bool(guards.unguarded(FRAMEWORK, later))
+        return foreign, has_calls_kept and is_affordable and not has_removed
 
     async def _remove_before_waiting(self, dropped: Json, log: list[Json], version: int) -> bool:
         """If a hook has removed messages, a rewind would also take those that wait after them."""
