@@ -12,7 +12,7 @@ import { ExcerptSource, Others, OTHERS_DEFINITION, RecallOthersOptions } from ".
 import { Owner, OwnerOptions, withoutOwner } from "./owner.js";
 import { recall, RECALL_DEFINITION, RecallOptions, toolFor } from "./recall.js";
 import { Receipts } from "./receipts.js";
-import { FAILED_PROBES_MAX, Caller, Recovery, reportOverflow, RetryQuery } from "./recovery.js";
+import { FAILED_PROBES_MAX, mayBeProbe, Caller, Recovery, reportOverflow, RetryQuery } from "./recovery.js";
 import { areRunnable, GivenRequest, watched } from "./tool-runs.js";
 import { Reply, ReplyOptions, Source } from "./reply.js";
 import { stored, throwIfRejected } from "./responses.js";
@@ -232,7 +232,7 @@ export class Chat {
       });
     };
     return unlessAborted(attempt().then(finish), signal).finally(() => {
-      if (!hasResponse && receipt?.includes("~")) failedProbes.set(this.id, (failedProbes.get(this.id) ?? 0) + 1);
+      if (!hasResponse && mayBeProbe(receipt)) failedProbes.set(this.id, (failedProbes.get(this.id) ?? 0) + 1);
     });
   }
 

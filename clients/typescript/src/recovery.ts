@@ -143,13 +143,13 @@ export class Recovery {
     }
   }
 
-  /** The server retries a probe after an outage too. Only a receipt with a `~` can be that of a probe. */
+  /** The server retries a probe after an outage too. */
   private async describeOutage(error: any): Promise<ReturnType<typeof describe>> {
     if (!error || error instanceof Refused) return undefined;
     const status = statusOf(error);
     if (!isUnconnected(error) && (status ?? 0) < 400) return undefined;
     const { receipt } = await this.newest();
-    return receipt?.includes("~") ? { status, error: textOf(error).slice(0, HEAD_CHARACTERS) } : undefined;
+    return mayBeProbe(receipt) ? { status, error: textOf(error).slice(0, HEAD_CHARACTERS) } : undefined;
   }
 
   private async report(outcome: object): Promise<Advice | undefined> {
@@ -158,6 +158,10 @@ export class Recovery {
     if (attempt.receipt === undefined) return undefined;
     return http.json<Advice>("POST", path(id, "/recovery"), { ...attempt, ...outcome });
   }
+}
+
+export function mayBeProbe(receipt: string | undefined): boolean {
+  return receipt?.includes("~") === true;
 }
 
 export function firstQuery({ fallback }: Pick<Caller, "fallback">): RetryQuery {

@@ -32,11 +32,10 @@ class Logged:
         steps = [(event, message) for event, message in shared.with_sources(events, to_message) if message]
         self.messages = in_call_order([message for _, message in steps])
         self._by_seq: dict[int, list[m.ModelMessage]] = defaultdict(list)
-        for event, message in steps:
-            self._by_seq[event["seq"]].append(message)
         # The results that no model has seen, by their call. They may be the end of a `UIMessage`.
         self.results: dict[str, m.ModelMessage] = {}
         for event, message in steps:
+            self._by_seq[event["seq"]].append(message)
             if isinstance(message, m.ModelResponse) and guards.is_from_model(event):
                 self.results.clear()
             elif (call := call_of(message)) and not event.get("erased"):

@@ -78,10 +78,10 @@ class LastWindow:
         unseen = guards.unseen(self.kept_events())
         own = [x for x in unseen if x["role"] == "tool" and FRAMEWORK in x["metadata"]]
         calls = {part.get("toolCallId") for x in own if not shared.is_whole(FRAMEWORK, x) for part in x["parts"]}
-        last = self.kept()[after_last_response(self.kept()) :]
+        kept = self.kept()
         # Only its text shows that of another writer's result.
-        foreign = (x for x in last if x.run_id is None and shared.is_shortened(x.parts))
-        return calls | set(filter(None, map(call_of, foreign)))
+        foreign = (x for x in kept[after_last_response(kept) :] if x.run_id is None)
+        return calls | {call for x in foreign if (call := call_of(x)) and shared.is_shortened(x.parts)}
 
     def clones(self) -> list[m.ModelMessage]:
         """A run reuses its clones until a hook changes them."""
