@@ -29,6 +29,7 @@ class Chat(AsyncConversation[Any]):
     # The adapter's options. `guard_errors` also has the framework's own classes.
     redacts_guarded = False
     guard_errors: tuple[type[Exception], ...] = ()
+    has_trials = True
     _last_read: tuple[ModelCall, str | None, Json | None] | None = None
 
     @property

@@ -3,6 +3,8 @@
 That is a tool's result, which must not wait, or a user message that no run has brought, such as a queued one. Neither
 reaches a model until the hooks have passed it. `trials.py` finds out what they object to, and this module edits or
 removes that. The log keeps the original, unless `redact_guarded` is set and the verdict is certain.
+
+With `trials=False`, only the framework calls the hooks, and a verdict is what they visibly do in the real run.
 """
 
 from __future__ import annotations
@@ -158,6 +160,8 @@ async def handle_original(chat: Chat, verdict: Verdict) -> None:
         advice = "It is not certain that a guard objects to all that the transcript now lacks."
     elif verdict.stop and not verdict.stop.is_at_text:
         advice = "The hooks have also stopped at a notice in its place, so the text may be harmless."
+    elif verdict.stop and not (error or chat.has_trials):
+        advice = "Without trials, only an error in guard_errors shows that a hook has objected to the text."
     elif not chat.redacts_guarded:
         advice = "To redact such text, pass redact_guarded=True."
     elif error and not isinstance(error, chat.guard_errors):
@@ -173,7 +177,8 @@ async def handle_original(chat: Chat, verdict: Verdict) -> None:
 def unchecked(chat: Chat, error: Exception, parts: list[Json]) -> Json:
     """The metadata of a notice, after a hook around a tool has failed. Tokens and share links do not see `window`."""
     # An inner hook may have masked the result, and `redact_guarded` promises that the log lacks such an original.
-    if chat.redacts_guarded or isinstance(error, chat.guard_errors):
+    # Without trials, that option destroys nothing on suspicion.
+    if (chat.redacts_guarded and chat.has_trials) or isinstance(error, chat.guard_errors):
         return {}
     message = (
         "A hook has raised %s after a tool had returned in %r. The log keeps the result in its notice's metadata. "

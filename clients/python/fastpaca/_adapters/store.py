@@ -56,6 +56,7 @@ class Store:
         keeps_messages: bool = True,
         redact_guarded: bool = False,
         guard_errors: Iterable[type[Exception]] = (),
+        trials: bool = True,
     ) -> None:
         strategy = policy_of(options).get("strategy")
         if strategy in ("skip_parts", "strip_tool_results"):
@@ -69,6 +70,7 @@ class Store:
         self._summarise = summarise
         self._redact_guarded = redact_guarded
         self.guard_errors = tuple(guard_errors)
+        self.has_trials = trials
         self._blocks = isinstance(client, Fastpaca)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._outages = weakref.WeakValueDictionary[str, Outage]()
@@ -113,6 +115,7 @@ class Store:
         chat = Chat(self.client, id, None, self._summarise, cast(ConversationOptions, options))
         chat.redacts_guarded = self._redact_guarded
         chat.guard_errors = self.guard_errors
+        chat.has_trials = self.has_trials
         return chat
 
     def outage(self, id: str) -> Outage:
