@@ -22,7 +22,7 @@ const CHARACTERS_PER_MS = 1_000;
 /** The longest pause of a request with a deadline, which must not sleep through a server's return. */
 const URGENT_PAUSE_MAX_MS = 1_000;
 /** Parameters that this package sends automatically. An older server ignores them. */
-const OPTIONAL = ["rewrites", "converted", "probe_in_turn"];
+const OPTIONAL = ["rewrites", "converted", "probe_in_turn", "history"];
 
 /** Replaces the default number of attempts. */
 export interface Patience {
@@ -68,6 +68,8 @@ export function isRefused(error: unknown, ...codes: string[]): error is Refused 
 export class Http {
   /** The index of the URL in use, unless another one leads the conversation. It changes only when that node fails. */
   node = 0;
+  /** What the last response called the cluster's history. A restore changes it, and then versions and seqs recur. */
+  history: string | undefined;
   private token?: Promise<string>;
   private readonly warned = new Set<string>();
   /** By conversation: how many probes of `complete` have got no response, since its last success. */
@@ -150,6 +152,7 @@ export class Http {
       if (error instanceof TypeError) error.message += proxyAdvice(url);
       throw error;
     });
+    this.history = response.headers.get("fastpaca-history") ?? this.history;
     const ignored = response.headers.get("fastpaca-ignored");
     if (ignored?.split(",").some((name) => !OPTIONAL.includes(name.trim())))
       this.warnOnce(`the server ignored these unknown names: ${ignored}`);
